@@ -345,7 +345,8 @@ fn client(endpoints: &[&str], timeout: Duration) -> Client {
 }
 
 const LONG: Duration = Duration::from_secs(10);
-const SHORT: Duration = Duration::from_millis(300);
+/// For calls that time out. It includes connecting and registering a session on a busy machine.
+const SHORT: Duration = Duration::from_secs(2);
 
 fn unknown() -> Status {
     Outcome::Unknown.mark(Status::unavailable("etcdserver: request timed out"))

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::access::{Guarded, May, add_user, call, log_in, methods, rest_routes, text};
 use crate::etcd_kv::{get, put};
 use crate::join_tokens::{joiner, upgraded_with};
-use crate::replica::{Server, Setting, Trouble};
+use crate::replica::{Server, Setting, Trouble, wait_until};
 use crate::rest::send;
 
 /// Methods whose requests have a line only if they are denied.
@@ -450,9 +450,10 @@ async fn a_client_that_leaves_does_not_take_its_line_along() {
     let server = Server::with(log.setting());
     server.set(|behaviour| behaviour.writes = Some(Trouble::Silence));
     let mut kv = KvClient::new(server.channel().await);
-    let mut request = tonic::Request::new(put("k", "v"));
-    request.set_timeout(Duration::from_millis(50));
-    kv.put(request).await.unwrap_err();
+    let client = tokio::spawn(async move { kv.put(put("k", "v")).await });
+    wait_until("the write waits", || !server.handle.pending().is_empty()).await;
+    client.abort();
+    assert!(client.await.unwrap_err().is_cancelled());
     let deadline = Instant::now() + Duration::from_secs(60);
     while log.text().is_empty() {
         assert!(Instant::now() < deadline);

@@ -11,7 +11,7 @@ use kvorum_proto::kvorum::v1::peer_change_request::Change;
 use kvorum_server::operations::Operations;
 use tonic::{Code, Status};
 
-use crate::replica::{MEMBER, OTHER, Server, Setting};
+use crate::replica::{MEMBER, OTHER, Server, Setting, wait_until};
 
 fn add(url: &str, is_learner: bool) -> etcd::MemberAddRequest {
     etcd::MemberAddRequest {
@@ -113,9 +113,10 @@ async fn a_change_waits_for_the_one_under_way() {
     server.set(|b| b.admin = Some(AdminError::Busy));
     let request = etcd::MemberRemoveRequest { id: OTHER };
     let under_way_ends = async {
-        while server.behaviour.lock().unwrap().asked.len() < 2 {
-            tokio::task::yield_now().await;
-        }
+        wait_until("the change is retried", || {
+            server.behaviour.lock().unwrap().asked.len() >= 2
+        })
+        .await;
         server.set(|b| b.admin = None);
     };
     let (removed, ()) = tokio::join!(client.member_remove(request), under_way_ends);

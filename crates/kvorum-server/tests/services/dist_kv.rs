@@ -1,7 +1,5 @@
 //! "dist-kv-store": one test a line of what it promises, over raw HTTP, to the byte.
 
-use std::time::Duration;
-
 use kvorum_node::{AdminError, ReadFailure, WriteFailure};
 use kvorum_proto::kvorum::v1::{JoinRequest, kvorum_client::KvorumClient};
 use kvorum_server::SurfaceOptions;
@@ -9,7 +7,7 @@ use tonic::Code;
 
 use crate::etcd_kv::put;
 use crate::replica::{Server, Setting, Trouble};
-use crate::rest::{Answer, get, send};
+use crate::rest::{Answer, get, post_with_deadline, send};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -59,7 +57,6 @@ fn limited(key_bytes_max: usize, value_bytes_max: usize, keys_max: usize) -> Ser
 
 fn open() -> Server {
     Server::with(Setting {
-        request_timeout: Duration::from_millis(500),
         surfaces: SurfaceOptions {
             open_join: true,
             ..SurfaceOptions::default()
@@ -226,10 +223,7 @@ async fn the_number_of_keys_has_a_limit_that_counts_all_live_keys() {
 
 #[tokio::test]
 async fn without_a_leader() {
-    let server = Server::with(Setting {
-        request_timeout: Duration::from_millis(200),
-        ..Setting::default()
-    });
+    let server = Server::start();
     let body = r#"{"key":"a","value":"1"}"#;
     assert_eq!(create(&server, body).await.status, 201);
     server.publish(|status| status.leader = 0);
@@ -245,14 +239,14 @@ async fn without_a_leader() {
     check(&local, 200, r#"{ "a" : "1" }"#);
     server.set(|b| b.writes = Some(Trouble::Silence));
     check_write(
-        &create(&server, body).await,
+        &post_with_deadline(&server, "/key", body).await,
         503,
         "etcdserver: request timed out\n",
         "unknown",
     );
     server.publish(|_| {});
     check_write(
-        &create(&server, body).await,
+        &post_with_deadline(&server, "/key", body).await,
         504,
         "etcdserver: request timed out\n",
         "unknown",
@@ -354,7 +348,7 @@ async fn a_registration_reaches_the_leader_from_any_member_or_says_why_not() {
     );
 
     server.publish(|status| status.leader = 0);
-    let answer = register(&server, body).await;
+    let answer = post_with_deadline(&server, "/register-follower", body).await;
     check(&answer, 503, "Leader not ready yet!! please try later\n");
 
     server.publish(|_| {});
@@ -362,7 +356,8 @@ async fn a_registration_reaches_the_leader_from_any_member_or_says_why_not() {
     let in_use = "kvorum: a member named `node2` is running; stop it, or choose another name\n";
     check_write(&register(&server, body).await, 409, in_use, "not-applied");
     server.set(|b| b.admin = Some(AdminError::Busy));
-    assert_eq!(register(&server, body).await.status, 503);
+    let answer = post_with_deadline(&server, "/register-follower", body).await;
+    assert_eq!(answer.status, 503);
 }
 
 #[tokio::test]

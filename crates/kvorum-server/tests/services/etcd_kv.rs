@@ -11,7 +11,7 @@ use kvorum_proto::kvorum::v1::{RegisterSessionRequest, kvorum_client::KvorumClie
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::replica::{CLUSTER, MEMBER, Server, Setting, Trouble};
+use crate::replica::{CLUSTER, MEMBER, Server, Setting, Trouble, wait_until};
 
 pub fn put(key: impl Into<bytes::Bytes>, value: impl Into<bytes::Bytes>) -> pb::PutRequest {
     pb::PutRequest {
@@ -514,9 +514,7 @@ async fn one_request_more_than_may_wait_is_refused() {
             tokio::spawn(async move { kv.put(put(format!("k{n}"), "")).await })
         })
         .collect();
-    while server.handle.pending().len() < 2 {
-        tokio::task::yield_now().await;
-    }
+    wait_until("two writes wait", || server.handle.pending().len() >= 2).await;
     let status = kv.clone().put(put("one too many", "")).await.unwrap_err();
     check(
         status,
@@ -526,9 +524,7 @@ async fn one_request_more_than_may_wait_is_refused() {
     );
     // A client that goes away makes room.
     waiting.into_iter().for_each(|task| task.abort());
-    while !server.handle.pending().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    wait_until("no write waits", || server.handle.pending().is_empty()).await;
     server.set(|b| b.writes = None);
     kv.clone().put(put("a", "")).await.unwrap();
 }
@@ -540,9 +536,7 @@ async fn when_the_replica_is_gone_everybody_hears_it() {
     server.set(|b| b.writes = Some(Trouble::Silence));
     let mut first = kv.clone();
     let under_way = tokio::spawn(async move { first.put(put("a", "1")).await });
-    while server.handle.pending().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    wait_until("the write waits", || !server.handle.pending().is_empty()).await;
     server.port.pending().close();
     let text = "etcdserver: server stopped";
     check(

@@ -1,3 +1,4 @@
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kvorum_mvcc::watch::HubOptions;
@@ -9,7 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Status, Streaming};
 
 use crate::etcd_kv::put;
-use crate::replica::{Server, Setting};
+use crate::replica::{Server, Setting, wait_until};
 
 /// A stream under test.
 pub struct Watching {
@@ -327,10 +328,13 @@ async fn watchers_go_with_their_stream() {
     watching.create(|_| {}).await;
     watching.created().await;
     watching.created().await;
-    while metric("etcd_debugging_mvcc_watcher_total").await != 2 {}
+    let watchers = || server.metrics.watchers.load(Ordering::Relaxed);
+    wait_until("both watchers are counted", || watchers() == 2).await;
+    assert_eq!(metric("etcd_debugging_mvcc_watcher_total").await, 2);
     assert_eq!(metric("etcd_debugging_mvcc_watch_stream_total").await, 1);
     drop(watching);
-    while metric("etcd_debugging_mvcc_watcher_total").await != 0 {}
+    wait_until("the watchers are removed", || watchers() == 0).await;
+    assert_eq!(metric("etcd_debugging_mvcc_watcher_total").await, 0);
     assert_eq!(metric("etcd_debugging_mvcc_watch_stream_total").await, 0);
 }
 

@@ -15,7 +15,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role};
 
 use crate::etcd_kv;
-use crate::replica::{MEMBER, Server, Setting, Trouble};
+use crate::replica::{MEMBER, Server, Setting, Trouble, wait_until};
 use crate::rest::{Answer, send};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -347,7 +347,8 @@ async fn callers_that_go_away_take_their_call_along() {
     let mut watch = Lines::open(&server, "watch", &create).await;
     watch.next().await.unwrap();
     let watchers = || server.metrics.watchers.load(std::sync::atomic::Ordering::Relaxed);
-    assert_eq!(watchers(), 1);
+    // The hub updates its metrics after it has sent its answers.
+    wait_until("the watcher is counted", || watchers() == 1).await;
     drop(watch);
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while watchers() != 0 {

@@ -12,7 +12,7 @@ use kvorum_server::options::Address;
 
 use crate::etcd_kv::{get, put};
 use crate::etcd_watch::Watching;
-use crate::replica::{Server, Setting, Trouble};
+use crate::replica::{Server, Setting, Trouble, wait_until};
 
 /// One request over HTTP/2 without TLS; its header and trailers together.
 pub async fn over_http2(server: &Server, request: Request<Full<Bytes>>) -> (u16, HeaderMap, Bytes) {
@@ -188,7 +188,9 @@ fn a_probe_is_answered_when_all_connections_are_busy() {
         ("/metrics", "HTTP/1.1 200 OK"),
     ] {
         let mut probe = connect(&server);
-        write!(probe, "GET {path} HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+        // One write: the header timeout could expire between two.
+        let head = format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n");
+        probe.write_all(head.as_bytes()).unwrap();
         let answer = rest(&mut probe);
         assert!(answer.starts_with(expected), "{path}: {answer}");
     }
@@ -327,7 +329,9 @@ async fn headers_have_a_limit() {
     let server = quick(|_| {});
     let long = "x".repeat(17 * 1024);
     let mut stream = connect(&server);
-    write!(stream, "GET /version HTTP/1.1\r\nhost: x\r\nx: {long}\r\n\r\n").unwrap();
+    // One write: the header timeout could expire between two.
+    let head = format!("GET /version HTTP/1.1\r\nhost: x\r\nx: {long}\r\n\r\n");
+    stream.write_all(head.as_bytes()).unwrap();
     let answer = rest(&mut stream);
     assert!(answer.starts_with("HTTP/1.1 431"), "{answer}");
 
@@ -388,9 +392,7 @@ async fn streams_of_a_connection_have_a_limit() {
             tokio::spawn(async move { kv.put(put(format!("k{n}"), "")).await })
         })
         .collect();
-    while server.handle.pending().len() < 2 {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    wait_until("two writes wait", || server.handle.pending().len() >= 2).await;
     // A second connection has its own streams; its answer comes after the others had their chance.
     let mut other = KvClient::new(server.channel().await);
     other.range(get("a")).await.unwrap();
@@ -409,9 +411,7 @@ async fn a_drain_lets_requests_finish_and_takes_no_new_ones() {
     server.set(|b| b.writes = Some(Trouble::Silence));
     let mut first = kv.clone();
     let under_way = tokio::spawn(async move { first.put(put("a", "1")).await });
-    while server.handle.pending().is_empty() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    wait_until("the write waits", || !server.handle.pending().is_empty()).await;
     let http = server.http.take().unwrap();
     let draining = tokio::task::spawn_blocking(move || http.drain(Duration::from_secs(20)));
     assert_eq!(rest(&mut idle), "");
@@ -432,9 +432,7 @@ async fn a_drain_ends_when_its_time_is_over() {
     let mut kv = KvClient::new(server.channel().await);
     server.set(|b| b.writes = Some(Trouble::Silence));
     let under_way = tokio::spawn(async move { kv.put(put("a", "1")).await });
-    while server.handle.pending().is_empty() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    wait_until("the write waits", || !server.handle.pending().is_empty()).await;
     let http = server.http.take().unwrap();
     let started = Instant::now();
     tokio::task::spawn_blocking(move || http.drain(Duration::from_millis(100)))

@@ -12,7 +12,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::etcd_kv::put;
-use crate::replica::{CLUSTER, MEMBER, OTHER, Server, Trouble};
+use crate::replica::{CLUSTER, MEMBER, OTHER, Server, Trouble, wait_until};
 
 async fn client(server: &Server) -> KvorumClient<Channel> {
     KvorumClient::new(server.channel().await).max_decoding_message_size(usize::MAX)
@@ -251,9 +251,10 @@ async fn a_transfer_is_answered_when_it_is_done() {
     let mut client = client(&server).await;
     let transfer = client.transfer_leadership(pb::TransferLeadershipRequest { to: named("n9") });
     let done = async {
-        while server.behaviour.lock().unwrap().asked.is_empty() {
-            tokio::task::yield_now().await;
-        }
+        wait_until("the transfer begins", || {
+            !server.behaviour.lock().unwrap().asked.is_empty()
+        })
+        .await;
         server.publish(|status| status.leader = OTHER);
     };
     let (answer, ()) = tokio::join!(transfer, done);

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use tonic::Code;
 
 use crate::etcd_kv::put;
-use crate::replica::{MEMBER, OTHER, Server, Setting};
+use crate::replica::{MEMBER, OTHER, Server, Setting, wait_until};
 
 fn alarm(action: AlarmAction, alarm: AlarmType, member_id: u64) -> etcd::AlarmRequest {
     etcd::AlarmRequest {
@@ -307,9 +307,10 @@ async fn leadership_moves_only_from_the_leader_to_a_voter() {
         (Code::FailedPrecondition, "etcdserver: bad leader transferee")
     );
     let done = async {
-        while server.behaviour.lock().unwrap().asked.is_empty() {
-            tokio::task::yield_now().await;
-        }
+        wait_until("the transfer begins", || {
+            !server.behaviour.lock().unwrap().asked.is_empty()
+        })
+        .await;
         server.publish(|status| status.leader = OTHER);
     };
     let (moved, ()) = tokio::join!(client.move_leader(to(OTHER)), done);

@@ -85,10 +85,7 @@ async fn info_is_the_member_as_it_is() {
 
 #[tokio::test]
 async fn no_quorum_is_unavailable_and_a_deadline_is_one() {
-    let server = Server::with(Setting {
-        request_timeout: Duration::from_millis(200),
-        ..Setting::default()
-    });
+    let server = Server::start();
     let mut client = KvServiceClient::new(server.channel().await);
     server.set(|b| {
         b.writes = Some(Trouble::Failure(WriteFailure::NoLeader));
@@ -102,8 +99,16 @@ async fn no_quorum_is_unavailable_and_a_deadline_is_one() {
     );
     assert_eq!(client.get(get("a")).await.unwrap_err().code(), Code::Unavailable);
 
-    server.set(|b| b.writes = Some(Trouble::Silence));
-    server.publish(|_| {});
+    // Only requests that are expected to time out get a short limit.
+    let server = Server::with(Setting {
+        request_timeout: Duration::from_millis(200),
+        ..Setting::default()
+    });
+    let mut client = KvServiceClient::new(server.channel().await);
+    server.set(|b| {
+        b.writes = Some(Trouble::Silence);
+        b.reads = Some(Trouble::Failure(ReadFailure::TimedOut));
+    });
     let status = client.del(del("a")).await.unwrap_err();
     assert_eq!(
         (status.code(), Outcome::of(&status)),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use kvorum_model::{Envelope, MemberRecord};
@@ -34,6 +34,17 @@ pub const OTHER: u64 = 9;
 pub const CLUSTER: u64 = 0xc1;
 const BOOT: u64 = 42;
 const TERM: u64 = 3;
+/// Time limit for a wait that is expected to end.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Polls until the condition holds. Panics after [`PATIENCE`].
+pub async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
 
 /// What the replica does with what reaches it.
 #[derive(Clone, Debug, Default)]
@@ -111,12 +122,17 @@ pub struct Server {
     pub metrics: Arc<Metrics>,
     pub writes: WriteBudget,
     pub http: Option<HttpServer>,
-    mailbox: Arc<Mailbox<Stop>>,
+    mailbox: Arc<Mailbox<Control>>,
     hub: WatchHandle,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
-struct Stop;
+/// A test's input to the replica thread.
+enum Control {
+    /// Confirm that all earlier requests are processed.
+    Flush(mpsc::Sender<()>),
+    Stop,
+}
 
 /// The state of a leader of two voters.
 pub fn status() -> NodeStatus {
@@ -264,7 +280,13 @@ impl Server {
         endpoint.connect().await.unwrap()
     }
 
+    /// Changes the behaviour for later requests. First waits until the replica has processed those in its mailbox.
     pub fn set(&self, change: impl FnOnce(&mut Behaviour)) {
+        let (done, flushed) = mpsc::channel();
+        self.mailbox.send(Control::Flush(done));
+        flushed
+            .recv_timeout(PATIENCE)
+            .expect("the replica empties its mailbox");
         change(&mut self.behaviour.lock().unwrap());
     }
 
@@ -278,7 +300,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.mailbox.send(Stop);
+        self.mailbox.send(Control::Stop);
         self.hub.stop();
         drop(self.http.take());
         for thread in self.threads.drain(..) {
@@ -309,7 +331,7 @@ fn forwarder(behaviour: Arc<Mutex<Behaviour>>) -> ForwardJoin {
 /// A cluster of one, without a log: every command is applied at once.
 fn replicate(
     mut machine: StateMachine<MemStore>,
-    mailbox: &Mailbox<Stop>,
+    mailbox: &Mailbox<Control>,
     port: &ReplicaPort,
     behaviour: &Mutex<Behaviour>,
     hub: &WatchHandle,
@@ -407,8 +429,11 @@ fn replicate(
             let result = now.admin.clone().map_or(Ok(reply), Err);
             port.pending().admin_done(admin.id, result);
         }
-        if !batch.others.is_empty() {
-            return;
+        for control in batch.others.drain(..) {
+            match control {
+                Control::Flush(done) => done.send(()).expect("the test waits"),
+                Control::Stop => return,
+            }
         }
         // What a test's physical compaction waits for.
         machine.maintenance(started.elapsed().as_millis() as u64).unwrap();
@@ -419,7 +444,7 @@ fn replicate(
 fn apply(
     machine: &mut StateMachine<MemStore>,
     ahead: Vec<Envelope>,
-    batch: &mut Batch<Stop>,
+    batch: &mut Batch<Control>,
     time_ms: u64,
     port: &ReplicaPort,
     hub: &WatchHandle,

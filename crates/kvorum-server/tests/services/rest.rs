@@ -36,9 +36,8 @@ pub async fn send(server: &Server, method: &str, path: &str, headers: &str, body
     let head = format!(
         "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n"
     );
-    stream.write_all(head.as_bytes()).await.unwrap();
-    // A body that is refused early is not read to its end.
-    let _ = stream.write_all(body).await;
+    // One write: a short deadline could expire between two. A body that is refused early is not read to its end.
+    let _ = stream.write_all(&[head.as_bytes(), body].concat()).await;
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer).await;
     let answer = String::from_utf8(answer).unwrap();
@@ -51,6 +50,11 @@ pub async fn send(server: &Server, method: &str, path: &str, headers: &str, body
         headers: head.to_owned(),
         body: body.to_owned(),
     }
+}
+
+/// Posts a request that is expected to time out. The short deadline applies to this request only.
+pub async fn post_with_deadline(server: &Server, path: &str, body: &str) -> Answer {
+    send(server, "POST", path, "grpc-timeout: 200m\r\n", body.as_bytes()).await
 }
 
 pub async fn get(server: &Server, path: &str) -> Answer {
@@ -254,10 +258,7 @@ async fn what_is_no_object_is_told_without_our_types_names() {
 
 #[tokio::test]
 async fn failures_on_the_way() {
-    let server = Server::with(Setting {
-        request_timeout: Duration::from_millis(200),
-        ..Setting::default()
-    });
+    let server = Server::start();
     let body = r#"{"key":"a","value":"1"}"#;
     server.set(|b| b.writes = Some(Trouble::Failure(WriteFailure::NoLeader)));
     check_error(
@@ -269,7 +270,7 @@ async fn failures_on_the_way() {
     );
     server.set(|b| b.writes = Some(Trouble::Silence));
     check_error(
-        &post(&server, body).await,
+        &post_with_deadline(&server, "/kv", body).await,
         504,
         4,
         "etcdserver: request timed out",

@@ -5,9 +5,9 @@ use std::fs;
 
 use kvorum_client::{Code, Error};
 
-use crate::cluster::{Cluster, Member, PATIENCE};
+use crate::cluster::{Cluster, Member};
 use crate::http::request;
-use crate::program::{Ran, command, eventually, free_port, run, try_run};
+use crate::program::{Ran, command, free_port, run, try_run};
 
 /// Malformed arguments, configuration or input.
 const USAGE: i32 = 2;
@@ -50,7 +50,7 @@ async fn requests_that_no_member_takes() {
     let cluster = Cluster::start(1, &[]).await;
     let member = &cluster.members[0];
     let client = member.client();
-    let before = member.status().await.unwrap().revision;
+    let before = member.client().status().await.unwrap().revision;
     let rejected = async |key: Vec<u8>, value: Vec<u8>, words: &str| match client.put(key, value).await {
         Err(Error::Rejected { code, message }) => {
             assert!(message.contains(words), "{message}");
@@ -96,7 +96,7 @@ async fn requests_that_no_member_takes() {
     let (status, answer) = request("GET", &member.client, "/kv/%ff", b"").await.unwrap();
     assert_eq!((status, answer.contains("UTF-8")), (400, true), "{answer}");
 
-    let after = member.status().await.unwrap().revision;
+    let after = member.client().status().await.unwrap().revision;
     assert_eq!(after, before + 1, "only the one good write was applied");
 }
 
@@ -133,14 +133,11 @@ async fn what_etcds_words_leave_open() {
 #[tokio::test]
 async fn a_member_that_is_cut_off_says_so() {
     let mut cluster = Cluster::start(2, &[]).await;
-    let log = cluster.members[0].log.clone();
-    eventually("it is ready", PATIENCE, async || {
-        let log = fs::read_to_string(&log).unwrap();
-        log.contains("ready to serve client requests").then_some(())
-    })
-    .await;
-    // What only this member has would be in doubt after its restart.
-    cluster.converge().await;
+    cluster.members[0]
+        .wait_for_log("ready to serve client requests")
+        .await;
+    // With an uncommitted entry in its log, the member would refuse status requests after its restart.
+    cluster.wait_for_setup().await;
     cluster.members[1].kill().await;
     let alone = &cluster.members[0].client;
     for arguments in [&["get", "k"][..], &["put", "k", "v"]] {
@@ -157,11 +154,7 @@ async fn a_member_that_is_cut_off_says_so() {
     fs::remove_file(&cluster.members[0].log).unwrap();
     cluster.members[0].start();
     cluster.members[0].wait_for_status().await;
-    let log = eventually("it says that it listens", PATIENCE, async || {
-        let log = fs::read_to_string(&cluster.members[0].log).unwrap();
-        log.contains("listening").then_some(log)
-    })
-    .await;
+    let log = cluster.members[0].wait_for_log("listening").await;
     assert!(!log.contains("ready to serve"), "{log}");
 }
 

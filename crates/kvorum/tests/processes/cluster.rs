@@ -175,6 +175,16 @@ impl Member {
         .await
     }
 
+    /// Waits until its log contains `words`, and returns the log. A line can appear later than the related answer.
+    pub async fn wait_for_log(&self, words: &str) -> String {
+        let what = format!("{} logs `{words}`", self.name);
+        eventually(&what, PATIENCE, async || {
+            let log = std::fs::read_to_string(&self.log).unwrap();
+            log.contains(words).then_some(log)
+        })
+        .await
+    }
+
     /// All records with this prefix as this member has them, without asking the others.
     pub async fn local_records(&self, prefix: &str) -> Vec<KeyValue> {
         let mut export = self.client().export(prefix_range(prefix.as_bytes()), 0, true);
@@ -297,6 +307,18 @@ impl Cluster {
             (all_applied && statuses.iter().all(same)).then_some(statuses)
         })
         .await
+    }
+
+    /// Waits until all members have applied the entries that a new cluster writes by itself.
+    ///
+    /// The last of these raises the feature level. The status does not show that level, but join tokens require it.
+    pub async fn wait_for_setup(&mut self) {
+        let client = client(&self.endpoints(0));
+        eventually("the feature level is raised", PATIENCE, async || {
+            client.join_token_create(Duration::from_secs(3600)).await.ok()
+        })
+        .await;
+        self.converge().await;
     }
 
     /// Waits until all members hold the same, and checks that they do.

@@ -242,7 +242,7 @@ async fn a_full_disk_does_not_keep_a_member_from_starting() {
         client.put("after", "1").await.is_ok().then_some(())
     })
     .await;
-    let log = fs::read_to_string(&member.log).unwrap();
+    let log = member.wait_for_log("has space again").await;
     assert!(
         log.contains("disk is full: ")
             && log.contains(" MiB must be free in ")
@@ -283,7 +283,7 @@ async fn damage_beside_the_log_is_named_with_what_to_do() {
     fs::remove_file(member.data_dir.join("log/vote")).unwrap();
     member.start();
     member.wait_for_status().await;
-    let log = fs::read_to_string(&member.log).unwrap();
+    let log = member.wait_for_log("copy of the vote").await;
     assert!(log.contains("copy of the vote") && log.contains("WARN"), "{log}");
     let kept = member.client().get("key-1").await.unwrap().unwrap();
     assert_eq!(&kept.value[..], b"1");
@@ -325,7 +325,7 @@ async fn a_store_that_is_gone_is_rebuilt_from_a_complete_log_and_the_log_says_so
     member.wait_for_status().await;
     member.client().get("any").await.unwrap();
     assert_eq!(member.local_records("key-").await.len(), 20);
-    assert!(told(member));
+    member.wait_for_log("rebuilding it from the log").await;
 }
 
 /// Takes all space that is left.

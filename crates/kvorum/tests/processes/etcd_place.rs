@@ -168,6 +168,7 @@ async fn three_members_of_a_procfile() {
                 .join("identity")
                 .exists()
         );
+        member.wait_for_log("--enable-pprof has no effect").await;
         let log = log_of(member);
         let pprof = log.iter().any(|line| {
             line["level"] == "warn"

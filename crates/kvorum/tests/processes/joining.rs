@@ -120,7 +120,7 @@ async fn a_cluster_grows_by_registrations_and_takes_a_lost_member_back() {
     let in_use =
         |error: &Error| matches!(error, Error::Rejected { code, .. } if *code == Code::AlreadyExists);
     assert!(refused.as_ref().is_err_and(in_use), "{refused:?}");
-    let before = cluster.members[lost].status().await.unwrap();
+    let before = cluster.members[lost].client().status().await.unwrap();
     cluster.members[lost].kill().await;
     std::fs::remove_dir_all(&cluster.members[lost].data_dir).unwrap();
     let joined = eventually("it may come back", PATIENCE, async || {

@@ -73,8 +73,8 @@ async fn stops_again(cluster: &mut Cluster, variable: Option<(&str, &str)>) -> S
     let members = &mut cluster.members;
     let advice = eventually("a majority stops", PATIENCE, async || {
         let mut all: Vec<String> = members.iter().filter_map(advice).collect();
+        let stopped = all.len();
         all.dedup();
-        let stopped = members.iter().filter(|member| advice(member).is_some()).count();
         assert!(all.len() <= 1, "all say the same: {all:?}");
         (stopped >= 2).then(|| all.remove(0))
     })
@@ -91,7 +91,7 @@ async fn stops_again(cluster: &mut Cluster, variable: Option<(&str, &str)>) -> S
 async fn an_entry_that_stops_every_member_is_skipped_as_the_message_says() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.members[0].client().put("before", "poison").await.unwrap();
-    cluster.converge().await;
+    cluster.wait_for_setup().await;
     for member in &cluster.members {
         member.signal(Signal::KILL);
     }
@@ -134,8 +134,7 @@ async fn an_entry_that_stops_every_member_is_skipped_as_the_message_says() {
     );
     cluster.check_agreement().await;
     for member in &mut cluster.members {
-        let log = fs::read_to_string(&member.log).unwrap();
-        assert!(log.contains("skipped an entry"), "{}: {log}", member.name);
+        member.wait_for_log("skipped an entry").await;
         member.terminate();
         assert_eq!(member.end(PATIENCE).await.code(), Some(0));
     }

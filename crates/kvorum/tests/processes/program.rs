@@ -118,19 +118,22 @@ static PORTS_TAKEN: AtomicU16 = AtomicU16::new(0);
 
 /// A port for `demo --base-port`, which takes ports up to 109 above it: no other test gets these.
 pub fn free_base_port() -> u16 {
-    let port = free_port();
-    PORTS_TAKEN.fetch_add(109, Ordering::Relaxed);
-    port
+    reserve_ports(110)
 }
 
 /// A port that nobody listens on, below the range from which systems take ports for outgoing connections: a
 /// member that restarts finds it free.
 pub fn free_port() -> u16 {
+    reserve_ports(1)
+}
+
+/// Reserves `count` consecutive ports in one atomic step. Returns the first, which is checked to be free.
+fn reserve_ports(count: u16) -> u16 {
     const FIRST: u16 = 12_000;
     const COUNT: u16 = 18_000;
     let start = std::process::id().wrapping_mul(97) % u32::from(COUNT);
     for _ in 0..COUNT {
-        let offset = (start + u32::from(PORTS_TAKEN.fetch_add(1, Ordering::Relaxed))) % u32::from(COUNT);
+        let offset = (start + u32::from(PORTS_TAKEN.fetch_add(count, Ordering::Relaxed))) % u32::from(COUNT);
         let port = FIRST + u16::try_from(offset).expect("below COUNT");
         if std::net::TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;

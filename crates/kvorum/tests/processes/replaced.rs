@@ -155,7 +155,7 @@ async fn three_members_by_the_flags_of_raft_kv_store() {
     let leader = cluster.leader().await;
     let through = format!("300 pairs written through {}", cluster.members[leader].client);
     assert!(sent.starts_with(&through), "{sent}");
-    let keys = cluster.members[leader].status().await.unwrap().keys;
+    let keys = cluster.members[leader].client().status().await.unwrap().keys;
     assert!(keys > 300, "{keys}");
 
     // With peers and clients on one port, a graceful stop is as quick as elsewhere.
@@ -474,13 +474,16 @@ async fn three_members_of_dist_kv_store_join_each_other() {
 /// and names nobody whom it could ask. But the others call it.
 async fn the_first_one_comes_back_too(cluster: &mut Cluster, how: &Start) {
     let before = votes(&mut cluster.members[0]).await;
-    let uuid = cluster.members[1].status().await.unwrap().cluster_uuid;
+    let uuid = cluster.members[1].client().status().await.unwrap().cluster_uuid;
     cluster.members[0].kill().await;
     std::fs::remove_dir_all(&cluster.members[0].data_dir).unwrap();
     start(&mut cluster.members[0], how);
     let after = votes(&mut cluster.members[0]).await;
     assert_ne!(after, before, "an ID is never used again");
-    assert_eq!(cluster.members[0].status().await.unwrap().cluster_uuid, uuid);
+    assert_eq!(
+        cluster.members[0].client().status().await.unwrap().cluster_uuid,
+        uuid
+    );
     assert_eq!(post(&cluster.members[0].client, "a").await, 409);
     let members = cluster.members[0].client().members().await.unwrap().members;
     assert_eq!(members.len(), 3, "{members:?}");

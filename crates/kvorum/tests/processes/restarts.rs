@@ -208,16 +208,24 @@ async fn last_survivor_keeps_the_last_write() {
 #[tokio::test]
 async fn lone_survivor_says_why_it_refuses_and_what_to_do() {
     let mut cluster = Cluster::start(3, &[]).await;
+    cluster.wait_for_setup().await;
     let survivor = cluster.leader().await;
+    for other in [1, 2] {
+        cluster.members[(survivor + other) % 3].signal(rustix::process::Signal::STOP);
+    }
     let writer = {
-        let client = client(&cluster.endpoints(0));
+        let client = cluster.members[survivor].client();
         tokio::spawn(async move {
             for n in 0.. {
                 let _ = client.put(format!("k{n}"), "v").await;
             }
         })
     };
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    eventually("an uncommitted entry is on disk", PATIENCE, async || {
+        let status = cluster.members[survivor].status().await?;
+        (status.persisted_index > status.commit_index).then_some(())
+    })
+    .await;
     // While writes are under way: it has entries of which it does not know whether they are committed.
     cluster.members[survivor].kill().await;
     writer.abort();
@@ -272,15 +280,7 @@ async fn lone_survivor_serves_what_was_written_before_the_others_were_lost() {
     all.put("k", "v").await.unwrap();
     // The first one that stops, and no leader: a successor's first entry would reach it too late to be known as committed.
     let survivor = (cluster.leader().await + 1) % 3;
-    // A new cluster writes entries of its own for a moment.
-    let mut last = 0;
-    loop {
-        let applied = cluster.converge().await[0].applied_index;
-        if std::mem::replace(&mut last, applied) == applied {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    cluster.wait_for_setup().await;
     for at in [survivor, (survivor + 1) % 3, (survivor + 2) % 3] {
         cluster.members[at].terminate();
         cluster.members[at].end(PATIENCE).await;

@@ -59,7 +59,7 @@ async fn a_saved_snapshot_becomes_a_new_cluster() {
     })
     .await;
     assert_eq!((status.revision, status.keys), (changed, 50));
-    let uuid = cluster.members[0].status().await.unwrap().cluster_uuid;
+    let uuid = cluster.members[0].client().status().await.unwrap().cluster_uuid;
     assert_ne!(status.cluster_uuid, uuid, "it is another cluster");
     let anew = member.client();
     let before = etcd::RangeRequest {

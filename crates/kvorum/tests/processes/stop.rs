@@ -95,6 +95,8 @@ async fn a_stopping_member_serves_for_a_while_without_being_ready() {
 async fn whoever_waits_when_a_member_stops_hears_what_became_of_the_write() {
     let settings = ["--drain-timeout", "3s", "--request-timeout", "60s"];
     let mut cluster = Cluster::start(2, &settings).await;
+    // The write below must be the only uncommitted entry.
+    cluster.wait_for_setup().await;
 
     // The leader appends it, and nobody else can.
     let leader = cluster.leader().await;

@@ -193,12 +193,15 @@ async fn clients_without_tls_are_named_and_counted_while_they_are_permitted() {
         .unwrap();
     watching.flush().await.unwrap();
     assert!(watching.fill_buf().await.unwrap().starts_with(b"HTTP/1.1 200"));
-    assert_eq!(plaintext().await, 2);
-    let log = std::fs::read_to_string(&secured.member.log).unwrap();
-    assert!(
-        log.contains("connected without TLS, which allow-plaintext permits"),
-        "{log}"
-    );
+    // The connection of the previous request may still be counted.
+    eventually("two connections are counted", PATIENCE, async || {
+        (plaintext().await == 2).then_some(())
+    })
+    .await;
+    secured
+        .member
+        .wait_for_log("connected without TLS, which allow-plaintext permits")
+        .await;
 }
 
 #[tokio::test]

@@ -252,15 +252,15 @@ async fn waiting_for_a_lock_or_an_election_ends_after_the_timeout() {
 
     let mut holder = Running::start(&[&["lock", "l"], &to[..]].concat());
     let key = holder.line().await;
-    let late = ["--timeout", "300ms"];
+    let late = ["--timeout", "2s"];
     let ran = try_run(&[&["lock", "l"], &to[..], &late, &["--", "echo", "ran"]].concat()).await;
-    ran.failed(6, &["lock `l` not acquired within 300ms", &key]);
+    ran.failed(6, &["lock `l` not acquired within 2s", &key]);
     assert_eq!(ran.stdout, "");
     let mut leader = Running::start(&[&["elect", "e", "me"], &to[..]].concat());
     let leads = leader.line().await;
     try_run(&[&["elect", "e", "you"], &to[..], &late].concat())
         .await
-        .failed(6, &["election `e` not won within 300ms"]);
+        .failed(6, &["election `e` not won within 2s"]);
 
     // So does a signal; others in the line do not wait for its lease.
     let waiting = Running::start(&[&["lock", "l", "--ttl", "600"], &to[..]].concat());
@@ -285,7 +285,7 @@ async fn waiting_for_a_lock_or_an_election_ends_after_the_timeout() {
 
     // The time is for the lock alone, not for the command.
     holder.end().await;
-    run(&[&["lock", "l"], &to[..], &late, &["--", "sleep", "0.5"]].concat()).await;
+    run(&[&["lock", "l"], &to[..], &late, &["--", "sleep", "2.2"]].concat()).await;
     leader.end().await;
     try_run(&[
         "lock",

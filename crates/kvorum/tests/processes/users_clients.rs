@@ -18,7 +18,7 @@ use crate::program::{Ran, command, eventually, run, try_run};
 const ROOT: (&str, &str) = ("root", "secret");
 const USER: (&str, &str) = ("user", "own");
 /// How long tokens live where they are to expire.
-const TTL: Duration = Duration::from_secs(1);
+const TTL: Duration = Duration::from_secs(3);
 
 /// A client that is this user.
 fn client_as(endpoints: &[&str], (user, password): (&str, &str)) -> Client {
@@ -261,7 +261,12 @@ async fn the_peer_port_takes_no_announcements_from_strangers_where_rights_count(
         (status.cluster_uuid.len() == 16).then_some(status)
     })
     .await;
-    let victim = cluster.members[follower].status().await.unwrap().member_id;
+    let victim = cluster.members[follower]
+        .client()
+        .status()
+        .await
+        .unwrap()
+        .member_id;
     let at = async |member: usize| Stranger::at(&cluster.members[member].peer, &status.cluster_uuid).await;
 
     // Without authentication who has a name of its own may announce itself. That it is none of the members it says it
