@@ -117,16 +117,15 @@ def metrics(port: int) -> dict[str, float]:
 
 
 class Cluster:
-    """Three members, fresh, on loopback. A context: leaving it stops them and deletes their data."""
+    """New members on loopback. A context: leaving it stops them and deletes their data."""
 
     name = ""
-    size = 3
     directory: str
     client_ports: list[int]
     peer_ports: list[int]
 
-    def __init__(self, program: str, parent: str) -> None:
-        self.program, self.parent = program, parent
+    def __init__(self, program: str, parent: str, size: int = 3) -> None:
+        self.program, self.parent, self.size = program, parent, size
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
 
     def __enter__(self) -> Self:
@@ -176,6 +175,24 @@ class Cluster:
     def endpoints(self) -> str:
         return ",".join(f"127.0.0.1:{port}" for port in self.client_ports)
 
+    def leader(self) -> str:
+        """The client address of the leader."""
+        for port in self.client_ports:
+            if metrics(port).get("etcd_server_is_leader") == 1:
+                return f"127.0.0.1:{port}"
+        fail(f"{self.name} has no leader")
+
+    def wait_until_idle(self, seconds_max: int) -> None:
+        """Waits until the members together use less than a tenth of a core, so that they disturb no other cluster."""
+        def used() -> float:
+            return sum(metrics(port)["process_cpu_seconds_total"] for port in self.client_ports)
+        for _ in range(2 * seconds_max):
+            before = used()
+            time.sleep(0.5)
+            if used() - before < 0.05:
+                return
+        fail(f"{self.name} is still busy {seconds_max} s after its load")
+
     def wait_until_ready(self) -> None:
         """Every member answers, and knows a leader."""
         deadline = time.monotonic() + START_TIMEOUT
@@ -222,10 +239,17 @@ class Etcd(Cluster):
             self.program, "--name", f"n{n}", "--data-dir", os.path.join(self.directory, f"n{n}"),
             "--listen-client-urls", client, "--advertise-client-urls", client,
             "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-            "--initial-cluster", cluster, "--initial-cluster-state", "new",
+            "--initial-cluster", cluster,
             # Room for a long run: the default of 2 GiB would end it.
             "--quota-backend-bytes", str(8 << 30), "--log-level", "warn",
         ]
+
+
+class EtcdRef(Etcd):
+    """The etcd that `tools/etcd-ref/build` builds. It takes ports instead of URLs."""
+
+    def command(self, n: int) -> list[str]:
+        return [*super().command(n), "--client-port", str(self.client_ports[n]), "--peer-port", str(self.peer_ports[n])]
 
 
 def first_line(command: list[str]) -> str:

@@ -28,7 +28,7 @@ const FRAME_HEAD: usize = 9;
 const FRAME_BYTES_MAX: usize = 16_384;
 const READ_BYTES: usize = 256 * 1024;
 /// Maximum size of a response message, in bytes.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
+const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -466,12 +466,10 @@ impl<C> Connection<C> {
             self.out.extend_from_slice(&stream.received.to_be_bytes());
             stream.received = 0;
         }
-        let joined;
         let mut rest = data;
         if !stream.partial.is_empty() {
             stream.partial.extend_from_slice(data);
-            joined = std::mem::take(&mut stream.partial);
-            rest = &joined;
+            rest = &stream.partial;
         }
         while let Some((message, after)) = split_message(rest) {
             if stream.streamed || !stream.answered {
@@ -480,10 +478,16 @@ impl<C> Connection<C> {
             }
             rest = after;
         }
-        if rest.len() > MESSAGE_BYTES_MAX {
+        let (left, announced) = (rest.len(), rest.get(1..5).map_or(0, |length| 5 + word(length) as usize));
+        if announced > MESSAGE_BYTES_MAX {
             return Err(broken("a response message is too long"));
         }
-        stream.partial.extend_from_slice(rest);
+        // A message of many frames is copied only once.
+        match stream.partial.len() {
+            0 => stream.partial.extend_from_slice(&data[data.len() - left..]),
+            held => drop(stream.partial.drain(..held - left)),
+        }
+        stream.partial.reserve(announced.saturating_sub(left));
         if flags & END_STREAM != 0 {
             self.finish(id, handler);
         }

@@ -154,6 +154,12 @@ pub struct BenchArgs {
     /// Read the keys that an earlier run wrote, instead of writing all keys first
     #[arg(long)]
     no_fill: bool,
+    /// Number of times that each key is written before reads are measured
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "no_fill", value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    versions: u64,
+    /// Number of puts per call while the keys are written before reads are measured
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "no_fill", value_parser = clap::value_parser!(u64).range(1..=128))]
+    fill_puts: u64,
     /// Report the CPU time and memory of these processes, comma-separated
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pids: Vec<u32>,
@@ -269,7 +275,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         Mode::Get | Mode::Mixed | Mode::Range | Mode::Page | Mode::Count
     );
     if reads && !args.no_fill {
-        driver.fill()?;
+        driver.fill(args.fill_puts, args.versions)?;
     }
     let measured = driver.measure(args.warmup, Duration::from_secs(args.seconds), &args.pids);
     let load = driver.load;
@@ -460,12 +466,12 @@ struct Driver {
 }
 
 impl Driver {
-    /// Writes every key once.
-    fn fill(&mut self) -> Result<(), Failure> {
+    /// Writes every key `versions` times, with `puts` keys per call.
+    fn fill(&mut self, puts: u64, versions: u64) -> Result<(), Failure> {
         let mut more = true;
         while more || self.load.in_flight > 0 {
             self.turn(POLL_MAX, |load, connection| {
-                more = load.issue_fill(connection);
+                more = load.issue_fill(connection, puts, versions);
                 more
             });
             if let Some(text) = self.load.errors.texts().next() {

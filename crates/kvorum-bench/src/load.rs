@@ -126,7 +126,7 @@ pub struct Load {
     plan: Plan,
     random: fastrand::Rng,
     sequence: u64,
-    /// While the store is filled: the next key to write. After that, with `sequential`: the key of the last call.
+    /// While the store is filled: the number of puts so far. After that, with `sequential`: the key of the last call.
     fill_next: u64,
     /// The current time. The caller updates it before it starts calls, and before it handles responses.
     pub now: Instant,
@@ -188,7 +188,7 @@ impl Load {
         };
         match kind {
             Kind::Put => self.put(connection, key),
-            Kind::Txn => self.txn(connection, key),
+            Kind::Txn => self.txn(connection, key, self.plan.keys_written),
             Kind::Range => self.range(connection, key),
             Kind::Page | Kind::Count => self.list(connection, kind),
             Kind::LeaseKeepAlive if !self.leases.is_empty() => self.lease_keep_alive(connection),
@@ -196,13 +196,19 @@ impl Load {
         }
     }
 
-    /// Starts a put of the next key while the store is filled. Returns false if no key is left.
-    pub fn issue_fill(&mut self, connection: &mut Connection<Call>) -> bool {
-        if self.fill_next >= self.plan.key_space {
+    /// Starts a write of the next `puts` keys while the store is filled. Returns false once each key was written
+    /// `versions` times.
+    pub fn issue_fill(&mut self, connection: &mut Connection<Call>, puts: u64, versions: u64) -> bool {
+        if self.fill_next >= versions * self.plan.key_space {
             return false;
         }
-        self.put(connection, self.fill_next);
-        self.fill_next += 1;
+        let key = self.fill_next % self.plan.key_space;
+        let puts = puts.min(self.plan.key_space - key);
+        match puts {
+            1 => self.put(connection, key),
+            _ => self.txn(connection, key, puts),
+        }
+        self.fill_next += puts;
         true
     }
 
@@ -234,8 +240,7 @@ impl Load {
     }
 
     /// `TxnRequest { success: [RequestOp { request_put }, …] }`
-    fn txn(&mut self, connection: &mut Connection<Call>, key: u64) {
-        let puts = self.plan.keys_written;
+    fn txn(&mut self, connection: &mut Connection<Call>, key: u64, puts: u64) {
         let put_length = self.put_length();
         let call = self.begin(Kind::Txn, key, puts, self.acknowledged + 1);
         let op_length = 1 + varint_length(put_length as u64) + put_length;

@@ -36,12 +36,12 @@ pub fn is_value(value: &[u8], key: u64, size: usize) -> bool {
         return false;
     };
     let number = |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("eight bytes"));
+    let (words, tail) = rest.as_chunks::<8>();
+    let mut fill = fill(key, number(8));
     value.len() == size
         && number(0) == key
-        && rest
-            .chunks(8)
-            .zip(fill(key, number(8)))
-            .all(|(found, made)| found == &made[..found.len()])
+        && words.iter().zip(&mut fill).all(|(found, made)| *found == made)
+        && fill.next().is_some_and(|made| made.starts_with(tail))
 }
 
 const KEY_PREFIX: &[u8] = b"bench/";
@@ -57,6 +57,9 @@ pub fn push_key(out: &mut Vec<u8>, key: u64, size: usize) {
     for digit in out[start + KEY_PREFIX.len()..].iter_mut().rev() {
         *digit = b'0' + (rest % 10) as u8;
         rest /= 10;
+        if rest == 0 {
+            break;
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 // Command etcd-ref is the reference server: one member of unmodified etcd, embedded.
 //
 // It takes etcd's own flags, as far as embed.Config reads them by itself (quota-backend-bytes, max-txn-ops,
-// auth-token, unsafe-no-fsync and so on), and instead of etcd's URLs a port for clients and one for peers, both on
+// auth-token, initial-cluster and so on), and instead of etcd's URLs a port for clients and one for peers, both on
 // 127.0.0.1. It ends with SIGTERM, or, with --until-stdin-closes, with the process that started it.
 package main
 
@@ -44,7 +44,11 @@ func run() error {
 	client, peer := local(*clientPort), local(*peerPort)
 	config.ListenClientUrls, config.AdvertiseClientUrls = client, client
 	config.ListenPeerUrls, config.AdvertisePeerUrls = peer, peer
-	config.InitialCluster = config.InitialClusterFromName(config.Name)
+	isAlone := true
+	flags.Visit(func(given *flag.Flag) { isAlone = isAlone && given.Name != "initial-cluster" })
+	if isAlone {
+		config.InitialCluster = config.InitialClusterFromName(config.Name)
+	}
 
 	etcd, err := embed.StartEtcd(config)
 	if err != nil {

@@ -1,0 +1,74 @@
+"""The results of `bench/compare` as Markdown tables."""
+
+import statistics
+from collections.abc import Callable
+from typing import Any
+
+from suites import Row, Suite
+
+# What `kvorum bench --json` prints, and the counters that `bench/compare` adds.
+Result = dict[str, Any]
+# Results by side and row.
+Pair = dict[str, dict[str, Result]]
+Metric = Callable[[Result], float]
+
+RESTART = "serving again after kill -9"
+
+
+def number(value: float) -> str:
+    return f"{value:,.0f}" if value >= 99.5 else f"{value:.1f}" if value >= 9.95 else f"{value:.2f}"
+
+
+def latency_ms(row: Row, quantile: str) -> Metric:
+    return lambda result: result[row.kind]["latency_us"][quantile] / 1000
+
+
+def rate(result: Result) -> float:
+    return result["ops_per_second"]
+
+
+def members_cpu_us(result: Result) -> float:
+    return sum(server["cpu_us_per_op"] for server in result["servers"])
+
+
+def largest_rss_mib(result: Result) -> float:
+    return max(server["rss_bytes"] for server in result["servers"]) / (1 << 20)
+
+
+def line(*cells: str) -> str:
+    return f"| {' | '.join(cells)} |"
+
+
+def head(*cells: str) -> list[str]:
+    return [line(*cells), "|---" * len(cells) + "|"]
+
+
+def tables(suite: Suite, pairs: list[Pair]) -> str:
+    """A table of the ratios, and one of latencies and costs."""
+    sides = ("kvorum", suite.against)
+
+    def medians(name: str, metric: Metric) -> list[str]:
+        return [number(statistics.median(metric(pair[side][name]) for pair in pairs)) for side in sides]
+
+    def compared(name: str, metric: Metric, unit: str) -> str:
+        above, below = sides if unit == "/s" else reversed(sides)
+        ratios = [metric(pair[above][name]) / metric(pair[below][name]) for pair in pairs]
+        ratio = f"**{number(statistics.median(ratios))}** ({' '.join(map(number, ratios))})"
+        return line(name, *(median + unit for median in medians(name, metric)), ratio)
+
+    lines = head("", *sides, "times as fast (each pair)")
+    for row in suite.rows:
+        metric, unit = (latency_ms(row, "p50"), " ms") if row.by_latency else (rate, "/s")
+        lines.append(compared(row.name, metric, unit))
+    if suite.restarts:
+        lines.append(compared(RESTART, lambda result: result["seconds"], " s"))
+    lines += ["", *head(" / ".join(sides), "p50, ms", "p99", "p99.9", "CPU of members, µs", "of client", "memory, MiB")]
+    for row in suite.rows:
+        metrics: list[Metric] = [latency_ms(row, quantile) for quantile in ("p50", "p99", "p99_9")]
+        metrics += [members_cpu_us, lambda result: result["client_cpu_us_per_op"], largest_rss_mib]
+        lines.append(line(row.name, *(" / ".join(medians(row.name, metric)) for metric in metrics)))
+    if pairs[0]["kvorum"].get("puts", {}).get("written"):
+        written = medians("puts", lambda result: result["written"] / result["committed"])
+        batch = medians("puts", lambda result: suite.members * result["committed"] / result["fsyncs"])
+        lines += ["", f"Bytes written to disk per put: {' / '.join(written)}. Puts per fsync: {' / '.join(batch)}."]
+    return "\n".join(lines)
