@@ -20,7 +20,7 @@ pub type GrpcAnswering = Pin<Box<dyn Future<Output = Result<Response<Body>, Infa
 
 /// The method of a request that is not gRPC, as the audit log names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum HttpCall {
     /// A request to the JSON gateway: the names of the gRPC service and of the method that it calls.
     Method(&'static str, &'static str),
     /// A REST route: HTTP method and path. Parameters in the path are in braces, for example `/kv/{key}`.
@@ -52,7 +52,7 @@ impl Future for Routed {
                 answering
                     .as_mut()
                     .poll(context)
-                    .map_ok(|response| hold(touch_up(response, is_write)))
+                    .map_ok(|response| hold(normalize_error(response, is_write)))
             }
             Routed::Rest(answering) => answering.as_mut().poll(context).map(Ok),
             Routed::Done(response) => Poll::Ready(Ok(response.take().expect("polled after its end"))),
@@ -64,7 +64,7 @@ impl Future for Routed {
 /// error has no outcome yet, adds the outcome "not applied".
 ///
 /// Successful responses pass unchanged: they have the status in the trailers, not in the header.
-pub(crate) fn touch_up(mut response: Response<Body>, is_write: bool) -> Response<Body> {
+pub(crate) fn normalize_error(mut response: Response<Body>, is_write: bool) -> Response<Body> {
     if !response.headers().contains_key(Status::GRPC_STATUS) {
         return response;
     }

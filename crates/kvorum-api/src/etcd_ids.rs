@@ -19,10 +19,10 @@ pub fn etcd_member_id(peer_urls: &[String], token: &str, added_at_s: Option<u64>
 
 /// etcd's ID of a cluster: the first 8 bytes of a SHA-1. The hash covers the sorted IDs of the initial members, 8 bytes
 /// each, in big-endian byte order.
-pub fn etcd_cluster_id(founders: &[u64]) -> u64 {
-    let mut founders = founders.to_vec();
-    founders.sort_unstable();
-    let bytes: Vec<u8> = founders.iter().flat_map(|id| id.to_be_bytes()).collect();
+pub fn etcd_cluster_id(initial_members: &[u64]) -> u64 {
+    let mut initial_members = initial_members.to_vec();
+    initial_members.sort_unstable();
+    let bytes: Vec<u8> = initial_members.iter().flat_map(|id| id.to_be_bytes()).collect();
     first_8(&sha1::Sha1::digest(bytes))
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Caller, Command, CommandLimits, Envelope, Origin, SessionRef};
+use kvorum_model::{Caller, Command, CommandLimits, Origin, SessionRef, SizedCommand};
 use kvorum_mvcc::{Applied, AuthChange};
 use kvorum_node::{AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, Readiness};
 use kvorum_proto::Outcome;
@@ -22,7 +22,7 @@ use crate::local::LocalState;
 use crate::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
 use crate::options::AuthOptions;
 use crate::passwords::Passwords;
-use crate::pending::{Answer, Kind, Pending, Refusal};
+use crate::pending::{Answer, Kind, Pending};
 use crate::tokens::Tokens;
 
 /// The identity of this member. The header of each response contains the cluster ID and the member ID.
@@ -43,12 +43,16 @@ pub struct Identity {
 
 /// Metrics of the store that [`LocalState`] does not provide. The applier thread publishes them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StoreFigures {
+pub struct StoreMetrics {
     /// Size of the store on disk, in bytes.
     pub disk_bytes: u64,
     /// Number of open sessions.
     pub sessions: u64,
 }
+
+/// The former name of [`StoreMetrics`].
+#[deprecated = "use `StoreMetrics`"]
+pub type StoreFigures = StoreMetrics;
 
 /// Options of a [`ReplicaHandle`].
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +81,7 @@ struct Shared {
     submit: Arc<dyn Submit>,
     pending: Arc<Pending>,
     node: RwLock<Arc<NodeStatus>>,
-    figures: RwLock<StoreFigures>,
+    store_metrics: RwLock<StoreMetrics>,
     state: Arc<dyn LocalState>,
     tokens: Tokens,
     passwords: Passwords,
@@ -101,14 +105,14 @@ pub struct ReplicaPort(Arc<Shared>);
 
 /// Creates a handle and the port for the replica's threads.
 ///
-/// `mailbox` transports the callers' requests to the replica. `node`, `figures` and `state` are the values that the
+/// `mailbox` transports the callers' requests to the replica. `node`, `store_metrics` and `state` are the values that the
 /// member recovered at its start.
 pub fn replica_handle<X: Send + 'static>(
     identity: Identity,
     options: HandleOptions,
     mailbox: Arc<Mailbox<X>>,
     node: NodeStatus,
-    figures: StoreFigures,
+    store_metrics: StoreMetrics,
     state: Arc<dyn LocalState>,
 ) -> (ReplicaHandle, ReplicaPort) {
     let shared = Arc::new(Shared {
@@ -123,7 +127,7 @@ pub fn replica_handle<X: Send + 'static>(
         standing: watch::Sender::new((node.readiness, node.is_stranded)),
         is_ready: AtomicBool::new(node.readiness == Readiness::Ready),
         node: RwLock::new(Arc::new(node)),
-        figures: RwLock::new(figures),
+        store_metrics: RwLock::new(store_metrics),
         tokens: Tokens::new(options.auth.token_ttl),
         passwords: Passwords::new(options.auth.bcrypt_cost),
         state,
@@ -185,8 +189,18 @@ impl ReplicaPort {
     }
 
     /// Publishes the store's metrics. Called after changes and periodically.
-    pub fn publish_figures(&self, figures: StoreFigures) {
-        *self.0.figures.write().expect("no holder of the lock panics") = figures;
+    pub fn publish_store_metrics(&self, store_metrics: StoreMetrics) {
+        *self
+            .0
+            .store_metrics
+            .write()
+            .expect("no holder of the lock panics") = store_metrics;
+    }
+
+    /// The former name of [`Self::publish_store_metrics`].
+    #[deprecated = "use `publish_store_metrics`"]
+    pub fn publish_figures(&self, store_metrics: StoreMetrics) {
+        self.publish_store_metrics(store_metrics)
     }
 }
 
@@ -225,8 +239,14 @@ impl ReplicaHandle {
     }
 
     /// The store's last published metrics.
-    pub fn figures(&self) -> StoreFigures {
-        *self.0.figures.read().expect("no holder of the lock panics")
+    pub fn store_metrics(&self) -> StoreMetrics {
+        *self.0.store_metrics.read().expect("no holder of the lock panics")
+    }
+
+    /// The former name of [`Self::store_metrics`].
+    #[deprecated = "use `store_metrics`"]
+    pub fn figures(&self) -> StoreMetrics {
+        self.store_metrics()
     }
 
     /// The local state. For a linearizable read, wait for [`Self::read_barrier`] first.
@@ -337,8 +357,14 @@ impl ReplicaHandle {
         session: Option<SessionRef>,
         deadline: Instant,
     ) -> Result<Applied, WriteError> {
-        self.propose(&self.limits(), &command, caller.as_ref(), session, deadline)
-            .await
+        self.propose(
+            &self.limits(),
+            SizedCommand::new(&command),
+            caller.as_ref(),
+            session,
+            deadline,
+        )
+        .await
     }
 
     /// Like [`Self::write`], with other limits.
@@ -354,8 +380,14 @@ impl ReplicaHandle {
         session: Option<SessionRef>,
         deadline: Instant,
     ) -> Result<Applied, WriteError> {
-        self.propose(limits, &command, caller.as_ref(), session, deadline)
-            .await
+        self.propose(
+            limits,
+            SizedCommand::new(&command),
+            caller.as_ref(),
+            session,
+            deadline,
+        )
+        .await
     }
 
     /// Encodes a write, sends it to the replica, and waits for the result. Borrows the command, so that the caller can
@@ -363,20 +395,16 @@ impl ReplicaHandle {
     pub(crate) async fn propose(
         &self,
         limits: &CommandLimits,
-        command: &Command,
+        command: SizedCommand<'_>,
         caller: Option<&Caller>,
         session: Option<SessionRef>,
         deadline: Instant,
     ) -> Result<Applied, WriteError> {
         command.validate(limits).map_err(WriteError::Refused)?;
-        let wait = self
-            .0
-            .pending
-            .register(Kind::Write, deadline)
-            .map_err(|refusal| match refusal {
-                Refusal::Full => WriteError::Overloaded,
-                Refusal::Closed => WriteError::Stopped,
-            })?;
+        let wait =
+            self.0
+                .pending
+                .register(Kind::Write, deadline, WriteError::Overloaded, WriteError::Stopped)?;
         let Identity {
             member_id: member,
             boot,
@@ -389,7 +417,7 @@ impl ReplicaHandle {
         };
         let write = Write {
             seq: wait.id(),
-            command: Envelope::encode_unstamped(origin, session, caller, command),
+            command: command.encode_unstamped(origin, session, caller),
             deadline: earlier(deadline),
         };
         self.0
@@ -404,14 +432,10 @@ impl ReplicaHandle {
 
     /// Waits until a new view of [`Self::state`] shows every write that any member acknowledged before this call.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), ReadError> {
-        let wait = self
-            .0
-            .pending
-            .register(Kind::Read, deadline)
-            .map_err(|refusal| match refusal {
-                Refusal::Full => ReadError::Overloaded,
-                Refusal::Closed => ReadError::Stopped,
-            })?;
+        let wait =
+            self.0
+                .pending
+                .register(Kind::Read, deadline, ReadError::Overloaded, ReadError::Stopped)?;
         let read = Read {
             id: wait.id(),
             deadline: earlier(deadline),
@@ -430,14 +454,10 @@ impl ReplicaHandle {
         lease: i64,
         deadline: Instant,
     ) -> Result<LeaseAnswer, ReadError> {
-        let wait = self
-            .0
-            .pending
-            .register(Kind::Lease, deadline)
-            .map_err(|refusal| match refusal {
-                Refusal::Full => ReadError::Overloaded,
-                Refusal::Closed => ReadError::Stopped,
-            })?;
+        let wait =
+            self.0
+                .pending
+                .register(Kind::Lease, deadline, ReadError::Overloaded, ReadError::Stopped)?;
         let question = Lease {
             id: wait.id(),
             lease,
@@ -459,8 +479,7 @@ impl ReplicaHandle {
         let wait = self
             .0
             .pending
-            .register(Kind::Admin, deadline)
-            .map_err(|_| AdminError::Busy)?;
+            .register(Kind::Admin, deadline, AdminError::Busy, AdminError::Busy)?;
         let admin = Admin {
             id: wait.id(),
             request,

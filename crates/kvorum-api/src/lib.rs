@@ -6,6 +6,7 @@
 
 pub mod answering;
 pub mod audit;
+mod blocking;
 pub mod budget;
 pub mod context;
 pub mod errors;
@@ -33,6 +34,8 @@ pub mod write_budget;
 
 pub use join_token::JoinToken;
 pub use options::etcd as etcd_options;
-pub use options::{Address, Founder, OptionsError, ServeOptions, SurfaceOptions};
+pub use options::{Address, CompatOptions, InitialMember, OptionsError, ServeOptions};
+#[allow(deprecated)]
+pub use options::{Founder, SurfaceOptions};
 pub use shared::access::reads;
 pub use shared::{Core, access, delegation, joining, operations};

@@ -36,16 +36,20 @@ impl From<ReadError> for StateError {
 
 /// An answer, and the newest revision of the view that it was read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen<T> {
+pub struct AtRevision<T> {
     /// The newest revision of the view, even if the request reads an older one.
     pub revision: Revision,
     /// The answer.
     pub answer: T,
 }
 
+/// The former name of [`AtRevision`].
+#[deprecated = "use `AtRevision`"]
+pub type Seen<T> = AtRevision<T>;
+
 /// Properties of a view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct StateSummary {
     /// The newest revision.
     pub revision: Revision,
     /// The last compacted revision; 0 for none. Older revisions cannot be read.
@@ -60,6 +64,10 @@ pub struct Facts {
     pub digest: u128,
 }
 
+/// The former name of [`StateSummary`].
+#[deprecated = "use `StateSummary`"]
+pub type Facts = StateSummary;
+
 /// The frames of a snapshot, in order.
 pub trait SnapshotFrames: Send {
     /// The next frame; `None` after the last one.
@@ -72,17 +80,21 @@ pub trait SnapshotFrames: Send {
 /// its view open after the call. Methods that are not marked as cheap may read from the disk.
 pub trait LocalState: Send + Sync {
     /// Properties of the newest view; cheap.
-    fn facts(&self) -> Facts;
+    fn facts(&self) -> StateSummary;
 
     /// Reads a range. Fails if the answer takes more than `bytes_max` bytes of memory.
-    fn range(&self, request: &RangeRequest, bytes_max: usize) -> Result<Seen<RangeResponse>, StateError>;
+    fn range(
+        &self,
+        request: &RangeRequest,
+        bytes_max: usize,
+    ) -> Result<AtRevision<RangeResponse>, StateError>;
 
     /// The number of records that must be read to answer a request; cheap. `None` if only a walk over the store could
     /// determine this number.
     fn records_of(&self, request: &RangeRequest) -> Option<u64>;
 
     /// Runs a transaction that only reads. Fails if the answer takes more than `bytes_max` bytes of memory.
-    fn read_txn(&self, txn: &TxnRequest, bytes_max: usize) -> Result<Seen<TxnResponse>, StateError>;
+    fn read_txn(&self, txn: &TxnRequest, bytes_max: usize) -> Result<AtRevision<TxnResponse>, StateError>;
 
     /// Reads the first records of a range at a revision (0: the newest). Returns at most `records_max` records, and
     /// stops when they take `bytes_max` bytes. Returns at least one record if the range is not empty.
@@ -92,13 +104,13 @@ pub trait LocalState: Send + Sync {
         at: Revision,
         records_max: usize,
         bytes_max: usize,
-    ) -> Result<Seen<Page>, StateError>;
+    ) -> Result<AtRevision<Page>, StateError>;
 
     /// The keys of a lease, in order; `None` if there is no such lease.
-    fn lease_keys(&self, id: i64) -> Result<Seen<Option<Vec<Bytes>>>, StateError>;
+    fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, StateError>;
 
     /// All leases.
-    fn leases(&self) -> Result<Seen<Vec<LeaseRecord>>, StateError>;
+    fn leases(&self) -> Result<AtRevision<Vec<LeaseRecord>>, StateError>;
     /// The members, settings and alarms; cheap.
     fn cluster(&self) -> Arc<ClusterState>;
 
@@ -110,10 +122,10 @@ pub trait LocalState: Send + Sync {
     fn membership(&self) -> (Option<Configuration>, Arc<ClusterState>);
 
     /// etcd's hash of the keyspace up to a revision (0: the newest).
-    fn hash_kv(&self, revision: Revision) -> Result<Seen<KeyspaceHash>, StateError>;
+    fn hash_kv(&self, revision: Revision) -> Result<AtRevision<KeyspaceHash>, StateError>;
 
     /// A hash of the whole replicated state.
-    fn hash(&self) -> Result<Seen<u32>, StateError>;
+    fn hash(&self) -> Result<AtRevision<u32>, StateError>;
 
     /// A snapshot of the newest view. Dropping the snapshot closes the view.
     fn snapshot(&self) -> Box<dyn SnapshotFrames>;
@@ -123,13 +135,13 @@ pub trait LocalState: Send + Sync {
 fn on_view<S: Store, T>(
     reader: &Reader<S>,
     ask: impl Fn(&ReadView<S>) -> Result<T, ReadError>,
-) -> Result<Seen<T>, StateError> {
+) -> Result<AtRevision<T>, StateError> {
     let mut retries = 2;
     loop {
         let view = reader.view();
         match ask(&view) {
             Ok(answer) => {
-                return Ok(Seen {
+                return Ok(AtRevision {
                     revision: view.revision(),
                     answer,
                 });
@@ -144,7 +156,7 @@ fn on_view<S: Store, T>(
 fn on_sound_view<S: Store, T>(
     reader: &Reader<S>,
     ask: impl Fn(&ReadView<S>) -> Result<T, ReadError>,
-) -> Result<Seen<T>, StateError> {
+) -> Result<AtRevision<T>, StateError> {
     on_view(reader, |view| match view.has_alarm(Alarm::Corrupt) {
         true => Err(Error::Corrupt.into()),
         false => ask(view),
@@ -152,9 +164,9 @@ fn on_sound_view<S: Store, T>(
 }
 
 impl<S: Store> LocalState for Reader<S> {
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> StateSummary {
         let view = self.view();
-        Facts {
+        StateSummary {
             revision: view.revision(),
             compacted: view.compacted(),
             removed: view.removed(),
@@ -164,7 +176,11 @@ impl<S: Store> LocalState for Reader<S> {
         }
     }
 
-    fn range(&self, request: &RangeRequest, bytes_max: usize) -> Result<Seen<RangeResponse>, StateError> {
+    fn range(
+        &self,
+        request: &RangeRequest,
+        bytes_max: usize,
+    ) -> Result<AtRevision<RangeResponse>, StateError> {
         on_sound_view(self, |view| view.range_within(request, bytes_max))
     }
 
@@ -172,7 +188,7 @@ impl<S: Store> LocalState for Reader<S> {
         self.view().records_of(request)
     }
 
-    fn read_txn(&self, txn: &TxnRequest, bytes_max: usize) -> Result<Seen<TxnResponse>, StateError> {
+    fn read_txn(&self, txn: &TxnRequest, bytes_max: usize) -> Result<AtRevision<TxnResponse>, StateError> {
         on_sound_view(self, |view| view.txn(txn, bytes_max))
     }
 
@@ -182,18 +198,18 @@ impl<S: Store> LocalState for Reader<S> {
         at: Revision,
         records_max: usize,
         bytes_max: usize,
-    ) -> Result<Seen<Page>, StateError> {
+    ) -> Result<AtRevision<Page>, StateError> {
         on_sound_view(self, |view| view.page(range, at, records_max, bytes_max))
     }
 
-    fn lease_keys(&self, id: i64) -> Result<Seen<Option<Vec<Bytes>>>, StateError> {
+    fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, StateError> {
         on_sound_view(self, |view| match view.lease(id)? {
             Some(_) => view.lease_keys(id).map(Some),
             None => Ok(None),
         })
     }
 
-    fn leases(&self) -> Result<Seen<Vec<LeaseRecord>>, StateError> {
+    fn leases(&self) -> Result<AtRevision<Vec<LeaseRecord>>, StateError> {
         on_sound_view(self, ReadView::leases)
     }
 
@@ -210,11 +226,11 @@ impl<S: Store> LocalState for Reader<S> {
         (Configuration::decode(&view.configuration()).ok(), view.cluster())
     }
 
-    fn hash_kv(&self, revision: Revision) -> Result<Seen<KeyspaceHash>, StateError> {
+    fn hash_kv(&self, revision: Revision) -> Result<AtRevision<KeyspaceHash>, StateError> {
         on_view(self, |view| view.hash_kv(revision))
     }
 
-    fn hash(&self) -> Result<Seen<u32>, StateError> {
+    fn hash(&self) -> Result<AtRevision<u32>, StateError> {
         on_view(self, ReadView::hash)
     }
 

@@ -8,43 +8,18 @@
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Instant;
 
-use bytes::Bytes;
-use kvorum_node::{AdminRequest, LeaseAsk};
+use kvorum_node::{AdminRequest, LeaseCall, Proposal, ReadRequest};
 
 use crate::write_budget::WriteBudget;
 
 /// A write on its way to the replica.
-#[derive(Debug)]
-pub struct Write {
-    /// The ID under which the caller waits for the answer. `command` contains it, too, as `origin.seq`.
-    pub seq: u64,
-    /// The encoded [`Envelope`](kvorum_model::Envelope). The leader adds the time.
-    pub command: Bytes,
-    /// If no leader is known, the replica waits for one until this time.
-    pub deadline: Instant,
-}
+pub type Write = Proposal<Instant>;
 
 /// A linearizable read on its way to the replica.
-#[derive(Debug)]
-pub struct Read {
-    /// The ID under which the caller waits for the answer.
-    pub id: u64,
-    /// When the caller stops waiting.
-    pub deadline: Instant,
-}
+pub type Read = ReadRequest<Instant>;
 
 /// A renewal or query of a lease on its way to the replica.
-#[derive(Debug)]
-pub struct Lease {
-    /// The ID under which the caller waits for the answer.
-    pub id: u64,
-    /// The lease.
-    pub lease: i64,
-    /// Renewal or query.
-    pub ask: LeaseAsk,
-    /// When the caller stops waiting.
-    pub deadline: Instant,
-}
+pub type Lease = LeaseCall<Instant>;
 
 /// An administrator's request on its way to the replica.
 #[derive(Debug)]
@@ -172,14 +147,14 @@ impl<X> Mailbox<X> {
         assert!(into.is_empty(), "the last batch was not processed");
         let mut state = self.lock();
         while state.batch.is_empty() {
-            let patience = deadline.saturating_duration_since(Instant::now());
-            if patience.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 break;
             }
             state.asleep = true;
             state = self
                 .arrived
-                .wait_timeout(state, patience)
+                .wait_timeout(state, remaining)
                 .expect("no holder of the lock panics")
                 .0;
             state.asleep = false;
@@ -247,6 +222,8 @@ impl<X: Send> Submit for Mailbox<X> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use std::sync::Arc;
     use std::time::Duration;

@@ -22,7 +22,7 @@ use kvorum_raft::Role;
 use tonic::{Code, Status};
 
 pub use self::clients::ClientRequests;
-pub use self::peers::{PeerFigures, Peers, Transfers};
+pub use self::peers::{PeerMetrics, Peers, Transfers};
 use crate::handle::ReplicaHandle;
 
 /// A histogram of lease TTLs. As in etcd, the upper bounds of the buckets are powers of two, from 1 s to 2²³ s (97
@@ -204,8 +204,12 @@ const CODES: [&str; 17] = [
 /// The HTTP methods by which REST requests are counted. The last one stands for all other methods.
 const REST_METHODS: [&str; 4] = ["GET", "POST", "DELETE", "other"];
 
+/// The former name of [`PeerMetrics`].
+#[deprecated = "use `PeerMetrics`"]
+pub type PeerFigures = PeerMetrics;
+
 #[derive(Debug, Default)]
-struct MethodFigures {
+struct MethodMetrics {
     started: Counter,
     /// Messages received on streams of requests. Single requests are not counted here.
     received: Counter,
@@ -218,11 +222,11 @@ struct MethodFigures {
 
 /// The metrics of each method, in the order of [`Method::ALL`].
 #[derive(Debug)]
-struct PerMethod([MethodFigures; Method::ALL.len()]);
+struct PerMethod([MethodMetrics; Method::ALL.len()]);
 
 impl Default for PerMethod {
     fn default() -> Self {
-        PerMethod(std::array::from_fn(|_| MethodFigures::default()))
+        PerMethod(std::array::from_fn(|_| MethodMetrics::default()))
     }
 }
 
@@ -376,10 +380,10 @@ impl Metrics {
 
     /// Counts a call that ends now with this code.
     pub(crate) fn finish(&self, method: Method, started: Instant, code: Code) {
-        let figures = &self.methods.0[method as usize];
-        figures.handled[code as usize].add_one();
+        let metrics = &self.methods.0[method as usize];
+        metrics.handled[code as usize].add_one();
         let took = started.elapsed();
-        figures.durations[usize::from(code == Code::Ok)].observe(took);
+        metrics.durations[usize::from(code == Code::Ok)].observe(took);
         let (service, name, kind) = Method::ALL[method as usize];
         let slow = self.detail.slow_request;
         if !slow.is_zero() && took > slow && kind == "unary" {
@@ -487,17 +491,17 @@ impl Metrics {
             ]
         };
         let mut family = page.counter("grpc_server_started_total", "RPCs started on the server.");
-        for (name, figures) in rows() {
-            family.sample(&labels(name), figures.started.get());
+        for (name, metrics) in rows() {
+            family.sample(&labels(name), metrics.started.get());
         }
         let mut family = page.counter(
             "grpc_server_handled_total",
             "RPCs completed on the server, by code.",
         );
-        for (name, figures) in rows() {
+        for (name, metrics) in rows() {
             for (code, count) in CODES
                 .iter()
-                .zip(&figures.handled)
+                .zip(&metrics.handled)
                 .filter(|(_, count)| count.get() > 0)
             {
                 let [method, service, kind] = labels(name);
@@ -508,35 +512,35 @@ impl Metrics {
             "grpc_server_msg_received_total",
             "RPC messages received on the server.",
         );
-        for (name, figures) in rows() {
+        for (name, metrics) in rows() {
             // A method with a single request counts it in `started`. A method with a stream of requests counts all of
             // them in `received`.
             let calls = if name.2 == "bidi_stream" {
                 0
             } else {
-                figures.started.get()
+                metrics.started.get()
             };
-            family.sample(&labels(name), calls + figures.received.get());
+            family.sample(&labels(name), calls + metrics.received.get());
         }
         let mut family = page.counter("grpc_server_msg_sent_total", "RPC messages sent by the server.");
-        for (name, figures) in rows() {
+        for (name, metrics) in rows() {
             let answers = if name.2 == "unary" {
-                figures.handled[0].get()
+                metrics.handled[0].get()
             } else {
                 0
             };
-            family.sample(&labels(name), answers + figures.sent.get());
+            family.sample(&labels(name), answers + metrics.sent.get());
         }
         if self.detail.rpc_durations {
             let mut family =
                 page.histogram("grpc_server_handling_seconds", "Duration of RPCs on the server.");
-            for (name, figures) in rows().filter(|(_, figures)| figures.started.get() > 0) {
-                family.histograms(&labels(name), Bounds::Calls, &figures.durations);
+            for (name, metrics) in rows().filter(|(_, metrics)| metrics.started.get() > 0) {
+                family.histograms(&labels(name), Bounds::Calls, &metrics.durations);
             }
         }
         let mut family = page.histogram("kvorum_rest_handling_seconds", "Duration of REST requests.");
-        for (method, figures) in REST_METHODS.iter().zip(&self.rest) {
-            family.histogram(&[("method", method)], Bounds::Own, figures);
+        for (method, metrics) in REST_METHODS.iter().zip(&self.rest) {
+            family.histogram(&[("method", method)], Bounds::Own, metrics);
         }
     }
 
@@ -609,17 +613,17 @@ impl Metrics {
     }
 
     fn render_store(&self, page: &mut Exposition, handle: &ReplicaHandle) {
-        let (facts, figures) = (handle.state().facts(), handle.figures());
+        let (facts, store_metrics) = (handle.state().facts(), handle.store_metrics());
         page.gauge(
             "etcd_mvcc_db_total_size_in_bytes",
             "Size of the store on disk, in bytes.",
         )
-        .sample(&[], figures.disk_bytes);
+        .sample(&[], store_metrics.disk_bytes);
         page.gauge(
             "etcd_mvcc_db_total_size_in_use_in_bytes",
             "Size of the store in use, in bytes.",
         )
-        .sample(&[], figures.disk_bytes);
+        .sample(&[], store_metrics.disk_bytes);
         page.gauge("etcd_debugging_mvcc_keys_total", "Live keys.")
             .sample(&[], facts.keys);
         page.gauge("etcd_debugging_mvcc_current_revision", "Current revision.")
@@ -656,7 +660,7 @@ impl Metrics {
         page.gauge("kvorum_voters", "Voters in this member's configuration.")
             .sample(&[], handle.status().configuration.voters.len() as u64);
         page.gauge("kvorum_sessions", "Open sessions.")
-            .sample(&[], figures.sessions);
+            .sample(&[], store_metrics.sessions);
     }
 
     fn render_leases(&self, page: &mut Exposition, handle: &ReplicaHandle) {

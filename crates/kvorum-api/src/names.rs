@@ -39,43 +39,45 @@ pub fn state_name(status: &NodeStatus) -> &'static str {
     }
 }
 
-/// A member's name. If the member has not published one yet, the name of the initial member with this ID (`founders`),
+/// A member's name. If the member has not published one yet, the name of the initial member with this ID (`initial_members`),
 /// or else the ID.
-pub fn member_name(status: &NodeStatus, founders: &BTreeMap<u64, String>, id: u64) -> String {
-    name_of(status.cluster.members.get(&id), founders.get(&id), id)
+pub fn member_name(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, id: u64) -> String {
+    name_of(status.cluster.members.get(&id), initial_members.get(&id), id)
 }
 
-fn name_of(record: Option<&MemberRecord>, founder: Option<&String>, id: u64) -> String {
+fn name_of(record: Option<&MemberRecord>, initial_member: Option<&String>, id: u64) -> String {
     let said = record.map(|record| &record.name).filter(|name| !name.is_empty());
-    said.or(founder)
+    said.or(initial_member)
         .map_or_else(|| format!("{id:016x}"), String::clone)
 }
 
 /// A member's name and ID, for log and error messages: `a (00000000000000a1)`.
-pub fn member_label(status: &NodeStatus, founders: &BTreeMap<u64, String>, id: u64) -> String {
-    match member_name(status, founders, id) {
+pub fn member_label(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, id: u64) -> String {
+    match member_name(status, initial_members, id) {
         name if name == format!("{id:016x}") => name,
         name => format!("{name} ({id:016x})"),
     }
 }
 
 /// The leader's name; empty if no leader is known.
-pub fn leader_name(status: &NodeStatus, founders: &BTreeMap<u64, String>) -> String {
+pub fn leader_name(status: &NodeStatus, initial_members: &BTreeMap<u64, String>) -> String {
     if status.leader == 0 {
         String::new()
     } else {
-        member_name(status, founders, status.leader)
+        member_name(status, initial_members, status.leader)
     }
 }
 
 /// The names of all members except this one, in the order of their IDs.
-pub fn other_names(status: &NodeStatus, founders: &BTreeMap<u64, String>) -> Vec<String> {
+pub fn other_names(status: &NodeStatus, initial_members: &BTreeMap<u64, String>) -> Vec<String> {
     let others = status
         .configuration
         .members()
         .into_iter()
         .filter(|id| *id != status.id);
-    others.map(|id| member_name(status, founders, id)).collect()
+    others
+        .map(|id| member_name(status, initial_members, id))
+        .collect()
 }
 
 #[cfg(test)]
@@ -85,15 +87,15 @@ mod tests {
     /// An initial member that never starts does not publish its name. `/status` and `/health` must show the name from
     /// the options, not a hexadecimal ID.
     #[test]
-    fn the_settings_name_a_founder_that_has_not_said_its_name() {
+    fn initial_member_has_its_configured_name_until_it_publishes_one() {
         let record = |name: &str| MemberRecord {
             name: name.to_owned(),
             ..MemberRecord::default()
         };
-        let told = "told".to_owned();
-        assert_eq!(name_of(None, Some(&told), 0xa), "told");
-        assert_eq!(name_of(Some(&record("")), Some(&told), 0xa), "told");
-        assert_eq!(name_of(Some(&record("said")), Some(&told), 0xa), "said");
+        let configured = "told".to_owned();
+        assert_eq!(name_of(None, Some(&configured), 0xa), "told");
+        assert_eq!(name_of(Some(&record("")), Some(&configured), 0xa), "told");
+        assert_eq!(name_of(Some(&record("said")), Some(&configured), 0xa), "said");
         assert_eq!(name_of(None, None, 0xa), "000000000000000a", "the ID is used");
     }
 }

@@ -19,7 +19,6 @@ use kvorum_model::limits::KEY_BYTES_CEILING;
 pub use self::audit::{AuditOptions, OnAuditFailure};
 pub use self::auth_token::{AuthToken, JwtOptions, SignMethod};
 pub use self::memory::{MEMORY_BUDGET, MemoryParts};
-pub use crate::passwords::{BCRYPT_COST, BCRYPT_COST_MAX, BCRYPT_COST_MIN};
 
 use crate::join_token::JoinToken;
 pub use kvorum_mvcc::SkipEntry;
@@ -30,10 +29,19 @@ use self::etcd::EtcdOptions;
 /// Bytes by which a gRPC message may exceed the largest request. Larger messages are refused before they are read
 /// (etcd's `grpcOverheadBytes`).
 pub const WIRE_OVERHEAD_BYTES: usize = 512 * 1024;
+/// bcrypt's lowest cost. The cost is the binary logarithm of the number of rounds.
+pub const BCRYPT_COST_MIN: u32 = 4;
+/// bcrypt's highest cost.
+pub const BCRYPT_COST_MAX: u32 = 31;
+/// etcd's default cost of bcrypt.
+pub const BCRYPT_COST: u32 = 10;
 /// Maximum length of a member name and of a cluster token, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 /// Maximum number of initial members of a cluster.
-pub const FOUNDERS_MAX: usize = 31;
+pub const INITIAL_MEMBERS_MAX: usize = 31;
+/// The former name of [`INITIAL_MEMBERS_MAX`].
+#[deprecated = "use `INITIAL_MEMBERS_MAX`"]
+pub const FOUNDERS_MAX: usize = INITIAL_MEMBERS_MAX;
 /// Default time limit of a request, without the time for elections (etcd's).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lower limit of the option `election-timeout`. With a shorter timeout, scheduling delays alone would cause elections.
@@ -54,20 +62,24 @@ pub struct Quota {
 
 /// An initial member: its name and its peer address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Founder {
+pub struct InitialMember {
     /// The member's name. The member's ID is computed from its name and the cluster token.
     pub name: String,
     /// The member's peer address.
     pub address: Address,
 }
 
-impl fmt::Display for Founder {
+/// The former name of [`InitialMember`].
+#[deprecated = "use `InitialMember`"]
+pub type Founder = InitialMember;
+
+impl fmt::Display for InitialMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}", self.name, self.address)
     }
 }
 
-impl FromStr for Founder {
+impl FromStr for InitialMember {
     type Err = OptionsError;
 
     fn from_str(text: &str) -> Result<Self, OptionsError> {
@@ -75,7 +87,7 @@ impl FromStr for Founder {
             .split_once('=')
             .ok_or_else(|| OptionsError(format!("`{text}` is not a member; write name=host:port")))?;
         check_name("a member name", name.trim())?;
-        Ok(Founder {
+        Ok(InitialMember {
             name: name.trim().to_owned(),
             address: address.trim().parse()?,
         })
@@ -117,7 +129,7 @@ impl FromStr for LogOutput {
 
 /// Options of the APIs of other key-value stores that kvorum replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SurfaceOptions {
+pub struct CompatOptions {
     /// Origins of web pages that may call `/kv`, `/raft/info`, `/status` and etcd's JSON gateway; `*` for all. Pages of
     /// the cluster's own members are always allowed.
     pub cors: Vec<String>,
@@ -137,9 +149,13 @@ pub struct SurfaceOptions {
     pub keys_max: usize,
 }
 
-impl Default for SurfaceOptions {
+/// The former name of [`CompatOptions`].
+#[deprecated = "use `CompatOptions`"]
+pub type SurfaceOptions = CompatOptions;
+
+impl Default for CompatOptions {
     fn default() -> Self {
-        SurfaceOptions {
+        CompatOptions {
             cors: Vec::new(),
             open_join: false,
             health_as_etcd: false,
@@ -186,7 +202,7 @@ pub struct ServeOptions {
     pub cluster_token: String,
     /// The initial members, including this one; empty if this member creates a cluster alone. The list is used if the
     /// data directory is empty. Its peer addresses are also used later, until the replicated list of members is known.
-    pub initial_cluster: Vec<Founder>,
+    pub initial_cluster: Vec<InitialMember>,
     /// Addresses of initial members whose names are unknown. This member asks them for their names before it creates
     /// the cluster.
     pub unnamed_founders: Vec<Address>,
@@ -292,7 +308,7 @@ pub struct ServeOptions {
     /// Log entries that every member skips, because applying them makes each member stop.
     pub skip_entries: Vec<SkipEntry>,
     /// Options of the APIs of other key-value stores that kvorum replaces.
-    pub surfaces: SurfaceOptions,
+    pub surfaces: CompatOptions,
     /// Options of a member that replaces an etcd server.
     pub etcd: EtcdOptions,
     /// Options for logins.
@@ -357,7 +373,7 @@ impl Default for ServeOptions {
             cache_bytes: 128 * MIB,
             log_bytes_max: 256 * MIB,
             skip_entries: Vec::new(),
-            surfaces: SurfaceOptions::default(),
+            surfaces: CompatOptions::default(),
             etcd: EtcdOptions::default(),
             auth: AuthOptions::default(),
             auth_token: AuthToken::default(),
@@ -368,9 +384,9 @@ impl Default for ServeOptions {
 
 impl ServeOptions {
     /// The initial members, including this one: `initial_cluster`, or this member alone.
-    pub fn founders(&self) -> Vec<Founder> {
+    pub fn initial_members(&self) -> Vec<InitialMember> {
         match self.initial_cluster.is_empty() {
-            true => vec![Founder {
+            true => vec![InitialMember {
                 name: self.name.clone(),
                 address: self.peer_address(),
             }],
@@ -378,12 +394,18 @@ impl ServeOptions {
         }
     }
 
+    /// The former name of [`Self::initial_members`].
+    #[deprecated = "use `initial_members`"]
+    pub fn founders(&self) -> Vec<InitialMember> {
+        self.initial_members()
+    }
+
     /// The addresses of an initial member, in the order in which to try them.
-    pub fn founder_addresses(&self, founder: &Founder) -> Vec<String> {
-        let Address { host, port } = &founder.address;
-        let mut addresses = vec![founder.address.to_string()];
+    pub fn initial_member_addresses(&self, initial_member: &InitialMember) -> Vec<String> {
+        let Address { host, port } = &initial_member.address;
+        let mut addresses = vec![initial_member.address.to_string()];
         if let Some(identity) = &self.etcd.identity {
-            let urls = identity.urls(&founder.name).iter();
+            let urls = identity.urls(&initial_member.name).iter();
             let others = urls.filter_map(|url| {
                 let bare = url.strip_prefix("http://");
                 bare.or_else(|| url.strip_prefix("https://"))
@@ -402,11 +424,17 @@ impl ServeOptions {
         addresses
     }
 
+    /// The former name of [`Self::initial_member_addresses`].
+    #[deprecated = "use `initial_member_addresses`"]
+    pub fn founder_addresses(&self, initial_member: &InitialMember) -> Vec<String> {
+        self.initial_member_addresses(initial_member)
+    }
+
     /// Time limit of a request: `request_timeout`, or else five seconds plus two election timeouts.
     pub fn request_limit(&self) -> Duration {
         match self.request_timeout {
             Duration::ZERO => REQUEST_TIMEOUT + 2 * self.election_timeout,
-            told => told,
+            configured => configured,
         }
     }
 
@@ -524,33 +552,34 @@ impl ServeOptions {
 
     fn validate_cluster(&self) -> Result<(), OptionsError> {
         let cluster = &self.initial_cluster;
-        require(cluster.len() <= FOUNDERS_MAX, || {
+        require(cluster.len() <= INITIAL_MEMBERS_MAX, || {
             format!(
-                "initial-cluster names {} members; the limit is {FOUNDERS_MAX}",
+                "initial-cluster names {} members; the limit is {INITIAL_MEMBERS_MAX}",
                 cluster.len()
             )
         })?;
-        for (i, founder) in cluster.iter().enumerate() {
+        for (i, initial_member) in cluster.iter().enumerate() {
             for other in &cluster[..i] {
-                require(other.name != founder.name, || {
+                require(other.name != initial_member.name, || {
                     format!(
                         "initial-cluster names `{}` twice; give each member its own name",
-                        founder.name
+                        initial_member.name
                     )
                 })?;
-                require(other.address != founder.address, || {
+                require(other.address != initial_member.address, || {
                     format!(
                         "initial-cluster has the address {} for two members; give each member its own address",
-                        founder.address
+                        initial_member.address
                     )
                 })?;
             }
             require(
-                self.is_alone() || founder.address.port != 0 && !founder.address.is_unspecified(),
+                self.is_alone()
+                    || initial_member.address.port != 0 && !initial_member.address.is_unspecified(),
                 || {
                     format!(
                         "initial-cluster: peers cannot reach {}; write the address to which they connect",
-                        founder.address
+                        initial_member.address
                     )
                 },
             )?;
@@ -688,10 +717,10 @@ impl ServeOptions {
                 )
             },
         )?;
-        let patience = self.check_quorum;
-        require(patience.is_zero() || patience >= 2 * heartbeat, || {
+        let check_quorum = self.check_quorum;
+        require(check_quorum.is_zero() || check_quorum >= 2 * heartbeat, || {
             format!(
-                "check-quorum must be at least two heartbeat-intervals ({:?}); it is {patience:?}",
+                "check-quorum must be at least two heartbeat-intervals ({:?}); it is {check_quorum:?}",
                 2 * heartbeat
             )
         })
@@ -713,11 +742,11 @@ pub fn check_name(option: &str, name: &str) -> Result<(), OptionsError> {
     })
 }
 
-pub(crate) fn require(holds: bool, complaint: impl FnOnce() -> String) -> Result<(), OptionsError> {
+pub(crate) fn require(holds: bool, message: impl FnOnce() -> String) -> Result<(), OptionsError> {
     if holds {
         Ok(())
     } else {
-        Err(OptionsError(complaint()))
+        Err(OptionsError(message()))
     }
 }
 

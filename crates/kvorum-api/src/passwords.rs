@@ -9,14 +9,9 @@ use kvorum_proto::Outcome;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use super::reads::blocking;
+use crate::blocking::blocking;
+pub use crate::options::{BCRYPT_COST, BCRYPT_COST_MAX, BCRYPT_COST_MIN};
 
-/// bcrypt's lowest cost. The cost is the binary logarithm of the number of rounds.
-pub const BCRYPT_COST_MIN: u32 = 4;
-/// bcrypt's highest cost.
-pub const BCRYPT_COST_MAX: u32 = 31;
-/// etcd's default cost.
-pub const BCRYPT_COST: u32 = 10;
 /// Maximum length of a password in bytes. bcrypt would ignore all further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
 /// Maximum number of hashes that are computed at the same time. One hash takes about 50 ms of CPU time at the default
@@ -70,7 +65,7 @@ impl Passwords {
     }
 
     /// Whether a password matches a hash; `None` stands for an unknown user. Takes the same time for every result.
-    pub async fn fits(&self, password: String, hash: Option<Secret>) -> Result<bool, Status> {
+    pub async fn verify(&self, password: String, hash: Option<Secret>) -> Result<bool, Status> {
         let (cost, nobodys) = (self.cost, self.nobodys.clone());
         self.work(move || match hash {
             Some(hash) => {
@@ -87,6 +82,12 @@ impl Passwords {
         })
         .await
     }
+
+    /// The former name of [`Self::verify`].
+    #[deprecated = "use `verify`"]
+    pub async fn fits(&self, password: String, hash: Option<Secret>) -> Result<bool, Status> {
+        self.verify(password, hash).await
+    }
 }
 
 #[cfg(test)]
@@ -97,26 +98,29 @@ mod tests {
     #[tokio::test]
     async fn passwords_fit_their_hashes_and_no_others() {
         let passwords = Passwords::new(0);
-        let fits = async |password: &str, hash: &Secret| {
+        let verify = async |password: &str, hash: &Secret| {
             passwords
-                .fits(password.to_owned(), Some(hash.clone()))
+                .verify(password.to_owned(), Some(hash.clone()))
                 .await
                 .unwrap()
         };
         let longest = "x".repeat(PASSWORD_BYTES_MAX);
         for password in ["secret", "", "p\0q", &longest] {
             let hash = passwords.hash(password.to_owned()).await.unwrap();
-            assert!(fits(password, &hash).await, "{password:?}");
-            assert!(!fits("other", &hash).await);
-            assert!(!fits(&format!("{password}x"), &hash).await, "nothing is cut off");
+            assert!(verify(password, &hash).await, "{password:?}");
+            assert!(!verify("other", &hash).await);
+            assert!(
+                !verify(&format!("{password}x"), &hash).await,
+                "nothing is cut off"
+            );
             let again = passwords.hash(password.to_owned()).await.unwrap();
             assert_ne!(hash, again, "the salts differ");
         }
         let too_long = passwords.hash("x".repeat(PASSWORD_BYTES_MAX + 1)).await;
         assert_eq!(too_long.unwrap_err().code(), tonic::Code::InvalidArgument);
-        assert!(!passwords.fits(String::new(), None).await.unwrap());
+        assert!(!passwords.verify(String::new(), None).await.unwrap());
         for bad in ["", "nonsense", "$2a$10$short"] {
-            assert!(!fits("", &Secret(bad.into())).await);
+            assert!(!verify("", &Secret(bad.into())).await);
         }
     }
 
@@ -125,7 +129,7 @@ mod tests {
     async fn a_user_that_is_not_there_costs_as_much_as_the_others() {
         let passwords = Passwords::new(5);
         let users = passwords.hash("x".to_owned()).await.unwrap();
-        assert!(!passwords.fits("x".to_owned(), None).await.unwrap());
+        assert!(!passwords.verify("x".to_owned(), None).await.unwrap());
         let nobodys = passwords.nobodys.get().unwrap();
         // The first seven bytes are bcrypt's version and the cost.
         assert_eq!(&nobodys.as_bytes()[..7], &users.0[..7]);
@@ -155,7 +159,7 @@ mod tests {
         assert_eq!(passwords.places.available_permits(), 0);
         drop(unfinished);
         // Now the next hash can start.
-        assert!(!passwords.fits(String::new(), None).await.unwrap());
+        assert!(!passwords.verify(String::new(), None).await.unwrap());
     }
 
     /// The hash in this test is from Go's `bcrypt.GenerateFromPassword`, which etcd uses.
@@ -163,8 +167,8 @@ mod tests {
     async fn etcds_hashes_are_understood() {
         let hash = Secret("$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga".into());
         let passwords = Passwords::new(0);
-        let fits = async |password: &str| passwords.fits(password.to_owned(), Some(hash.clone())).await;
-        assert!(fits("allmine").await.unwrap());
-        assert!(!fits("allyours").await.unwrap());
+        let verify = async |password: &str| passwords.verify(password.to_owned(), Some(hash.clone())).await;
+        assert!(verify("allmine").await.unwrap());
+        assert!(!verify("allyours").await.unwrap());
     }
 }

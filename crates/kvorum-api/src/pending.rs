@@ -75,13 +75,6 @@ impl Kind {
     }
 }
 
-/// Why a caller was not registered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    Full,
-    Closed,
-}
-
 #[derive(Debug)]
 struct Slot {
     kind: Kind,
@@ -152,16 +145,25 @@ impl Pending {
     }
 
     /// Registers the calling task. The ID of its wait is unique in this process and never 0.
-    pub(crate) fn register(&self, kind: Kind, deadline: Instant) -> Result<Wait<'_>, Refusal> {
+    ///
+    /// # Errors
+    /// `full` if too many callers of this kind wait, `closed` after [`Self::close`].
+    pub(crate) fn register<E>(
+        &self,
+        kind: Kind,
+        deadline: Instant,
+        full: E,
+        closed: E,
+    ) -> Result<Wait<'_>, E> {
         let index = WORKER.get() % self.shards.len();
         let shard = &self.shards[index];
         let mut waiters = shard.waiters();
         if waiters.closed {
-            return Err(Refusal::Closed);
+            return Err(closed);
         }
         let count = &mut waiters.counts[kind as usize];
         if *count >= self.waits_max {
-            return Err(Refusal::Full);
+            return Err(full);
         }
         *count += 1;
         waiters.next += 1;
@@ -398,6 +400,10 @@ mod tests {
         Instant::now() + Duration::from_millis(millis)
     }
 
+    fn register(table: &Pending, kind: Kind, deadline: Instant) -> Result<Wait<'_>, &'static str> {
+        table.register(kind, deadline, "full", "closed")
+    }
+
     fn is_read(answer: &Answer, expected: Result<(), ReadError>) -> bool {
         matches!(answer, Answer::Read(result) if *result == expected)
     }
@@ -408,7 +414,7 @@ mod tests {
             let waits: Vec<_> = (0..9)
                 .map(|n| {
                     set_worker(n);
-                    table.register(Kind::Read, soon(60_000)).unwrap()
+                    register(&table, Kind::Read, soon(60_000)).unwrap()
                 })
                 .collect();
             let ids: Vec<u64> = waits.iter().map(Wait::id).collect();
@@ -432,7 +438,7 @@ mod tests {
         with_table(1, 100, async |table| {
             for _ in 0..2 {
                 let started = Instant::now();
-                let answer = table.register(Kind::Write, soon(30)).unwrap().await;
+                let answer = register(&table, Kind::Write, soon(30)).unwrap().await;
                 assert!(matches!(answer, Answer::Write(Err(WriteError::TimedOut))));
                 assert!(started.elapsed() >= Duration::from_millis(30));
                 // Without waiting callers, the dispatcher soon stops ticking.
@@ -448,14 +454,11 @@ mod tests {
     #[test]
     fn one_wait_more_than_allowed_is_refused_until_one_goes() {
         with_table(1, 2, async |table| {
-            let first = table.register(Kind::Read, soon(60_000)).unwrap();
-            let _second = table.register(Kind::Read, soon(60_000)).unwrap();
-            assert_eq!(
-                table.register(Kind::Read, soon(60_000)).err(),
-                Some(Refusal::Full)
-            );
+            let first = register(&table, Kind::Read, soon(60_000)).unwrap();
+            let _second = register(&table, Kind::Read, soon(60_000)).unwrap();
+            assert_eq!(register(&table, Kind::Read, soon(60_000)).err(), Some("full"));
             drop(first);
-            assert!(table.register(Kind::Read, soon(60_000)).is_ok());
+            assert!(register(&table, Kind::Read, soon(60_000)).is_ok());
         });
     }
 
@@ -463,9 +466,9 @@ mod tests {
     #[test]
     fn writes_leave_room_for_everything_else() {
         with_table(1, 1, async |table| {
-            let wait = |kind| table.register(kind, soon(60_000));
+            let wait = |kind| register(&table, kind, soon(60_000));
             let _write = wait(Kind::Write).unwrap();
-            assert_eq!(wait(Kind::Write).err(), Some(Refusal::Full));
+            assert_eq!(wait(Kind::Write).err(), Some("full"));
             let others = [Kind::Read, Kind::Lease, Kind::Admin].map(wait);
             assert!(others.iter().all(Result::is_ok));
         });
@@ -474,18 +477,15 @@ mod tests {
     #[test]
     fn after_the_close_nobody_waits() {
         with_table(2, 100, async |table| {
-            let write = table.register(Kind::Write, soon(60_000)).unwrap();
-            let admin = table.register(Kind::Admin, soon(60_000)).unwrap();
+            let write = register(&table, Kind::Write, soon(60_000)).unwrap();
+            let admin = register(&table, Kind::Admin, soon(60_000)).unwrap();
             table.close();
             assert!(matches!(
                 write.await,
                 Answer::Write(Err(WriteError::StoppedInFlight))
             ));
             assert!(matches!(admin.await, Answer::Admin(Err(AdminError::Unknown))));
-            assert_eq!(
-                table.register(Kind::Read, soon(60_000)).err(),
-                Some(Refusal::Closed)
-            );
+            assert_eq!(register(&table, Kind::Read, soon(60_000)).err(), Some("closed"));
         });
     }
 }

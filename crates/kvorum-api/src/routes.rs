@@ -19,8 +19,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
 
-use crate::answering::touch_up;
-pub use crate::answering::{Answering, Asked, GrpcAnswering, Routed};
+use crate::answering::normalize_error;
+pub use crate::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::audit::{self, Audit, RequestAudit};
 use crate::context::{requires_leader, timeout_of};
 use crate::errors::{ReadError, WriteError, not_by_learner};
@@ -91,6 +91,11 @@ impl<S> GeneratedService for S where
 {
 }
 
+// Not a type alias, because variants cannot be imported through one.
+/// The former name of [`HttpCall`].
+#[deprecated = "use `HttpCall`"]
+pub use HttpCall as Asked;
+
 /// Answers requests that are not gRPC.
 pub trait Rest: Send + Sync {
     /// Answers one request.
@@ -98,7 +103,7 @@ pub trait Rest: Send + Sync {
 
     /// The method that the audit log shows for a request with this HTTP method and path; `None` if the request is not
     /// recorded.
-    fn asked(&self, _method: &str, _path: &str) -> Option<Asked> {
+    fn asked(&self, _method: &str, _path: &str) -> Option<HttpCall> {
         None
     }
 }
@@ -130,7 +135,7 @@ impl<R: Rest> Rest for Only<R> {
         }
     }
 
-    fn asked(&self, method: &str, path: &str) -> Option<Asked> {
+    fn asked(&self, method: &str, path: &str) -> Option<HttpCall> {
         self.inner.asked(method, path)
     }
 }
@@ -238,7 +243,7 @@ impl Services {
         let audit = RequestAudit::of(request.extensions());
         let answering = self.answering(entry, request.map(Received::Within));
         Box::pin(async move {
-            let response = touch_up(answering.await?, is_write);
+            let response = normalize_error(answering.await?, is_write);
             audit.answered_within(&response);
             Ok(response)
         })

@@ -8,7 +8,7 @@ pub mod operations;
 
 use std::sync::Arc;
 
-use kvorum_model::{Alarm, Command, Error, Revision};
+use kvorum_model::{Alarm, Command, Error, Revision, SizedCommand};
 use kvorum_mvcc::Applied;
 use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::ResponseHeader;
@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::errors::{ReadError, WriteError, not_by_learner};
 use crate::handle::ReplicaHandle;
 use crate::metrics::{Method, Metrics, SLOW_READ_INDEX};
-use crate::options::SurfaceOptions;
+use crate::options::CompatOptions;
 pub use crate::options::WIRE_OVERHEAD_BYTES;
 use crate::write_budget::WriteBudget;
 
@@ -49,7 +49,7 @@ pub struct Core {
     /// When this member started.
     pub started: std::time::Instant,
     /// Options of the APIs of other key-value stores that kvorum replaces.
-    pub surfaces: Arc<SurfaceOptions>,
+    pub surfaces: Arc<CompatOptions>,
     /// Forwards a join request to the leader if another member leads.
     pub forward_join: ForwardJoin,
     /// Functions and options for operators' requests.
@@ -100,26 +100,27 @@ impl Core {
     /// the reason is in [`Applied::result`].
     pub async fn write(&self, context: &Context, command: Command) -> Result<Applied, WriteError> {
         context.audit.writes(&command);
-        let result = self.propose(context, &command).await;
+        let result = self.check_and_propose(context, &command).await;
         context.audit.wrote(&command, &result);
         result
     }
 
-    async fn propose(&self, context: &Context, command: &Command) -> Result<Applied, WriteError> {
+    async fn check_and_propose(&self, context: &Context, command: &Command) -> Result<Applied, WriteError> {
         context.check_leader_for_write(&self.handle)?;
         let limits = context.limits(&self.handle);
         let caller = self
             .permit_command(context, command)
             .await
             .map_err(WriteError::Refused)?;
-        if command.needs_space() && !self.has_room_for(|| command.encoded_len() + RECORD_OVERHEAD_BYTES) {
+        let sized = SizedCommand::new(command);
+        if command.needs_space() && !self.is_within_quota(sized.encoded_len() + RECORD_OVERHEAD_BYTES) {
             self.note_full();
             return Err(WriteError::Refused(Error::NoSpace));
         }
         let (session, deadline) = (context.session, context.deadline);
         let mut result = self
             .handle
-            .propose(&limits, command, caller.as_ref(), session, deadline)
+            .propose(&limits, sized, caller.as_ref(), session, deadline)
             .await;
         // This member checked the caller against an old state, so the state machine refused the command. Now this
         // member has applied the newer state, and repeats the check and the command. (This is not done for a command in
@@ -136,7 +137,7 @@ impl Core {
             if again != caller {
                 result = self
                     .handle
-                    .propose(&limits, command, again.as_ref(), session, deadline)
+                    .propose(&limits, sized, again.as_ref(), session, deadline)
                     .await;
             }
         }

@@ -31,7 +31,7 @@ const TOO_MANY_WATCHERS: &str = "kvorum: too many watchers on one stream; open a
 /// A request of a stream.
 #[derive(Debug)]
 enum Request {
-    Open(mpsc::Sender<Vec<WatchOutput>>, Arc<Gauge>),
+    Open(mpsc::Sender<Vec<WatchOutput>>, Arc<FlowControl>),
     Create(WatchRequest),
     /// The caller may not watch the range. Contains the error text.
     Refuse(String),
@@ -44,7 +44,7 @@ enum Request {
 
 /// Flow control between a stream and the hub's thread.
 #[derive(Debug)]
-struct Gauge {
+struct FlowControl {
     /// Whether the thread has answers for the stream, but the stream's channel is full.
     wants_ready: AtomicBool,
     /// Permits for further requests of the stream.
@@ -135,23 +135,23 @@ impl WatchHandle {
     pub fn open(&self) -> (StreamRequests, StreamAnswers) {
         let id = self.0.next_stream.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = mpsc::channel(1);
-        let gauge = Gauge {
+        let flow_control = FlowControl {
             wants_ready: AtomicBool::new(false),
             requests: Semaphore::new(STREAM_REQUESTS_MAX),
         };
-        let gauge = Arc::new(gauge);
-        self.0.request(id, Request::Open(sender, gauge.clone()));
+        let flow_control = Arc::new(flow_control);
+        self.0.request(id, Request::Open(sender, flow_control.clone()));
         let requests = StreamRequests {
             id,
             shared: self.0.clone(),
-            gauge: gauge.clone(),
+            flow_control: flow_control.clone(),
         };
         (
             requests,
             StreamAnswers {
                 id,
                 shared: self.0.clone(),
-                gauge,
+                flow_control,
                 receiver,
             },
         )
@@ -172,7 +172,7 @@ fn event_bytes(event: &Event) -> usize {
 pub struct StreamRequests {
     id: u64,
     shared: Arc<Shared>,
-    gauge: Arc<Gauge>,
+    flow_control: Arc<FlowControl>,
 }
 
 impl StreamRequests {
@@ -199,7 +199,7 @@ impl StreamRequests {
     /// Sends a request. Waits first while [`STREAM_REQUESTS_MAX`] requests of this stream are in progress.
     async fn send(&self, request: Request) {
         let permit = self
-            .gauge
+            .flow_control
             .requests
             .acquire()
             .await
@@ -214,7 +214,7 @@ impl StreamRequests {
 pub struct StreamAnswers {
     id: u64,
     shared: Arc<Shared>,
-    gauge: Arc<Gauge>,
+    flow_control: Arc<FlowControl>,
     receiver: mpsc::Receiver<Vec<WatchOutput>>,
 }
 
@@ -226,7 +226,7 @@ impl StreamAnswers {
     ) -> std::task::Poll<Option<Vec<WatchOutput>>> {
         let polled = self.receiver.poll_recv(context);
         if matches!(polled, std::task::Poll::Ready(Some(_)))
-            && self.gauge.wants_ready.swap(false, Ordering::AcqRel)
+            && self.flow_control.wants_ready.swap(false, Ordering::AcqRel)
         {
             self.shared.request(self.id, Request::Ready);
         }
@@ -245,7 +245,7 @@ impl Drop for StreamAnswers {
 struct Outlet {
     stream: StreamId,
     answers: mpsc::Sender<Vec<WatchOutput>>,
-    gauge: Arc<Gauge>,
+    flow_control: Arc<FlowControl>,
     /// When the watchers with `progress_notify` get their next progress notification.
     notify_at: Option<Instant>,
 }
@@ -322,7 +322,7 @@ impl<S: Store> WatchDriver<S> {
             for stream in ready {
                 self.move_output(stream);
             }
-            self.give_leave();
+            self.grant_permits();
             self.count();
             // This is checked after sending, because sending makes room for further events.
             goes_on = self.hub.can_catch_up();
@@ -363,7 +363,7 @@ impl<S: Store> WatchDriver<S> {
     }
 
     fn handle(&mut self, id: u64, request: Request) {
-        if let Request::Open(answers, gauge) = request {
+        if let Request::Open(answers, flow_control) = request {
             let stream = self.hub.open();
             self.by_stream.insert(stream, id);
             self.outlets.insert(
@@ -371,7 +371,7 @@ impl<S: Store> WatchDriver<S> {
                 Outlet {
                     stream,
                     answers,
-                    gauge,
+                    flow_control,
                     notify_at: None,
                 },
             );
@@ -422,10 +422,10 @@ impl<S: Store> WatchDriver<S> {
         let outlet = &self.outlets[&self.by_stream[&stream]];
         // The flag must be set before the attempt to send. If the stream empties its channel just after a failed
         // attempt, it sees the flag and sends `Ready`.
-        outlet.gauge.wants_ready.store(true, Ordering::Release);
+        outlet.flow_control.wants_ready.store(true, Ordering::Release);
         match outlet.answers.try_reserve() {
             Ok(place) => {
-                outlet.gauge.wants_ready.store(false, Ordering::Release);
+                outlet.flow_control.wants_ready.store(false, Ordering::Release);
                 place.send(self.hub.take(stream));
             }
             Err(mpsc::error::TrySendError::Full(())) => {}
@@ -436,14 +436,14 @@ impl<S: Store> WatchDriver<S> {
 
     /// Returns a permit to the stream for each handled request, so that it can send another request. While too much
     /// unsent data of the stream waits in the hub, its permits are held back.
-    fn give_leave(&mut self) {
+    fn grant_permits(&mut self) {
         let WatchDriver {
             owing, outlets, hub, ..
         } = self;
         owing.retain(|id| match outlets.get(id) {
             Some(outlet) if hub.is_full(outlet.stream) => true,
             Some(outlet) => {
-                outlet.gauge.requests.add_permits(1);
+                outlet.flow_control.requests.add_permits(1);
                 false
             }
             None => false,

@@ -478,7 +478,10 @@ impl<C> Connection<C> {
             }
             rest = after;
         }
-        let (left, announced) = (rest.len(), rest.get(1..5).map_or(0, |length| 5 + word(length) as usize));
+        let (left, announced) = (
+            rest.len(),
+            rest.get(1..5).map_or(0, |length| 5 + word(length) as usize),
+        );
         if announced > MESSAGE_BYTES_MAX {
             return Err(broken("a response message is too long"));
         }

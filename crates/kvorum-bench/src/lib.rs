@@ -7,6 +7,7 @@
 // The load generator reads the clock, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]
 
+mod errors;
 mod hpack;
 mod http2;
 mod load;
@@ -294,7 +295,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         }),
         kinds: kinds
             .into_iter()
-            .filter(|(_, figures)| figures.done > 0)
+            .filter(|(_, metrics)| metrics.done > 0)
             .collect(),
         in_each: (keys_of_call > 1).then_some(("keys", keys_of_call)),
         ops: load.writes.done * keys_written + load.reads.done * keys_read,
@@ -470,7 +471,7 @@ impl Driver {
     fn fill(&mut self, puts: u64, versions: u64) -> Result<(), Failure> {
         let mut more = true;
         while more || self.load.in_flight > 0 {
-            self.turn(POLL_MAX, |load, connection| {
+            self.poll_once(POLL_MAX, |load, connection| {
                 more = load.issue_fill(connection, puts, versions);
                 more
             });
@@ -500,7 +501,7 @@ impl Driver {
             if left.is_zero() {
                 return;
             }
-            self.turn(left.min(POLL_MAX), |load, connection| {
+            self.poll_once(left.min(POLL_MAX), |load, connection| {
                 load.issue(connection);
                 true
             });
@@ -511,7 +512,7 @@ impl Driver {
     fn drain(&mut self) {
         let end = Instant::now() + DRAIN_TIMEOUT;
         while self.load.in_flight > 0 && Instant::now() < end {
-            self.turn(POLL_MAX, |_, _| false);
+            self.poll_once(POLL_MAX, |_, _| false);
         }
         for slot in &mut self.slots {
             if let Some(connection) = slot.connection.take() {
@@ -522,7 +523,11 @@ impl Driver {
 
     /// One round of the event loop: starts calls up to the limit of each connection, sends them, waits, and handles responses.
     /// `issue` starts a call, or returns false if there is none to start.
-    fn turn(&mut self, at_most: Duration, mut issue: impl FnMut(&mut Load, &mut Connection<Call>) -> bool) {
+    fn poll_once(
+        &mut self,
+        at_most: Duration,
+        mut issue: impl FnMut(&mut Load, &mut Connection<Call>) -> bool,
+    ) {
         let load = &mut self.load;
         load.now = Instant::now();
         let mut issuing = true;

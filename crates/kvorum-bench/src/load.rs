@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
+use super::errors::Errors;
 use super::http2::{Connection, Handler};
 use super::message::{
     Field, Fields, delimited, header_revision, is_value, push_key, push_put, push_varint, put_length,
     varint_field, varint_length,
 };
-use super::report::Errors;
 
 /// The gRPC methods. The constants below are indexes into this list.
 pub const PATHS: [&str; 7] = [
@@ -95,22 +95,22 @@ pub struct Call {
     keys: u64,
     sent: Instant,
     /// The lowest revision that a correct response can have.
-    floor: i64,
-    complaint: Option<String>,
+    revision_min: i64,
+    check_error: Option<String>,
 }
 
 /// Metrics of one kind of call, or of watch events.
-pub struct Figures {
+pub struct CallMetrics {
     /// Number of calls with a correct response, or of correct events.
     pub done: u64,
     /// Latencies of these calls or events, in nanoseconds.
     pub latency: Histogram<u64>,
 }
 
-impl Figures {
+impl CallMetrics {
     pub fn new() -> Self {
         let latency = Histogram::new_with_bounds(1, 600_000_000_000, 3).expect("the bounds are legal");
-        Figures { done: 0, latency }
+        CallMetrics { done: 0, latency }
     }
 
     /// Adds a call or an event with this latency.
@@ -133,7 +133,7 @@ pub struct Load {
     /// The highest acknowledged revision.
     acknowledged: i64,
     /// For each key, its highest acknowledged revision.
-    floors: Vec<i64>,
+    revisions_min: Vec<i64>,
     base_revision: i64,
     /// IDs of the granted leases.
     leases: Vec<u64>,
@@ -141,8 +141,8 @@ pub struct Load {
     seen: Vec<u64>,
     /// True during the measurement. At other times, `writes` and `reads` do not change.
     pub counting: bool,
-    pub writes: Figures,
-    pub reads: Figures,
+    pub writes: CallMetrics,
+    pub reads: CallMetrics,
     /// Failed calls and wrong responses of the whole run, not only of the measurement.
     pub errors: Errors,
     /// Number of calls in flight.
@@ -159,13 +159,13 @@ impl Load {
             fill_next: 0,
             now,
             acknowledged: base_revision,
-            floors: vec![0; usize::try_from(plan.key_space).expect("the key space was checked")],
+            revisions_min: vec![0; usize::try_from(plan.key_space).expect("the key space was checked")],
             base_revision,
             leases: Vec::new(),
             seen: Vec::new(),
             counting: false,
-            writes: Figures::new(),
-            reads: Figures::new(),
+            writes: CallMetrics::new(),
+            reads: CallMetrics::new(),
             errors: Errors::default(),
             in_flight: 0,
             plan,
@@ -218,15 +218,15 @@ impl Load {
     }
 
     /// Creates the state of a call that starts now.
-    fn begin(&mut self, kind: Kind, key: u64, keys: u64, floor: i64) -> Call {
+    fn begin(&mut self, kind: Kind, key: u64, keys: u64, revision_min: i64) -> Call {
         self.in_flight += 1;
         Call {
             kind,
             key,
             keys,
             sent: self.now,
-            floor,
-            complaint: None,
+            revision_min,
+            check_error: None,
         }
     }
 
@@ -265,13 +265,13 @@ impl Load {
         let (key_size, serializable) = (self.plan.key_size, self.plan.serializable);
         let key_length = 1 + varint_length(key_size as u64) + key_size;
         let length = key_length * if keys > 1 { 2 } else { 1 } + if serializable { 2 } else { 0 };
-        let floor = if serializable {
+        let revision_min = if serializable {
             0
         } else {
-            let floors = &self.floors[key as usize..(key + keys) as usize];
-            floors.iter().copied().max().unwrap_or(0)
+            let revisions_min = &self.revisions_min[key as usize..(key + keys) as usize];
+            revisions_min.iter().copied().max().unwrap_or(0)
         };
-        let call = self.begin(Kind::Range, key, keys, floor);
+        let call = self.begin(Kind::Range, key, keys, revision_min);
         connection.call(RANGE, call, length, |out| {
             let mut push_field = |tag, key| {
                 out.push(tag);
@@ -332,10 +332,10 @@ impl Load {
 
     fn check_put(&mut self, call: &Call, message: &[u8]) -> Result<(), String> {
         let revision = header_revision(message)?;
-        if revision < call.floor {
+        if revision < call.revision_min {
             return Err(format!(
                 "a put got revision {revision} after revision {} was acknowledged",
-                call.floor - 1
+                call.revision_min - 1
             ));
         }
         let ahead = u64::try_from(revision - self.base_revision - 1).unwrap_or(u64::MAX);
@@ -355,8 +355,8 @@ impl Load {
         self.seen[word] |= bit;
         self.acknowledged = self.acknowledged.max(revision);
         for key in call.key..call.key + call.keys {
-            let floor = &mut self.floors[(key % self.plan.key_space) as usize];
-            *floor = (*floor).max(revision);
+            let revision_min = &mut self.revisions_min[(key % self.plan.key_space) as usize];
+            *revision_min = (*revision_min).max(revision);
         }
         Ok(())
     }
@@ -385,9 +385,9 @@ impl Load {
             0 => Err("a get found no record of a key that was written".to_owned()),
             records if records < call.keys => Err(format!("a range found {records} of {} keys", call.keys)),
             _ if revision <= 0 => Err("a get returned no revision".to_owned()),
-            _ if revision < call.floor => Err(format!(
+            _ if revision < call.revision_min => Err(format!(
                 "a stale read: a range returned revision {revision}, but one of its keys was already written at revision {}",
-                call.floor
+                call.revision_min
             )),
             _ => Ok(()),
         }
@@ -450,10 +450,10 @@ impl Load {
         if !is_value(value, number, self.plan.value_size) {
             return Err("a get returned a value that was never written to its key".to_owned());
         }
-        if call.keys == 1 && mod_revision < call.floor {
+        if call.keys == 1 && mod_revision < call.revision_min {
             return Err(format!(
                 "a stale read: a get returned revision {mod_revision} of a key that was already written at revision {}",
-                call.floor
+                call.revision_min
             ));
         }
         Ok(())
@@ -470,18 +470,18 @@ impl Handler<Call> for Load {
             Kind::LeaseGrant => self.check_lease_grant(message),
             Kind::LeaseKeepAlive => self.check_lease_keep_alive(call, message),
         };
-        call.complaint = checked.err();
+        call.check_error = checked.err();
     }
 
     fn end(&mut self, call: Call, outcome: Result<(), String>) {
         self.in_flight -= 1;
-        match outcome.and_then(|()| call.complaint.map_or(Ok(()), Err)) {
+        match outcome.and_then(|()| call.check_error.map_or(Ok(()), Err)) {
             Ok(()) if self.counting => {
-                let figures = match call.kind {
+                let metrics = match call.kind {
                     Kind::Put | Kind::Txn | Kind::LeaseGrant => &mut self.writes,
                     Kind::Range | Kind::Page | Kind::Count | Kind::LeaseKeepAlive => &mut self.reads,
                 };
-                figures.record(self.now.saturating_duration_since(call.sent));
+                metrics.record(self.now.saturating_duration_since(call.sent));
             }
             Ok(()) => {}
             Err(text) => self.errors.note(text),
@@ -513,14 +513,14 @@ mod tests {
         Load::new(plan, 100, 7, Instant::now())
     }
 
-    fn call(kind: Kind, key: u64, floor: i64) -> Call {
+    fn call(kind: Kind, key: u64, revision_min: i64) -> Call {
         Call {
             kind,
             key,
             keys: 1,
             sent: Instant::now(),
-            floor,
-            complaint: None,
+            revision_min,
+            check_error: None,
         }
     }
 
@@ -571,7 +571,7 @@ mod tests {
                 .unwrap_err()
                 .contains("malformed")
         );
-        assert_eq!((load.acknowledged, load.floors[1]), (103, 103));
+        assert_eq!((load.acknowledged, load.revisions_min[1]), (103, 103));
     }
 
     #[test]
@@ -585,7 +585,7 @@ mod tests {
         assert!(failed.contains("did not succeed"), "{failed}");
         let succeeded = [header(105), vec![0x10, 1]].concat();
         load.check_txn(&txn, &succeeded).unwrap();
-        let written: Vec<usize> = (0..10).filter(|key| load.floors[*key] == 105).collect();
+        let written: Vec<usize> = (0..10).filter(|key| load.revisions_min[*key] == 105).collect();
         assert_eq!(written, [0, 1, 8, 9]);
     }
 

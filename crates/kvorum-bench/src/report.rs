@@ -1,6 +1,5 @@
 //! The result of a run, as text or as one JSON object.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
@@ -8,39 +7,9 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::units::format_duration;
 use serde_json::{Value, json};
 
-use super::load::Figures;
+use super::errors::Errors;
+use super::load::CallMetrics;
 use super::process::{Usage, own_cpu, usage};
-
-/// Maximum number of different error texts in a report.
-const ERROR_TEXTS_MAX: usize = 16;
-
-/// Failed calls and wrong responses.
-#[derive(Default)]
-pub struct Errors {
-    count: u64,
-    /// The error texts, each with its count.
-    texts: BTreeMap<String, u64>,
-}
-
-impl Errors {
-    /// Adds an error.
-    pub fn note(&mut self, text: String) {
-        self.count += 1;
-        if self.texts.len() < ERROR_TEXTS_MAX || self.texts.contains_key(&text) {
-            *self.texts.entry(text).or_default() += 1;
-        }
-    }
-
-    /// True if there was no error.
-    pub fn is_empty(&self) -> bool {
-        self.count == 0
-    }
-
-    /// The different error texts.
-    pub fn texts(&self) -> impl Iterator<Item = &String> {
-        self.texts.keys()
-    }
-}
 
 /// A running measurement.
 pub struct Measuring {
@@ -85,7 +54,7 @@ pub struct Report<'a> {
     /// The parameters of the run, as a JSON object.
     pub setting: Value,
     /// Name and metrics of each kind of call or event.
-    pub kinds: Vec<(&'a str, &'a Figures)>,
+    pub kinds: Vec<(&'a str, &'a CallMetrics)>,
     /// Name and number of the items in each call, such as 10 `keys`; `None` if a call has only one.
     pub in_each: Option<(&'a str, u64)>,
     /// Number of operations, for the CPU time per operation. A transaction or a range counts once for each of its keys.
@@ -151,27 +120,27 @@ impl Report<'_> {
         line["client_cpu_seconds"] = json!(self.measured.client_cpu.as_secs_f64());
         line["client_cpu_us_per_op"] = json!(self.cpu_us_per_op(self.measured.client_cpu));
         line["servers"] = self.measured.servers.iter().map(server).collect();
-        for (kind, figures) in &self.kinds {
-            line[*kind] = figures_json(figures, self.seconds());
+        for (kind, metrics) in &self.kinds {
+            line[*kind] = metrics_json(metrics, self.seconds());
         }
         line
     }
 
     fn text(&self, out: &mut impl Write) -> Result<(), Failure> {
         let seconds = self.seconds();
-        for (kind, figures) in &self.kinds {
+        for (kind, metrics) in &self.kinds {
             let shown = |nanos: u64| format_duration(Duration::from_micros(nanos.div_ceil(1000)));
-            let at = |quantile: f64| shown(figures.latency.value_at_quantile(quantile));
+            let at = |quantile: f64| shown(metrics.latency.value_at_quantile(quantile));
             writeln!(
                 out,
                 "{}: {:.0}/s  p50 {}  p99 {}  p99.9 {}  max {}  ({} in {seconds:.1} s)",
                 kind.replace('_', " "),
-                figures.done as f64 / seconds,
+                metrics.done as f64 / seconds,
                 at(0.5),
                 at(0.99),
                 at(0.999),
-                shown(figures.latency.max()),
-                figures.done,
+                shown(metrics.latency.max()),
+                metrics.done,
             )?;
         }
         if let Some((what, each)) = self.in_each {
@@ -197,19 +166,19 @@ impl Report<'_> {
     }
 }
 
-fn figures_json(figures: &Figures, seconds: f64) -> Value {
+fn metrics_json(metrics: &CallMetrics, seconds: f64) -> Value {
     let micros = |nanos: u64| nanos as f64 / 1000.0;
-    let at = |quantile: f64| micros(figures.latency.value_at_quantile(quantile));
+    let at = |quantile: f64| micros(metrics.latency.value_at_quantile(quantile));
     json!({
-        "ops": figures.done,
-        "ops_per_second": figures.done as f64 / seconds,
+        "ops": metrics.done,
+        "ops_per_second": metrics.done as f64 / seconds,
         "latency_us": {
-            "mean": figures.latency.mean() / 1000.0,
+            "mean": metrics.latency.mean() / 1000.0,
             "p50": at(0.5),
             "p90": at(0.9),
             "p99": at(0.99),
             "p99_9": at(0.999),
-            "max": micros(figures.latency.max()),
+            "max": micros(metrics.latency.max()),
         },
     })
 }

@@ -9,13 +9,14 @@ use std::time::{Duration, Instant};
 use kvorum_cli::failure::{self, Failure};
 use serde_json::json;
 
+use super::errors::Errors;
 use super::http2::{Connection, Handler};
-use super::load::{Figures, PUT, WATCH};
+use super::load::{CallMetrics, PUT, WATCH};
 use super::message::{
     Field, Fields, VALUE_HEAD, header_revision, is_value, push_key, push_put, push_varint, put_length,
     varint_field,
 };
-use super::report::{Errors, Measuring, Report};
+use super::report::{Measuring, Report};
 use super::{Access, BenchArgs, DRAIN_TIMEOUT, POLL_MAX, await_answers};
 
 /// Time limit for the creation of all watchers.
@@ -52,8 +53,8 @@ struct Fan {
     counted_from: usize,
     counted_end: usize,
     puts_under_way: usize,
-    puts: Figures,
-    events: Figures,
+    puts: CallMetrics,
+    events: CallMetrics,
     now: Instant,
     errors: Errors,
 }
@@ -188,7 +189,7 @@ struct Driver {
 
 impl Driver {
     /// One round of the event loop: sends requests, waits for data or for `at_most`, and handles responses.
-    fn turn(&mut self, at_most: Duration) -> Result<(), Failure> {
+    fn poll_once(&mut self, at_most: Duration) -> Result<(), Failure> {
         let lost = |error: std::io::Error| {
             Failure::error(format!(
                 "the run is invalid, because a connection was lost: {}",
@@ -224,7 +225,7 @@ impl Driver {
             if Instant::now() > end {
                 return Err(Failure::error("not all watchers were created in time"));
             }
-            self.turn(POLL_MAX)?;
+            self.poll_once(POLL_MAX)?;
         }
         Ok(())
     }
@@ -243,7 +244,7 @@ impl Driver {
                 }
                 self.put(next);
             };
-            self.turn(next.min(end).saturating_duration_since(now).min(POLL_MAX))?;
+            self.poll_once(next.min(end).saturating_duration_since(now).min(POLL_MAX))?;
         }
     }
 
@@ -306,8 +307,8 @@ pub fn run(args: &BenchArgs, access: &Access) -> Result<(), Failure> {
             counted_from: usize::MAX,
             counted_end: usize::MAX,
             puts_under_way: 0,
-            puts: Figures::new(),
-            events: Figures::new(),
+            puts: CallMetrics::new(),
+            events: CallMetrics::new(),
             now: Instant::now(),
             errors: Errors::default(),
         },
@@ -323,7 +324,7 @@ pub fn run(args: &BenchArgs, access: &Access) -> Result<(), Failure> {
     let measured = measuring.end();
     let end = Instant::now() + DRAIN_TIMEOUT;
     while !driver.fan.is_complete() && Instant::now() < end {
-        driver.turn(POLL_MAX)?;
+        driver.poll_once(POLL_MAX)?;
     }
     drop(stalled);
     let mut fan = driver.fan;
@@ -380,8 +381,8 @@ mod tests {
             counted_from: 0,
             counted_end: usize::MAX,
             puts_under_way: 0,
-            puts: Figures::new(),
-            events: Figures::new(),
+            puts: CallMetrics::new(),
+            events: CallMetrics::new(),
             now,
             errors: Errors::default(),
         }

@@ -11,7 +11,7 @@ use crate::password::{UserArg, parse_user};
 use crate::units::{format_duration, parse_duration};
 
 /// After this time without a response, the command prints why it waits.
-const PATIENCE: Duration = Duration::from_secs(1);
+const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// Output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -167,13 +167,13 @@ impl ClientArgs {
 /// Once per outage, prints to standard error why the command waits and for how long it retries. Runs until the command
 /// ends.
 async fn tell_why_it_waits(client: Client, timeout: Duration) {
-    let mut told = None;
+    let mut reported = None;
     loop {
-        tokio::time::sleep(PATIENCE / 10).await;
+        tokio::time::sleep(NOTICE_DELAY / 10).await;
         match client.trouble() {
-            None => told = None,
-            Some(trouble) if told != Some(trouble.since) && trouble.since.elapsed() >= PATIENCE => {
-                told = Some(trouble.since);
+            None => reported = None,
+            Some(trouble) if reported != Some(trouble.since) && trouble.since.elapsed() >= NOTICE_DELAY => {
+                reported = Some(trouble.since);
                 let timeout = format_duration(timeout);
                 eprintln!("no answer yet: {}; retrying for up to {timeout}", trouble.message);
             }

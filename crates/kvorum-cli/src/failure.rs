@@ -101,8 +101,14 @@ impl Failure {
     }
 
     /// True if no member responded in time.
-    pub fn is_silence(&self) -> bool {
+    pub fn is_timeout(&self) -> bool {
         matches!(self.code, Code::Unavailable | Code::Unknown) && !self.message.is_empty()
+    }
+
+    /// The former name of [`Self::is_timeout`].
+    #[deprecated = "use `is_timeout`"]
+    pub fn is_silence(&self) -> bool {
+        self.is_timeout()
     }
 
     /// True if a write may have been applied.
@@ -196,7 +202,7 @@ fn advice_on(words: &str) -> Option<&'static str> {
 }
 
 /// Converts a server's error text for users: removes technical prefixes, and names `--user` instead of the API's token.
-pub fn plain_words(message: &str) -> &str {
+pub fn user_message(message: &str) -> &str {
     if message.contains("authentication is on; send a token") {
         return "authentication is enabled: use --user NAME";
     }
@@ -207,6 +213,12 @@ pub fn plain_words(message: &str) -> &str {
     };
     // Keep the prefix `etcdserver:`, which users know.
     message.strip_prefix("kvorum: ").unwrap_or(message)
+}
+
+/// The former name of [`user_message`].
+#[deprecated = "use `user_message`"]
+pub fn plain_words(message: &str) -> &str {
+    user_message(message)
 }
 
 impl From<Error> for Failure {
@@ -227,7 +239,7 @@ impl From<Error> for Failure {
                 None => Failure::error(format!("the server does not support this command: {message}")),
             },
             Error::Rejected { .. } => {
-                let message = plain_words(&message);
+                let message = user_message(&message);
                 let advice = advice_on(message);
                 match advice {
                     Some(advice) => Failure::error(message).advise(advice),

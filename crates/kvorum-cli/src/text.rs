@@ -107,7 +107,7 @@ pub fn code(c: char) -> String {
 
 /// A suffix for the error about a malformed file: names the first invisible character, which may be the cause. Empty if the
 /// file has none.
-pub fn suspicion(text: &str) -> String {
+pub fn invisible_character_hint(text: &str) -> String {
     // Ignore tabs: they are normal indentation, and the parsers report misplaced ones.
     let lines = text.lines().map(|line| line.replace('\t', " ")).enumerate();
     let found = lines
@@ -116,6 +116,12 @@ pub fn suspicion(text: &str) -> String {
     found.map_or(String::new(), |(line, c)| {
         format!("; line {line} has the invisible character {}", code(c))
     })
+}
+
+/// The former name of [`invisible_character_hint`].
+#[deprecated = "use `invisible_character_hint`"]
+pub fn suspicion(text: &str) -> String {
+    invisible_character_hint(text)
 }
 
 /// If `word` has an invisible or non-ASCII character: the known name that it looks like, and the character. `None` if it has
@@ -250,9 +256,9 @@ mod tests {
 
     #[test]
     fn a_suspicious_line_is_named() {
-        assert_eq!(suspicion("a: 1\n\tb: Zoë\n"), "");
+        assert_eq!(invisible_character_hint("a: 1\n\tb: Zoë\n"), "");
         assert_eq!(
-            suspicion("a: 1\nb:\u{a0}2\n"),
+            invisible_character_hint("a: 1\nb:\u{a0}2\n"),
             "; line 2 has the invisible character U+00A0"
         );
     }

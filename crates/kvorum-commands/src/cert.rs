@@ -36,11 +36,11 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 )]
 pub struct CertArgs {
     #[command(subcommand)]
-    what: What,
+    what: CertCommand,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum CertCommand {
     /// Create a certificate for a member
     Member {
         /// Name of the member
@@ -79,7 +79,7 @@ struct Files {
 /// The certificate or its key exists and `--replace` is not set, or a file cannot be written.
 pub fn run(args: &CertArgs) -> Result<(), Failure> {
     let made = match &args.what {
-        What::Member { name, host, files } => {
+        CertCommand::Member { name, host, files } => {
             if host.is_empty() {
                 eprintln!(
                     "the certificate is valid on this machine only; add other host names with --host HOST,..."
@@ -87,7 +87,7 @@ pub fn run(args: &CertArgs) -> Result<(), Failure> {
             }
             create(files, name, of_member(host)?)?
         }
-        What::Client { user, files } => {
+        CertCommand::Client { user, files } => {
             let mut params = CertificateParams::default();
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
             create(files, user, params)?

@@ -7,7 +7,7 @@ use kvorum_cli::args::ClientArgs;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::output;
 
-use crate::Working;
+use crate::CommandFuture;
 
 /// The commands of this crate.
 #[derive(Subcommand)]
@@ -109,8 +109,8 @@ pub fn run(command: Command) -> Result<(), Failure> {
 
 /// Runs a client command.
 fn client(args: ClientArgs, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    // Boxed, so that `block_on` and `explained` are compiled once, not for each command.
-    block_on(crate::explained(args, Box::pin(command)))
+    // Boxed, so that `block_on` and `run_with_diagnosis` are compiled once, not for each command.
+    block_on(crate::diagnosis::run_with_diagnosis(args, Box::pin(command)))
 }
 
 /// Runs a command that acts as a server, such as `ui`. A background thread writes its output, so that a slow reader of the
@@ -127,7 +127,7 @@ fn cannot_start(error: std::io::Error) -> Failure {
 
 /// Runs a command on a runtime with a single thread.
 pub fn block_on(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let work: Working<'_> = Box::pin(work);
+    let work: CommandFuture<'_> = Box::pin(work);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -35,7 +35,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between attempts to revoke a lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Time after SIGTERM until a command is killed.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `lock`.
 #[derive(Args)]
@@ -136,11 +136,11 @@ impl Lease {
     async fn end(self, result: Result<(), Failure>) -> Result<(), Failure> {
         // Others may wait for the lock, so retry for `TIMEOUT`, even if `--timeout` is shorter. If the command failed because
         // no server responded, try only once.
-        let patience = match &result {
-            Err(failure) if failure.is_silence() => Duration::ZERO,
+        let retry_for = match &result {
+            Err(failure) if failure.is_timeout() => Duration::ZERO,
             _ => TIMEOUT,
         };
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + retry_for;
         let ended = loop {
             match self.client.lease_revoke(self.id).await {
                 Ok(_) => break Ok(()),
@@ -185,14 +185,14 @@ impl Interruption {
 }
 
 /// The time limit for acquiring a lock or winning an election.
-struct Patience {
+struct AcquireTimeout {
     started: Instant,
     at_most: Option<Duration>,
 }
 
-impl Patience {
+impl AcquireTimeout {
     fn start(at_most: Option<Duration>) -> Self {
-        Patience {
+        AcquireTimeout {
             started: Instant::now(),
             at_most,
         }
@@ -247,7 +247,7 @@ pub async fn lock(args: LockArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     let json = args.client.json();
     let name = bytes(args.name);
-    let patience = Patience::start(args.client.timeout);
+    let acquire_timeout = AcquireTimeout::start(args.client.timeout);
     let mut interruption = Interruption::listen()?;
     let mut lease = tokio::select! {
         granted = Lease::grant(&client, args.ttl) => granted?,
@@ -258,7 +258,7 @@ pub async fn lock(args: LockArgs) -> Result<(), Failure> {
         tokio::select! {
             held = client.lock(name.clone(), id) => Ok(held?),
             () = interruption.wait() => Err(interrupted()),
-            failure = patience.end(&client, ["lock", "acquired"], &name, id) => Err(failure),
+            failure = acquire_timeout.end(&client, ["lock", "acquired"], &name, id) => Err(failure),
         }
     };
     let result = match lease
@@ -342,7 +342,7 @@ async fn run(
             () = interruption.wait() => {}
         }
         // Ctrl-C in a terminal also reaches the command. A signal sent only to this process does not, so send SIGTERM.
-        tell(pid, Signal::TERM);
+        send_signal(pid, Signal::TERM);
         child.wait().await
     };
     let ended = tokio::select! {
@@ -370,7 +370,7 @@ fn exit_code(status: ExitStatus) -> u8 {
     u8::try_from(code).unwrap_or(1)
 }
 
-fn tell(pid: Option<u32>, signal: Signal) {
+fn send_signal(pid: Option<u32>, signal: Signal) {
     let pid = pid
         .and_then(|pid| i32::try_from(pid).ok())
         .and_then(Pid::from_raw);
@@ -381,8 +381,8 @@ fn tell(pid: Option<u32>, signal: Signal) {
 }
 
 async fn stop(child: &mut Child) {
-    tell(child.id(), Signal::TERM);
-    if timeout(STOP_PATIENCE, child.wait()).await.is_err() {
+    send_signal(child.id(), Signal::TERM);
+    if timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
         // This fails only if the process has ended.
         let _ = child.kill().await;
     }
@@ -396,7 +396,7 @@ pub async fn elect(args: ElectArgs) -> Result<(), Failure> {
     let Some(value) = args.value.map(bytes) else {
         return listen(&client, name, json).await;
     };
-    let patience = Patience::start(args.client.timeout);
+    let acquire_timeout = AcquireTimeout::start(args.client.timeout);
     let mut interruption = Interruption::listen()?;
     let mut lease = tokio::select! {
         granted = Lease::grant(&client, args.ttl) => granted?,
@@ -407,7 +407,7 @@ pub async fn elect(args: ElectArgs) -> Result<(), Failure> {
         let won = tokio::select! {
             won = client.campaign(name.clone(), id, value.clone()) => won?,
             () = interruption.wait() => return Ok(()),
-            failure = patience.end(&client, ["election", "won"], &name, id) => return Err(failure),
+            failure = acquire_timeout.end(&client, ["election", "won"], &name, id) => return Err(failure),
         };
         let leader = won.leader.unwrap_or_default();
         let record = client.get(leader.key).await?;

@@ -9,7 +9,7 @@ use kvorum_cli::units::{format_duration, parse_duration};
 use kvorum_client::proto::v1;
 use serde_json::{Value, json};
 
-use crate::member::{id as hex, is_secure, tls_flags};
+use crate::member_text::{id as hex, is_secure, tls_flags};
 use crate::table::aligned;
 use crate::{ClientArgs, LONG_TIMEOUT, Output};
 

@@ -143,7 +143,7 @@ async fn keep_alive(
     loop {
         let renewed = client.lease_keep_alive(id).await?;
         if renewed.ttl <= 0 {
-            return Err(gone(id));
+            return Err(lease_not_found(id));
         }
         match json {
             true => out.json(&json!({"id": hex(id), "ttl": renewed.ttl}))?,
@@ -161,7 +161,7 @@ async fn keep_alive(
 async fn ttl(client: &Client, out: &mut Output, json: bool, id: i64, with_keys: bool) -> Result<(), Failure> {
     let lease = client.lease_time_to_live(id, with_keys).await?;
     if lease.ttl < 0 {
-        return Err(gone(id));
+        return Err(lease_not_found(id));
     }
     if json {
         let mut line = json!({"id": hex(id), "ttl": lease.ttl, "granted_ttl": lease.granted_ttl});
@@ -186,7 +186,7 @@ async fn ttl(client: &Client, out: &mut Output, json: bool, id: i64, with_keys: 
     lease.keys.iter().try_for_each(|key| out.line(key))
 }
 
-fn gone(id: i64) -> Failure {
+fn lease_not_found(id: i64) -> Failure {
     Failure::error(format!(
         "lease {} not found: it has ended or never existed",
         hex(id)

@@ -13,6 +13,7 @@ pub mod auth;
 pub mod cert;
 mod command;
 pub mod concurrency;
+mod diagnosis;
 pub mod etcdctl;
 pub mod export;
 pub mod history;
@@ -21,6 +22,7 @@ pub mod join_token;
 pub mod kv;
 pub mod lease;
 pub mod member;
+mod member_text;
 pub mod new_file;
 pub mod record;
 pub mod send;
@@ -35,42 +37,17 @@ pub mod upkeep;
 pub mod watch;
 
 pub use command::{Command, block_on, in_background, run};
+pub use diagnosis::CommandFuture;
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_cli::args::{ClientArgs, Format, Identity};
-use kvorum_cli::failure::{Failure, READ_BACK};
+use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
 use kvorum_client::{Client, Error};
-
-/// The future of a running command.
-pub type Working<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
-
-/// Runs a client command. If no server can run it in time, requests the status of all endpoints, and adds the cause to the
-/// error: a member without a majority or a leader cannot run the command, but reports its status.
-pub async fn explained(client: ClientArgs, command: Working<'_>) -> Result<(), Failure> {
-    let Err(failure) = command.await else {
-        return Ok(());
-    };
-    if !failure.is_silence() {
-        return Err(failure);
-    }
-    let identity = client.identity()?;
-    let answers = status::ask(client.endpoints, &identity, DIAGNOSIS_TIMEOUT).await;
-    let Some(why) = answers.ok().and_then(|answers| status::diagnosis(&answers)) else {
-        return Err(failure);
-    };
-    let read_back = failure.is_unknown().then_some(READ_BACK);
-    let advice: Vec<&str> = [why.as_str()].into_iter().chain(read_back).collect();
-    Err(failure.advise(advice.join("; ")))
-}
-
-/// Time limit of the status requests after a failed command.
-const DIAGNOSIS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Converts the error of a read or compaction at `revision`. If the revision is out of range, the message gives the valid range.
 pub async fn revision_failure(client: &Client, revision: i64, error: Error) -> Failure {

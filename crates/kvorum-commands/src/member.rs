@@ -7,6 +7,7 @@ use kvorum_client::proto::v1::{self, Suffrage};
 use serde_json::{Value, json};
 
 use crate::join_token::TokenCommand;
+pub use crate::member_text::{id, is_secure, tls_flags};
 use crate::table::aligned;
 use crate::{ClientArgs, LONG_TIMEOUT, Output, join_token};
 
@@ -109,11 +110,6 @@ impl MemberArgs {
 
 /// Client port of the new member in the printed command, if no other member's client port is known.
 const DEFAULT_CLIENT_PORT: u16 = 2379;
-
-/// Formats an ID in hexadecimal. JSON output has this string, too, because many JSON parsers cannot represent 64-bit numbers.
-pub fn id(id: u64) -> String {
-    format!("{id:016x}")
-}
 
 /// Parses a member's name, or its ID as `member list` prints it: 16 hexadecimal digits.
 fn selector(text: &str) -> v1::MemberSelector {
@@ -264,24 +260,6 @@ fn starting(member: &v1::Member, members: &[v1::Member]) -> String {
     let (name, listed) = (&member.name, listed.collect::<Vec<_>>().join(","));
     let tls = tls_flags(name, members);
     format!("kvorum serve --join --name {name} --listen-peer {at}{clients} --initial-cluster {listed}{tls}")
-}
-
-/// True if the members use TLS for clients.
-pub fn is_secure(members: &[v1::Member]) -> bool {
-    let is_url = |url: &String| url.starts_with("https://");
-    members.iter().any(|member| member.client_urls.iter().any(is_url))
-}
-
-/// The certificate flags for the command that starts a new member, with a leading space; empty if the members do not use TLS.
-/// If they do, the new member needs a certificate, too: clients refuse it otherwise.
-pub fn tls_flags(name: &str, members: &[v1::Member]) -> String {
-    match is_secure(members) {
-        true => format!(
-            " --cert-file {name}.crt --key-file {name}.key --trusted-ca-file ca.crt \
-             --peer-cert-file {name}.crt --peer-key-file {name}.key --peer-trusted-ca-file ca.crt"
-        ),
-        false => String::new(),
-    }
 }
 
 fn print(

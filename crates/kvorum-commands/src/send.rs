@@ -66,7 +66,7 @@ pub async fn run(args: SendArgs) -> Result<(), Failure> {
             return Err(Failure::from(error).context(&context));
         }
         written += 1;
-        progress.tell(written);
+        progress.report(written);
     }
     progress.end();
     let elapsed = started.elapsed();
@@ -120,7 +120,7 @@ impl Progress {
         Progress { total, bar }
     }
 
-    fn tell(&self, written: u64) {
+    fn report(&self, written: u64) {
         self.bar.set_position(written);
         let tenth = |written: u64| u128::from(written) * u128::from(LINES) / u128::from(self.total);
         if self.bar.is_hidden() && tenth(written) > tenth(written - 1) {

@@ -151,15 +151,15 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
                 rescued.in_doubt
             );
         }
-        tell(&options, rescued.restored);
+        print_restored(&options, rescued.restored);
         return Ok(());
     }
     let restored = runtime::restore(&options, &mut open(&args.file)?).map_err(failed)?;
-    tell(&options, restored);
+    print_restored(&options, restored);
     Ok(())
 }
 
-fn tell(options: &ServeOptions, restored: runtime::Restored) {
+fn print_restored(options: &ServeOptions, restored: runtime::Restored) {
     eprintln!(
         "restored {} keys at revision {}; start the member with `kvorum serve --name {} --data-dir {}`",
         restored.keys,

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
-use kvorum_cli::failure::{Code, Failure, plain_words};
+use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::units::{format_duration, format_size};
 use kvorum_client::Error;
 use kvorum_client::proto::v1::{self, Role, Suffrage};
@@ -174,8 +174,8 @@ pub fn notes(status: &v1::StatusResponse) -> Vec<String> {
         notes.push("no leader known".to_owned());
     }
     // A server that is cut off also reports that in its errors. Show it only once.
-    let told = |error: &&String| status.majority_contact || !error.starts_with("cut off");
-    notes.extend(status.errors.iter().filter(told).cloned());
+    let is_shown = |error: &&String| status.majority_contact || !error.starts_with("cut off");
+    notes.extend(status.errors.iter().filter(is_shown).cloned());
     notes
 }
 
@@ -228,7 +228,7 @@ pub fn table(answers: &[Answer]) -> String {
             Err(error) => {
                 let name = names.get(answer.endpoint.as_str()).copied();
                 let about = error.to_string();
-                let about = plain_words(&about);
+                let about = user_message(&about);
                 let _ = match name {
                     None if about.contains(answer.endpoint.as_str()) => writeln!(remarks, "{about}"),
                     name => writeln!(remarks, "{}: {about}", name.unwrap_or(&answer.endpoint)),

@@ -116,7 +116,7 @@ fn parse(text: &str) -> Result<etcd::TxnRequest, String> {
     let mut section = Section::Compares;
     let (mut success, mut failure) = (Written::default(), Written::default());
     for (number, line) in text.lines().enumerate() {
-        let complain = |what: String| format!("line {}: {what}", number + 1);
+        let error_at = |what: String| format!("line {}: {what}", number + 1);
         let line = line.trim();
         if let Some(named) = header(line) {
             section = named;
@@ -128,14 +128,14 @@ fn parse(text: &str) -> Result<etcd::TxnRequest, String> {
             };
         } else if !line.starts_with('#') {
             match section {
-                Section::Compares => request.compare.push(parse_compare(line).map_err(complain)?),
+                Section::Compares => request.compare.push(parse_compare(line).map_err(error_at)?),
                 Section::Success | Section::Failure => {
                     let (operations, written) = match section {
                         Section::Success => (&mut request.success, &mut success),
                         _ => (&mut request.failure, &mut failure),
                     };
-                    let operation = parse_operation(line).map_err(complain)?;
-                    written.add(number + 1, &operation).map_err(complain)?;
+                    let operation = parse_operation(line).map_err(error_at)?;
+                    written.add(number + 1, &operation).map_err(error_at)?;
                     operations.push(operation);
                 }
             }

@@ -8,7 +8,7 @@
 use http::Request;
 use http::header::HOST;
 use hyper::body::Incoming;
-use kvorum_api::routes::{Answering, Asked, Rest};
+use kvorum_api::routes::{Answering, HttpCall, Rest};
 use kvorum_port::Secured;
 use kvorum_port::plain;
 
@@ -55,7 +55,7 @@ impl<R: Rest> Rest for Guard<R> {
         self.inner.call(request)
     }
 
-    fn asked(&self, method: &str, path: &str) -> Option<Asked> {
+    fn asked(&self, method: &str, path: &str) -> Option<HttpCall> {
         self.inner.asked(method, path)
     }
 }

@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use kvorum_api::access::reads::blocking;
 use kvorum_api::context::timeout_of;
 use kvorum_api::names::storage_version;
-use kvorum_api::routes::{Answering, Asked, Rest, Services};
+use kvorum_api::routes::{Answering, HttpCall, Rest, Services};
 use kvorum_api::shared::Core;
 use kvorum_node::Readiness;
 use kvorum_port::plain;
@@ -64,15 +64,15 @@ impl Rest for RestApi {
         })
     }
 
-    fn asked(&self, method: &str, path: &str) -> Option<Asked> {
+    fn asked(&self, method: &str, path: &str) -> Option<HttpCall> {
         asked(method, path)
     }
 }
 
-fn asked(method: &str, path: &str) -> Option<Asked> {
+fn asked(method: &str, path: &str) -> Option<HttpCall> {
     match method_of(path) {
-        Some((service, method)) => Some(Asked::Method(service, method)),
-        None => route_of(method, path).map(|(method, path)| Asked::Route(method, path)),
+        Some((service, method)) => Some(HttpCall::Method(service, method)),
+        None => route_of(method, path).map(|(method, path)| HttpCall::Route(method, path)),
     }
 }
 
@@ -282,17 +282,17 @@ mod tests {
             (
                 "POST",
                 "/v3/kv/put",
-                Some(Asked::Method("etcdserverpb.KV", "Put")),
+                Some(HttpCall::Method("etcdserverpb.KV", "Put")),
             ),
             // A websocket is opened with GET.
             (
                 "GET",
                 "/v3/watch",
-                Some(Asked::Method("etcdserverpb.Watch", "Watch")),
+                Some(HttpCall::Method("etcdserverpb.Watch", "Watch")),
             ),
-            ("POST", "/kv", Some(Asked::Route("POST", "/kv"))),
-            ("DELETE", "/kv/a/b", Some(Asked::Route("DELETE", "/kv/{key}"))),
-            ("HEAD", "/key/a", Some(Asked::Route("GET", "/key/{id}"))),
+            ("POST", "/kv", Some(HttpCall::Route("POST", "/kv"))),
+            ("DELETE", "/kv/a/b", Some(HttpCall::Route("DELETE", "/kv/{key}"))),
+            ("HEAD", "/key/a", Some(HttpCall::Route("GET", "/key/{id}"))),
             ("POST", "/v3/nothing", None),
             ("POST", "/nothing", None),
         ] {

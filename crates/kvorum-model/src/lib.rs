@@ -13,7 +13,7 @@ mod types;
 mod validate;
 
 pub use auth::{Access, AuthCommand, Caller, Permission, ROOT_ROLE, ROOT_USER, Secret};
-pub use codec::DecodeError;
+pub use codec::{DecodeError, SizedCommand};
 pub use command::{
     Alarm, Command, Envelope, LeaseProof, LeaseRemainder, MemberRecord, Origin, Reply, SessionRef, Setting,
 };

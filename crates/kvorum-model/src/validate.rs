@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::auth::{AuthCommand, Secret};
+use crate::codec::SizedCommand;
 use crate::command::{Command, Setting};
 use crate::error::Error;
 use crate::limits;
@@ -43,7 +44,14 @@ impl Command {
     /// Whether it may be proposed. What only the state can tell (a missing key, a compacted revision) is answered
     /// when it is applied.
     pub fn validate(&self, limits: &CommandLimits) -> Result<(), Error> {
-        match self {
+        SizedCommand::new(self).validate(limits)
+    }
+}
+
+impl SizedCommand<'_> {
+    /// Like [`Command::validate`], without computing the length again.
+    pub fn validate(self, limits: &CommandLimits) -> Result<(), Error> {
+        match self.command {
             Command::Put(request) => check_put(request, limits)?,
             Command::DeleteRange(request) => check_delete(request, limits)?,
             Command::Txn(request) => request.validate(limits)?,

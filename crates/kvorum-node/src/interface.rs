@@ -7,7 +7,7 @@ use kvorum_model::{MemberRecord, Revision, Secret};
 use kvorum_mvcc::{ClusterState, LeaseChange, LeaseRecord, Terms};
 use kvorum_raft::{Entry, Index, LogId, MemberId, Message, Micros, Persist, Seq, SnapshotMeta, Token};
 
-use crate::wire::PeerMessage;
+use crate::wire::{LeaseAnswer, LeaseAsk, PeerMessage};
 
 /// Settings of one replica.
 #[derive(Clone, Debug)]
@@ -39,37 +39,34 @@ pub struct Options {
 }
 
 /// One write of a caller on this member.
+///
+/// `T` is the type of the deadline. The runtime converts the system's time to the replica's.
 #[derive(Clone, Debug)]
-pub struct Proposal {
+pub struct Proposal<T = Micros> {
     /// The caller's number: the envelope's origin sequence. Below [`Node::INTERNAL`](crate::Node::INTERNAL).
     pub seq: u64,
     /// The encoded envelope, its time not yet stamped.
     pub command: Bytes,
     /// When the caller stops waiting.
-    pub deadline: Micros,
+    pub deadline: T,
 }
 
 /// One linearizable read of a caller on this member, or one that stands for several.
+///
+/// `T` is the type of the deadline. The runtime converts the system's time to the replica's.
 #[derive(Clone, Copy, Debug)]
-pub struct ReadRequest {
+pub struct ReadRequest<T = Micros> {
     /// The caller's number.
     pub id: u64,
     /// When the caller stops waiting.
-    pub deadline: Micros,
-}
-
-/// What a caller asks about a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum LeaseAsk {
-    /// Renew it.
-    KeepAlive,
-    /// How long it lives.
-    TimeToLive,
+    pub deadline: T,
 }
 
 /// One question about a lease of a caller on this member.
+///
+/// `T` is the type of the deadline. The runtime converts the system's time to the replica's.
 #[derive(Clone, Copy, Debug)]
-pub struct LeaseCall {
+pub struct LeaseCall<T = Micros> {
     /// The caller's number.
     pub id: u64,
     /// The lease.
@@ -77,16 +74,7 @@ pub struct LeaseCall {
     /// What.
     pub ask: LeaseAsk,
     /// When the caller stops waiting.
-    pub deadline: Micros,
-}
-
-/// The answer to a question about a lease.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LeaseAnswer {
-    /// Seconds that it lives from now on. Of a lease that is not there: 0 to a renewal, else -1.
-    pub ttl_s: i64,
-    /// Seconds that it lives after a renewal; 0 if it is not there.
-    pub granted_s: i64,
+    pub deadline: T,
 }
 
 /// What an administrator asks for. Answered by the leader only.

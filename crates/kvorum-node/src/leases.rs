@@ -11,10 +11,10 @@ use kvorum_model::{Command, LeaseRemainder};
 use kvorum_mvcc::{LeaseChange, LeaseRecord};
 use kvorum_raft::{Index, MemberId, Micros, Token};
 
-use crate::interface::{ApplyReport, Effect, LeaseAnswer, LeaseAsk, LeaseCall, ReadFailure};
+use crate::interface::{ApplyReport, Effect, LeaseCall, ReadFailure};
 use crate::lessor::{Lessor, Renewal};
 use crate::node::{Context, Node};
-use crate::wire::PeerBody;
+use crate::wire::{LeaseAnswer, LeaseAsk, PeerBody};
 
 /// Questions in one message between members.
 const CALLS_MAX: usize = 1024;

@@ -257,7 +257,8 @@ impl Lessor {
         (self.revoking == 0 && ends).then_some(self.rest_until)
     }
 
-    /// What is to be proposed now; the caller proposes it.
+    /// Expires leases: returns the revocations of leases whose time has run out, and the checkpoints that are due. The
+    /// caller proposes both.
     pub(crate) fn due(&mut self, now: Micros) -> Due {
         let mut due = Due::default();
         if now >= self.progress_at + REVOKE_RETRY {

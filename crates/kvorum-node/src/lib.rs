@@ -31,11 +31,11 @@ mod writes;
 
 pub use apply_driver::{Applications, ApplyDriver, ApplyError};
 pub use interface::{
-    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Housekeeping, Input, LeaseAnswer, LeaseAsk,
-    LeaseCall, Options, Proposal, ReadFailure, ReadRequest, Staged, WriteFailure,
+    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Housekeeping, Input, LeaseCall, Options,
+    Proposal, ReadFailure, ReadRequest, Staged, WriteFailure,
 };
 pub use log_driver::{LogDriver, LogReader};
 pub use node::Node;
 pub use readiness::Readiness;
 pub use status::{NodeStatus, PeerStatus};
-pub use wire::{Lane, PeerBody, PeerMessage, Refusal, WireError};
+pub use wire::{Lane, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, WireError};

@@ -6,8 +6,6 @@
 use bytes::{Buf, Bytes};
 use kvorum_raft::{Index, MemberId, Message, MessageBody, Micros, Term, Token};
 
-use crate::interface::{LeaseAnswer, LeaseAsk};
-
 const VERSION: u8 = 1;
 const RAFT: u8 = 1;
 const FORWARD: u8 = 2;
@@ -84,6 +82,24 @@ pub enum PeerBody {
         /// The message.
         id: u64,
     },
+}
+
+/// What a caller asks about a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum LeaseAsk {
+    /// Renew it.
+    KeepAlive,
+    /// How long it lives.
+    TimeToLive,
+}
+
+/// The answer to a question about a lease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeaseAnswer {
+    /// Seconds that it lives from now on. Of a lease that is not there: 0 to a renewal, else -1.
+    pub ttl_s: i64,
+    /// Seconds that it lives after a renewal; 0 if it is not there.
+    pub granted_s: i64,
 }
 
 /// Why a forwarded batch was not appended.

@@ -30,7 +30,7 @@ const CODED_MASK: u64 = 0xffff_ffff_ff80;
 
 /// Buffers the first frames of a connection after the HTTP/2 preface, and repairs the first HEADERS frame.
 #[derive(Debug, Default)]
-pub(crate) struct Mender {
+pub(crate) struct AuthorityRepair {
     held: Vec<u8>,
     /// Number of bytes at the start of `held` that the server may read.
     clean: usize,
@@ -40,7 +40,7 @@ pub(crate) struct Mender {
     has_passed: bool,
 }
 
-impl Mender {
+impl AuthorityRepair {
     /// Adds bytes from the client.
     pub(crate) fn take_in(&mut self, bytes: &[u8]) {
         self.held.drain(..self.taken);
@@ -62,7 +62,7 @@ impl Mender {
             };
             if is_headers {
                 // `None`: the frame needs no repair, or is malformed.
-                let _ = mend(frame);
+                let _ = repair(frame);
                 break;
             }
             self.clean += frame.len();
@@ -91,7 +91,7 @@ impl Mender {
 }
 
 /// Repairs the authority of a HEADERS frame. Returns `None` if the frame needs no repair or is malformed.
-fn mend(frame: &mut [u8]) -> Option<()> {
+fn repair(frame: &mut [u8]) -> Option<()> {
     let flags = frame[4];
     let mut at = HEAD_BYTES;
     at += usize::from(flags & PADDED != 0);
@@ -113,12 +113,12 @@ fn mend(frame: &mut [u8]) -> Option<()> {
         }
         let (is_coded, value) = string(frame, &mut at)?;
         if index == AUTHORITY {
-            return mend_value(is_coded, value);
+            return repair_value(is_coded, value);
         }
     }
 }
 
-fn mend_value(is_coded: bool, value: &mut [u8]) -> Option<()> {
+fn repair_value(is_coded: bool, value: &mut [u8]) -> Option<()> {
     if !is_coded {
         let start = value.first_chunk_mut::<7>()?;
         return (start == PLAIN.0).then(|| *start = *PLAIN.1);
@@ -128,8 +128,8 @@ fn mend_value(is_coded: bool, value: &mut [u8]) -> Option<()> {
     word[2..].copy_from_slice(start);
     let bits = u64::from_be_bytes(word);
     (bits & CODED_MASK == CODED.0).then(|| {
-        let mended = bits & !CODED_MASK | CODED.1;
-        start.copy_from_slice(&mended.to_be_bytes()[2..]);
+        let repaired = bits & !CODED_MASK | CODED.1;
+        start.copy_from_slice(&repaired.to_be_bytes()[2..]);
     })
 }
 
@@ -175,21 +175,21 @@ mod tests {
 
     /// Returns what the server reads if the client sends `bytes` in pieces of `piece` bytes.
     fn passed(bytes: &[u8], piece: usize) -> Vec<u8> {
-        let mut mender = Mender::default();
+        let mut authority_repair = AuthorityRepair::default();
         let mut read = Vec::new();
         for piece in bytes.chunks(piece) {
-            mender.take_in(piece);
+            authority_repair.take_in(piece);
             loop {
-                let some = mender.read(3);
+                let some = authority_repair.read(3);
                 if some.is_empty() {
                     break;
                 }
                 read.extend_from_slice(some);
             }
         }
-        mender.end();
-        read.extend_from_slice(mender.read(usize::MAX));
-        assert!(mender.is_done());
+        authority_repair.end();
+        read.extend_from_slice(authority_repair.read(usize::MAX));
+        assert!(authority_repair.is_done());
         read
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use crate::traffic::Traffic;
 
-/// The open connections. A connection is removed when its [`Place`] is dropped.
+/// The open connections. A connection is removed when its [`Slot`] is dropped.
 #[derive(Debug)]
 pub(crate) struct Connections {
     open: Mutex<FxHashMap<u64, Arc<Activity>>>,
@@ -40,7 +40,7 @@ impl Connections {
     }
 
     /// Adds a connection. `worker` counts the connections of the worker that serves it.
-    pub(crate) fn enter(self: &Arc<Self>, worker: Arc<AtomicUsize>) -> Place {
+    pub(crate) fn enter(self: &Arc<Self>, worker: Arc<AtomicUsize>) -> Slot {
         let (number, activity) = (
             self.next.fetch_add(1, Ordering::Relaxed),
             Arc::new(Activity::new()),
@@ -48,7 +48,7 @@ impl Connections {
         self.open().insert(number, activity.clone());
         worker.fetch_add(1, Ordering::Relaxed);
         self.traffic.connections.fetch_add(1, Ordering::Relaxed);
-        Place {
+        Slot {
             connections: self.clone(),
             number,
             worker,
@@ -57,7 +57,7 @@ impl Connections {
     }
 
     /// Tells the connection that has been idle for the longest time to close. Returns the activity of that connection:
-    /// [`Activity::gone`] waits until it is closed. Returns `None` if no connection has been idle for `idle_min`.
+    /// [`Activity::closed`] waits until it is closed. Returns `None` if no connection has been idle for `idle_min`.
     pub(crate) fn close_idlest(&self, idle_min: Duration) -> Option<Arc<Activity>> {
         let open = self.open();
         let idle = open
@@ -75,7 +75,7 @@ impl Connections {
 
 /// Keeps a connection listed in [`Connections`] until dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Slot {
     connections: Arc<Connections>,
     number: u64,
     /// Counts the connections of the worker that serves this one.
@@ -83,13 +83,13 @@ pub(crate) struct Place {
     pub(crate) activity: Arc<Activity>,
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.connections.open().remove(&self.number);
         self.worker.fetch_sub(1, Ordering::Relaxed);
         let traffic = &self.connections.traffic;
         traffic.connections.fetch_sub(1, Ordering::Relaxed);
-        self.activity.gone.notify_one();
+        self.activity.closed.notify_one();
     }
 }
 
@@ -106,7 +106,7 @@ pub(crate) struct Activity {
     header_since: AtomicU64,
     is_leaving: AtomicBool,
     leave: Notify,
-    gone: Notify,
+    closed: Notify,
 }
 
 impl Activity {
@@ -118,7 +118,7 @@ impl Activity {
             header_since: AtomicU64::new(0),
             is_leaving: AtomicBool::new(false),
             leave: Notify::new(),
-            gone: Notify::new(),
+            closed: Notify::new(),
         }
     }
 
@@ -157,22 +157,22 @@ impl Activity {
     }
 
     /// Waits until the server decides to close this connection for a new one.
-    pub(crate) async fn told_to_leave(&self) {
+    pub(crate) async fn evicted(&self) {
         self.leave.notified().await;
     }
 
     /// Waits until the connection is closed.
-    pub(crate) async fn gone(&self) {
-        self.gone.notified().await;
+    pub(crate) async fn closed(&self) {
+        self.closed.notified().await;
     }
 
-    /// Returns when `patience` has passed since the first byte of a request header and the header is still incomplete.
+    /// Returns when `timeout` has passed since the first byte of a request header and the header is still incomplete.
     /// Waits forever on a connection that sends nothing.
     ///
     /// Nothing wakes this future when a header begins or ends. So the task that serves the connection must poll this
     /// future each time it has polled the connection.
-    pub(crate) async fn late_header(&self, patience: Duration) {
-        let mut sleep = pin!(tokio::time::sleep(patience));
+    pub(crate) async fn late_header(&self, timeout: Duration) {
+        let mut sleep = pin!(tokio::time::sleep(timeout));
         let mut awaited = 0;
         std::future::poll_fn(|context| {
             let since = self.header_since.load(Ordering::Relaxed);
@@ -180,7 +180,7 @@ impl Activity {
                 return Poll::Pending;
             }
             if std::mem::replace(&mut awaited, since) != since {
-                sleep.as_mut().reset((self.time(since) + patience).into());
+                sleep.as_mut().reset((self.time(since) + timeout).into());
             }
             sleep.as_mut().poll(context)
         })
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn the_connection_that_was_idle_longest_is_closed_first_and_a_busy_one_never() {
         let connections = Arc::new(Connections::new(Arc::default()));
-        let places: Vec<Place> = (0..3).map(|_| connections.enter(Arc::default())).collect();
+        let places: Vec<Slot> = (0..3).map(|_| connections.enter(Arc::default())).collect();
         let close = || {
             let closed = connections.close_idlest(Duration::ZERO)?;
             places

@@ -24,7 +24,7 @@ pub enum Share {
 
 /// The limits of a server's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct Capacity {
     /// Maximum number of connections.
     pub(crate) connections: usize,
     /// A new connection is accepted only if its file descriptor is below this number. The system assigns the lowest
@@ -34,7 +34,7 @@ pub(crate) struct Room {
 
 impl Share {
     /// Computes the limits of this share from the descriptors that are free now.
-    pub(crate) fn room(self) -> Room {
+    pub(crate) fn capacity(self) -> Capacity {
         let all = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         // The file gets the lowest free number, which is about the number of descriptors in use. If opening it fails,
         // all descriptors are in use.
@@ -43,7 +43,7 @@ impl Share {
         self.of(all, in_use.unwrap_or(all).min(all))
     }
 
-    fn of(self, all: u64, in_use: u64) -> Room {
+    fn of(self, all: u64, in_use: u64) -> Capacity {
         let free = all - in_use;
         let files = (free / 4).min(FILES_MAX);
         let peers = (free / 8).clamp(PEERS_MIN, PEERS_MAX).min(free / 4);
@@ -51,7 +51,7 @@ impl Share {
             Share::Clients => free - files - peers,
             Share::Peers => peers,
         };
-        Room {
+        Capacity {
             connections: usize::try_from(connections).unwrap_or(usize::MAX),
             below: all - files,
         }

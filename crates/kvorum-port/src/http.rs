@@ -26,11 +26,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::JoinSet;
 
-use self::conversation::{answer_probe, converse};
-use self::gate::{Door, Gate};
+use self::conversation::{answer_probe, serve_connection};
+use self::gate::{Gate, WorkerHandle};
 use self::service::AnyService;
 use crate::address::Address;
-use crate::connections::Place;
+use crate::connections::Slot;
 use crate::descriptors::Share;
 use crate::sockets::{self, Socket};
 use crate::traffic::Traffic;
@@ -162,7 +162,7 @@ struct Accepted {
 /// Which requests a connection may send.
 enum Ticket {
     /// All requests.
-    Full(Place),
+    Full(Slot),
     /// One health check, because the connection limit is reached.
     Probe(OwnedSemaphorePermit),
 }
@@ -217,7 +217,7 @@ impl HttpServer {
             .filter_map(|(listener, _)| listener.address().transpose())
             .collect::<Result<_, _>>()?;
         let (end, ended) = std_mpsc::channel();
-        let mut doors = Vec::with_capacity(backgrounds.len());
+        let mut worker_handles = Vec::with_capacity(backgrounds.len());
         let traffic = Arc::<Traffic>::default();
         let mut server = HttpServer {
             addresses,
@@ -228,9 +228,9 @@ impl HttpServer {
             ended,
         };
         for (number, background) in backgrounds.into_iter().enumerate() {
-            let (door, incoming) = mpsc::unbounded_channel();
-            doors.push(Door {
-                door,
+            let (worker_handle, incoming) = mpsc::unbounded_channel();
+            worker_handles.push(WorkerHandle {
+                worker_handle,
                 connections: Arc::default(),
             });
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -253,7 +253,7 @@ impl HttpServer {
                     .spawn(worker)?,
             );
         }
-        server.open_gate(listeners, doors, limits)?;
+        server.open_gate(listeners, worker_handles, limits)?;
         Ok(server)
     }
 
@@ -262,13 +262,13 @@ impl HttpServer {
     fn open_gate(
         &mut self,
         listeners: Vec<(Socket, AnyService)>,
-        doors: Vec<Door>,
+        worker_handles: Vec<WorkerHandle>,
         limits: HttpLimits,
     ) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let gate = Arc::new(Gate::new(doors, limits, self.traffic.clone()));
+        let gate = Arc::new(Gate::new(worker_handles, limits, self.traffic.clone()));
         self.connections_max = gate.connections_max();
         let mut phase = self.phase.subscribe();
         let guard = runtime.enter();
@@ -306,11 +306,11 @@ impl HttpServer {
         self.traffic.clone()
     }
 
-    /// Stops accepting connections and waits at most `patience` until the requests in progress are finished. Then drops
+    /// Stops accepting connections and waits at most `timeout` until the requests in progress are finished. Then drops
     /// the remaining ones. Blocks.
-    pub fn drain(mut self, patience: Duration) {
+    pub fn drain(mut self, timeout: Duration) {
         self.advance(Phase::Draining);
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         let workers = self.workers.len() - 1;
         for _ in 0..workers {
             let rest = deadline.saturating_duration_since(Instant::now());
@@ -369,7 +369,7 @@ async fn work(
                         match ticket {
                             Ticket::Full(place) => {
                                 // The result is ignored: it only says how the connection ended.
-                                let _ = converse(stream, service, limits, phase, traffic, &place.activity).await;
+                                let _ = serve_connection(stream, service, limits, phase, traffic, &place.activity).await;
                             }
                             Ticket::Probe(_permit) => answer_probe(stream, service, limits, traffic).await,
                         }

@@ -14,7 +14,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::origin;
-use crate::sockets::Connection;
 
 /// The first byte of a TLS connection: the record type "handshake".
 const HANDSHAKE: u8 = 0x16;
@@ -45,7 +44,7 @@ impl Handshake {
     }
 
     /// Performs the handshake, or fails after `at_most`. Errors are logged.
-    pub(crate) async fn make(self, stream: TcpStream, at_most: Duration) -> io::Result<Connection> {
+    pub(crate) async fn make(self, stream: TcpStream, at_most: Duration) -> io::Result<Negotiated> {
         let client = stream.peer_addr()?;
         let made = tokio::time::timeout(at_most, self.exchange(stream, client)).await;
         let made = made.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
@@ -58,14 +57,14 @@ impl Handshake {
         made
     }
 
-    async fn exchange(&self, stream: TcpStream, client: SocketAddr) -> io::Result<Connection> {
+    async fn exchange(&self, stream: TcpStream, client: SocketAddr) -> io::Result<Negotiated> {
         let mut first = [0];
         match stream.peek(&mut first).await {
             Ok(0) | Err(_) => return Err(io::ErrorKind::NotConnected.into()),
             Ok(_) if first == [HANDSHAKE] => {}
             Ok(_) if self.tls.takes_plaintext() => {
                 self.tls.note_plaintext(client);
-                return Ok(Connection::Tcp(stream));
+                return Ok(Negotiated::Plaintext(stream));
             }
             Ok(_) => {
                 // Ignores errors, because the client may have closed the connection already.
@@ -78,7 +77,7 @@ impl Handshake {
             Ok(stream) => stream,
             Err((error, stream)) => {
                 // The TLS library has sent the reason as an alert. Gives the client time to read it.
-                let _ = tokio::time::timeout(REFUSAL_TIMEOUT, part_from(stream)).await;
+                let _ = tokio::time::timeout(REFUSAL_TIMEOUT, close_gracefully(stream)).await;
                 return Err(error);
             }
         };
@@ -89,11 +88,18 @@ impl Handshake {
         }
         let user = certificate.filter(|_| self.tls.names_users());
         let user = user.and_then(kvorum_tls::common_name).map(Into::into);
-        Ok(Connection::Tls(SecureStream {
+        Ok(Negotiated::Tls(SecureStream {
             secured: Secured { user },
             stream: Box::new(stream),
         }))
     }
+}
+
+/// The result of a handshake.
+pub(crate) enum Negotiated {
+    /// The client uses plaintext, and the port allows that.
+    Plaintext(TcpStream),
+    Tls(SecureStream),
 }
 
 /// An encrypted connection.
@@ -112,12 +118,12 @@ async fn refuse(mut stream: TcpStream) -> io::Result<()> {
         _ => format!("HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n{REFUSAL}\n").into_bytes(),
     };
     stream.write_all(&answer).await?;
-    part_from(stream).await
+    close_gracefully(stream).await
 }
 
 /// Closes a connection so that the client still receives what was sent last. Reads the client's remaining data, because
 /// with unread data the system would reset the connection and discard the response.
-async fn part_from(mut stream: TcpStream) -> io::Result<()> {
+async fn close_gracefully(mut stream: TcpStream) -> io::Result<()> {
     stream.shutdown().await?;
     let mut rest = [0; 1024];
     while stream.read(&mut rest).await? > 0 {}

@@ -15,7 +15,7 @@ use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-use crate::secure::{Handshake, SecureStream, Secured};
+use crate::secure::{Handshake, Negotiated, SecureStream, Secured};
 
 /// Idle time after which the system sends the first TCP keepalive probe (etcd's value).
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
@@ -216,7 +216,10 @@ impl Accepted {
     pub(crate) async fn into_connection(self, at_most: Duration) -> io::Result<Connection> {
         Ok(match self {
             Accepted::Tcp(stream) => Connection::Tcp(tuned(stream)?),
-            Accepted::Tls(stream, handshake) => handshake.make(tuned(stream)?, at_most).await?,
+            Accepted::Tls(stream, handshake) => match handshake.make(tuned(stream)?, at_most).await? {
+                Negotiated::Plaintext(stream) => Connection::Tcp(stream),
+                Negotiated::Tls(stream) => Connection::Tls(stream),
+            },
             Accepted::Unix(stream) => Connection::Unix(UnixStream::from_std(stream)?),
         })
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use kvorum_api::handle::{ReplicaPort, StoreFigures};
+use kvorum_api::handle::{ReplicaPort, StoreMetrics};
 use kvorum_api::metrics::Metrics;
 use kvorum_api::watching::WatchHandle;
 use kvorum_model::Error;
@@ -27,7 +27,7 @@ const ENTRIES_MAX: usize = 8192;
 /// Interval between checks whether a full disk has space again.
 const SPACE_RETRY: Duration = Duration::from_millis(250);
 /// How often the store's metrics are published, in ms.
-const FIGURES_INTERVAL_MS: u64 = 200;
+const METRICS_INTERVAL_MS: u64 = 200;
 
 /// Rewrites the store. Must run on a thread that may block.
 pub(crate) type Rewrite = Box<dyn FnOnce() -> Result<(), StoreError> + Send>;
@@ -50,7 +50,7 @@ pub(crate) enum ApplyWork {
     /// Remove compacted revisions, flush, and return the function that rewrites the store.
     Defragment(oneshot::Sender<Rewrite>),
     /// Publish the store's metrics now, and confirm.
-    Figures(oneshot::Sender<()>),
+    Metrics(oneshot::Sender<()>),
     Stop,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Applier {
     pub(crate) stage: Stage,
     /// Snapshots to build, as (peer, index). Each is built as soon as the entry at its index is applied.
     pub(crate) wanted: Vec<(u64, u64)>,
-    pub(crate) figures_at: u64,
+    pub(crate) metrics_at: u64,
     /// The log index up to which the store is flushed, as last reported to the replica.
     pub(crate) flushed_told: u64,
     /// Whether the store cannot flush because its disk is full.
@@ -124,8 +124,8 @@ impl Applier {
                     (self.inbox)(Input::Housekeeping(self.driver.housekeeping(time_ms)));
                 }
                 ApplyWork::Defragment(done) => self.defragmenting.push(done),
-                ApplyWork::Figures(done) => {
-                    self.publish_figures();
+                ApplyWork::Metrics(done) => {
+                    self.publish_store_metrics();
                     // An error means that the caller no longer waits.
                     let _ = done.send(());
                 }
@@ -261,20 +261,20 @@ impl Applier {
         match self.driver.machine_mut().maintenance(now_ms) {
             Ok(_) if self.full => {
                 (self.full, self.since_full) = (false, 0);
-                self.space.tell(Part::Store, false);
+                self.space.report(Part::Store, false);
             }
             Ok(_) => {}
             Err(StoreError::NoSpace) if !self.full => {
                 self.full = true;
-                self.space.tell(Part::Store, true);
+                self.space.report(Part::Store, true);
             }
             Err(StoreError::NoSpace) => {}
             Err(error) => return Err(error.to_string()),
         }
         self.defragment()?;
-        if now_ms >= self.figures_at {
-            self.figures_at = now_ms + FIGURES_INTERVAL_MS;
-            self.publish_figures();
+        if now_ms >= self.metrics_at {
+            self.metrics_at = now_ms + METRICS_INTERVAL_MS;
+            self.publish_store_metrics();
             let machine = self.driver.machine();
             if machine.flushed() > self.flushed_told {
                 self.flushed_told = machine.flushed();
@@ -284,9 +284,9 @@ impl Applier {
         Ok(())
     }
 
-    fn publish_figures(&self) {
+    fn publish_store_metrics(&self) {
         let machine = self.driver.machine();
-        self.port.publish_figures(StoreFigures {
+        self.port.publish_store_metrics(StoreMetrics {
             disk_bytes: machine.store().disk_bytes(),
             sessions: machine.sessions() as u64,
         });

@@ -231,7 +231,7 @@ fn explained(status: Status) -> Status {
         return status;
     };
     Status::unavailable(match speaks_tls(&status) {
-        true => "it speaks TLS, and this member has no peer-cert-file".to_owned(),
+        true => "the peer requires TLS, but this member has no --peer-cert-file".to_owned(),
         false => why,
     })
 }

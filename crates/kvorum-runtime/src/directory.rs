@@ -28,11 +28,11 @@ use tonic::Status;
 use crate::dial::Calls;
 use crate::ending::StartError;
 use crate::handshake::own_hello;
-use crate::identity::{Identity, IdentityError, hash_of_founders, id_of_founder};
+use crate::identity::{Identity, IdentityError, configured_member_id, configured_token_hash};
 use crate::log_disk::LogDisk;
 use crate::ownership;
 use crate::refusals::forbids;
-use crate::self_join::{self, Door};
+use crate::self_join::{self, JoinEndpoint};
 use crate::space::Need;
 
 /// Whether a directory contains the data of a member. If it does, options that start or join a cluster are ignored.
@@ -67,77 +67,85 @@ impl Directory {
     ) -> Result<Directory, StartError> {
         let runtime = runtime.handle();
         let (disk, path) = (RealDisk, options.data_dir.clone());
-        let trouble = |why: String| StartError::Directory {
+        let directory_error = |why: String| StartError::Directory {
             dir: path.clone(),
             why,
         };
         // This check comes before any change, because the directory may belong to another program.
         let is_known = ["lock", "identity"].iter().any(|own| path.join(own).exists());
         if !is_known && std::fs::read_dir(&path).is_ok() {
-            refuse_strange_content(options, Some(&path)).map_err(trouble)?;
+            refuse_strange_content(options, Some(&path)).map_err(directory_error)?;
         }
         disk.create_dir(&path).map_err(|error| match error.kind() {
-            std::io::ErrorKind::PermissionDenied => trouble(
+            std::io::ErrorKind::PermissionDenied => directory_error(
                 "this user may not create it; choose another --data-dir, or change the owner of its \
                          parent"
                     .into(),
             ),
             std::io::ErrorKind::AlreadyExists | std::io::ErrorKind::NotADirectory => {
-                trouble("it is a file; choose another --data-dir".into())
+                directory_error("it is a file; choose another --data-dir".into())
             }
-            _ => trouble(format!("cannot create it: {error}; choose another --data-dir")),
+            _ => directory_error(format!("cannot create it: {error}; choose another --data-dir")),
         })?;
         restrict(&path).map_err(|error| {
-            trouble(format!(
+            directory_error(format!(
                 "{error}; make this user its owner, or choose another --data-dir"
             ))
         })?;
         for part in ["lock", "identity", "log", "store"] {
-            ownership::check(&path.join(part)).map_err(trouble)?;
+            ownership::check(&path.join(part)).map_err(directory_error)?;
         }
         for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
-            ownership::check(elsewhere).map_err(trouble)?;
+            ownership::check(elsewhere).map_err(directory_error)?;
         }
         let lock = disk.lock(&path.join("lock")).map_err(|error| match error {
             LockError::Held { pid } => StartError::InUse {
                 dir: path.clone(),
                 pid,
             },
-            LockError::Io(error) => trouble(format!("cannot be locked: {error}; make this user its owner")),
+            LockError::Io(error) => {
+                directory_error(format!("cannot be locked: {error}; make this user its owner"))
+            }
         })?;
-        let known = Identity::load(&disk, &path).map_err(|error| trouble(error.to_string()))?;
+        let known = Identity::load(&disk, &path).map_err(|error| directory_error(error.to_string()))?;
         let identity = match known {
             // If `started` is false, the first start was interrupted. Then a join replaces the identity.
             Some(known) if known.started || !(options.join || joins_by_itself(options)) => {
-                let identity = recognise(known.clone(), options).map_err(trouble)?;
+                let identity = recognise(known.clone(), options).map_err(directory_error)?;
                 if identity != known {
                     identity
                         .store(&disk, &path)
-                        .map_err(|error| identity_trouble(&path, error))?;
+                        .map_err(|error| identity_error(&path, error))?;
                 }
                 identity
             }
             _ => {
                 for used in [Some(&path), options.log_dir.as_ref(), options.store_dir.as_ref()] {
-                    refuse_strange_content(options, used).map_err(trouble)?;
+                    refuse_strange_content(options, used).map_err(directory_error)?;
                 }
                 let identity = if options.join {
                     join(options, calls, runtime)?
                 } else if joins_by_itself(options) || !callers.is_empty() {
-                    let doors = Door::all(options, callers);
-                    runtime.block_on(self_join::join(options, calls, incarnation()?, &doors, stopped))?
+                    let join_endpoints = JoinEndpoint::all(options, callers);
+                    runtime.block_on(self_join::join(
+                        options,
+                        calls,
+                        incarnation()?,
+                        &join_endpoints,
+                        stopped,
+                    ))?
                 } else if options.bootstrap {
                     found(options)?
                 } else {
-                    return Err(trouble(NEITHER.to_owned()));
+                    return Err(directory_error(NEITHER.to_owned()));
                 };
                 identity
                     .store(&disk, &path)
-                    .map_err(|error| identity_trouble(&path, error))?;
+                    .map_err(|error| identity_error(&path, error))?;
                 identity
             }
         };
-        if !identity.started && !identity.founders.is_empty() {
+        if !identity.started && !identity.initial_members.is_empty() {
             ask_peers(options, calls, &identity, runtime)?;
         }
         Ok(Directory {
@@ -156,7 +164,7 @@ impl Directory {
     pub(crate) fn open_log(&mut self) -> Result<(Wal<LogDisk>, Recovered), StartError> {
         let dir = self.log_dir();
         let mark = self.identity.log_mark();
-        let exists = Wal::exists(&self.disk, &dir).map_err(log_trouble)?;
+        let exists = Wal::exists(&self.disk, &dir).map_err(log_error)?;
         if !exists && self.identity.started {
             return Err(StartError::Directory {
                 dir: self.path.clone(),
@@ -167,22 +175,22 @@ impl Directory {
             });
         }
         if !exists {
-            let first = if self.identity.founders.is_empty() {
+            let first = if self.identity.initial_members.is_empty() {
                 kvorum_wal::Write::default()
             } else {
-                founding_write(&self.identity.founders)
+                founding_write(&self.identity.initial_members)
             };
             let disk = self.log_disk.clone();
-            let mut wal = Wal::create(disk, &dir, self.log_options(), &mark, &first).map_err(log_trouble)?;
-            wal.prepare_next().map_err(log_trouble)?;
-            wal.close().map_err(log_trouble)?;
+            let mut wal = Wal::create(disk, &dir, self.log_options(), &mark, &first).map_err(log_error)?;
+            wal.prepare_next().map_err(log_error)?;
+            wal.close().map_err(log_error)?;
             self.begins = true;
         }
         if !self.identity.started {
             self.identity.started = true;
             self.store_identity()?;
         }
-        Wal::open(self.log_disk.clone(), &dir, self.log_options(), &mark).map_err(log_trouble)
+        Wal::open(self.log_disk.clone(), &dir, self.log_options(), &mark).map_err(log_error)
     }
 
     /// Opens the store. If it is missing, creates an empty one, which is then rebuilt from the log. This fails if the
@@ -193,7 +201,7 @@ impl Directory {
         options: &kvorum_mvcc::lsm::Options,
     ) -> Result<LsmStore, StartError> {
         let dir = self.store_dir();
-        let trouble = |error| store_trouble(&dir, &self.identity.name, error);
+        let directory_error = |error| store_error(&dir, &self.identity.name, error);
         // The files of the store are readable for all users. So other users must not have access to the store's
         // directory, which can be outside the data directory.
         let made = self.disk.create_dir(&dir).and_then(|()| restrict(&dir));
@@ -201,8 +209,8 @@ impl Directory {
             dir: dir.clone(),
             why: format!("{error}; make this user its owner, or choose another --store-dir"),
         })?;
-        if LsmStore::exists(&dir).map_err(trouble)? {
-            return LsmStore::open(&dir, options.clone()).map_err(trouble);
+        if LsmStore::exists(&dir).map_err(directory_error)? {
+            return LsmStore::open(&dir, options.clone()).map_err(directory_error);
         }
         if recovered.base.index > 0 {
             return Err(StartError::Directory {
@@ -220,7 +228,7 @@ impl Directory {
                 dir.display()
             );
         }
-        LsmStore::create(&dir, options.clone()).map_err(trouble)
+        LsmStore::create(&dir, options.clone()).map_err(directory_error)
     }
 
     pub(crate) fn log_dir(&self) -> PathBuf {
@@ -256,12 +264,12 @@ impl Directory {
 
     pub(crate) fn store_identity(&self) -> Result<(), StartError> {
         let stored = self.identity.store(&self.disk, &self.path);
-        stored.map_err(|error| identity_trouble(&self.path, error))
+        stored.map_err(|error| identity_error(&self.path, error))
     }
 }
 
 /// Converts an error of the log. If the disk is full, the result contains the space that the member needs to start.
-fn log_trouble(error: WalError) -> StartError {
+fn log_error(error: WalError) -> StartError {
     match error {
         WalError::NoSpace { dir, bytes } => StartError::NoSpace {
             dir,
@@ -271,7 +279,7 @@ fn log_trouble(error: WalError) -> StartError {
     }
 }
 
-fn store_trouble(dir: &Path, name: &str, error: StoreError) -> StartError {
+fn store_error(dir: &Path, name: &str, error: StoreError) -> StartError {
     match error {
         StoreError::Corrupt(what) => StartError::Directory {
             dir: dir.to_owned(),
@@ -285,7 +293,7 @@ fn store_trouble(dir: &Path, name: &str, error: StoreError) -> StartError {
     }
 }
 
-fn identity_trouble(dir: &Path, error: IdentityError) -> StartError {
+fn identity_error(dir: &Path, error: IdentityError) -> StartError {
     match error {
         IdentityError::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => StartError::NoSpace {
             dir: dir.to_owned(),
@@ -459,31 +467,31 @@ fn incarnation() -> Result<u128, StartError> {
 
 pub(super) fn found(options: &ServeOptions) -> Result<Identity, StartError> {
     let token = &options.cluster_token;
-    let mut founders: Vec<u64> = options
-        .founders()
+    let mut initial_members: Vec<u64> = options
+        .initial_members()
         .iter()
-        .map(|founder| id_of_founder(options, token, &founder.name))
+        .map(|initial_member| configured_member_id(options, token, &initial_member.name))
         .collect();
-    founders.sort_unstable();
+    initial_members.sort_unstable();
     Ok(Identity {
-        member: id_of_founder(options, token, &options.name),
+        member: configured_member_id(options, token, &options.name),
         name: options.name.clone(),
         token: token.clone(),
-        token_hash: hash_of_founders(options, token, &founders),
+        token_hash: configured_token_hash(options, token, &initial_members),
         cluster_uuid: 0,
         incarnation: incarnation()?,
-        founders,
+        initial_members,
         started: false,
     })
 }
 
 /// The addresses of the other initial members.
 fn others(options: &ServeOptions) -> Vec<String> {
-    let founders = options.founders();
-    founders
+    let initial_members = options.initial_members();
+    initial_members
         .iter()
-        .filter(|founder| founder.name != options.name)
-        .flat_map(|founder| options.founder_addresses(founder))
+        .filter(|initial_member| initial_member.name != options.name)
+        .flat_map(|initial_member| options.initial_member_addresses(initial_member))
         .collect()
 }
 
@@ -506,7 +514,7 @@ fn join(
                     token_hash: hello.token_hash,
                     cluster_uuid: hello.cluster_uuid,
                     incarnation: incarnation()?,
-                    founders: Vec::new(),
+                    initial_members: Vec::new(),
                     started: false,
                 });
             }
@@ -529,7 +537,7 @@ fn ask_peers(
         let (calls, hello) = (calls.clone(), hello.clone());
         runtime.spawn(async move { (calls.ask(&address, hello).await, address) })
     });
-    let mut beginning = BootstrapRefusals::new(identity.founders.len());
+    let mut beginning = BootstrapRefusals::new(identity.initial_members.len());
     for answer in asked.collect::<Vec<_>>() {
         let Ok((answer, address)) = runtime.block_on(answer) else {
             continue;

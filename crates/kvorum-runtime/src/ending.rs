@@ -40,7 +40,7 @@ pub enum StartError {
     Refused(String),
     /// No member accepted the join request in time.
     #[error(
-        "could not join through {through} within {seconds} s: {last}; check --join-through (SERVICE_RAFT_JOIN_ADDR), that a member runs there, and that its cluster has a majority"
+        "could not join through {through} within {seconds} s: {last}; check that --join-through (SERVICE_RAFT_JOIN_ADDR) names a running member of a cluster with a majority"
     )]
     NotJoined {
         /// The last address that the request was sent to.

@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 
 use kvorum_api::etcd_ids::{etcd_cluster_id, etcd_member_id, first_8};
-use kvorum_api::options::{Founder, ServeOptions};
+use kvorum_api::options::{InitialMember, ServeOptions};
 use kvorum_wal::disk::{Disk, read_file, replace_file_durably};
 use sha2::{Digest, Sha256};
 
@@ -34,7 +34,7 @@ pub struct Identity {
     /// A random number that identifies this data directory.
     pub incarnation: u128,
     /// The IDs of the initial members. Empty for a member that joined later.
-    pub founders: Vec<u64>,
+    pub initial_members: Vec<u64>,
     /// Whether the log was created. If it is set and the log is missing, the member has lost its data.
     pub started: bool,
 }
@@ -57,7 +57,7 @@ pub enum IdentityError {
 
 /// The ID of an initial member: the first 8 bytes of SHA-256("kvorum", token, name). Token and name are each preceded
 /// by their length as a little-endian u64. An ID of 0 becomes 1.
-pub fn founder_id(token: &str, name: &str) -> u64 {
+pub fn initial_member_id(token: &str, name: &str) -> u64 {
     let mut hash = Sha256::new();
     hash.update(b"kvorum");
     for part in [token, name] {
@@ -68,50 +68,52 @@ pub fn founder_id(token: &str, name: &str) -> u64 {
 }
 
 /// The initial members in the options, by ID.
-pub(crate) fn founders_by_id(options: &ServeOptions) -> BTreeMap<u64, Founder> {
-    let founders = options.founders().into_iter();
-    founders
-        .map(|founder| {
+pub(crate) fn initial_members_by_id(options: &ServeOptions) -> BTreeMap<u64, InitialMember> {
+    let initial_members = options.initial_members().into_iter();
+    initial_members
+        .map(|initial_member| {
             (
-                id_of_founder(options, &options.cluster_token, &founder.name),
-                founder,
+                configured_member_id(options, &options.cluster_token, &initial_member.name),
+                initial_member,
             )
         })
         .collect()
 }
 
 /// The names of the initial members, by ID.
-pub(crate) fn founder_names(options: &ServeOptions) -> BTreeMap<u64, String> {
-    let founders = founders_by_id(options).into_iter();
-    founders.map(|(id, founder)| (id, founder.name)).collect()
+pub(crate) fn initial_member_names(options: &ServeOptions) -> BTreeMap<u64, String> {
+    let initial_members = initial_members_by_id(options).into_iter();
+    initial_members
+        .map(|(id, initial_member)| (id, initial_member.name))
+        .collect()
 }
 
-/// The ID of an initial member: etcd's ID if the options ask for that, otherwise [`founder_id`].
-pub(crate) fn id_of_founder(options: &ServeOptions, token: &str, name: &str) -> u64 {
+/// The ID of an initial member: etcd's ID if the options ask for that, otherwise [`initial_member_id`].
+pub(crate) fn configured_member_id(options: &ServeOptions, token: &str, name: &str) -> u64 {
     match &options.etcd.identity {
         Some(known) => etcd_member_id(known.urls(name), token, None),
-        None => founder_id(token, name),
+        None => initial_member_id(token, name),
     }
 }
 
 /// Like [`token_hash`]. If the options ask for etcd's IDs, the first half of the result is etcd's cluster ID.
-pub(crate) fn hash_of_founders(options: &ServeOptions, token: &str, founders: &[u64]) -> u128 {
-    let hash = token_hash(token, founders);
+pub(crate) fn configured_token_hash(options: &ServeOptions, token: &str, initial_members: &[u64]) -> u128 {
+    let hash = token_hash(token, initial_members);
     match options.etcd.identity {
-        Some(_) => u128::from(etcd_cluster_id(founders)) << 64 | hash & u128::from(u64::MAX),
+        Some(_) => u128::from(etcd_cluster_id(initial_members)) << 64 | hash & u128::from(u64::MAX),
         None => hash,
     }
 }
 
 /// Identifies the cluster until its UUID is known: a hash of the token and the sorted IDs of the initial members.
-pub fn token_hash(token: &str, founders: &[u64]) -> u128 {
-    let mut founders = founders.to_vec();
-    founders.sort_unstable();
+pub fn token_hash(token: &str, initial_members: &[u64]) -> u128 {
+    let mut initial_members = initial_members.to_vec();
+    initial_members.sort_unstable();
     let mut hash = Sha256::new();
     hash.update(b"kvorum-cluster");
     hash.update((token.len() as u64).to_le_bytes());
     hash.update(token.as_bytes());
-    for id in founders {
+    for id in initial_members {
         hash.update(id.to_le_bytes());
     }
     let bytes = hash.finalize();
@@ -153,7 +155,11 @@ impl Identity {
 
     fn print(&self) -> String {
         let mut text = String::new();
-        let founders: Vec<String> = self.founders.iter().map(|id| format!("{id:016x}")).collect();
+        let initial_members: Vec<String> = self
+            .initial_members
+            .iter()
+            .map(|id| format!("{id:016x}"))
+            .collect();
         let lines = [
             FORMAT.to_owned(),
             format!("member {:016x}", self.member),
@@ -162,7 +168,7 @@ impl Identity {
             format!("token-hash {:032x}", self.token_hash),
             format!("cluster {:032x}", self.cluster_uuid),
             format!("incarnation {:032x}", self.incarnation),
-            format!("founders {}", founders.join(",")),
+            format!("founders {}", initial_members.join(",")),
             format!("started {}", if self.started { "yes" } else { "no" }),
         ];
         for line in lines {
@@ -194,8 +200,9 @@ impl Identity {
             line.ok_or_else(|| damaged(&format!("no {name}")))
         };
         let hex = |name: &str| u128::from_str_radix(field(name)?, 16).map_err(|_| damaged(name));
-        let founders = field("founders")?.split(',').filter(|id| !id.is_empty());
-        let founders = founders.map(|id| u64::from_str_radix(id, 16).map_err(|_| damaged("founders")));
+        let initial_members = field("founders")?.split(',').filter(|id| !id.is_empty());
+        let initial_members =
+            initial_members.map(|id| u64::from_str_radix(id, 16).map_err(|_| damaged("founders")));
         Ok(Identity {
             member: u64::try_from(hex("member")?).map_err(|_| damaged("member"))?,
             name: field("name")?.to_owned(),
@@ -203,7 +210,7 @@ impl Identity {
             token_hash: hex("token-hash")?,
             cluster_uuid: hex("cluster")?,
             incarnation: hex("incarnation")?,
-            founders: founders.collect::<Result<_, _>>()?,
+            initial_members: initial_members.collect::<Result<_, _>>()?,
             started: match field("started")? {
                 "yes" => true,
                 "no" => false,
@@ -219,15 +226,17 @@ mod tests {
     use super::*;
 
     fn identity() -> Identity {
-        let founders: Vec<u64> = ["a", "b", "c"].map(|name| founder_id("kvorum", name)).into();
+        let initial_members: Vec<u64> = ["a", "b", "c"]
+            .map(|name| initial_member_id("kvorum", name))
+            .into();
         Identity {
-            member: founders[0],
+            member: initial_members[0],
             name: "a".into(),
             token: "kvorum".into(),
-            token_hash: token_hash("kvorum", &founders),
+            token_hash: token_hash("kvorum", &initial_members),
             cluster_uuid: 0,
             incarnation: u128::MAX / 3,
-            founders,
+            initial_members,
             started: true,
         }
     }
@@ -262,7 +271,7 @@ mod tests {
         let identity = identity();
         assert_eq!(Identity::parse(identity.print().as_bytes()).unwrap(), identity);
         let joined = Identity {
-            founders: vec![],
+            initial_members: vec![],
             ..identity
         };
         assert_eq!(Identity::parse(joined.print().as_bytes()).unwrap(), joined);
@@ -281,10 +290,13 @@ mod tests {
     }
 
     #[test]
-    fn founders_agree_whatever_the_order_of_their_lists() {
-        let ids = identity().founders;
+    fn initial_members_agree_whatever_the_order_of_their_lists() {
+        let ids = identity().initial_members;
         let reversed: Vec<u64> = ids.iter().rev().copied().collect();
         assert_eq!(token_hash("kvorum", &ids), token_hash("kvorum", &reversed));
-        assert_ne!(founder_id("kvorum", "ab"), founder_id("kvoruma", "b"));
+        assert_ne!(
+            initial_member_id("kvorum", "ab"),
+            initial_member_id("kvoruma", "b")
+        );
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use kvorum_api::metrics::{Metrics, PeerFigures};
+use kvorum_api::metrics::{Metrics, PeerMetrics};
 use kvorum_node::peers::Dialer;
 use kvorum_node::{Input, Lane, PeerBody, PeerMessage};
 use kvorum_proto::kvorum::v1::Frame;
@@ -33,7 +33,7 @@ pub(super) struct Outbox {
     /// The number of the last forwarded write that was passed to the current connection. 0 if there was none.
     pub(super) handed: Token,
     pub(super) inbox: InputSender,
-    pub(super) figures: Arc<PeerFigures>,
+    pub(super) peer_metrics: Arc<PeerMetrics>,
     pub(super) metrics: Arc<Metrics>,
 }
 
@@ -46,19 +46,20 @@ impl Outbox {
             tokio::select! {
                 biased;
                 outcome = &mut event => return Some(outcome),
-                message = self.messages.recv() => self.turn_away(Some(message?)),
+                message = self.messages.recv() => self.report_unreachable(Some(message?)),
             }
         }
     }
 
-    /// Reports to the replica that there is no connection to the peer. The report contains the number of the last
-    /// forwarded write that was passed to the broken connection (`handed`). It also lists the forwarded writes that
-    /// will not be sent: `message`, and those in the queue.
-    fn turn_away(&mut self, message: Option<PeerMessage>) {
+    /// Drops `message` and all queued messages, and reports to the replica that the peer is unreachable.
+    ///
+    /// The report lists the forwarded writes that were dropped. It also names the last one that may have been sent
+    /// (`handed`).
+    fn report_unreachable(&mut self, message: Option<PeerMessage>) {
         let waiting = std::iter::from_fn(|| self.messages.try_recv().ok());
         let unsent: Vec<PeerMessage> = message.into_iter().chain(waiting).collect();
-        note_unsent(&self.metrics, &self.figures, &unsent);
-        self.figures.forget_heartbeat();
+        note_unsent(&self.metrics, &self.peer_metrics, &unsent);
+        self.peer_metrics.forget_heartbeat();
         let unsent = unsent.iter().filter_map(PeerMessage::forward).collect();
         (self.inbox)(Input::Unreachable {
             peer: self.peer,
@@ -71,7 +72,7 @@ impl Outbox {
 impl Drop for Outbox {
     /// Runs when the peer was removed, its address changed, or this member stops.
     fn drop(&mut self) {
-        self.turn_away(None);
+        self.report_unreachable(None);
     }
 }
 
@@ -81,7 +82,7 @@ pub(super) async fn run_lane(
     mut dialer: Dialer,
     lane: Lane,
     mut outbox: Outbox,
-    patience: Patience,
+    timeout: ResponseTimeout,
 ) {
     let id = outbox.peer;
     while let Some(address) = dialer.address().map(str::to_owned) {
@@ -97,11 +98,11 @@ pub(super) async fn run_lane(
             Ok(stream) => {
                 tracing::debug!(peer = %format_args!("{id:016x}"), address, ?lane, "connected to peer");
                 dialer.connected();
-                let _open = Open::new(&outbox.figures);
-                if pump(stream, &mut outbox, &patience).await.is_none() {
+                let _open = Open::new(&outbox.peer_metrics);
+                if pump(stream, &mut outbox, &timeout).await.is_none() {
                     return;
                 }
-                outbox.turn_away(None);
+                outbox.report_unreachable(None);
             }
             Err(status) => {
                 shared.note_failure(id, &address, &status);
@@ -117,12 +118,12 @@ pub(super) async fn run_lane(
 }
 
 /// Counts a connection as open in the metrics, until this value is dropped.
-struct Open(Arc<PeerFigures>);
+struct Open(Arc<PeerMetrics>);
 
 impl Open {
-    fn new(figures: &Arc<PeerFigures>) -> Self {
-        figures.open.fetch_add(1, Ordering::Relaxed);
-        Open(figures.clone())
+    fn new(peer_metrics: &Arc<PeerMetrics>) -> Self {
+        peer_metrics.open.fetch_add(1, Ordering::Relaxed);
+        Open(peer_metrics.clone())
     }
 }
 
@@ -179,13 +180,13 @@ struct Ask {
 }
 
 /// Limits how long a peer may take to respond to log entries.
-pub(super) struct Patience {
+pub(super) struct ResponseTimeout {
     /// Zero: no limit.
     pub(super) at_most: Duration,
     pub(super) answers: Arc<Answers>,
 }
 
-impl Patience {
+impl ResponseTimeout {
     /// The deadline for the response to `message`, which is about to be sent. `None` if it is not an append, or if
     /// there is no time limit.
     fn after(&self, message: &PeerMessage) -> Option<Ask> {
@@ -229,7 +230,7 @@ impl Unanswered {
 
 /// Sends messages. Returns `Some` if the connection has ended or must be reopened, and `None` if the peer was removed
 /// or its address changed.
-async fn pump(mut stream: Opened, outbox: &mut Outbox, patience: &Patience) -> Option<()> {
+async fn pump(mut stream: Opened, outbox: &mut Outbox, timeout: &ResponseTimeout) -> Option<()> {
     let mut unanswered = Unanswered::default();
     loop {
         let deadline = async {
@@ -247,10 +248,10 @@ async fn pump(mut stream: Opened, outbox: &mut Outbox, patience: &Patience) -> O
             // The branches are checked in this order, so that no message is passed to a closed connection.
             biased;
             () = deadline => {
-                if unanswered.is_over(&patience.answers) {
+                if unanswered.is_over(&timeout.answers) {
                     tracing::info!(
                         "no answer to log entries for {:?}: reopening the connection",
-                        patience.at_most
+                        timeout.at_most
                     );
                     return Some(());
                 }
@@ -266,9 +267,9 @@ async fn pump(mut stream: Opened, outbox: &mut Outbox, patience: &Patience) -> O
                 };
                 let message = message?;
                 outbox.handed = message.forward().unwrap_or(outbox.handed);
-                unanswered.sent(patience.after(&message));
+                unanswered.sent(timeout.after(&message));
                 let payload = message.encode();
-                outbox.figures.sent_bytes.add(payload.len() as u64);
+                outbox.peer_metrics.sent_bytes.add(payload.len() as u64);
                 place.send(Frame { payload, ..Frame::default() });
             }
         }

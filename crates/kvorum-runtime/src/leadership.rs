@@ -28,7 +28,7 @@ pub(crate) struct Leadership {
     /// The command that starts a new cluster from this member's data.
     rescue: String,
     /// Names of the initial members, used until they have published their own.
-    founders: BTreeMap<u64, String>,
+    initial_members: BTreeMap<u64, String>,
     leader: Cell<u64>,
     was_ready: Cell<bool>,
     was_published: Cell<bool>,
@@ -37,7 +37,7 @@ pub(crate) struct Leadership {
 
 /// A change of the leader that must be logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum News {
+enum LeaderChange {
     /// There is a new leader.
     Leader,
     /// There is no leader any more.
@@ -46,29 +46,29 @@ enum News {
 
 impl Leadership {
     /// Starts without a leader. `etcd_version` is `X.Y.Z`.
-    pub(crate) fn new(etcd_version: &str, data_dir: &Path, founders: BTreeMap<u64, String>) -> Self {
+    pub(crate) fn new(etcd_version: &str, data_dir: &Path, initial_members: BTreeMap<u64, String>) -> Self {
         let minor = etcd_version
             .rsplit_once('.')
             .map_or(etcd_version, |(minor, _)| minor);
         Leadership {
             version: minor.to_owned(),
             rescue: rescue_command(data_dir),
-            founders,
+            initial_members,
             ..Leadership::default()
         }
     }
 
     /// Logs what has changed since the last status.
     pub(crate) fn note(&self, status: &NodeStatus) {
-        match self.news(status.leader) {
-            Some(News::Leader) if status.leader == status.id => {
+        match self.leader_change(status.leader) {
+            Some(LeaderChange::Leader) if status.leader == status.id => {
                 tracing::info!(term = status.term, "became the leader");
             }
-            Some(News::Leader) => {
-                let leader = member_label(status, &self.founders, status.leader);
+            Some(LeaderChange::Leader) => {
+                let leader = member_label(status, &self.initial_members, status.leader);
                 tracing::info!(term = status.term, leader, "following a new leader");
             }
-            Some(News::Lost) => tracing::warn!(
+            Some(LeaderChange::Lost) => tracing::warn!(
                 term = status.term,
                 "no leader: writes and linearizable reads wait"
             ),
@@ -114,11 +114,11 @@ impl Leadership {
         }
     }
 
-    fn news(&self, leader: u64) -> Option<News> {
+    fn leader_change(&self, leader: u64) -> Option<LeaderChange> {
         match self.leader.replace(leader) {
             before if before == leader => None,
-            _ if leader == 0 => Some(News::Lost),
-            _ => Some(News::Leader),
+            _ if leader == 0 => Some(LeaderChange::Lost),
+            _ => Some(LeaderChange::Leader),
         }
     }
 }
@@ -135,9 +135,9 @@ mod tests {
     #[test]
     fn every_leader_is_told() {
         let leadership = Leadership::default();
-        let told = [0, 0, 7, 7, 9, 0, 0, 7].map(|leader| leadership.news(leader));
-        let (next, lost) = (Some(News::Leader), Some(News::Lost));
-        assert_eq!(told, [None, None, next, None, next, lost, None, next]);
+        let reported = [0, 0, 7, 7, 9, 0, 0, 7].map(|leader| leadership.leader_change(leader));
+        let (next, lost) = (Some(LeaderChange::Leader), Some(LeaderChange::Lost));
+        assert_eq!(reported, [None, None, next, None, next, lost, None, next]);
     }
 
     #[test]
@@ -147,7 +147,7 @@ mod tests {
             "3.6"
         );
         let was_ready = Cell::default();
-        let told = [false, true, true, false, true].map(|holds| first(&was_ready, holds));
-        assert_eq!(told, [false, true, false, false, false]);
+        let reported = [false, true, true, false, true].map(|holds| first(&was_ready, holds));
+        assert_eq!(reported, [false, true, false, false, false]);
     }
 }

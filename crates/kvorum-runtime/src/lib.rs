@@ -49,5 +49,6 @@ mod survivor;
 pub use directory::is_initialized;
 pub use ending::{End, ServeError, StartError};
 pub use kvorum_api::etcd_options::ETCD_VERSION;
+pub use member::MakeRoutes;
 pub use restore::{Rescued, RestoreError, Restored, SnapshotSummary, inspect, restore, restore_member};
-pub use serve::{MakeRoutes, run};
+pub use serve::run;

@@ -39,18 +39,18 @@ impl LogDisk {
     }
 
     /// Repeats an operation until the disk has space for it.
-    fn patiently<T>(&self, attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn retry_while_full<T>(&self, attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let mut is_full = false;
         loop {
             let result = attempt();
             match (&result, self.space.get()) {
                 (Err(error), Some(space)) if is_no_space(error) => {
                     is_full = true;
-                    space.tell(Part::Claimed, true);
+                    space.report(Part::Claimed, true);
                     std::thread::park_timeout(RETRY_INTERVAL);
                 }
                 (_, Some(space)) if is_full => {
-                    space.tell(Part::Claimed, false);
+                    space.report(Part::Claimed, false);
                     return result;
                 }
                 _ => return result,
@@ -81,11 +81,11 @@ impl Disk for LogDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.patiently(|| RealDisk.rename(from, to))
+        self.retry_while_full(|| RealDisk.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.patiently(|| RealDisk.remove(path))
+        self.retry_while_full(|| RealDisk.remove(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<ListedFile>> {
@@ -115,7 +115,7 @@ impl DiskFile for LogFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        self.disk.patiently(|| self.file.write_at(bytes, offset))
+        self.disk.retry_while_full(|| self.file.write_at(bytes, offset))
     }
 
     /// Not repeated here: the log writer itself retries a failed preallocation.
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_write_into_claimed_space_waits_for_a_full_disk() {
-        let (sender, told) = mpsc::channel();
+        let (sender, reported) = mpsc::channel();
         let need = || Need {
             bytes: 1,
             dir: "/data".into(),
@@ -170,18 +170,18 @@ mod tests {
         );
         let disk = LogDisk::default();
         assert!(
-            disk.patiently(|| Err::<(), _>(full())).is_err(),
+            disk.retry_while_full(|| Err::<(), _>(full())).is_err(),
             "while a member starts, nothing waits for space"
         );
         disk.report_to(Arc::new(space));
         let attempts = Cell::new(0);
-        let written = disk.patiently(|| {
+        let written = disk.retry_while_full(|| {
             attempts.set(attempts.get() + 1);
             if attempts.get() < 3 { Err(full()) } else { Ok(7) }
         });
         assert_eq!((written.unwrap(), attempts.get()), (7, 3));
-        assert_eq!(told.try_iter().collect::<Vec<_>>(), [true, false]);
-        let broken = disk.patiently(|| Err::<(), _>(io::Error::other("broken")));
+        assert_eq!(reported.try_iter().collect::<Vec<_>>(), [true, false]);
+        let broken = disk.retry_while_full(|| Err::<(), _>(io::Error::other("broken")));
         assert_eq!(broken.unwrap_err().to_string(), "broken");
     }
 }

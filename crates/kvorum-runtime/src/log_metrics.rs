@@ -12,14 +12,14 @@ use kvorum_wal::Stats;
 
 /// Metrics of the log writer.
 #[derive(Debug, Default)]
-pub(crate) struct LogFigures {
+pub(crate) struct LogMetrics {
     /// How long it took to make each batch durable.
     pub(crate) batches: Histogram,
     bytes: AtomicU64,
     syncs: AtomicU64,
 }
 
-impl LogFigures {
+impl LogMetrics {
     pub(crate) fn note_stats(&self, stats: &Stats) {
         self.bytes.store(stats.bytes_written, Ordering::Relaxed);
         self.syncs
@@ -39,11 +39,11 @@ impl LogFigures {
     }
 
     /// Creates the metrics and registers them with `metrics`.
-    pub(crate) fn on(metrics: &Metrics) -> Arc<LogFigures> {
-        let figures = Arc::new(LogFigures::default());
-        let shown = figures.clone();
+    pub(crate) fn on(metrics: &Metrics) -> Arc<LogMetrics> {
+        let log_metrics = Arc::new(LogMetrics::default());
+        let shown = log_metrics.clone();
         metrics.source(move |page| shown.show(page));
-        figures
+        log_metrics
     }
 }
 

@@ -14,7 +14,7 @@ use kvorum_raft::{Persist, SnapshotMeta};
 use kvorum_wal::{Disk, Space, WalError};
 
 use crate::inbox::InputSender;
-use crate::log_metrics::LogFigures;
+use crate::log_metrics::LogMetrics;
 use crate::space::{Part, SpaceWatch};
 
 /// Pause between two attempts to write to a full disk.
@@ -46,7 +46,7 @@ pub(crate) fn run_writer<D: Disk>(
     work: &Receiver<LogWork>,
     inbox: &InputSender,
     space: &SpaceWatch,
-    figures: &Arc<LogFigures>,
+    metrics: &Arc<LogMetrics>,
 ) -> Result<(), WalError> {
     let mut exhausted = false;
     loop {
@@ -58,22 +58,22 @@ pub(crate) fn run_writer<D: Disk>(
             match item {
                 LogWork::Persist(persist) => persists.push_back(persist),
                 LogWork::Purge(base) => {
-                    write(&mut log, &mut persists, inbox, space, &mut exhausted, figures)?;
+                    write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
                     fatal_to_replica(log.purge(&base), inbox)?;
                 }
                 LogWork::Stop => {
-                    write(&mut log, &mut persists, inbox, space, &mut exhausted, figures)?;
+                    write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
                     return log.close();
                 }
             }
         }
-        write(&mut log, &mut persists, inbox, space, &mut exhausted, figures)?;
-        figures.note_stats(&log.wal().stats());
+        write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
+        metrics.note_stats(&log.wal().stats());
         // Reports when preallocation begins to fail, and when it works again. In between, the log can still use its
         // existing segments, but the replica must reject requests that need more space.
         while exhausted != (log.wal().space() == Space::Exhausted) {
             exhausted = !exhausted;
-            space.tell(Part::Log, exhausted);
+            space.report(Part::Log, exhausted);
         }
         if !exhausted {
             // The next segment is preallocated here, between two batches, and not during an append.
@@ -92,7 +92,7 @@ pub(crate) fn run_writer<D: Disk>(
                     inbox,
                     space,
                     &mut exhausted,
-                    figures,
+                    metrics,
                 )?,
                 LogWork::Purge(base) => fatal_to_replica(log.purge(&base), inbox)?,
                 LogWork::Stop => return log.close(),
@@ -123,7 +123,7 @@ fn retry_claim<D: Disk>(
         *try_at = Instant::now() + SPACE_RETRY;
         if fatal_to_replica(log.wal().retry_claim(), inbox)? == Space::Healthy {
             *exhausted = false;
-            space.tell(Part::Log, false);
+            space.report(Part::Log, false);
             return Ok(None);
         }
     }
@@ -135,7 +135,7 @@ fn write<D: Disk>(
     inbox: &InputSender,
     space: &SpaceWatch,
     exhausted: &mut bool,
-    figures: &LogFigures,
+    metrics: &LogMetrics,
 ) -> Result<(), WalError> {
     if persists.is_empty() {
         return Ok(());
@@ -144,14 +144,14 @@ fn write<D: Disk>(
     loop {
         match log.write(persists) {
             Ok(seq) => {
-                figures.batches.observe(started.elapsed());
+                metrics.batches.observe(started.elapsed());
                 inbox(Input::Persisted(seq));
                 return Ok(());
             }
             Err(WalError::NoSpace { .. }) => {
                 if !*exhausted {
                     *exhausted = true;
-                    space.tell(Part::Log, true);
+                    space.report(Part::Log, true);
                 }
                 std::thread::park_timeout(SPACE_RETRY);
             }

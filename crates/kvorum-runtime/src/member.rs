@@ -10,14 +10,14 @@ use kvorum_api::audit::Audit;
 use kvorum_api::budget::Budget;
 use kvorum_api::etcd_options::{Serves, WATCH_PROGRESS_MIN};
 use kvorum_api::handle::{
-    HandleOptions, Identity as Shown, ReplicaHandle, ReplicaPort, StoreFigures, replica_handle,
+    HandleOptions, Identity as Shown, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
 };
 use kvorum_api::jwt::Jwt;
 use kvorum_api::mailbox::Mailbox;
 use kvorum_api::metrics::{Detail, Metrics};
 use kvorum_api::operations::{MemberIds, Operations};
 use kvorum_api::options::ServeOptions;
-use kvorum_api::routes::RoutesBuilder;
+use kvorum_api::routes::{Routes, RoutesBuilder};
 use kvorum_api::service::Service;
 use kvorum_api::shared::Core;
 use kvorum_api::watching::{WatchHandle, watch_hub};
@@ -42,24 +42,27 @@ use crate::ending::ServeError;
 use crate::ending::StartError;
 use crate::ending::{End, OnEnd};
 use crate::handshake::own_hello;
-use crate::identity::{founder_names, founders_by_id};
+use crate::identity::{initial_member_names, initial_members_by_id};
 use crate::inbox::InputSender;
 use crate::leadership::Leadership;
 use crate::listeners::ClientListener;
-use crate::log_metrics::LogFigures;
+use crate::log_metrics::LogMetrics;
 use crate::log_thread::{LogWork, run_reader, run_writer};
 use crate::node_options::{node_options, random};
 use crate::peer_service::{self, DrainSignal, PeerService};
 use crate::peers::{PeerNet, WINDOW_BYTES};
 use crate::replica_thread::{self, Outlets};
-use crate::roster::{cluster_watcher, founders};
-use crate::serve::MakeRoutes;
+use crate::roster::{cluster_watcher, initial_members};
 use crate::shutdown::{Ending, thread};
 use crate::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
 use crate::space::SpaceWatch;
 
 /// How often a new member checks whether it has become a voter.
 const VOTE_POLL: Duration = Duration::from_millis(10);
+
+/// Builds the routes of a client socket. They consist of the builder's services and those for this kind of socket
+/// ([`Serves`]).
+pub type MakeRoutes = fn(RoutesBuilder, &Core, &WatchHandle, Serves) -> Routes;
 
 /// A running member. [`Self::open_client_port`] opens its client ports.
 pub(super) struct Member {
@@ -139,7 +142,7 @@ impl Member {
             member_id: identity.member,
             boot,
             name: identity.name.clone(),
-            founders: founder_names(options),
+            founders: initial_member_names(options),
         };
         let handle_options = HandleOptions {
             shards: workers,
@@ -154,7 +157,7 @@ impl Member {
             handle_options,
             mailbox.clone(),
             node.status(),
-            StoreFigures::default(),
+            StoreMetrics::default(),
             Arc::new(apply.machine().reader()),
         );
         let inbox: InputSender = {
@@ -165,7 +168,7 @@ impl Member {
         let ending = Ending(Arc::new(ending));
         let on_end: OnEnd = {
             let ending = ending.clone();
-            Arc::new(move |end| ending.tell(end))
+            Arc::new(move |end| ending.report(end))
         };
 
         let metrics = Arc::new(Metrics::new(Detail {
@@ -180,7 +183,10 @@ impl Member {
         metrics
             .committed_before
             .store(handle.status().commit, Ordering::Relaxed);
-        let links = Links::new(own_hello(&identity, boot, &record), founders(options, &identity));
+        let links = Links::new(
+            own_hello(&identity, boot, &record),
+            initial_members(options, &identity),
+        );
         let cluster = apply.machine().cluster();
         let net = PeerNet::new(
             calls,
@@ -218,7 +224,7 @@ impl Member {
                 drain,
             )
             .open_to_joiners(options.surfaces.open_join)
-            .with_room(writes.clone()),
+            .with_write_budget(writes.clone()),
         );
         let peer_port = (!peer_listeners.is_empty())
             .then(|| open_peer_port(peer_listeners, peer_service.clone()))
@@ -227,7 +233,7 @@ impl Member {
         let (log_work, log_queue) = mpsc::channel();
         let (fetch_work, fetch_queue) = mpsc::channel();
         let (apply_work, apply_queue) = mpsc::channel();
-        let figures = LogFigures::on(&metrics);
+        let log_metrics = LogMetrics::on(&metrics);
         let reader = apply.machine().reader();
         metrics.source(move |page| {
             page.gauge(
@@ -264,7 +270,11 @@ impl Member {
             publish: {
                 let (port, leadership) = (
                     port.clone(),
-                    Leadership::new(&options.etcd.version, &options.data_dir, founder_names(options)),
+                    Leadership::new(
+                        &options.etcd.version,
+                        &options.data_dir,
+                        initial_member_names(options),
+                    ),
                 );
                 Box::new(move |status| {
                     leadership.note(&status);
@@ -283,7 +293,7 @@ impl Member {
             built,
             stage,
             wanted: Vec::new(),
-            figures_at: 0,
+            metrics_at: 0,
             flushed_told: 0,
             full: false,
             since_full: 0,
@@ -297,7 +307,7 @@ impl Member {
             thread("log", &ending, {
                 let inbox = inbox.clone();
                 move || {
-                    run_writer(log, &log_queue, &inbox, &space, &figures)
+                    run_writer(log, &log_queue, &inbox, &space, &log_metrics)
                         .err()
                         .map(|error| End::Fatal(error.to_string()))
                 }
@@ -480,7 +490,7 @@ impl Member {
                 Some(_) => MemberIds::Etcd,
                 None => MemberIds::Counted,
             },
-            founders: founders_by_id(options),
+            founders: initial_members_by_id(options),
             hosts: options.etcd.hosts.clone(),
             gateway: options.etcd.gateway,
             peers_speak_tls: options.peer_tls.is_on(),
@@ -498,12 +508,12 @@ impl Member {
     }
 
     /// Transfers leadership if this member is the leader, so that writes pause only briefly.
-    pub(super) fn hand_over(&self, runtime: &tokio::runtime::Runtime, patience: Duration) {
+    pub(super) fn hand_over(&self, runtime: &tokio::runtime::Runtime, timeout: Duration) {
         let status = self.handle.status();
         if status.leader != status.id || status.configuration.voters.len() < 2 {
             return;
         }
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         runtime.block_on(async {
             if let Err(error) = self.handle.admin(AdminRequest::Transfer(0), deadline).await {
                 tracing::warn!("cannot transfer leadership: {error:?}");
@@ -561,7 +571,7 @@ async fn defragmented(applier: mpsc::Sender<ApplyWork>) -> Result<(), Status> {
         error => Status::unavailable(error.to_string()),
     })?;
     let (sender, published) = oneshot::channel();
-    let _ = applier.send(ApplyWork::Figures(sender));
+    let _ = applier.send(ApplyWork::Metrics(sender));
     published.await.map_err(|_| stopped())
 }
 

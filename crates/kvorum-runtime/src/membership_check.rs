@@ -12,17 +12,17 @@ use tokio::task::JoinSet;
 use crate::clock;
 use crate::ending::End;
 use crate::peers::{PeerNet, Shared};
-use crate::refusals::heard;
+use crate::refusals::parse_refusal;
 
 impl PeerNet {
     /// Handles a peer's message that this member was removed. The Raft core stops this member as soon as it gets such a
     /// message. So the core gets the message only after this member's log or a majority has confirmed the removal.
-    pub(crate) fn hear_removal(&self, message: PeerMessage) {
+    pub(crate) fn on_removal_notice(&self, message: PeerMessage) {
         let status = self.shared.replica.status();
         let inquiry = self
             .shared
             .links()
-            .hear_removal(message.from, &status.configuration);
+            .on_removal_notice(message.from, &status.configuration);
         if inquiry == Inquiry::Confirmed {
             (self.shared.inbox)(Input::Peer(message));
         } else if let Inquiry::Ask(_) = inquiry {
@@ -64,13 +64,13 @@ impl PeerNet {
                     let mut links = shared.links();
                     match answer {
                         Ok(hello) if hello.member == id => {
-                            let heard = (Responder::Member(id), Verdict::Accepted);
-                            return links.hear(id, &address, Some(heard));
+                            let response = (Responder::Member(id), Verdict::Accepted);
+                            return links.hear(id, &address, Some(response));
                         }
                         Ok(_) => {}
                         Err(refusal) => {
-                            let heard = heard(&refusal, &address, links.own().member);
-                            links.hear(id, &address, heard);
+                            let response = parse_refusal(&refusal, &address, links.own().member);
+                            links.hear(id, &address, response);
                         }
                     }
                 }
@@ -96,8 +96,8 @@ impl Shared {
             Some(Conclusion::OtherCluster(theirs)) => {
                 let own = links.own().cluster_uuid;
                 End::Stranger(format!(
-                    "it belongs to cluster {own:032x}, but most members of --initial-cluster belong to cluster \
-                     {theirs:032x} and none to its own; check --data-dir and the addresses"
+                    "the data belongs to cluster {own:032x}, but most members of --initial-cluster belong to cluster \
+                     {theirs:032x}; check --data-dir and the addresses in --initial-cluster"
                 ))
             }
         };

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_api::options::{Address, Founder, ServeOptions, check_name};
+use kvorum_api::options::{Address, InitialMember, ServeOptions, check_name};
 use kvorum_api::routes::RoutesBuilder;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_proto::kvorum::v1::peer_server::Peer;
@@ -30,7 +30,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 /// How long to wait for the response of one member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the missing members are logged.
-const TELL_INTERVAL: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Whether names are missing. None are missing once the cluster's UUID is known, because the replicated member list
 /// then has all names.
@@ -50,9 +50,9 @@ pub(crate) async fn learn_names(
     options: &ServeOptions,
     listeners: &Listeners,
     stopped: &watch::Receiver<bool>,
-) -> Result<Vec<Founder>, ServeError> {
+) -> Result<Vec<InitialMember>, ServeError> {
     let socket = listeners.peer_socket().map_err(StartError::other)?;
-    let service = peer_service::methods(Introduction {
+    let service = peer_service::methods(DiscoveryService {
         name: options.name.clone(),
     });
     let routes = RoutesBuilder::default().service(service).build();
@@ -74,25 +74,31 @@ pub(crate) async fn learn_names(
     learned
 }
 
-async fn ask_all(options: &ServeOptions, calls: &Calls) -> Vec<Founder> {
-    let mut founders = options.initial_cluster.clone();
+async fn ask_all(options: &ServeOptions, calls: &Calls) -> Vec<InitialMember> {
+    let mut initial_members = options.initial_cluster.clone();
     let mut missing = options.unnamed_founders.clone();
-    let (mut pause, mut told) = (BACKOFF.0, None);
+    let (mut pause, mut reported) = (BACKOFF.0, None);
     loop {
         let mut still = Vec::new();
         for address in missing {
             match ask(calls, &address, &options.name).await {
                 Ok(name) if name == options.name => {
                     tracing::info!("{address} is this member");
-                    let own = founders.iter_mut().filter(|founder| founder.name == name);
-                    own.for_each(|founder| founder.address = address.clone());
+                    let own = initial_members
+                        .iter_mut()
+                        .filter(|initial_member| initial_member.name == name);
+                    own.for_each(|initial_member| initial_member.address = address.clone());
                 }
-                Ok(name) if founders.iter().any(|founder| founder.name == name) => {
+                Ok(name)
+                    if initial_members
+                        .iter()
+                        .any(|initial_member| initial_member.name == name) =>
+                {
                     tracing::info!("{address} is another address of {name}");
                 }
                 Ok(name) => {
                     tracing::info!("{address} is {name}");
-                    founders.push(Founder { name, address });
+                    initial_members.push(InitialMember { name, address });
                 }
                 Err(status) => {
                     tracing::debug!("{address} has not reported its name yet: {}", status.message());
@@ -101,10 +107,10 @@ async fn ask_all(options: &ServeOptions, calls: &Calls) -> Vec<Founder> {
             }
         }
         if still.is_empty() {
-            return founders;
+            return initial_members;
         }
-        if told.is_none_or(|told: Instant| told.elapsed() >= TELL_INTERVAL) {
-            told = Some(Instant::now());
+        if reported.is_none_or(|reported: Instant| reported.elapsed() >= REPORT_INTERVAL) {
+            reported = Some(Instant::now());
             let names: Vec<String> = still.iter().map(ToString::to_string).collect();
             tracing::info!(
                 "waiting for the names of the initial members at {}",
@@ -131,7 +137,7 @@ async fn ask(calls: &Calls, address: &Address, own: &str) -> Result<String, Stat
 }
 
 /// The peer service of a member that does not know all initial members yet.
-struct Introduction {
+struct DiscoveryService {
     name: String,
 }
 
@@ -142,7 +148,7 @@ fn not_yet<T>() -> Result<Response<T>, Status> {
 }
 
 #[tonic::async_trait]
-impl Peer for Introduction {
+impl Peer for DiscoveryService {
     type VotesStream = FrameStream;
     type AppendsStream = FrameStream;
 

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 
 use crate::clock;
 use crate::peers::{PeerNet, Shared};
-use crate::refusals::heard;
+use crate::refusals::parse_refusal;
 use crate::survivor::rescue_command;
 
 /// How often the member checks whether it has a leader.
@@ -90,9 +90,9 @@ impl PeerNet {
 
     /// Disconnects from a peer that has committed other entries than this member. Neither of the two can replicate to
     /// the other any more.
-    pub(super) fn break_with(&self, peer: u64, why: &str) {
+    pub(super) fn mark_diverged(&self, peer: u64, why: &str) {
         let shared = &self.shared;
-        shared.links().break_with(peer);
+        shared.links().mark_diverged(peer);
         tracing::error!(
             peer = shared.label(peer),
             "the peer has committed other writes than this member: {why}; the two ignore each other from now on"
@@ -108,8 +108,8 @@ impl PeerNet {
 impl Shared {
     /// A peer's name and ID.
     pub(super) fn label(&self, peer: u64) -> String {
-        let founders = &self.replica.identity().founders;
-        member_label(&self.replica.status(), founders, peer)
+        let initial_members = &self.replica.identity().founders;
+        member_label(&self.replica.status(), initial_members, peer)
     }
 
     /// Records that a process answered at an address of this peer.
@@ -134,8 +134,8 @@ impl Shared {
         };
         let is_to_be_told = {
             let mut links = self.links();
-            let heard = heard(status, address, links.own().member);
-            links.failed(clock::now(), peer, failure, heard)
+            let response = parse_refusal(status, address, links.own().member);
+            links.failed(clock::now(), peer, failure, response)
         };
         if is_to_be_told {
             let (peer, why) = (self.label(peer), status.message());

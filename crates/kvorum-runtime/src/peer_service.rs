@@ -120,7 +120,7 @@ impl PeerService {
     }
 
     /// Sets the memory limit for forwarded writes.
-    pub(crate) fn with_room(self, writes: WriteBudget) -> Self {
+    pub(crate) fn with_write_budget(self, writes: WriteBudget) -> Self {
         PeerService { writes, ..self }
     }
 
@@ -144,7 +144,7 @@ impl PeerService {
         let (from, boot) = (hello.member, hello.boot);
         let (drain, net) = (self.drain.clone(), self.net.clone());
         let writes = self.writes.clone();
-        let figures = (from != 0).then(|| metrics.peers.of(from));
+        let peer_metrics = (from != 0).then(|| metrics.peers.of(from));
         tokio::spawn(async move {
             // `answers` belongs to this task. When it is dropped, the response stream ends, which tells the peer that
             // the connection is closed.
@@ -161,8 +161,8 @@ impl PeerService {
                     () = &mut let_go => break,
                 };
                 let Ok(Some(frame)) = frame else { break };
-                if let Some(figures) = &figures {
-                    figures.received_bytes.add(frame.payload.len() as u64);
+                if let Some(peer_metrics) = &peer_metrics {
+                    peer_metrics.received_bytes.add(frame.payload.len() as u64);
                 }
                 if let Err(refusal) = net.check(from, boot) {
                     let _ = answers.send(Err(refusal)).await;
@@ -173,7 +173,7 @@ impl PeerService {
                         note_message(&metrics, &message);
                         net.note_answer(&message);
                         if is_removal(&message) {
-                            net.hear_removal(message);
+                            net.on_removal_notice(message);
                             continue;
                         }
                         match admitted(message, frame.payload, &writes) {
@@ -252,8 +252,10 @@ impl Peer for PeerService {
         if hello.member == 0 {
             return Err(Status::permission_denied("only members can send snapshots"));
         }
-        let figures = self.metrics.peers.of(hello.member);
-        let received = self.snapshots.receive(first, chunks, &figures.snapshots_received);
+        let peer_metrics = self.metrics.peers.of(hello.member);
+        let received = self
+            .snapshots
+            .receive(first, chunks, &peer_metrics.snapshots_received);
         received.await.map(Response::new)
     }
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
 use kvorum_api::handle::ReplicaHandle;
-use kvorum_api::metrics::{Metrics, PeerFigures};
+use kvorum_api::metrics::{Metrics, PeerMetrics};
 use kvorum_mvcc::ClusterState;
 use kvorum_node::peers::{Dialer, Hello, Links, REMOVED_PEER_GRACE, Rejection, are_same_addresses};
 use kvorum_node::{Input, Lane, PeerBody, PeerMessage};
@@ -38,14 +38,14 @@ pub(crate) use crate::dial::WINDOW_BYTES;
 use crate::ending::OnEnd;
 use crate::handshake::encode;
 use crate::inbox::InputSender;
-use crate::lanes::{Answers, Outbox, Patience, run_lane};
+use crate::lanes::{Answers, Outbox, ResponseTimeout, run_lane};
 use crate::log_metrics::note_message;
 use crate::refusals::refusal;
 
 /// Maximum number of messages that are queued for one stream to a peer.
 const LANE_MESSAGES_MAX: usize = 8192;
 /// Maximum time to find out whether a second process runs with the same data as a connecting member.
-const RIVAL_TIMEOUT: Duration = Duration::from_secs(1);
+const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The connections of a member to its peers, and the checks of connections from peers.
 #[derive(Clone)]
@@ -67,7 +67,7 @@ pub(super) struct Shared {
 
 struct Peer {
     addresses: Vec<String>,
-    figures: Arc<PeerFigures>,
+    peer_metrics: Arc<PeerMetrics>,
     answers: Arc<Answers>,
     control: mpsc::Sender<PeerMessage>,
     bulk: mpsc::Sender<PeerMessage>,
@@ -144,7 +144,7 @@ impl PeerNet {
     }
 
     /// The metrics of a peer.
-    pub(super) fn figures(&self, peer: u64) -> Arc<PeerFigures> {
+    pub(super) fn peer_metrics(&self, peer: u64) -> Arc<PeerMetrics> {
         self.shared.metrics.peers.of(peer)
     }
 
@@ -166,9 +166,9 @@ impl PeerNet {
     /// The process is rejected.
     pub(super) async fn receive(&self, hello: &Hello) -> Result<Hello, Status> {
         self.judge(hello)?;
-        let rival = self.find_rival(hello).await;
+        let duplicate = self.find_duplicate(hello).await;
         let mut links = self.shared.links();
-        let answer = match rival {
+        let answer = match duplicate {
             Some(at) => Err(Rejection::Doubled {
                 member: hello.member,
                 at,
@@ -181,7 +181,7 @@ impl PeerNet {
     }
 
     /// The address of a second process that runs with the same data as the connecting member, if there is one.
-    async fn find_rival(&self, hello: &Hello) -> Option<String> {
+    async fn find_duplicate(&self, hello: &Hello) -> Option<String> {
         let mut questions = JoinSet::new();
         {
             let links = self.shared.links();
@@ -190,9 +190,10 @@ impl PeerNet {
                 let calls = self.shared.calls.clone();
                 questions.spawn(async move {
                     let asked = calls.ask(&address, question);
-                    let answer = tokio::time::timeout(RIVAL_TIMEOUT, asked).await;
-                    let is_rival = matches!(answer, Ok(Ok(answer)) if Links::is_rival(&hello, &answer));
-                    is_rival.then_some(address)
+                    let answer = tokio::time::timeout(DUPLICATE_TIMEOUT, asked).await;
+                    let is_duplicate =
+                        matches!(answer, Ok(Ok(answer)) if Links::is_duplicate(&hello, &answer));
+                    is_duplicate.then_some(address)
                 });
             }
         }
@@ -256,7 +257,7 @@ impl PeerNet {
         };
         note_message(&self.shared.metrics, &message);
         if is_heartbeat(&message) {
-            peer.figures.heartbeat_sent();
+            peer.peer_metrics.heartbeat_sent();
         }
         let lane = if message.lane() == Lane::Control {
             &peer.control
@@ -277,7 +278,7 @@ impl PeerNet {
         };
         match raft.body {
             MessageBody::AppendReply { prev, .. } => peer.answers.note(prev),
-            MessageBody::HeartbeatReply { .. } => peer.figures.heartbeat_answered(),
+            MessageBody::HeartbeatReply { .. } => peer.peer_metrics.heartbeat_answered(),
             _ => {}
         }
     }
@@ -345,10 +346,10 @@ impl PeerNet {
 
     fn start(&self, id: u64, addresses: Vec<String>) -> Peer {
         let answers = Arc::new(Answers::default());
-        let figures = self.shared.metrics.peers.of(id);
+        let peer_metrics = self.shared.metrics.peers.of(id);
         let lane = |lane: Lane| {
             let (sender, receiver) = mpsc::channel(LANE_MESSAGES_MAX);
-            let patience = Patience {
+            let timeout = ResponseTimeout {
                 at_most: self.shared.calls.timeouts.append,
                 answers: answers.clone(),
             };
@@ -357,18 +358,18 @@ impl PeerNet {
                 messages: receiver,
                 handed: 0,
                 inbox: self.shared.inbox.clone(),
-                figures: figures.clone(),
+                peer_metrics: peer_metrics.clone(),
                 metrics: self.shared.metrics.clone(),
             };
             let dialer = Dialer::new(addresses.clone());
-            let run = run_lane(self.shared.clone(), dialer, lane, outbox, patience);
+            let run = run_lane(self.shared.clone(), dialer, lane, outbox, timeout);
             (sender, self.shared.runtime.spawn(run))
         };
         let (control, control_task) = lane(Lane::Control);
         let (bulk, bulk_task) = lane(Lane::Bulk);
         Peer {
             addresses,
-            figures,
+            peer_metrics,
             answers,
             control,
             bulk,
@@ -382,8 +383,8 @@ fn is_heartbeat(message: &PeerMessage) -> bool {
 }
 
 /// Counts messages that were dropped.
-pub(super) fn note_unsent(metrics: &Metrics, figures: &PeerFigures, messages: &[PeerMessage]) {
-    figures.send_failures.add(messages.len() as u64);
+pub(super) fn note_unsent(metrics: &Metrics, peer_metrics: &PeerMetrics, messages: &[PeerMessage]) {
+    peer_metrics.send_failures.add(messages.len() as u64);
     let heartbeats = messages.iter().filter(|message| is_heartbeat(message)).count();
     metrics.heartbeat_failures.add(heartbeats as u64);
 }

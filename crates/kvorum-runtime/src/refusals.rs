@@ -35,7 +35,7 @@ fn number<const BYTES: usize>(refusal: &Status, name: &str) -> Option<[u8; BYTES
     bytes[..].try_into().ok()
 }
 
-fn speaker(refusal: &Status, address: &str) -> Responder {
+fn responder(refusal: &Status, address: &str) -> Responder {
     match number(refusal, MEMBER_ID).map(u64::from_be_bytes) {
         Some(id) => Responder::Member(id),
         None => Responder::Address(address.to_owned()),
@@ -44,8 +44,8 @@ fn speaker(refusal: &Status, address: &str) -> Responder {
 
 /// Returns the process that sent this rejection from `address`, and its verdict about member `own`. `None` if the
 /// rejection contains no verdict about that member.
-pub(super) fn heard(refusal: &Status, address: &str, own: u64) -> Option<(Responder, Verdict)> {
-    Some((speaker(refusal, address), verdict(refusal, own)?))
+pub(super) fn parse_refusal(refusal: &Status, address: &str, own: u64) -> Option<(Responder, Verdict)> {
+    Some((responder(refusal, address), verdict(refusal, own)?))
 }
 
 fn verdict(refusal: &Status, own: u64) -> Option<Verdict> {
@@ -70,7 +70,7 @@ pub(super) fn forbids(beginning: &mut BootstrapRefusals, refusal: &Status, addre
     // With two initial members, neither has a majority without the other. So it is enough that the other one belongs to
     // another cluster.
     let is_of_another_cluster = beginning.founders() == 2 && refusal.message().starts_with(OTHER_CLUSTER);
-    beginning.refused(speaker(refusal, address), knows_it) || is_of_another_cluster
+    beginning.refused(responder(refusal, address), knows_it) || is_of_another_cluster
 }
 
 #[cfg(test)]
@@ -94,9 +94,9 @@ mod tests {
             Rejection::OtherHistory("a".to_owned()),
             lost_data(OWN),
         ] {
-            let heard = heard(&refusal(&rejection, 7), "h:1", OWN);
+            let response = parse_refusal(&refusal(&rejection, 7), "h:1", OWN);
             let expected = rejection.verdict(OWN);
-            assert_eq!(heard, expected.map(|verdict| (Responder::Member(7), verdict)));
+            assert_eq!(response, expected.map(|verdict| (Responder::Member(7), verdict)));
         }
         assert_eq!(Rejection::Removed(OWN).verdict(OWN), Some(Verdict::Removed));
         assert_eq!(
@@ -106,19 +106,19 @@ mod tests {
         // The status that tonic creates from an HTTP server's 403. It must not stop the member.
         let forbidden =
             Status::permission_denied("grpc-status header missing, mapped from HTTP status code 403");
-        assert_eq!(heard(&forbidden, "h:1", OWN), None);
+        assert_eq!(parse_refusal(&forbidden, "h:1", OWN), None);
         let from_5153b51 = Status::permission_denied(
             "member 00000000000000a1 was removed from the cluster; start it anew with an empty directory as a new member",
         );
-        let speaker = Responder::Address("h:1".to_owned());
+        let responder = Responder::Address("h:1".to_owned());
         assert_eq!(
-            heard(&from_5153b51, "h:1", OWN),
-            Some((speaker, Verdict::Removed))
+            parse_refusal(&from_5153b51, "h:1", OWN),
+            Some((responder, Verdict::Removed))
         );
     }
 
     #[test]
-    fn one_that_knows_a_founder_keeps_it_from_beginning() {
+    fn peer_that_knows_an_initial_member_prevents_its_bootstrap() {
         let forbids = |refusal: &Status| forbids(&mut BootstrapRefusals::new(3), refusal, "h:1", OWN);
         for rejection in [
             lost_data(OWN),

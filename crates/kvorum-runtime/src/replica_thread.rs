@@ -172,7 +172,7 @@ fn carry_out(effect: Effect, outlets: &Outlets) -> Option<End> {
                  missing entries"
             );
         }
-        Effect::PeerConflicts { peer, why } => outlets.peers.break_with(peer, &why),
+        Effect::PeerConflicts { peer, why } => outlets.peers.mark_diverged(peer, &why),
         Effect::Removed => return Some(End::Removed),
         Effect::Fatal(why) => return Some(End::Fatal(why)),
     }

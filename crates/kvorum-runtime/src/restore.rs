@@ -163,13 +163,13 @@ fn make<T>(
     fill: impl FnOnce(&Path) -> Result<T, RestoreError>,
 ) -> Result<T, RestoreError> {
     let place = &options.data_dir;
-    let trouble = |why: String| RestoreError::Directory {
+    let directory_error = |why: String| RestoreError::Directory {
         dir: place.clone(),
         why,
     };
     let exists = place.exists();
     if exists && !is_empty(place) {
-        return Err(trouble(
+        return Err(directory_error(
             "it exists and is not empty; choose another --data-dir".into(),
         ));
     }
@@ -187,11 +187,11 @@ fn make<T>(
     };
     let made = std::fs::create_dir(&partial).and_then(|()| private(&partial));
     made.map_err(|error| match error.kind() {
-        std::io::ErrorKind::AlreadyExists => trouble(format!(
+        std::io::ErrorKind::AlreadyExists => directory_error(format!(
             "an earlier restore did not finish; remove {} and try again",
             partial.display()
         )),
-        _ => trouble(format!("cannot create {}: {error}", partial.display())),
+        _ => directory_error(format!("cannot create {}: {error}", partial.display())),
     })?;
     let result = fill(&partial).and_then(|restored| {
         let moved = if exists {
@@ -200,7 +200,7 @@ fn make<T>(
             std::fs::rename(&partial, place)
         };
         let moved = moved.and_then(|()| std::fs::File::open(parent)?.sync_all());
-        moved.map_err(|error| trouble(format!("cannot move it into place: {error}")))?;
+        moved.map_err(|error| directory_error(format!("cannot move it into place: {error}")))?;
         Ok(restored)
     });
     if result.is_err() {
@@ -263,7 +263,7 @@ fn fill(options: &ServeOptions, dir: &Path, snapshot: &mut impl Read) -> Result<
         segment_bytes: 32 << 20,
         ..kvorum_wal::Options::default()
     };
-    let first = kvorum_node::recovery::founding_write(&identity.founders);
+    let first = kvorum_node::recovery::founding_write(&identity.initial_members);
     let mut wal = Wal::create(
         RealDisk,
         &dir.join("log"),

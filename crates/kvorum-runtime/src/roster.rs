@@ -9,7 +9,7 @@ use kvorum_node::peers::Backoff;
 
 use crate::directory::Directory;
 use crate::ending::End;
-use crate::identity::{Identity, id_of_founder};
+use crate::identity::{Identity, configured_member_id};
 use crate::peers::PeerNet;
 use crate::replica_thread::OnCluster;
 use crate::shutdown::Ending;
@@ -21,10 +21,10 @@ pub(super) fn cluster_watcher(
     net: PeerNet,
     ending: Ending,
 ) -> OnCluster {
-    if directory.identity.founders.is_empty() {
-        let others = options.founders().into_iter();
-        let others = others.filter(|founder| founder.name != options.name);
-        let others = others.flat_map(|founder| options.founder_addresses(&founder));
+    if directory.identity.initial_members.is_empty() {
+        let others = options.initial_members().into_iter();
+        let others = others.filter(|initial_member| initial_member.name != options.name);
+        let others = others.flat_map(|initial_member| options.initial_member_addresses(&initial_member));
         net.shared.runtime.spawn(greet(net.clone(), others.collect()));
     }
     let directory = Mutex::new(directory);
@@ -33,20 +33,20 @@ pub(super) fn cluster_watcher(
             let mut directory = directory.lock().expect("no panic while held");
             directory.identity.cluster_uuid = uuid;
             if let Err(error) = directory.store_identity() {
-                ending.tell(End::Fatal(error.to_string()));
+                ending.report(End::Fatal(error.to_string()));
             }
         }
     })
 }
 
 /// The peer addresses of the initial members in the options, by member ID. Includes this member.
-pub(super) fn founders(options: &ServeOptions, identity: &Identity) -> BTreeMap<u64, Vec<String>> {
-    let founders = options.founders().into_iter().map(|founder| {
-        let id = id_of_founder(options, &identity.token, &founder.name);
-        (id, options.founder_addresses(&founder))
+pub(super) fn initial_members(options: &ServeOptions, identity: &Identity) -> BTreeMap<u64, Vec<String>> {
+    let initial_members = options.initial_members().into_iter().map(|initial_member| {
+        let id = configured_member_id(options, &identity.token, &initial_member.name);
+        (id, options.initial_member_addresses(&initial_member))
     });
-    founders
-        .filter(|(id, _)| identity.founders.contains(id))
+    initial_members
+        .filter(|(id, _)| identity.initial_members.contains(id))
         .collect()
 }
 

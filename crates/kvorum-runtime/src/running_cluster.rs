@@ -51,10 +51,10 @@ pub(crate) async fn listen(
     stopped: &watch::Receiver<bool>,
 ) -> Result<Vec<String>, ServeError> {
     let socket = listeners.peer_socket().map_err(StartError::other)?;
-    let (tell, mut calls) = mpsc::unbounded_channel();
+    let (notify, mut calls) = mpsc::unbounded_channel();
     let service = peer_service::methods(Listening {
         name: options.name.clone(),
-        tell: Mutex::new(tell),
+        notify: Mutex::new(notify),
     });
     let routes = RoutesBuilder::default().service(service).build();
     let (phase, _) = watch::channel(Phase::Serving);
@@ -62,14 +62,14 @@ pub(crate) async fn listen(
         std::future::pending()
     })
     .map_err(StartError::other)?;
-    let patience: Duration = options.listen_before_founding;
+    let timeout: Duration = options.listen_before_founding;
     tracing::info!(
-        "waiting {patience:?} for a running cluster that lists this member, before starting a new one"
+        "waiting {timeout:?} for a running cluster that lists this member, before starting a new one"
     );
     let mut stopped = stopped.clone();
     let called: Result<Option<Hello>, ServeError> = tokio::select! {
         call = calls.recv() => Ok(call),
-        () = tokio::time::sleep(patience) => Ok(None),
+        () = tokio::time::sleep(timeout) => Ok(None),
         _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped.into()),
     };
     // Dropping the server waits for its threads, which must not block a thread of this runtime.
@@ -91,7 +91,7 @@ pub(crate) async fn listen(
 /// The peer service of a member that only listens for an existing cluster.
 struct Listening {
     name: String,
-    tell: Mutex<mpsc::UnboundedSender<Hello>>,
+    notify: Mutex<mpsc::UnboundedSender<Hello>>,
 }
 
 impl Listening {
@@ -101,7 +101,7 @@ impl Listening {
         let of_a_cluster = |hello: &Hello| !hello.cluster_uuid.is_empty() && !hello.peer_addresses.is_empty();
         if let Some(hello) = hello.filter(of_a_cluster) {
             // Only the first Hello is used. For later ones, the receiver may be gone.
-            let _ = self.tell.lock().expect("no panic while held").send(hello);
+            let _ = self.notify.lock().expect("no panic while held").send(hello);
         }
         not_yet()
     }

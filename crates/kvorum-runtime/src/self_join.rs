@@ -40,27 +40,29 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An address that a member sends its join request to.
 #[derive(Debug)]
-pub(crate) enum Door {
+pub(crate) enum JoinEndpoint {
     /// A client port.
     Client(Address),
     /// A peer port.
     Peer(String),
 }
 
-impl Door {
+impl JoinEndpoint {
     /// The client ports in the options, followed by the peer ports `callers` of a member that has connected to this
     /// one.
-    pub(crate) fn all(options: &ServeOptions, callers: Vec<String>) -> Vec<Door> {
-        let told = options.join_through.iter().cloned().map(Door::Client);
-        told.chain(callers.into_iter().map(Door::Peer)).collect()
+    pub(crate) fn all(options: &ServeOptions, callers: Vec<String>) -> Vec<JoinEndpoint> {
+        let configured = options.join_through.iter().cloned().map(JoinEndpoint::Client);
+        configured
+            .chain(callers.into_iter().map(JoinEndpoint::Peer))
+            .collect()
     }
 }
 
-impl fmt::Display for Door {
+impl fmt::Display for JoinEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Door::Client(address) => address.fmt(f),
-            Door::Peer(address) => write!(f, "the peer port {address}"),
+            JoinEndpoint::Client(address) => address.fmt(f),
+            JoinEndpoint::Peer(address) => write!(f, "the peer port {address}"),
         }
     }
 }
@@ -74,7 +76,7 @@ pub(crate) async fn join(
     options: &ServeOptions,
     calls: &Calls,
     incarnation: u128,
-    doors: &[Door],
+    join_endpoints: &[JoinEndpoint],
     stopped: &watch::Receiver<bool>,
 ) -> Result<Identity, StartError> {
     let joiner = Joiner {
@@ -85,7 +87,7 @@ pub(crate) async fn join(
     };
     let mut stopped = stopped.clone();
     tokio::select! {
-        joined = joiner.until_joined(doors) => joined,
+        joined = joiner.until_joined(join_endpoints) => joined,
         _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped),
     }
 }
@@ -115,17 +117,17 @@ struct Joiner<'a> {
 }
 
 impl Joiner<'_> {
-    async fn until_joined(&self, doors: &[Door]) -> Result<Identity, StartError> {
+    async fn until_joined(&self, join_endpoints: &[JoinEndpoint]) -> Result<Identity, StartError> {
         let join_timeout = self.options.join_timeout;
         let deadline = Instant::now() + join_timeout;
-        let (mut pause, mut told) = (BACKOFF.0, String::new());
+        let (mut pause, mut reported) = (BACKOFF.0, String::new());
         // An address that returned a permanent error is not tried again. Other addresses may still accept the request.
-        let mut refused = vec![false; doors.len()];
-        for (at, through) in doors.iter().enumerate().cycle() {
+        let mut refused = vec![false; join_endpoints.len()];
+        for (at, through) in join_endpoints.iter().enumerate().cycle() {
             if refused[at] {
                 continue;
             }
-            let last = match self.announce(through).await {
+            let last = match self.request_join(through).await {
                 Ok(identity) => {
                     tracing::info!(member = %format_args!("{:016x}", identity.member), "joined through {through}");
                     return Ok(identity);
@@ -138,7 +140,7 @@ impl Joiner<'_> {
             if refused.iter().all(|refused| *refused) {
                 return Err(StartError::Refused(last));
             }
-            if last != told {
+            if last != reported {
                 tracing::warn!("cannot join through {through} yet: {last}");
             }
             if Instant::now() + pause >= deadline {
@@ -148,14 +150,14 @@ impl Joiner<'_> {
                     last,
                 });
             }
-            told = last;
+            reported = last;
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(BACKOFF.1);
         }
         unreachable!("the list of addresses is not empty, so the cycle does not end")
     }
 
-    async fn announce(&self, through: &Door) -> Result<Identity, Status> {
+    async fn request_join(&self, through: &JoinEndpoint) -> Result<Identity, Status> {
         let slow = |_| Status::unavailable(format!("{through} does not answer"));
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.ask_to_join(through));
         let answer = answer.await.map_err(slow)??;
@@ -184,7 +186,7 @@ impl Joiner<'_> {
                         token_hash: hello.token_hash,
                         cluster_uuid: hello.cluster_uuid,
                         incarnation: self.incarnation,
-                        founders: Vec::new(),
+                        initial_members: Vec::new(),
                         started: false,
                     });
                 }
@@ -197,7 +199,7 @@ impl Joiner<'_> {
         Err(Status::unavailable(last.message()))
     }
 
-    async fn ask_to_join(&self, through: &Door) -> Result<JoinResponse, Status> {
+    async fn ask_to_join(&self, through: &JoinEndpoint) -> Result<JoinResponse, Status> {
         let token = self.token.as_ref().map(JoinToken::text);
         let request = JoinRequest {
             name: self.options.name.clone(),
@@ -206,8 +208,8 @@ impl Joiner<'_> {
             token: token.unwrap_or_default(),
         };
         let through = match through {
-            Door::Client(address) => address,
-            Door::Peer(address) => {
+            JoinEndpoint::Client(address) => address,
+            JoinEndpoint::Peer(address) => {
                 let request = PeerJoinRequest {
                     hello: Some(encode(Hello::of_joiner(&self.options.name, Vec::new()))),
                     request: Some(request),

@@ -6,12 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Audit;
-use kvorum_api::etcd_options::Serves;
 use kvorum_api::jwt::Jwt;
 use kvorum_api::options::{AuthToken, ServeOptions};
-use kvorum_api::routes::{Routes, RoutesBuilder};
-use kvorum_api::shared::Core;
-use kvorum_api::watching::WatchHandle;
 use tokio::sync::watch;
 
 use crate::compactor;
@@ -20,7 +16,7 @@ use crate::drain;
 use crate::ending::End;
 use crate::ending::{ServeError, StartError};
 use crate::listeners::Listeners;
-use crate::member::Member;
+use crate::member::{MakeRoutes, Member};
 use crate::name_discovery;
 use crate::node_options::drawn;
 use crate::running_cluster;
@@ -30,10 +26,6 @@ const HANDOVER: Duration = Duration::from_secs(2);
 
 /// How long a stopping member waits until the audit log is written.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Builds the routes of a client socket. They consist of the builder's services and those for this kind of socket
-/// ([`Serves`]).
-pub type MakeRoutes = fn(RoutesBuilder, &Core, &WatchHandle, Serves) -> Routes;
 
 /// Runs a member until `stop` resolves or the member ends by itself. Calls `served` as soon as all sockets serve
 /// clients.
@@ -60,10 +52,10 @@ pub fn run(
         .enable_all()
         .build()
         .map_err(StartError::other)?;
-    let (tell, mut stopped) = watch::channel(false);
+    let (notify, mut stopped) = watch::channel(false);
     runtime.spawn(async move {
         stop.await;
-        tell.send_replace(true);
+        notify.send_replace(true);
     });
     if runtime.block_on(delay(options.start_delay, &stopped))? {
         return Ok(());
@@ -78,7 +70,7 @@ pub fn run(
     if running_cluster::are_awaited(&options)? {
         match runtime.block_on(running_cluster::listen(&options, &listeners, &stopped)) {
             Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
-            heard => callers = heard?,
+            response => callers = response?,
         }
     }
     let directory = match Directory::open(&options, &listeners.calls(&options), &runtime, &stopped, callers) {

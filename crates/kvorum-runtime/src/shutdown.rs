@@ -13,11 +13,11 @@ use crate::ending::StartError;
 pub(super) struct Ending(pub(super) Arc<watch::Sender<Option<End>>>);
 
 impl Ending {
-    pub(super) fn tell(&self, end: End) {
-        self.0.send_if_modified(|told| {
-            let first = told.is_none();
+    pub(super) fn report(&self, end: End) {
+        self.0.send_if_modified(|reported| {
+            let first = reported.is_none();
             if first {
-                *told = Some(end);
+                *reported = Some(end);
             }
             first
         });
@@ -33,9 +33,9 @@ pub(super) fn thread(
     let (ending, name) = (ending.clone(), name.to_owned());
     let named = name.clone();
     let body = move || match std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)) {
-        Ok(Some(end)) => ending.tell(end),
+        Ok(Some(end)) => ending.report(end),
         Ok(None) => {}
-        Err(_) => ending.tell(End::Fatal(format!(
+        Err(_) => ending.report(End::Fatal(format!(
             "thread `{named}` panicked; see the message above"
         ))),
     };

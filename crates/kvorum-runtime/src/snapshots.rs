@@ -63,8 +63,8 @@ impl SnapshotSender {
         let sender = self.clone();
         self.runtime.spawn(async move {
             let peer = message.to;
-            let figures = sender.net.figures(peer);
-            let ok = match figures.snapshots_sent.count(sender.transfer(message)).await {
+            let peer_metrics = sender.net.peer_metrics(peer);
+            let ok = match peer_metrics.snapshots_sent.count(sender.transfer(message)).await {
                 Ok(()) => true,
                 Err(status) => {
                     tracing::warn!(

@@ -38,7 +38,7 @@ pub(crate) struct Need {
 
 impl Need {
     /// The message that tells the operator that the disk is full.
-    fn complaint(&self, part: Part) -> String {
+    fn disk_full_message(&self, part: Part) -> String {
         format!(
             "the {part}'s disk is full: {} must be free in {}; writes are refused until then",
             mebibytes(self.bytes),
@@ -65,7 +65,7 @@ impl SpaceWatch {
     }
 
     /// Reports that a part's disk is full, or has space again.
-    pub(crate) fn tell(&self, part: Part, full: bool) {
+    pub(crate) fn report(&self, part: Part, full: bool) {
         let mut parts = self.full.lock().expect("no panic while held");
         let before = parts.contains(&true);
         let was_full = std::mem::replace(&mut parts[part as usize], full);
@@ -75,7 +75,7 @@ impl SpaceWatch {
                 Part::Log | Part::Claimed => log,
                 Part::Store => store,
             };
-            tracing::error!("{}", need.complaint(part));
+            tracing::error!("{}", need.disk_full_message(part));
         } else if was_full && !full {
             tracing::info!("the {part}'s disk has space again");
         }
@@ -107,16 +107,16 @@ mod tests {
 
     #[test]
     fn the_operator_hears_how_much_and_where() {
-        let told = need("/data/log").complaint(Part::Log);
+        let reported = need("/data/log").disk_full_message(Part::Log);
         assert!(
-            told.starts_with("the log's disk is full: 32 MiB must be free in /data/log;"),
-            "{told}"
+            reported.starts_with("the log's disk is full: 32 MiB must be free in /data/log;"),
+            "{reported}"
         );
     }
 
     #[test]
     fn both_parts_must_have_space() {
-        let (sender, told) = mpsc::channel();
+        let (sender, reported) = mpsc::channel();
         let inbox: InputSender = Arc::new(move |input| {
             let Input::Space { exhausted } = input else {
                 panic!("nothing else is told")
@@ -131,8 +131,8 @@ mod tests {
             (Part::Log, false),
             (Part::Store, false),
         ] {
-            watch.tell(part, full);
+            watch.report(part, full);
         }
-        assert_eq!(told.try_iter().collect::<Vec<_>>(), [true, false]);
+        assert_eq!(reported.try_iter().collect::<Vec<_>>(), [true, false]);
     }
 }

@@ -20,7 +20,7 @@ use kvorum_raft::{Configuration, LogId, Role};
 use kvorum_server::Address;
 use kvorum_server::api::{Core, routes};
 use kvorum_server::budget::Budget;
-use kvorum_server::handle::{HandleOptions, Identity, ReplicaPort, StoreFigures, replica_handle};
+use kvorum_server::handle::{HandleOptions, Identity, ReplicaPort, StoreMetrics, replica_handle};
 use kvorum_server::http::{HttpLimits, HttpServer, Phase, listen};
 use kvorum_server::joining::no_peers;
 use kvorum_server::mailbox::{Batch, Mailbox};
@@ -112,13 +112,13 @@ fn serve(workers: usize) -> HttpServer {
         auth: kvorum_server::options::AuthOptions::default(),
     };
     let reader = machine.reader();
-    let figures = StoreFigures::default();
+    let store_metrics = StoreMetrics::default();
     let (handle, port) = replica_handle(
         identity,
         options,
         mailbox.clone(),
         status(),
-        figures,
+        store_metrics,
         Arc::new(reader.clone()),
     );
     let metrics = Arc::new(Metrics::default());

@@ -5,10 +5,12 @@ pub mod api;
 pub mod runtime;
 
 pub use kvorum_api::{
-    Address, Founder, JoinToken, OptionsError, ServeOptions, SurfaceOptions, access, audit, budget,
+    Address, CompatOptions, InitialMember, JoinToken, OptionsError, ServeOptions, access, audit, budget,
     etcd_options, handle, joining, local, mailbox, metrics, operations, options, pending, reads, routes,
     watching, write_budget,
 };
+#[allow(deprecated)]
+pub use kvorum_api::{Founder, SurfaceOptions};
 pub use kvorum_http::{compat, console, gateway, rest};
 pub use kvorum_port::{http, sockets};
 pub use kvorum_services as services;

@@ -18,17 +18,27 @@ pub fn serve(
     options: ServeOptions,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), ServeError> {
-    serve_and_tell(options, stop, || {})
+    serve_and_notify(options, stop, || {})
 }
 
 /// Like [`serve`]. Calls `served` as soon as all sockets serve clients.
 ///
 /// # Errors
 /// See [`serve`].
-pub fn serve_and_tell(
+pub fn serve_and_notify(
     options: ServeOptions,
     stop: impl Future<Output = ()> + Send + 'static,
     served: impl FnOnce(),
 ) -> Result<(), ServeError> {
     kvorum_runtime::run(options, routes_of, Box::pin(stop), Box::new(served))
+}
+
+/// The former name of [`serve_and_notify`].
+#[deprecated = "use `serve_and_notify`"]
+pub fn serve_and_tell(
+    options: ServeOptions,
+    stop: impl Future<Output = ()> + Send + 'static,
+    served: impl FnOnce(),
+) -> Result<(), ServeError> {
+    serve_and_notify(options, stop, served)
 }

@@ -1,4 +1,4 @@
-//! etcd's Election service. [`crate::queue`] has the code that it shares with the Lock service.
+//! etcd's Election service. [`crate::concurrency`] has the code that it shares with the Lock service.
 //!
 //! Errors have etcd's texts and codes. Most have the code `Unknown`.
 
@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::Streamed;
-use crate::queue::{Caller, Place, Queues, below, is_delete, prefix_of, step_failed};
+use crate::concurrency::{Caller, QueueEntry, Queues, below, is_delete, prefix_of, step_failed};
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
 use kvorum_api::watching::WatchHandle;
@@ -32,7 +32,7 @@ impl ElectionService {
         ElectionService(Queues::new(core, hub))
     }
 
-    async fn stand(&self, request: Request<CampaignRequest>) -> Result<CampaignResponse, Status> {
+    async fn handle_campaign(&self, request: Request<CampaignRequest>) -> Result<CampaignResponse, Status> {
         let caller = Caller::of(&request);
         let CampaignRequest { name, lease, value } = request.into_inner();
         let mut place = self.0.join(&caller, &name, lease, value.clone()).await?;
@@ -52,7 +52,7 @@ impl ElectionService {
         })
     }
 
-    async fn say(&self, request: Request<ProclaimRequest>) -> Result<ProclaimResponse, Status> {
+    async fn handle_proclaim(&self, request: Request<ProclaimRequest>) -> Result<ProclaimResponse, Status> {
         let caller = Caller::of(&request);
         let (metadata, extensions, ProclaimRequest { leader, value }) = request.into_parts();
         let leader = leader.ok_or_else(no_leader_key)?;
@@ -77,7 +77,7 @@ impl ElectionService {
         }
     }
 
-    async fn who_leads(&self, request: Request<LeaderRequest>) -> Result<LeaderResponse, Status> {
+    async fn handle_leader(&self, request: Request<LeaderRequest>) -> Result<LeaderResponse, Status> {
         let caller = Caller::of(&request);
         let prefix = prefix_of(&request.get_ref().name);
         let first = async { self.0.first(&caller, &prefix).await.map_err(step_failed) };
@@ -91,7 +91,7 @@ impl ElectionService {
         }
     }
 
-    async fn give_up(&self, request: Request<ResignRequest>) -> Result<ResignResponse, Status> {
+    async fn handle_resign(&self, request: Request<ResignRequest>) -> Result<ResignResponse, Status> {
         let (metadata, extensions, ResignRequest { leader }) = request.into_parts();
         let leader = leader.ok_or_else(no_leader_key)?;
         let request = Request::from_parts(metadata, extensions, (leader.key, leader.rev));
@@ -113,7 +113,7 @@ fn not_leader() -> Status {
 
 /// Waits until the caller is the leader. If the caller's key exists from an earlier campaign with another value, writes
 /// the new value first.
-async fn wait(place: &Place, value: bytes::Bytes) -> Result<(), Status> {
+async fn wait(place: &QueueEntry, value: bytes::Bytes) -> Result<(), Status> {
     if place
         .earlier
         .as_ref()
@@ -125,7 +125,7 @@ async fn wait(place: &Place, value: bytes::Bytes) -> Result<(), Status> {
     if place.is_first {
         return Ok(());
     }
-    place.turn().await?;
+    place.wait_until_first().await?;
     match place.still_there().await? {
         (_, true) => Ok(()),
         // The caller's key was deleted, for example because its lease expired. etcd reports success in this case.
@@ -202,18 +202,27 @@ impl Election for ElectionService {
         &self,
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
-        self.0.core.counted(Method::Campaign, self.stand(request)).await
+        self.0
+            .core
+            .counted(Method::Campaign, self.handle_campaign(request))
+            .await
     }
 
     async fn proclaim(
         &self,
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
-        self.0.core.counted(Method::Proclaim, self.say(request)).await
+        self.0
+            .core
+            .counted(Method::Proclaim, self.handle_proclaim(request))
+            .await
     }
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
-        self.0.core.counted(Method::Leader, self.who_leads(request)).await
+        self.0
+            .core
+            .counted(Method::Leader, self.handle_leader(request))
+            .await
     }
 
     async fn observe(
@@ -241,6 +250,9 @@ impl Election for ElectionService {
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
-        self.0.core.counted(Method::Resign, self.give_up(request)).await
+        self.0
+            .core
+            .counted(Method::Resign, self.handle_resign(request))
+            .await
     }
 }

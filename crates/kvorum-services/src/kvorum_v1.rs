@@ -18,7 +18,7 @@ use kvorum_api::member_list::{joined, members, suffrage};
 use kvorum_api::metrics::Method;
 use kvorum_api::names::member_label;
 use kvorum_api::operations;
-use kvorum_api::options::Founder;
+use kvorum_api::options::InitialMember;
 use kvorum_api::shared::Core;
 
 /// Maximum number of records in one message of an export.
@@ -56,10 +56,10 @@ impl KvorumService {
 
     fn status_of_member(&self) -> pb::StatusResponse {
         let core = &self.0;
-        let (status, facts, figures) = (
+        let (status, facts, store_metrics) = (
             core.handle.status(),
             core.handle.state().facts(),
-            core.handle.figures(),
+            core.handle.store_metrics(),
         );
         let uuid = status.cluster.uuid;
         pb::StatusResponse {
@@ -95,10 +95,10 @@ impl KvorumService {
             revision: facts.revision,
             compact_revision: facts.compacted,
             keys: facts.keys,
-            db_bytes: figures.disk_bytes,
-            db_bytes_in_use: figures.disk_bytes,
+            db_bytes: store_metrics.disk_bytes,
+            db_bytes_in_use: store_metrics.disk_bytes,
             digest: facts.digest.to_be_bytes().to_vec().into(),
-            sessions: figures.sessions,
+            sessions: store_metrics.sessions,
             watchers: core.metrics.watchers.load(std::sync::atomic::Ordering::Relaxed),
             pending_writes: status.writes_waiting as u64,
             uptime_ms: core.started.elapsed().as_millis() as u64,
@@ -122,7 +122,7 @@ impl KvorumService {
         let selector = selector.unwrap_or_default();
         let deadline = context
             .deadline
-            .min(std::time::Instant::now() + operations::LEADER_PATIENCE);
+            .min(std::time::Instant::now() + operations::LEADER_TIMEOUT);
         let barrier = self.0.handle.read_barrier(deadline).await;
         barrier.map_err(|error| self.explained(Outcome::NotApplied.mark(error.into())))?;
         let status = self.status_now().await;
@@ -145,7 +145,7 @@ impl KvorumService {
         match named.filter(|record| status.configuration.contains(record.id)) {
             Some(record) => Ok(record.id),
             None => self
-                .silent_founder(&status, &selector.name)
+                .unpublished_initial_member(&status, &selector.name)
                 // `name` can also be a hexadecimal ID, with or without leading zeros. etcd's tools print IDs without them.
                 .or_else(|| u64::from_str_radix(&selector.name, 16).ok())
                 .filter(|id| status.configuration.contains(*id))
@@ -169,13 +169,13 @@ impl KvorumService {
 
     /// Finds an initial member by the name that it has in this member's options, and returns its ID. Ignores members
     /// that have published a name in the cluster.
-    fn silent_founder(&self, status: &NodeStatus, name: &str) -> Option<u64> {
+    fn unpublished_initial_member(&self, status: &NodeStatus, name: &str) -> Option<u64> {
         let is_silent = |id: &u64| {
             let record = status.cluster.members.get(id);
             status.configuration.contains(*id) && record.is_none_or(|record| record.name.is_empty())
         };
-        let mut founders = self.0.operations.founders.iter();
-        let found = founders.find(|(id, founder)| founder.name == name && is_silent(id));
+        let mut initial_members = self.0.operations.founders.iter();
+        let found = initial_members.find(|(id, initial_member)| initial_member.name == name && is_silent(id));
         found.map(|(id, _)| *id)
     }
 
@@ -225,7 +225,7 @@ impl KvorumService {
     }
 
     /// Checks the name and the addresses of a new member, and returns its record.
-    fn newcomer(name: String, peer_addresses: Vec<String>) -> Result<MemberRecord, Status> {
+    fn new_member_record(name: String, peer_addresses: Vec<String>) -> Result<MemberRecord, Status> {
         let invalid = |text: String| Err(Outcome::NotApplied.mark(Status::invalid_argument(text)));
         if name.is_empty() || name.len() > kvorum_api::options::NAME_BYTES_MAX {
             return invalid(format!(
@@ -259,7 +259,7 @@ impl KvorumService {
         let request = request.into_inner();
         let record = MemberRecord {
             promote_when_ready,
-            ..Self::newcomer(request.name, request.peer_addresses)?
+            ..Self::new_member_record(request.name, request.peer_addresses)?
         };
         let id = self
             .administer(&context, AdminRequest::AddLearner(record.clone()))
@@ -295,7 +295,7 @@ impl KvorumService {
             .get(&old)
             .filter(|record| !record.name.is_empty())
             .cloned()
-            .or_else(|| self.0.operations.founders.get(&old).map(told))
+            .or_else(|| self.0.operations.founders.get(&old).map(configured_record))
             .unwrap_or_default();
         let name = if request.name.is_empty() {
             known.name
@@ -307,7 +307,7 @@ impl KvorumService {
         } else {
             request.peer_addresses
         };
-        let new = Self::newcomer(name, addresses)?;
+        let new = Self::new_member_record(name, addresses)?;
         let id = self
             .administer(
                 &context,
@@ -350,7 +350,7 @@ impl KvorumService {
             .await?;
         let request = request.into_inner();
         let id = self.selected(&context, request.member).await?;
-        let addresses = Self::newcomer("-".to_owned(), request.peer_addresses)?.peer_addresses;
+        let addresses = Self::new_member_record("-".to_owned(), request.peer_addresses)?.peer_addresses;
         self.0.move_member(&context, id, addresses.clone()).await?;
         let is_there = |status: &NodeStatus| {
             let record = status.cluster.members.get(&id);
@@ -507,10 +507,10 @@ fn subject(selector: Option<&MemberSelector>) -> Subject<'_> {
 
 /// Creates the record of an initial member from this member's options. It is used if the initial member has not
 /// published its own record.
-fn told(founder: &Founder) -> MemberRecord {
+fn configured_record(initial_member: &InitialMember) -> MemberRecord {
     MemberRecord {
-        name: founder.name.clone(),
-        peer_addresses: vec![founder.address.to_string()],
+        name: initial_member.name.clone(),
+        peer_addresses: vec![initial_member.address.to_string()],
         ..MemberRecord::default()
     }
 }

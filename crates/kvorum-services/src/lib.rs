@@ -8,6 +8,7 @@
 
 mod auth;
 mod cluster;
+mod concurrency;
 mod election;
 mod etcd_kv;
 mod etcd_lease;
@@ -16,7 +17,6 @@ mod health;
 mod kvorum_v1;
 mod lock;
 mod maintenance;
-mod queue;
 mod snapshot;
 pub mod table;
 

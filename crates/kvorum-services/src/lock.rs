@@ -1,4 +1,4 @@
-//! etcd's Lock service. [`crate::queue`] has the code that it shares with the Election service.
+//! etcd's Lock service. [`crate::concurrency`] has the code that it shares with the Election service.
 //!
 //! Errors have etcd's texts and codes. Most have the code `Unknown`.
 
@@ -7,7 +7,7 @@ use kvorum_proto::v3lockpb::lock_server::Lock;
 use kvorum_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use tonic::{Request, Response, Status};
 
-use crate::queue::{Caller, Place, Queues, step_failed};
+use crate::concurrency::{Caller, QueueEntry, Queues, step_failed};
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
 use kvorum_api::watching::WatchHandle;
@@ -58,8 +58,8 @@ impl LockService {
 }
 
 /// Waits for the lock. Then reads the caller's key, to check that it still exists, and returns the header of this read.
-async fn wait(place: &Place) -> Result<Option<pb::ResponseHeader>, Status> {
-    place.turn().await?;
+async fn wait(place: &QueueEntry) -> Result<Option<pb::ResponseHeader>, Status> {
+    place.wait_until_first().await?;
     match place.still_there().await? {
         (header, true) => Ok(header),
         (_, false) => Err(Status::unknown("mutex: session is expired")),

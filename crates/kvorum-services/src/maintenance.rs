@@ -34,12 +34,12 @@ impl MaintenanceService {
 
     fn status_of_member(&self) -> pb::StatusResponse {
         let core = &self.0;
-        let (status, facts, figures) = (
+        let (status, facts, store_metrics) = (
             core.handle.status(),
             core.handle.state().facts(),
-            core.handle.figures(),
+            core.handle.store_metrics(),
         );
-        let db_bytes = figures.disk_bytes.max(DB_BYTES_MIN) as i64;
+        let db_bytes = store_metrics.disk_bytes.max(DB_BYTES_MIN) as i64;
         let mut errors = Vec::new();
         if status.leader == 0 {
             errors.push("etcdserver: no leader".to_owned());

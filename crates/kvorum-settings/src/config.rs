@@ -18,9 +18,8 @@ pub mod memory;
 mod settings;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use kvorum_api::ServeOptions;
@@ -29,6 +28,7 @@ use kvorum_cli::text;
 use settings::{COMMON, GROUPS, Kind, TABLE};
 pub use settings::{LogFormat, LogOptions, LogOutput};
 
+pub use crate::assignment::{Assignment, Flags, Origin};
 use crate::start::{self, StoreFlags, Variables};
 
 /// All settings of `kvorum serve`.
@@ -40,65 +40,6 @@ pub struct Settings {
     pub log: LogOptions,
     /// Keep all data in a temporary directory that is deleted at exit.
     pub in_memory: bool,
-}
-
-/// The source of a value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// kvorum's default.
-    Default,
-    /// The default of a replaced system, or a default derived from the host name. The text names the source in messages.
-    Family(&'static str),
-    /// The default for a machine with this much memory, in bytes.
-    Memory(u64),
-    /// The default for a memory budget of this size, in bytes.
-    Budget(u64),
-    /// The configuration file.
-    File {
-        /// Its path.
-        path: PathBuf,
-        /// The line, counted from 1.
-        line: usize,
-    },
-    /// A file of variables (`.env`).
-    EnvFile {
-        /// Its path.
-        path: PathBuf,
-        /// The line, counted from 1.
-        line: usize,
-        /// The name of the variable.
-        name: String,
-    },
-    /// The environment variable of this name.
-    Environment(String),
-    /// The flag of this name, without dashes.
-    Flag(&'static str),
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Origin::Default => f.write_str("default"),
-            Origin::File { path, line } => write!(f, "file {}, line {line}", path.display()),
-            Origin::Family(family) => write!(f, "default from {family}"),
-            Origin::Memory(bytes) => write!(f, "default for {} of memory", memory::format(*bytes)),
-            Origin::Budget(bytes) => write!(f, "default for --memory-budget {}", memory::format(*bytes)),
-            Origin::EnvFile { path, line, name } => write!(f, "{}, line {line} ({name})", path.display()),
-            Origin::Environment(name) => write!(f, "environment {name}"),
-            Origin::Flag(key) => write!(f, "flag --{key}"),
-        }
-    }
-}
-
-/// A value for one setting, not yet parsed.
-#[derive(Clone, Debug)]
-pub struct Assignment {
-    /// The name of the setting in [`settings::TABLE`].
-    pub key: &'static str,
-    /// The value as text, for the parser of the setting.
-    pub value: String,
-    /// The source of the value.
-    pub origin: Origin,
 }
 
 /// The sources of the configuration, besides the defaults.
@@ -126,22 +67,26 @@ pub struct Config {
     /// Messages for the log at start, one line each.
     pub notes: Vec<String>,
     /// The flags and variables with which the user set the settings.
-    pub words: UsersWords,
+    pub words: GivenNames,
 }
 
 /// The flags and variables with which the user set the settings. Error messages name these: `--port` of raft-kv-store instead
 /// of kvorum's `listen-peer`.
 #[derive(Clone, Debug, Default)]
-pub struct UsersWords {
+pub struct GivenNames {
     origins: BTreeMap<&'static str, Origin>,
     /// For each address in a setting that several flags set: the setting, the address, and the flag that set the address.
     called: Vec<(&'static str, String, &'static str)>,
 }
 
-impl UsersWords {
+/// The former name of [`GivenNames`].
+#[deprecated = "use `GivenNames`"]
+pub type UsersWords = GivenNames;
+
+impl GivenNames {
     /// If a setting comes from a flag or variable of a replaced system, replaces the setting's name in an error message with the
     /// name of that flag or variable.
-    pub fn put_into(&self, text: &str) -> String {
+    pub fn substitute(&self, text: &str) -> String {
         let mut keys: Vec<&'static str> = TABLE.iter().map(|setting| setting.key).collect();
         // Replace longer keys first: a shorter key may be the beginning of a longer one.
         keys.sort_unstable_by_key(|key| std::cmp::Reverse(key.len()));
@@ -152,6 +97,12 @@ impl UsersWords {
             }
         }
         text
+    }
+
+    /// The former name of [`Self::substitute`].
+    #[deprecated = "use `substitute`"]
+    pub fn put_into(&self, text: &str) -> String {
+        self.substitute(text)
     }
 
     fn word(&self, key: &str, text: &str) -> Option<String> {
@@ -211,9 +162,9 @@ impl Config {
             settings: Settings::default(),
             warnings: variables.warnings.clone(),
             notes: std::mem::take(&mut words.notes),
-            words: UsersWords {
+            words: GivenNames {
                 called: std::mem::take(&mut words.called),
-                ..UsersWords::default()
+                ..GivenNames::default()
             },
         };
         if let Some(file) = &variables.file {
@@ -246,7 +197,7 @@ impl Config {
             .settings
             .serve
             .validate()
-            .map_err(|e| Failure::usage(config.words.put_into(&e.to_string())))?;
+            .map_err(|e| Failure::usage(config.words.substitute(&e.to_string())))?;
         Ok(config)
     }
 
@@ -311,18 +262,6 @@ impl Config {
 /// Formats a TOML basic string, with quotes. `serde_json` writes only escapes that TOML has, too.
 fn toml_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
-}
-
-/// The settings that are given as flags: name and value, in the order of [`settings::TABLE`].
-#[derive(Clone, Debug, Default)]
-pub struct Flags(Vec<(&'static str, String)>);
-
-impl Flags {
-    /// The value given for a setting.
-    pub fn get(&self, key: &str) -> Option<&str> {
-        let given = self.0.iter().find(|(given, _)| *given == key);
-        given.map(|(_, value)| value.as_str())
-    }
 }
 
 impl clap::Args for Flags {

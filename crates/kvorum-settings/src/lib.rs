@@ -4,6 +4,7 @@
 // `clippy.toml` disallows clocks and threads, for deterministic code. This crate only reads the configuration at start.
 #![allow(clippy::disallowed_methods)]
 
+mod assignment;
 pub mod config;
 pub mod etcd;
 pub mod start;

@@ -5,6 +5,7 @@
 //! its origin. One start can use the flags and variables of only one replaced system.
 
 mod dist_kv;
+mod dist_kv_names;
 mod env_file;
 mod host;
 mod raft_kv;
@@ -18,14 +19,14 @@ use host::Host;
 use kvorum_cli::failure::Failure;
 use variables::Variable;
 
-use crate::config::{Assignment, Flags, Origin};
+use crate::assignment::{Assignment, Flags, Origin};
 
 /// Program names under which kvorum acts as a replaced system.
 pub const REPLACED: [&str; 2] = ["raft-kv-store", "raft-kv"];
 
 /// The settings into which the flags and variables of a replaced system are translated. Each list has its own precedence.
 #[derive(Debug, Default)]
-pub struct Words {
+pub struct Translation {
     /// The defaults of the replaced system, where they differ from kvorum's. They override only kvorum's defaults.
     pub defaults: Vec<Assignment>,
     /// Settings from the variables of the replaced system. They override the configuration file. The variables `KVORUM_*`
@@ -45,7 +46,11 @@ pub struct Words {
     pub notes: Vec<String>,
 }
 
-impl Words {
+/// The former name of [`Translation`].
+#[deprecated = "use `Translation`"]
+pub type Words = Translation;
+
+impl Translation {
     fn default_of(&mut self, family: &'static str, key: &'static str, value: impl Into<String>) {
         self.defaults.push(Assignment {
             key,
@@ -81,9 +86,9 @@ pub fn translate(
     flags: &StoreFlags,
     native: &Flags,
     started_as: Option<&str>,
-) -> Result<Words, Failure> {
+) -> Result<Translation, Failure> {
     let raft_kv = variables.first_of(&raft_kv::VARIABLES);
-    let dist_kv = variables.first_of(&dist_kv::VARIABLES);
+    let dist_kv = variables.first_of(&dist_kv_names::VARIABLES);
     let mut found: Vec<(String, &str)> = Vec::new();
     let named = |variable: &Variable| variable.origin.to_string();
     found.extend(raft_kv.map(|variable| (named(variable), raft_kv::FAMILY)));
@@ -105,14 +110,14 @@ pub fn translate(
     match found.first() {
         Some((_, raft_kv::FAMILY)) => raft_kv::translate(variables),
         Some((_, dist_kv::FAMILY)) => dist_kv::translate(variables),
-        None if started_as.is_none() => Ok(Words::default()),
+        None if started_as.is_none() => Ok(Translation::default()),
         _ => {
-            let mut words = raft_kv_store::translate(flags, native, &Host::of_this_machine())?;
+            let mut translation = raft_kv_store::translate(flags, native, &Host::of_this_machine())?;
             // No known variable of raft-kv is set here. So any variable with one of its prefixes is probably misspelled.
-            words
+            translation
                 .warnings
                 .extend(variables.unknown(&["RAFT_", "BADGER_"], &raft_kv::VARIABLES));
-            Ok(words)
+            Ok(translation)
         }
     }
 }
@@ -128,5 +133,5 @@ pub fn is_ours(name: &str) -> bool {
     ["KVORUM_", "RAFT_", "BADGER_"]
         .iter()
         .any(|prefix| name.starts_with(prefix))
-        || dist_kv::owns(name)
+        || dist_kv_names::owns(name)
 }

@@ -213,12 +213,13 @@ impl Process {
             return;
         };
         *open -= 1;
-        let is_rival = matches!(reply, Response::Taken { hello, .. } if Links::is_rival(&call.hello, hello));
-        if !is_rival && *open > 0 {
+        let is_duplicate =
+            matches!(reply, Response::Taken { hello, .. } if Links::is_duplicate(&call.hello, hello));
+        if !is_duplicate && *open > 0 {
             return;
         }
         let (call, _) = self.net.doubts.remove(&doubt).expect("it was there");
-        let answer = if is_rival {
+        let answer = if is_duplicate {
             Err(Rejection::Doubled {
                 member: call.hello.member,
                 at: address.to_owned(),
@@ -414,9 +415,9 @@ impl Process {
     // Whether this member was removed.
 
     /// The core of a peer says so.
-    pub(crate) fn hear_removal(&mut self, env: &mut Env, message: PeerMessage) {
+    pub(crate) fn on_removal_notice(&mut self, env: &mut Env, message: PeerMessage) {
         let configuration = self.replica.node.raft().latest_configuration();
-        match self.net.links.hear_removal(message.from, configuration) {
+        match self.net.links.on_removal_notice(message.from, configuration) {
             Inquiry::Confirmed => self.push(env, Input::Peer(message)),
             Inquiry::Ask(pause) => {
                 self.net.inquiry = Some((message, 0));

@@ -439,7 +439,7 @@ impl Process {
                 ));
             }
             Effect::PeerConflicts { .. } if env.has_bug(Bug::ConflictEnds) => return Some(End::Excused),
-            Effect::PeerConflicts { peer, .. } if env.disaster => self.net.links.break_with(peer),
+            Effect::PeerConflicts { peer, .. } if env.disaster => self.net.links.mark_diverged(peer),
             Effect::PeerConflicts { peer, why } => {
                 env.fail(format!(
                     "members {} and {peer} have committed different histories: {why}",
@@ -646,7 +646,7 @@ impl Process {
             return env.disconnect(host, self.host, 100);
         }
         match &message.body {
-            PeerBody::Raft(core) if core.body == MessageBody::Removed => self.hear_removal(env, message),
+            PeerBody::Raft(core) if core.body == MessageBody::Removed => self.on_removal_notice(env, message),
             _ => self.push(env, Input::Peer(message)),
         }
     }

@@ -2,18 +2,14 @@
 //!
 //! Exit codes are etcd's: 2 for flags that cannot be parsed, 1 for all other errors.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Write;
-use std::path::Path;
 
 use clap::Args;
-use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::{self, Failure};
-use kvorum_cli::print::Output;
 use kvorum_server::runtime::is_initialized;
-use kvorum_settings::config::UsersWords;
-use kvorum_settings::etcd::{Start, read, read_file};
+use kvorum_settings::config::GivenNames;
+use kvorum_settings::etcd::{Start, read};
 
 use crate::serve::{self, Run};
 
@@ -40,32 +36,11 @@ pub fn run(args: &EtcdArgs) -> Result<(), Failure> {
             failure::printed(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
         }
         Start::Member(plan) => serve::run_member(Run {
-            words: UsersWords::default(),
+            words: GivenNames::default(),
             settings: plan.settings,
             warnings: plan.warnings,
             notes: plan.notes,
             until_stdin_closes: plan.until_stdin_closes,
         }),
-    }
-}
-
-/// Checks a configuration file of etcd as [`run`] does, and prints its values: as lines for such a file, or as a JSON
-/// object.
-///
-/// # Errors
-/// The file cannot be read, or a value in it is invalid.
-pub fn print_file(path: &Path, format: Format, out: &mut Output) -> Result<(), Failure> {
-    let (given, plan) = read_file(path, is_initialized)?;
-    serve::print_remarks(&plan.warnings, &plan.notes);
-    match format {
-        Format::Text => {
-            for (name, text) in given {
-                // A JSON string is also a YAML string.
-                out.line(format!("{name}: {}", serde_json::Value::from(text)).as_bytes())?;
-            }
-            Ok(())
-        }
-        Format::Json => out.json(&given.into_iter().collect::<BTreeMap<_, _>>()),
-        Format::Raw => Err(raw_refused()),
     }
 }

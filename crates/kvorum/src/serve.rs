@@ -6,6 +6,7 @@ mod log;
 mod notify;
 mod process;
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -13,10 +14,10 @@ use clap::Args;
 use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
-use kvorum_settings::config::{Config, Flags, Settings, Sources, UsersWords, memory};
+use kvorum_server::runtime::is_initialized;
+use kvorum_settings::config::{Config, Flags, GivenNames, Settings, Sources, memory};
+use kvorum_settings::etcd::read_file;
 use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
-
-use crate::etcd;
 
 /// Arguments of `serve`: one flag for each setting.
 #[derive(Args)]
@@ -79,7 +80,7 @@ impl SourceArgs {
 pub fn print_config(args: &ConfigArgs) -> Result<(), Failure> {
     let mut out = Output::start();
     if let Some(path) = &args.etcd_file {
-        etcd::print_file(path, args.output, &mut out)?;
+        print_etcd_file(path, args.output, &mut out)?;
         return out.end();
     }
     let config = args.source.load()?;
@@ -92,8 +93,29 @@ pub fn print_config(args: &ConfigArgs) -> Result<(), Failure> {
     out.end()
 }
 
+/// Checks a configuration file of etcd as `kvorum etcd` does, and prints its values: as lines for such a file, or as a JSON
+/// object.
+///
+/// # Errors
+/// The file cannot be read, or a value in it is invalid.
+fn print_etcd_file(path: &Path, format: Format, out: &mut Output) -> Result<(), Failure> {
+    let (given, plan) = read_file(path, is_initialized)?;
+    print_remarks(&plan.warnings, &plan.notes);
+    match format {
+        Format::Text => {
+            for (name, text) in given {
+                // A JSON string is also a YAML string.
+                out.line(format!("{name}: {}", serde_json::Value::from(text)).as_bytes())?;
+            }
+            Ok(())
+        }
+        Format::Json => out.json(&given.into_iter().collect::<BTreeMap<_, _>>()),
+        Format::Raw => Err(raw_refused()),
+    }
+}
+
 /// Prints the warnings and notes that a starting member would log.
-pub fn print_remarks(warnings: &[String], notes: &[String]) {
+fn print_remarks(warnings: &[String], notes: &[String]) {
     for warning in warnings {
         eprintln!("warning: {warning}");
     }
@@ -127,7 +149,7 @@ pub struct Run {
     /// Messages for the log at start, one line each.
     pub notes: Vec<String>,
     /// The names under which the user set the settings, for error messages.
-    pub words: UsersWords,
+    pub words: GivenNames,
     /// Stop the member when its standard input is closed.
     pub until_stdin_closes: bool,
 }
@@ -161,6 +183,6 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
         stop.on_stdin_closed(options.stop_delay + options.drain_timeout);
     }
     let served = || notify::send("READY=1");
-    let stopped = kvorum_server::runtime::serve_and_tell(options, stop.requested(), served);
-    stopped.map_err(|error| Failure::error(run.words.put_into(&error.to_string())))
+    let stopped = kvorum_server::runtime::serve_and_notify(options, stop.requested(), served);
+    stopped.map_err(|error| Failure::error(run.words.substitute(&error.to_string())))
 }

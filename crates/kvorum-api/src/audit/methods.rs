@@ -1,7 +1,7 @@
 //! Decides by the method whether the audit log records a request. A gRPC method that is in none of the lists below
 //! counts as a change, so its requests are recorded.
 
-use crate::answering::Asked;
+use crate::answering::HttpCall;
 
 /// gRPC methods that only read.
 const READS: [&str; 17] = [
@@ -58,10 +58,10 @@ pub(crate) struct Method {
 
 impl Method {
     /// The method of a request that is not gRPC; `None` if the method is never recorded.
-    pub(crate) fn of(asked: Asked) -> Option<Method> {
+    pub(crate) fn of(asked: HttpCall) -> Option<Method> {
         match asked {
-            Asked::Method(service, method) => Method::grpc(&format!("{service}/{method}"), false),
-            Asked::Route(method, path) => Some(Method {
+            HttpCall::Method(service, method) => Method::grpc(&format!("{service}/{method}"), false),
+            HttpCall::Route(method, path) => Some(Method {
                 name: format!("{method} {path}"),
                 kind: match method {
                     "GET" => Kind::Read,
@@ -104,10 +104,10 @@ mod tests {
         };
         let put = Some(("etcdserverpb.KV/Put", Kind::Change));
         check(Method::grpc("etcdserverpb.KV/Put", true), put);
-        check(Method::of(Asked::Method("etcdserverpb.KV", "Put")), put);
+        check(Method::of(HttpCall::Method("etcdserverpb.KV", "Put")), put);
         let watch = Some(("etcdserverpb.Watch/Watch", Kind::Read));
-        check(Method::of(Asked::Method("etcdserverpb.Watch", "Watch")), watch);
-        let route = |method| Method::of(Asked::Route(method, "/kv/{key}"));
+        check(Method::of(HttpCall::Method("etcdserverpb.Watch", "Watch")), watch);
+        let route = |method| Method::of(HttpCall::Route(method, "/kv/{key}"));
         check(route("DELETE"), Some(("DELETE /kv/{key}", Kind::Change)));
         check(route("GET"), Some(("GET /kv/{key}", Kind::Read)));
         check(Method::grpc("grpc.health.v1.Health/Check", true), None);

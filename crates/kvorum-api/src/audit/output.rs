@@ -191,13 +191,13 @@ mod tests {
 
     use super::*;
 
-    struct Place {
+    struct Fixture {
         dir: tempfile::TempDir,
         log: LogFile,
     }
 
     /// A log that is rotated at 10 bytes and keeps up to three rotated files.
-    fn place() -> Place {
+    fn fixture() -> Fixture {
         let dir = tempfile::tempdir().unwrap();
         let options = AuditOptions {
             file_bytes_max: 10,
@@ -205,10 +205,10 @@ mod tests {
             ..AuditOptions::default()
         };
         let log = LogFile::open(&dir.path().join("audit.log"), &options).unwrap();
-        Place { dir, log }
+        Fixture { dir, log }
     }
 
-    impl Place {
+    impl Fixture {
         fn write(&mut self, lines: &str) {
             self.log.write(lines.as_bytes()).unwrap();
         }
@@ -237,24 +237,24 @@ mod tests {
 
     #[test]
     fn a_full_file_is_rotated_and_the_oldest_one_goes() {
-        let mut place = place();
-        place.write("1234\n");
-        place.write("5678\n");
-        place.has(&[("audit.log", "1234\n5678\n")]);
-        place.write("a\n");
-        place.has(&[("audit.log", "a\n"), ("audit.log.1", "1234\n5678\n")]);
+        let mut fixture = fixture();
+        fixture.write("1234\n");
+        fixture.write("5678\n");
+        fixture.has(&[("audit.log", "1234\n5678\n")]);
+        fixture.write("a\n");
+        fixture.has(&[("audit.log", "a\n"), ("audit.log.1", "1234\n5678\n")]);
         // A batch of lines is not divided, even if it is larger than the limit.
-        place.write("0123456789abc\n");
+        fixture.write("0123456789abc\n");
         for line in ["b23456789\n", "c23456789\n"] {
-            place.write(line);
+            fixture.write(line);
         }
-        place.has(&[
+        fixture.has(&[
             ("audit.log", "c23456789\n"),
             ("audit.log.1", "b23456789\n"),
             ("audit.log.2", "0123456789abc\n"),
             ("audit.log.3", "a\n"),
         ]);
-        for entry in std::fs::read_dir(place.dir.path()).unwrap() {
+        for entry in std::fs::read_dir(fixture.dir.path()).unwrap() {
             let mode = entry.unwrap().metadata().unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600);
         }
@@ -262,13 +262,13 @@ mod tests {
 
     #[test]
     fn an_interrupted_rotation_costs_no_file() {
-        let mut place = place();
+        let mut fixture = fixture();
         for (name, text) in [("audit.log.1", "new"), ("audit.log.3", "old")] {
-            std::fs::write(place.dir.path().join(name), text).unwrap();
+            std::fs::write(fixture.dir.path().join(name), text).unwrap();
         }
-        place.write("123456789\n");
-        place.write("a\n");
-        place.has(&[
+        fixture.write("123456789\n");
+        fixture.write("a\n");
+        fixture.has(&[
             ("audit.log", "a\n"),
             ("audit.log.1", "123456789\n"),
             ("audit.log.2", "new"),
@@ -278,19 +278,19 @@ mod tests {
 
     #[test]
     fn a_file_that_was_renamed_or_emptied_is_followed() {
-        let mut place = place();
-        let path = place.dir.path().join("audit.log");
-        place.write("a\n");
-        std::fs::rename(&path, place.dir.path().join("moved")).unwrap();
-        place.write("b\n");
-        place.has(&[("audit.log", "b\n"), ("moved", "a\n")]);
+        let mut fixture = fixture();
+        let path = fixture.dir.path().join("audit.log");
+        fixture.write("a\n");
+        std::fs::rename(&path, fixture.dir.path().join("moved")).unwrap();
+        fixture.write("b\n");
+        fixture.has(&[("audit.log", "b\n"), ("moved", "a\n")]);
         // logrotate truncates the file in the same way if it has the option `copytruncate`.
         File::create(&path).unwrap();
-        place.write("c\n");
-        place.has(&[("audit.log", "c\n"), ("moved", "a\n")]);
+        fixture.write("c\n");
+        fixture.has(&[("audit.log", "c\n"), ("moved", "a\n")]);
         std::fs::remove_file(&path).unwrap();
-        place.write("d\n");
-        place.has(&[("audit.log", "d\n"), ("moved", "a\n")]);
+        fixture.write("d\n");
+        fixture.has(&[("audit.log", "d\n"), ("moved", "a\n")]);
     }
 
     #[test]

@@ -57,7 +57,7 @@ struct Notes {
     refusal: Option<Refusal>,
     /// Whether the request accessed the state.
     has_steps: bool,
-    /// Whether the request accessed the state to change it.
+    /// Whether the request tried to change the state.
     has_changes: bool,
     /// Whether each further access to the state gets its own line, because the request is already answered or is a
     /// stream of requests.
@@ -278,8 +278,8 @@ impl Entry {
         notes.revision = step.revision.or(notes.revision);
     }
 
-    /// Called when the request has ended. Writes its line if it needs one. `failure` returns the error in the answer.
-    /// Returns a receiver if the answer must wait until the line is written.
+    /// Ends the request, and writes its audit line if one is required. If no error is recorded yet, calls `failure` to get
+    /// the error from the response. If the result is `Some`, the caller must await it before it sends the response.
     fn end(&self, failure: impl FnOnce() -> Option<Refusal>) -> Option<Written> {
         let mut notes = self.notes();
         if std::mem::replace(&mut notes.is_answered, true) {
@@ -341,8 +341,8 @@ fn outcome_of(error: &Error, is_anonymous: bool) -> Outcome {
     }
 }
 
-/// The error of a request, taken from its answer. For answers that are not gRPC, this is only the HTTP status, because
-/// their texts may repeat parts of a malformed body.
+/// Extracts the error from a response. For a REST response, only the HTTP status is used: the error text could copy parts
+/// of the request body into the audit log.
 fn refusal_of(response: &Response<Body>) -> Option<Refusal> {
     if let Some(status) = Status::from_header_map(response.headers()) {
         let outcome = match status.code() {

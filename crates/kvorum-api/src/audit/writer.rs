@@ -182,11 +182,11 @@ impl Writer {
     pub(super) fn wait_until_written(&self, deadline: Instant) -> bool {
         let mut waiting = self.0.waiting();
         while waiting.is_writing || !waiting.batch.is_empty() {
-            let patience = deadline.saturating_duration_since(Instant::now());
-            if patience.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return false;
             }
-            let woken = self.0.done.wait_timeout(waiting, patience);
+            let woken = self.0.done.wait_timeout(waiting, remaining);
             waiting = woken.expect("no holder of the lock panics").0;
         }
         true

@@ -78,11 +78,11 @@ impl Metrics {
             "etcd_server_request_duration_seconds",
             "Time of unary requests to etcd's services, by method and success.",
         );
-        for ((service, method, kind), figures) in Method::ALL.iter().zip(&self.methods.0) {
+        for ((service, method, kind), metrics) in Method::ALL.iter().zip(&self.methods.0) {
             if *kind != "unary" || !service.starts_with("etcdserverpb.") {
                 continue;
             }
-            for (success, duration) in ["false", "true"].into_iter().zip(&figures.durations) {
+            for (success, duration) in ["false", "true"].into_iter().zip(&metrics.durations) {
                 if duration.has_any() {
                     let labels = [("success", success), ("type", method)];
                     family.histogram(&labels, Bounds::Requests, duration);
@@ -107,10 +107,10 @@ impl Metrics {
     /// Adds metrics of promotions, defragmentations and hashes.
     fn render_upkeep(&self, page: &mut Exposition) {
         let count = |method: Method| {
-            let figures = &self.methods.0[method as usize];
-            let ok = figures.handled[0].get();
-            let all: u64 = figures.handled.iter().map(super::Counter::get).sum();
-            (figures.started.get(), ok, all - ok)
+            let metrics = &self.methods.0[method as usize];
+            let ok = metrics.handled[0].get();
+            let all: u64 = metrics.handled.iter().map(super::Counter::get).sum();
+            (metrics.started.get(), ok, all - ok)
         };
         let (_, promoted, not_promoted) = count(Method::MemberPromote);
         page.counter(

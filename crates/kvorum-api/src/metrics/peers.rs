@@ -48,7 +48,7 @@ impl Transfers {
 
 /// Metrics of one peer.
 #[derive(Debug, Default)]
-pub struct PeerFigures {
+pub struct PeerMetrics {
     /// Encoded size of the messages sent to the peer, in bytes.
     pub sent_bytes: Counter,
     /// Encoded size of the messages received from the peer, in bytes.
@@ -66,7 +66,7 @@ pub struct PeerFigures {
     asked: Mutex<Option<Instant>>,
 }
 
-impl PeerFigures {
+impl PeerMetrics {
     /// Records that a heartbeat was sent.
     #[allow(clippy::disallowed_methods)] // metrics may read the clock: no replicated state depends on them
     pub fn heartbeat_sent(&self) {
@@ -90,11 +90,11 @@ impl PeerFigures {
 
 /// Metrics of all peers.
 #[derive(Debug, Default)]
-pub struct Peers(Mutex<BTreeMap<u64, Arc<PeerFigures>>>);
+pub struct Peers(Mutex<BTreeMap<u64, Arc<PeerMetrics>>>);
 
 impl Peers {
     /// The metrics of one peer. They are created at the first call for this peer.
-    pub fn of(&self, peer: u64) -> Arc<PeerFigures> {
+    pub fn of(&self, peer: u64) -> Arc<PeerMetrics> {
         let mut all = self.0.lock().expect("no holder of the lock panics");
         all.entry(peer).or_default().clone()
     }
@@ -124,93 +124,93 @@ impl Peers {
             "etcd_network_active_peers",
             "Whether a connection to a peer is open.",
         );
-        for (id, figures) in peers() {
-            let is_open = figures.open.load(Ordering::Relaxed) > 0;
+        for (id, metrics) in peers() {
+            let is_open = metrics.open.load(Ordering::Relaxed) > 0;
             family.sample(&[("Local", &own), ("Remote", id)], u64::from(is_open));
         }
-        type Value = fn(&PeerFigures) -> u64;
+        type Value = fn(&PeerMetrics) -> u64;
         let counters: [(&'static str, &str, &str, Value); 7] = [
             (
                 "etcd_network_snapshot_send_success",
                 "Snapshots sent to a peer.",
                 "To",
-                |figures| figures.snapshots_sent.successes(),
+                |metrics| metrics.snapshots_sent.successes(),
             ),
             (
                 "etcd_network_snapshot_send_failures",
                 "Snapshots that could not be sent to a peer.",
                 "To",
-                |figures| figures.snapshots_sent.failures.get(),
+                |metrics| metrics.snapshots_sent.failures.get(),
             ),
             (
                 "etcd_network_snapshot_receive_success",
                 "Snapshots received from a peer.",
                 "From",
-                |figures| figures.snapshots_received.successes(),
+                |metrics| metrics.snapshots_received.successes(),
             ),
             (
                 "etcd_network_snapshot_receive_failures",
                 "Snapshots that could not be received from a peer.",
                 "From",
-                |figures| figures.snapshots_received.failures.get(),
+                |metrics| metrics.snapshots_received.failures.get(),
             ),
             (
                 "etcd_network_peer_sent_bytes_total",
                 "Bytes of messages sent to a peer.",
                 "To",
-                |figures| figures.sent_bytes.get(),
+                |metrics| metrics.sent_bytes.get(),
             ),
             (
                 "etcd_network_peer_received_bytes_total",
                 "Bytes of messages received from a peer.",
                 "From",
-                |figures| figures.received_bytes.get(),
+                |metrics| metrics.received_bytes.get(),
             ),
             (
                 "etcd_network_peer_sent_failures_total",
                 "Messages that could not be sent to a peer.",
                 "To",
-                |figures| figures.send_failures.get(),
+                |metrics| metrics.send_failures.get(),
             ),
         ];
         for (name, help, label, value) in counters {
             let mut family = page.counter(name, help);
-            for (id, figures) in peers() {
-                family.sample(&[(label, id)], value(figures));
+            for (id, metrics) in peers() {
+                family.sample(&[(label, id)], value(metrics));
             }
         }
-        type Direction = fn(&PeerFigures) -> &Transfers;
+        type Direction = fn(&PeerMetrics) -> &Transfers;
         let directions: [(&'static str, &'static str, &str, Direction); 2] = [
             (
                 "etcd_network_snapshot_send_inflights_total",
                 "etcd_network_snapshot_send_total_duration_seconds",
                 "To",
-                |figures| &figures.snapshots_sent,
+                |metrics| &metrics.snapshots_sent,
             ),
             (
                 "etcd_network_snapshot_receive_inflights_total",
                 "etcd_network_snapshot_receive_total_duration_seconds",
                 "From",
-                |figures| &figures.snapshots_received,
+                |metrics| &metrics.snapshots_received,
             ),
         ];
         for (running, duration, label, direction) in directions {
             let mut family = page.gauge(running, "Snapshot transfers in progress.");
-            for (id, figures) in peers() {
-                let running = direction(figures).running.load(Ordering::Relaxed);
+            for (id, metrics) in peers() {
+                let running = direction(metrics).running.load(Ordering::Relaxed);
                 family.sample(&[(label, id)], running as u64);
             }
             let mut family = page.histogram(duration, "Duration of snapshot transfers.");
-            for (id, figures) in peers() {
-                family.histogram(&[(label, id)], Bounds::Snapshots, &direction(figures).durations);
+            for (id, metrics) in peers() {
+                family.histogram(&[(label, id)], Bounds::Snapshots, &direction(metrics).durations);
             }
         }
         let mut family = page.histogram(
             "etcd_network_peer_round_trip_time_seconds",
             "Round-trip time of heartbeats to a peer.",
         );
-        for (id, figures) in peers() {
-            family.histogram(&[("To", id)], Bounds::RoundTrips, &figures.round_trips);
+        for (id, metrics) in peers() {
+            family.histogram(&[("To", id)], Bounds::RoundTrips, &metrics.round_trips);
         }
     }
 }
@@ -236,16 +236,16 @@ mod tests {
     #[test]
     fn a_round_trip_is_that_of_the_heartbeat_that_waits() {
         let peers = Peers::default();
-        let figures = peers.of(0xa1);
-        figures.heartbeat_answered();
-        figures.heartbeat_sent();
-        figures.heartbeat_sent();
-        figures.heartbeat_answered();
-        figures.heartbeat_answered();
-        figures.heartbeat_sent();
-        figures.forget_heartbeat();
-        figures.heartbeat_answered();
-        figures.sent_bytes.add(7);
+        let metrics = peers.of(0xa1);
+        metrics.heartbeat_answered();
+        metrics.heartbeat_sent();
+        metrics.heartbeat_sent();
+        metrics.heartbeat_answered();
+        metrics.heartbeat_answered();
+        metrics.heartbeat_sent();
+        metrics.forget_heartbeat();
+        metrics.heartbeat_answered();
+        metrics.sent_bytes.add(7);
         let mut page = Exposition::default();
         peers.render(&mut page, 0xb2);
         let text = page.into_text();
@@ -255,7 +255,7 @@ mod tests {
             "etcd_network_active_peers{Local=\"b2\",Remote=\"a1\"} 0",
             "etcd_network_known_peers{Local=\"b2\",Remote=\"a1\"} 1",
         ] {
-            assert!(text.lines().any(|told| told == line), "{line}: {text}");
+            assert!(text.lines().any(|rendered| rendered == line), "{line}: {text}");
         }
         peers.keep(|peer| peer != 0xa1);
         let mut page = Exposition::default();

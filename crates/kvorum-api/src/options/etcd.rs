@@ -92,7 +92,10 @@ pub struct EtcdIdentity {
 impl EtcdIdentity {
     /// The peer URLs of an initial member; empty for any other name.
     pub fn urls(&self, name: &str) -> &[String] {
-        let found = self.founders.iter().find(|(founder, _)| founder == name);
+        let found = self
+            .founders
+            .iter()
+            .find(|(initial_member, _)| initial_member == name);
         found.map_or(&[], |(_, urls)| urls)
     }
 }

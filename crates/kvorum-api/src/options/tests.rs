@@ -35,7 +35,10 @@ fn addresses_parse_and_print() {
 fn defaults_are_a_valid_lone_member() {
     let options = ServeOptions::default();
     options.validate().unwrap();
-    assert_eq!(options.founders(), ["node-1=127.0.0.1:2380".parse().unwrap()]);
+    assert_eq!(
+        options.initial_members(),
+        ["node-1=127.0.0.1:2380".parse().unwrap()]
+    );
     assert_eq!(options.client_urls(), ["http://127.0.0.1:2379"]);
 }
 
@@ -81,7 +84,8 @@ fn check(change: impl FnOnce(&mut ServeOptions), expected: &str) {
 
 #[test]
 fn contradictions_are_named() {
-    let cluster = |text: &str| -> Vec<Founder> { text.split(',').map(|f| f.parse().unwrap()).collect() };
+    let cluster =
+        |text: &str| -> Vec<InitialMember> { text.split(',').map(|f| f.parse().unwrap()).collect() };
     check(|o| o.name = String::new(), "name `` must have");
     for bad in ["a,b", "a=b", "a\n", " a"] {
         check(|o| o.name = bad.into(), "must have");
@@ -180,9 +184,9 @@ fn members_with_certificates_have_a_port_and_an_authority_of_their_own() {
 
 #[test]
 fn a_request_waits_as_long_as_it_is_told_and_no_longer() {
-    let limit = |told| {
+    let limit = |configured| {
         let options = ServeOptions {
-            request_timeout: told,
+            request_timeout: configured,
             ..ServeOptions::default()
         };
         options.request_limit()
@@ -192,13 +196,13 @@ fn a_request_waits_as_long_as_it_is_told_and_no_longer() {
 }
 
 #[test]
-fn founders_are_looked_for_in_the_domain_too() {
-    let addresses = |founder: &str| {
+fn initial_members_are_looked_for_in_the_domain_too() {
+    let addresses = |initial_member: &str| {
         let options = ServeOptions {
             peer_domain: "kv.default.svc.cluster.local".into(),
             ..ServeOptions::default()
         };
-        options.founder_addresses(&founder.parse().unwrap())
+        options.initial_member_addresses(&initial_member.parse().unwrap())
     };
     assert_eq!(
         addresses("n1=n1:8080"),

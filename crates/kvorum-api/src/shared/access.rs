@@ -33,7 +33,7 @@ use self::reads::Answered;
 use crate::audit::{Proof, Subject};
 use crate::context::Context;
 use crate::jwt::Jwt;
-use crate::local::Seen;
+use crate::local::AtRevision;
 use crate::shared::Core;
 
 /// Proof of a passed permission check, with its caller. After the read, `Core::confirm` refuses the answer if
@@ -91,8 +91,8 @@ impl Core {
         context.audit.user(&user, Proof::Token);
         Ok(Some(Caller {
             user: user.as_ref().to_owned(),
-            // This revision was read before the token was looked up. So if the user changes in between, the request is
-            // refused.
+            // `auth` was read before the token lookup. If the user has changed since, this revision is outdated and the
+            // request is refused.
             auth_revision: auth.revision(),
         }))
     }
@@ -222,7 +222,7 @@ impl Core {
             Err(Error::AuthenticationFailed) => None,
             Err(error) => return Err(refused(&error)),
         };
-        if self.handle.passwords().fits(password, hash).await? {
+        if self.handle.passwords().verify(password, hash).await? {
             return Ok(Some(auth.revision()));
         }
         context
@@ -254,7 +254,7 @@ impl Core {
         request: RangeRequest,
     ) -> Result<Answered<RangeResponse>, Status> {
         let passed = self.may_read(context, &request.range).await?;
-        let answered = self.reads.range(request).await?;
+        let answered = self.reads.range_within_budget(request).await?;
         self.confirm(context, passed).map_err(|error| status_of(&error))?;
         Ok(answered)
     }
@@ -272,7 +272,7 @@ impl Core {
             .permit(context, Subject::Txn(&txn), check)
             .await
             .map_err(|error| status_of(&error))?;
-        let answered = self.reads.txn(txn).await?;
+        let answered = self.reads.txn_within_budget(txn).await?;
         self.confirm(context, passed).map_err(|error| status_of(&error))?;
         Ok(answered)
     }
@@ -285,7 +285,7 @@ impl Core {
         range: KeyRange,
         at: Revision,
         (records_max, bytes_max): (usize, usize),
-    ) -> Result<Seen<Page>, Status> {
+    ) -> Result<AtRevision<Page>, Status> {
         let passed = self.may_read(context, &range).await?;
         let page = self.reads.page(range, at, records_max, bytes_max).await?;
         self.confirm(context, passed).map_err(|error| status_of(&error))?;
@@ -336,7 +336,11 @@ impl Core {
 /// Leases.
 impl Core {
     /// The keys of a lease; `None` if there is no such lease. The caller needs read permission for each key.
-    pub async fn lease_keys(&self, context: &Context, id: i64) -> Result<Seen<Option<Vec<Bytes>>>, Status> {
+    pub async fn lease_keys(
+        &self,
+        context: &Context,
+        id: i64,
+    ) -> Result<AtRevision<Option<Vec<Bytes>>>, Status> {
         let caller = self.named_caller(context, Subject::Lease(id)).await?;
         let seen = self.reads.lease_keys(id).await?;
         let keys = || Ok(seen.answer.clone().unwrap_or_default());
@@ -346,7 +350,7 @@ impl Core {
     }
 
     /// All leases. The caller needs read permission for the keys of all leases.
-    pub async fn leases(&self, context: &Context) -> Result<Seen<Vec<LeaseRecord>>, Status> {
+    pub async fn leases(&self, context: &Context) -> Result<AtRevision<Vec<LeaseRecord>>, Status> {
         let caller = self.named_caller(context, Subject::Nothing).await?;
         let leases = self.reads.leases().await?;
         let auth = self.handle.state().auth();

@@ -59,7 +59,7 @@ pub async fn join(core: &Core, context: &Context, request: JoinRequest) -> Resul
             announcing(&request.name, &request.peer_addresses)
         ))));
     }
-    announce(core, request, deadline).await
+    register_member(core, request, deadline).await
 }
 
 /// Handles a client's join request with a join token. If another member leads, forwards the request to it.
@@ -73,10 +73,14 @@ pub async fn join_with_token(
     context.audit.administers(Subject::JoinToken(token.id));
     // A leader of an older version would add the member without checking the token.
     core.require_join_tokens(context).await?;
-    announce(core, request, context.deadline).await
+    register_member(core, request, context.deadline).await
 }
 
-async fn announce(core: &Core, request: JoinRequest, deadline: Instant) -> Result<JoinResponse, Status> {
+async fn register_member(
+    core: &Core,
+    request: JoinRequest,
+    deadline: Instant,
+) -> Result<JoinResponse, Status> {
     // An invalid request is refused before it is sent to another member.
     record_of(&request).map_err(not_applied)?;
     loop {
@@ -103,8 +107,8 @@ async fn forward(
     request: JoinRequest,
     deadline: Instant,
 ) -> Result<JoinResponse, Status> {
-    let patience = FORWARD_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-    match tokio::time::timeout(patience, (core.forward_join)(leader, request)).await {
+    let timeout = FORWARD_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
+    match tokio::time::timeout(timeout, (core.forward_join)(leader, request)).await {
         Ok(result) => result,
         Err(_) => Err(Outcome::Unknown.mark(Status::unavailable("etcdserver: request timed out"))),
     }

@@ -29,12 +29,12 @@ use crate::etcd_ids::etcd_member_id;
 use crate::handle::ReplicaHandle;
 use crate::jwt::Jwt;
 use crate::names::member_name;
-use crate::options::Founder;
+use crate::options::InitialMember;
 pub use crate::options::Quota;
 use crate::shared::Core;
 
 /// How long a membership change waits until a leader is known. The read barrier before the change has the same limit.
-pub const LEADER_PATIENCE: Duration = Duration::from_secs(5);
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two attempts at a change.
 const PAUSE: Duration = Duration::from_millis(50);
 /// If a member that is not the leader receives a membership change, its error text begins with this.
@@ -71,7 +71,7 @@ pub struct Operations {
     pub ids: MemberIds,
     /// The initial members from this member's options, by ID. For a member that never published its record, they are
     /// the only source of its name and address.
-    pub founders: BTreeMap<u64, Founder>,
+    pub founders: BTreeMap<u64, InitialMember>,
     /// Accepted host names in HTTP requests; empty accepts all.
     pub hosts: Vec<String>,
     /// Whether etcd's JSON gateway is served.
@@ -178,9 +178,9 @@ impl Core {
     }
 
     /// Whether the store stays below its quota with this many more bytes.
-    pub(crate) fn has_room_for(&self, bytes: impl FnOnce() -> usize) -> bool {
+    pub(crate) fn is_within_quota(&self, bytes: usize) -> bool {
         let quota = self.operations.quota.bytes;
-        quota == 0 || self.handle.figures().disk_bytes + (bytes() as u64) < quota as u64
+        quota == 0 || self.handle.store_metrics().disk_bytes + (bytes as u64) < quota as u64
     }
 
     /// The active alarms, sorted: the replicated ones, and NOSPACE if this member's disk is full or its store has
@@ -188,7 +188,7 @@ impl Core {
     pub fn alarms(&self) -> Vec<(Alarm, u64)> {
         let status = self.handle.status();
         let mut alarms = self.handle.state().cluster().alarms.clone();
-        let over_quota = !self.operations.quota.alarm_stays && !self.has_room_for(|| 0);
+        let over_quota = !self.operations.quota.alarm_stays && !self.is_within_quota(0);
         if status.space_exhausted || over_quota {
             alarms.insert((Alarm::NoSpace, status.id));
         }
@@ -199,11 +199,11 @@ impl Core {
 /// Changes the membership. If another member leads, forwards the request to it. Returns the ID of the added member, if
 /// any.
 pub async fn change(core: &Core, request: AdminRequest, deadline: Instant) -> Result<Option<u64>, Status> {
-    let patient_until = deadline.min(Instant::now() + LEADER_PATIENCE);
+    let retry_until = deadline.min(Instant::now() + LEADER_TIMEOUT);
     loop {
         let (own, leader) = (core.handle.identity().member_id, core.handle.leader());
         let may_wait = Instant::now() + PAUSE < deadline;
-        if leader == 0 && Instant::now() + PAUSE < patient_until {
+        if leader == 0 && Instant::now() + PAUSE < retry_until {
             tokio::time::sleep(PAUSE).await;
             continue;
         }
@@ -228,13 +228,14 @@ fn is_not_leader(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && status.message().starts_with(NOT_LEADER)
 }
 
-/// Changes the membership on this member, if it leads.
+/// Executes a membership change. Fails if this member is not the leader.
 ///
-/// While another change is in progress, retries until the deadline. etcd's clients do not retry, and a change is
-/// answered slightly before the next one may begin.
+/// Retries in two cases:
 ///
-/// A member that is to be replaced may have stopped only a moment ago, and then still counts as running. So the change
-/// is also retried while that member counts as running, for at most two election timeouts and one second.
+/// - Another change is in progress: until the deadline. The leader stays busy briefly after it has answered a change, and
+///   etcd's clients do not retry.
+/// - The member to replace seems to be running: for at most two election timeouts plus one second. It may have just
+///   stopped.
 pub(crate) async fn at_leader(
     handle: &ReplicaHandle,
     request: AdminRequest,

@@ -183,11 +183,11 @@ impl Queue {
     pub fn wait_until_written(&self, deadline: Instant) -> bool {
         let mut waiting = self.waiting();
         while !waiting.is_empty() {
-            let patience = deadline.saturating_duration_since(Instant::now());
-            if patience.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return false;
             }
-            let woken = self.0.done.wait_timeout(waiting, patience);
+            let woken = self.0.done.wait_timeout(waiting, remaining);
             waiting = woken.unwrap_or_else(|poisoned| poisoned.into_inner()).0;
         }
         true

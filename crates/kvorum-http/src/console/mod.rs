@@ -125,8 +125,12 @@ pub(crate) fn answer(
             response
         }
         Some(CONFIG) => {
-            let founders = &handle.identity().founders;
-            config(&members(&handle.status(), founders, host.unwrap_or_default()))
+            let initial_members = &handle.identity().founders;
+            config(&members(
+                &handle.status(),
+                initial_members,
+                host.unwrap_or_default(),
+            ))
         }
         Some(path) => file(path)
             .unwrap_or_else(|| plain(StatusCode::NOT_FOUND.as_u16(), "no such file of the console\n")),
@@ -134,7 +138,7 @@ pub(crate) fn answer(
 }
 
 /// The members that the console can call, sorted by name. This member has the address that the browser used for it.
-fn members(status: &NodeStatus, founders: &BTreeMap<u64, String>, host: &str) -> Vec<Shown> {
+fn members(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, host: &str) -> Vec<Shown> {
     let shown = |id: u64| {
         let url = status
             .cluster
@@ -144,7 +148,7 @@ fn members(status: &NodeStatus, founders: &BTreeMap<u64, String>, host: &str) ->
             .map_or("", |url| url.trim_end_matches('/'));
         let address = url.split_once("://").map_or(url, |(_, address)| address);
         Shown {
-            name: member_name(status, founders, id),
+            name: member_name(status, initial_members, id),
             address: if id == status.id { host } else { address }.to_owned(),
             base: if id == status.id { "" } else { url }.to_owned(),
         }

@@ -127,7 +127,7 @@ impl Shared {
         }
         let path = request.uri().path().to_owned();
         if let Some(rest) = path.strip_prefix(VIA) {
-            return self.pass_on(rest, request).await;
+            return self.forward(rest, request).await;
         }
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return plain(405, "only GET is allowed here\n");
@@ -186,7 +186,7 @@ impl Shared {
     }
 
     /// Forwards a request to a member. `rest` is `host:port/path`.
-    async fn pass_on(&self, rest: &str, request: Request<Incoming>) -> Response<Body> {
+    async fn forward(&self, rest: &str, request: Request<Incoming>) -> Response<Body> {
         let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let is_known = self.known.lock().expect("no panic while held").contains(address);
         if !is_known {

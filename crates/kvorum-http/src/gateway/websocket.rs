@@ -85,7 +85,7 @@ impl Upgrade {
                 let socket =
                     WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config))
                         .await;
-                converse(&gateway, &method, caller, socket).await;
+                serve_websocket(&gateway, &method, caller, socket).await;
             }
         });
         response
@@ -117,7 +117,7 @@ fn token_of(protocols: &HeaderValue) -> Option<HeaderValue> {
 type Socket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
 
 /// Serves a websocket. If the client closes it, the gRPC call ends. If the call ends, the websocket is closed.
-async fn converse(gateway: &Gateway, method: &Method, caller: Caller, socket: Socket) {
+async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, socket: Socket) {
     let (to_client, mut from_client) = socket.split();
     let (pieces, source) = mpsc::channel(1);
     let listening = async {

@@ -42,19 +42,19 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
     let alarm = alarms.find(|name| !query.contains(&("exclude", name)));
     let local = local_read(core);
     let mut serves = local.is_ok();
-    let mut trouble = alarm
+    let mut failure = alarm
         .map(|name| format!("ALARM {name}"))
         .or_else(|| (status.leader == 0 && !is_local).then(|| "RAFT NO LEADER".to_owned()))
         .or_else(|| local.err().map(|why| format!("RANGE ERROR:{why}")));
     if core.surfaces.health_as_etcd {
-        if trouble.is_none() && !is_local {
+        if failure.is_none() && !is_local {
             let confirmed = linearizable_read(core).await;
-            trouble = confirmed.err().map(|why| format!("RANGE ERROR:{why}"));
+            failure = confirmed.err().map(|why| format!("RANGE ERROR:{why}"));
         }
-        serves = trouble.is_none();
+        serves = failure.is_none();
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let is_healthy = trouble.is_none();
+    let is_healthy = failure.is_none();
     match serves {
         true => core.metrics.health_successes.add_one(),
         false => core.metrics.health_failures.add_one(),
@@ -65,7 +65,7 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
         leader_id: leader_name(&status, &core.handle.identity().founders),
         timestamp: rfc_3339(now.map_or(0, |since| since.as_secs())),
         health: if is_healthy { "true" } else { "false" },
-        reason: trouble.unwrap_or_default(),
+        reason: failure.unwrap_or_default(),
     };
     let code = if serves {
         StatusCode::OK

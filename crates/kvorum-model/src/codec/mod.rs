@@ -93,6 +93,42 @@ fn put_header(
     }
 }
 
+/// A command with its encoded length. The quota, the size limit and the encoder all need the length, and computing it
+/// visits the whole command.
+#[derive(Clone, Copy, Debug)]
+pub struct SizedCommand<'a> {
+    pub(crate) command: &'a Command,
+    encoded_len: usize,
+}
+
+impl<'a> SizedCommand<'a> {
+    /// Computes the length of `command`.
+    pub fn new(command: &'a Command) -> Self {
+        SizedCommand {
+            command,
+            encoded_len: command.encoded_len(),
+        }
+    }
+
+    /// The length of the encoded command in bytes, without the header of the entry.
+    pub fn encoded_len(self) -> usize {
+        self.encoded_len
+    }
+
+    /// The bytes of an entry without a time, which the leader stamps.
+    pub fn encode_unstamped(
+        self,
+        origin: Origin,
+        session: Option<SessionRef>,
+        caller: Option<&Caller>,
+    ) -> Bytes {
+        let mut out = Vec::with_capacity(header_len(session, caller) + self.encoded_len);
+        put_header(&mut out, 0, origin, session, caller);
+        request::command(&mut out, self.command);
+        out.into()
+    }
+}
+
 impl Envelope {
     /// The entry's bytes.
     pub fn encode(&self) -> Bytes {
@@ -114,10 +150,7 @@ impl Envelope {
         caller: Option<&Caller>,
         command: &Command,
     ) -> Bytes {
-        let mut out = Vec::with_capacity(header_len(session, caller) + command.encoded_len());
-        put_header(&mut out, 0, origin, session, caller);
-        request::command(&mut out, command);
-        out.into()
+        SizedCommand::new(command).encode_unstamped(origin, session, caller)
     }
 
     /// How many bytes [`Envelope::encode`] makes.

@@ -61,7 +61,7 @@ impl Acquaintance {
     }
 
     /// Records that the other member has committed a different history than this one.
-    pub(super) fn break_with(&mut self, id: MemberId) {
+    pub(super) fn mark_diverged(&mut self, id: MemberId) {
         self.conflicting.insert(id);
     }
 

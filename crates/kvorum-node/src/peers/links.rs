@@ -183,7 +183,7 @@ impl Links {
     // Members that may connect.
 
     /// The addresses at which another process may run with the data of a member whose process is new here. Ask each of
-    /// them ([`Links::question`]) before [`Links::receive`]. Refuse the member if [`Links::is_rival`] holds for an
+    /// them ([`Links::question`]) before [`Links::receive`]. Refuse the member if [`Links::is_duplicate`] holds for an
     /// answer.
     pub fn doubts(&self, hello: &Hello) -> Vec<String> {
         let taken = self.processes.get(&hello.member);
@@ -201,8 +201,14 @@ impl Links {
     }
 
     /// Whether this answer came from another process with the data of the connecting member.
-    pub fn is_rival(hello: &Hello, answer: &Hello) -> bool {
+    pub fn is_duplicate(hello: &Hello, answer: &Hello) -> bool {
         answer.member == hello.member && answer.boot != 0 && answer.boot != hello.boot
+    }
+
+    /// The former name of [`Self::is_duplicate`].
+    #[deprecated = "use `is_duplicate`"]
+    pub fn is_rival(hello: &Hello, answer: &Hello) -> bool {
+        Self::is_duplicate(hello, answer)
     }
 
     /// Checks the Hello of a member that opens a connection. Returns the answer.
@@ -276,8 +282,14 @@ impl Links {
 
     /// Records that the other member has committed a different history than this one. From now on, neither accepts the
     /// other.
+    pub fn mark_diverged(&mut self, id: MemberId) {
+        self.acquaintance.mark_diverged(id);
+    }
+
+    /// The former name of [`Self::mark_diverged`].
+    #[deprecated = "use `mark_diverged`"]
     pub fn break_with(&mut self, id: MemberId) {
-        self.acquaintance.break_with(id);
+        self.mark_diverged(id)
     }
 
     /// Whether this member and another one have committed different histories, as far as either knows.
@@ -388,7 +400,7 @@ impl Links {
     }
 
     /// Records that a peer's Raft messages say that this member was removed. One peer alone does not make it stop.
-    pub fn hear_removal(&mut self, peer: MemberId, configuration: &Configuration) -> Inquiry {
+    pub fn on_removal_notice(&mut self, peer: MemberId, configuration: &Configuration) -> Inquiry {
         self.verdicts
             .hear(peer, Responder::Member(peer), Verdict::Removed);
         if self.judgement(configuration) == Some(Conclusion::Removed) {
@@ -399,6 +411,12 @@ impl Links {
         }
         self.inquiry = Some((0, Backoff::default()));
         Inquiry::Ask(0)
+    }
+
+    /// The former name of [`Self::on_removal_notice`].
+    #[deprecated = "use `on_removal_notice`"]
+    pub fn hear_removal(&mut self, peer: MemberId, configuration: &Configuration) -> Inquiry {
+        self.on_removal_notice(peer, configuration)
     }
 
     /// Call this when all peers were asked and their answers recorded.
@@ -484,11 +502,11 @@ mod tests {
         let mut links = links();
         let (original, copy) = (process(2, 7, "b:1"), process(2, 8, "c:1"));
         assert_eq!(links.doubts(&original), ["b:1"], "this member has just started");
-        assert!(!Links::is_rival(&original, &original));
+        assert!(!Links::is_duplicate(&original, &original));
         links.receive(&original).unwrap();
         assert!(links.doubts(&original).is_empty());
         assert_eq!(links.doubts(&copy), ["b:1", "c:1"]);
-        assert!(Links::is_rival(&copy, &original));
+        assert!(Links::is_duplicate(&copy, &original));
         let refused = links.opened(2, "c:1", &copy).unwrap_err();
         assert!(refused.contains("another process"), "{refused}");
 
@@ -671,15 +689,15 @@ mod tests {
         let removed = |peer| Some((Responder::Member(peer), Verdict::Removed));
         let accepted = |peer| Some((Responder::Member(peer), Verdict::Accepted));
         let mut links = links();
-        assert_eq!(links.hear_removal(2, &configuration), Inquiry::Ask(0));
-        assert_eq!(links.hear_removal(2, &configuration), Inquiry::UnderWay);
+        assert_eq!(links.on_removal_notice(2, &configuration), Inquiry::Ask(0));
+        assert_eq!(links.on_removal_notice(2, &configuration), Inquiry::UnderWay);
         assert_eq!(links.inquired(&configuration), Inquiry::Ask(50_000));
         links.hear(3, "c:1", removed(3));
         assert_eq!(links.inquired(&configuration), Inquiry::Confirmed);
-        assert_eq!(links.hear_removal(2, &configuration), Inquiry::Confirmed);
+        assert_eq!(links.on_removal_notice(2, &configuration), Inquiry::Confirmed);
 
         let mut links = self::links();
-        links.hear_removal(2, &configuration);
+        links.on_removal_notice(2, &configuration);
         for peer in [2, 3] {
             links.hear(peer, "x:1", accepted(peer));
         }

@@ -35,7 +35,7 @@ enum Leave {
 }
 
 /// Serves a connection until it is closed.
-pub(super) async fn converse(
+pub(super) async fn serve_connection(
     stream: sockets::Accepted,
     service: AnyService,
     limits: HttpLimits,
@@ -46,7 +46,7 @@ pub(super) async fn converse(
     let mut leave = pin!(async {
         tokio::select! {
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Leave::Drain,
-            () = activity.told_to_leave() => Leave::MakeRoom,
+            () = activity.evicted() => Leave::MakeRoom,
         }
     });
     let takes_tls = matches!(stream, sockets::Accepted::Tls(..));
@@ -56,19 +56,19 @@ pub(super) async fn converse(
             .names_clients
             .then(|| ClientAddress(connection.client().into()));
         let secured = connection.secured();
-        let (heard, is_http2) = SniffedStream::first_bytes(connection, limits.header_timeout).await?;
-        io::Result::Ok((heard, is_http2, secured, client))
+        let (sniffed, is_http2) = SniffedStream::first_bytes(connection, limits.header_timeout).await?;
+        io::Result::Ok((sniffed, is_http2, secured, client))
     };
     let opened = tokio::select! {
         opened = opened => opened,
         _ = &mut leave => return Ok(()),
     };
-    let Ok((mut heard, is_http2, secured, client)) = opened else {
+    let Ok((mut sniffed, is_http2, secured, client)) = opened else {
         return Ok(());
     };
     let _plaintext = (takes_tls && secured.is_none()).then(|| Plaintext::begin(&traffic));
     let (open, closed) = oneshot::channel::<Infallible>();
-    heard.open = Some(open);
+    sniffed.open = Some(open);
     let service = Tracked {
         inner: service,
         activity: activity.clone(),
@@ -77,8 +77,8 @@ pub(super) async fn converse(
     };
     // The two branches are similar, but hyper's builders for HTTP/1 and HTTP/2 have no common trait.
     if is_http2 {
-        heard.traffic = Some(traffic);
-        let io = TokioIo::new(heard);
+        sniffed.traffic = Some(traffic);
+        let io = TokioIo::new(sniffed);
         let mut connection = pin!(http2_builder(&limits).serve_connection(io, service));
         let leave = tokio::select! {
             biased;
@@ -97,8 +97,8 @@ pub(super) async fn converse(
         }
     } else {
         activity.note_bytes();
-        heard.headers = Some(activity.clone());
-        let io = TokioIo::new(heard);
+        sniffed.headers = Some(activity.clone());
+        let io = TokioIo::new(sniffed);
         {
             let connection = http1_builder(&limits).serve_connection(io, service);
             let mut connection = pin!(connection.with_upgrades());
@@ -153,14 +153,14 @@ pub(super) async fn answer_probe(
     });
     let answer = async {
         let stream = stream.into_connection(LEAVE_TIMEOUT).await.ok()?;
-        let heard = SniffedStream::first_bytes(stream, LEAVE_TIMEOUT);
-        match tokio::time::timeout(LEAVE_TIMEOUT, heard).await.ok()?.ok()? {
+        let sniffed = SniffedStream::first_bytes(stream, LEAVE_TIMEOUT);
+        match tokio::time::timeout(LEAVE_TIMEOUT, sniffed).await.ok()?.ok()? {
             (_, true) => traffic.refused.add_one(),
-            (heard, false) => {
+            (sniffed, false) => {
                 let mut builder = http1_builder(&limits);
                 let connection = builder
                     .keep_alive(false)
-                    .serve_connection(TokioIo::new(heard), only_probes);
+                    .serve_connection(TokioIo::new(sniffed), only_probes);
                 connection.await.ok()?;
             }
         }

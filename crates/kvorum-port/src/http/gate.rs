@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::service::AnyService;
 use super::{Accepted, HttpLimits, LEAVE_TIMEOUT, Ticket};
 use crate::connections::Connections;
-use crate::descriptors::{Room, Share};
+use crate::descriptors::{Capacity, Share};
 use crate::sockets::{self, Acceptor};
 use crate::traffic::Traffic;
 
@@ -28,18 +28,18 @@ const PROBES_MAX: usize = 4;
 const REFUSALS_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// The channel that passes new connections to a worker, and a counter of the worker's connections.
-pub(super) struct Door {
-    pub(super) door: mpsc::UnboundedSender<Accepted>,
+pub(super) struct WorkerHandle {
+    pub(super) worker_handle: mpsc::UnboundedSender<Accepted>,
     pub(super) connections: Arc<AtomicUsize>,
 }
 
 /// Admits new connections.
 pub(super) struct Gate {
-    doors: Vec<Door>,
+    worker_handles: Vec<WorkerHandle>,
     connections: Arc<Connections>,
     traffic: Arc<Traffic>,
     limits: HttpLimits,
-    room: Room,
+    capacity: Capacity,
     probes: Arc<Semaphore>,
     /// Number of new connections that wait until an idle one has closed.
     waiting: AtomicUsize,
@@ -48,21 +48,21 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn new(doors: Vec<Door>, limits: HttpLimits, traffic: Arc<Traffic>) -> Gate {
-        let room = limits.share.room();
+    pub(super) fn new(worker_handles: Vec<WorkerHandle>, limits: HttpLimits, traffic: Arc<Traffic>) -> Gate {
+        let capacity = limits.share.capacity();
         let probes = if limits.share == Share::Clients {
             PROBES_MAX
         } else {
             0
         };
         Gate {
-            doors,
+            worker_handles,
             connections: Arc::new(Connections::new(traffic.clone())),
             traffic,
             limits,
-            room: Room {
-                connections: room.connections.min(limits.connections_max),
-                ..room
+            capacity: Capacity {
+                connections: capacity.connections.min(limits.connections_max),
+                ..capacity
             },
             probes: Arc::new(Semaphore::new(probes)),
             waiting: AtomicUsize::new(0),
@@ -71,7 +71,7 @@ impl Gate {
     }
 
     pub(super) fn connections_max(&self) -> usize {
-        self.room.connections
+        self.capacity.connections
     }
 
     pub(super) async fn accept(self: Arc<Self>, listener: Acceptor, service: AnyService) {
@@ -107,7 +107,7 @@ impl Gate {
         let gate = self.clone();
         tokio::spawn(async move {
             // On a timeout, the idle connection has received a new request and is still open.
-            let _ = tokio::time::timeout(LEAVE_TIMEOUT, idlest.gone()).await;
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, idlest.closed()).await;
             let waiting = gate.waiting.fetch_sub(1, Ordering::Relaxed) - 1;
             match stream.with_lowest_number() {
                 Ok(stream) if gate.has_room(&stream, waiting) => gate.let_in(stream, service),
@@ -119,7 +119,7 @@ impl Gate {
 
     /// Whether the limits of connections and file descriptors allow this connection in addition to the `waiting` ones.
     fn has_room(&self, stream: &sockets::Accepted, waiting: usize) -> bool {
-        self.connections.len() + waiting < self.room.connections && stream.number() < self.room.below
+        self.connections.len() + waiting < self.capacity.connections && stream.number() < self.capacity.below
     }
 
     /// Accepts a connection for a health check only. Refuses it if [`PROBES_MAX`] such connections are open.
@@ -167,13 +167,17 @@ impl Gate {
         service: AnyService,
         ticket: impl FnOnce(&Arc<AtomicUsize>) -> Ticket,
     ) {
-        let fewest = |door: &&Door| door.connections.load(Ordering::Relaxed);
-        let door = self.doors.iter().min_by_key(fewest).expect("there is a worker");
+        let fewest = |worker_handle: &&WorkerHandle| worker_handle.connections.load(Ordering::Relaxed);
+        let worker_handle = self
+            .worker_handles
+            .iter()
+            .min_by_key(fewest)
+            .expect("there is a worker");
         // If the worker has ended, the connection is dropped, which closes it.
-        let _ = door.door.send(Accepted {
+        let _ = worker_handle.worker_handle.send(Accepted {
             stream,
             service,
-            ticket: ticket(&door.connections),
+            ticket: ticket(&worker_handle.connections),
         });
     }
 }

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::authority::Mender;
+use crate::authority::AuthorityRepair;
 use crate::connections::Activity;
 use crate::sockets::Connection;
 use crate::traffic::Traffic;
@@ -29,7 +29,7 @@ pub(super) struct SniffedStream {
     /// Number of bytes of `head` that the HTTP server has read.
     taken: usize,
     /// Repairs the first request of an HTTP/2 client. `None` for HTTP/1, and after that request.
-    mender: Option<Box<Mender>>,
+    authority_repair: Option<Box<AuthorityRepair>>,
     stream: Connection,
     /// Counts the transferred bytes. Set for HTTP/2 only.
     pub(super) traffic: Option<Arc<Traffic>>,
@@ -47,11 +47,11 @@ impl SniffedStream {
         stream: Connection,
         at_most: Duration,
     ) -> io::Result<(SniffedStream, bool)> {
-        let mut heard = SniffedStream {
+        let mut sniffed = SniffedStream {
             head: [0; PREFACE.len()],
             filled: 0,
             taken: 0,
-            mender: None,
+            authority_repair: None,
             stream,
             traffic: None,
             headers: None,
@@ -59,7 +59,7 @@ impl SniffedStream {
         };
         let mut deadline = None;
         loop {
-            let read = heard.stream.read(&mut heard.head[heard.filled..]);
+            let read = sniffed.stream.read(&mut sniffed.head[sniffed.filled..]);
             let read = match deadline {
                 None => read.await?,
                 Some(deadline) => timeout_at(deadline, read).await??,
@@ -68,13 +68,13 @@ impl SniffedStream {
             if read == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            heard.filled += read;
-            if heard.head[..heard.filled] != PREFACE[..heard.filled] {
-                return Ok((heard, false));
+            sniffed.filled += read;
+            if sniffed.head[..sniffed.filled] != PREFACE[..sniffed.filled] {
+                return Ok((sniffed, false));
             }
-            if heard.filled == PREFACE.len() {
-                heard.mender = Some(Box::default());
-                return Ok((heard, true));
+            if sniffed.filled == PREFACE.len() {
+                sniffed.authority_repair = Some(Box::default());
+                return Ok((sniffed, true));
             }
         }
     }
@@ -107,36 +107,36 @@ impl AsyncRead for SniffedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let heard = &mut *self;
-        if heard.taken < heard.filled {
-            let count = buffer.remaining().min(heard.filled - heard.taken);
-            buffer.put_slice(&heard.head[heard.taken..heard.taken + count]);
-            heard.taken += count;
+        let sniffed = &mut *self;
+        if sniffed.taken < sniffed.filled {
+            let count = buffer.remaining().min(sniffed.filled - sniffed.taken);
+            buffer.put_slice(&sniffed.head[sniffed.taken..sniffed.taken + count]);
+            sniffed.taken += count;
             return Poll::Ready(Ok(()));
         }
-        while let Some(mender) = &mut heard.mender
+        while let Some(authority_repair) = &mut sniffed.authority_repair
             && buffer.remaining() > 0
         {
-            let clean = mender.read(buffer.remaining());
+            let clean = authority_repair.read(buffer.remaining());
             if !clean.is_empty() {
                 buffer.put_slice(clean);
                 return Poll::Ready(Ok(()));
             }
-            if mender.is_done() {
-                heard.mender = None;
+            if authority_repair.is_done() {
+                sniffed.authority_repair = None;
                 break;
             }
             let mut bytes = [0; READ_BYTES];
             let mut read = ReadBuf::new(&mut bytes);
-            ready!(receive(&mut heard.stream, &heard.traffic, context, &mut read))?;
+            ready!(receive(&mut sniffed.stream, &sniffed.traffic, context, &mut read))?;
             match read.filled() {
-                [] => mender.end(),
-                bytes => mender.take_in(bytes),
+                [] => authority_repair.end(),
+                bytes => authority_repair.take_in(bytes),
             }
         }
         let before = buffer.filled().len();
-        let read = receive(&mut heard.stream, &heard.traffic, context, buffer);
-        if let Some(activity) = &heard.headers
+        let read = receive(&mut sniffed.stream, &sniffed.traffic, context, buffer);
+        if let Some(activity) = &sniffed.headers
             && buffer.filled().len() > before
         {
             activity.note_bytes();

@@ -2,7 +2,7 @@
 
 use kvorum_node::{AdminError, ReadFailure, WriteFailure};
 use kvorum_proto::kvorum::v1::{JoinRequest, kvorum_client::KvorumClient};
-use kvorum_server::SurfaceOptions;
+use kvorum_server::CompatOptions;
 use tonic::Code;
 
 use crate::etcd_kv::put;
@@ -45,11 +45,11 @@ fn check_write(answer: &Answer, status: u16, body: &str, outcome: &str) {
 
 fn limited(key_bytes_max: usize, value_bytes_max: usize, keys_max: usize) -> Server {
     Server::with(Setting {
-        surfaces: SurfaceOptions {
+        surfaces: CompatOptions {
             key_bytes_max,
             value_bytes_max,
             keys_max,
-            ..SurfaceOptions::default()
+            ..CompatOptions::default()
         },
         ..Setting::default()
     })
@@ -57,9 +57,9 @@ fn limited(key_bytes_max: usize, value_bytes_max: usize, keys_max: usize) -> Ser
 
 fn open() -> Server {
     Server::with(Setting {
-        surfaces: SurfaceOptions {
+        surfaces: CompatOptions {
             open_join: true,
-            ..SurfaceOptions::default()
+            ..CompatOptions::default()
         },
         ..Setting::default()
     })
@@ -95,9 +95,9 @@ async fn a_key_is_created_once_read_and_deleted() {
 #[tokio::test]
 async fn paths_and_methods_that_are_not_there_are_told_in_text() {
     let server = Server::with(Setting {
-        surfaces: SurfaceOptions {
+        surfaces: CompatOptions {
             errors_as_text: true,
-            ..SurfaceOptions::default()
+            ..CompatOptions::default()
         },
         ..Setting::default()
     });

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kvorum_node::WriteFailure;
 use kvorum_proto::etcdserverpb::{self as pb, lease_client::LeaseClient};
-use kvorum_server::SurfaceOptions;
+use kvorum_server::CompatOptions;
 use kvorum_server::operations::Operations;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -472,9 +472,9 @@ async fn websockets() {
 #[tokio::test]
 async fn pages_need_leave_and_the_gateway_can_be_closed() {
     let server = Server::with(Setting {
-        surfaces: SurfaceOptions {
+        surfaces: CompatOptions {
             cors: vec!["http://a.example".to_owned()],
-            ..SurfaceOptions::default()
+            ..CompatOptions::default()
         },
         ..Setting::default()
     });

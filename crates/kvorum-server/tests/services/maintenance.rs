@@ -5,7 +5,7 @@ use kvorum_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{self as etcd, AlarmType};
-use kvorum_server::handle::StoreFigures;
+use kvorum_server::handle::StoreMetrics;
 use kvorum_server::operations::{Operations, Quota};
 use sha2::{Digest, Sha256};
 use tonic::Code;
@@ -179,9 +179,9 @@ fn with_quota(alarm_stays: bool) -> Server {
 }
 
 fn grow(server: &Server, disk_bytes: u64) {
-    server.port.publish_figures(StoreFigures {
+    server.port.publish_store_metrics(StoreMetrics {
         disk_bytes,
-        ..server.handle.figures()
+        ..server.handle.store_metrics()
     });
 }
 

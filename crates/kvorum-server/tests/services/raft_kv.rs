@@ -8,7 +8,7 @@ use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::kv_pb::{self as pb, kv_service_client::KvServiceClient};
 use kvorum_proto::raft_pb::{InfoRequest, InfoResponse, raft_service_client::RaftServiceClient};
-use kvorum_server::SurfaceOptions;
+use kvorum_server::CompatOptions;
 use tonic::{Code, Request};
 
 use crate::etcd_kv::put;
@@ -155,9 +155,9 @@ async fn its_calls_between_members_are_not_served() {
 
 fn with_cors(origins: &[&str]) -> Server {
     Server::with(Setting {
-        surfaces: SurfaceOptions {
+        surfaces: CompatOptions {
             cors: origins.iter().map(|origin| (*origin).to_owned()).collect(),
-            ..SurfaceOptions::default()
+            ..CompatOptions::default()
         },
         ..Setting::default()
     })

@@ -16,14 +16,14 @@ use kvorum_server::api::{Core, routes};
 use kvorum_server::audit::Audit;
 use kvorum_server::budget::Budget;
 use kvorum_server::handle::{
-    HandleOptions, Identity, ReplicaHandle, ReplicaPort, StoreFigures, replica_handle,
+    HandleOptions, Identity, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
 };
 use kvorum_server::http::{HttpLimits, HttpServer, Phase, listen};
 use kvorum_server::joining::ForwardJoin;
 use kvorum_server::mailbox::{Batch, Mailbox};
 use kvorum_server::metrics::Metrics;
 use kvorum_server::operations::Operations;
-use kvorum_server::options::{Address, AuthOptions, BCRYPT_COST_MIN, SurfaceOptions};
+use kvorum_server::options::{Address, AuthOptions, BCRYPT_COST_MIN, CompatOptions};
 use kvorum_server::reads::Reads;
 use kvorum_server::watching::{WatchHandle, watch_hub};
 use kvorum_server::write_budget::WriteBudget;
@@ -84,7 +84,7 @@ pub struct Setting {
     pub hub: HubOptions,
     pub progress_interval: Duration,
     pub workers: usize,
-    pub surfaces: SurfaceOptions,
+    pub surfaces: CompatOptions,
     pub operations: Operations,
     pub auth: AuthOptions,
     pub audit: Audit,
@@ -102,7 +102,7 @@ impl Default for Setting {
             hub: HubOptions::default(),
             progress_interval: Duration::from_secs(600),
             workers: 2,
-            surfaces: SurfaceOptions::default(),
+            surfaces: CompatOptions::default(),
             operations: Operations::default(),
             auth: AuthOptions {
                 bcrypt_cost: BCRYPT_COST_MIN,
@@ -206,7 +206,7 @@ impl Server {
             request_timeout: setting.request_timeout,
             auth: setting.auth,
         };
-        let figures = StoreFigures {
+        let figures = StoreMetrics {
             disk_bytes: 12_345,
             sessions: 1,
         };

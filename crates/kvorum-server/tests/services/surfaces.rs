@@ -4,7 +4,7 @@ use kvorum_node::ReadFailure;
 use kvorum_proto::etcdserverpb::{RangeRequest, kv_client::KvClient};
 use kvorum_proto::kv::{self, kv_store_client::KvStoreClient};
 use kvorum_proto::kv_pb::{self, kv_service_client::KvServiceClient};
-use kvorum_server::SurfaceOptions;
+use kvorum_server::CompatOptions;
 
 use crate::etcd_kv::put;
 use crate::replica::{Server, Setting, Trouble};
@@ -166,9 +166,9 @@ async fn json_to_the_byte() {
 #[tokio::test]
 async fn old_checks_and_paths_work_in_place_of_etcd() {
     let server = Server::with(Setting {
-        surfaces: SurfaceOptions {
+        surfaces: CompatOptions {
             health_as_etcd: true,
-            ..SurfaceOptions::default()
+            ..CompatOptions::default()
         },
         ..Setting::default()
     });
@@ -189,9 +189,9 @@ async fn old_checks_and_paths_work_in_place_of_etcd() {
 #[tokio::test]
 async fn health_in_etcds_meaning() {
     let server = Server::with(Setting {
-        surfaces: SurfaceOptions {
+        surfaces: CompatOptions {
             health_as_etcd: true,
-            ..SurfaceOptions::default()
+            ..CompatOptions::default()
         },
         ..Setting::default()
     });

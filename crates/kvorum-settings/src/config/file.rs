@@ -16,13 +16,13 @@ pub(super) fn read(path: &Path) -> Result<Vec<Assignment>, Failure> {
 
 fn parse(path: &Path, text: &str) -> Result<Vec<Assignment>, Failure> {
     let line = |offset: usize| 1 + text.bytes().take(offset).filter(|b| *b == b'\n').count();
-    let complain = |offset: usize, what: String| {
+    let error_at = |offset: usize, what: String| {
         Failure::usage(format!("{}, line {}: {what}", path.display(), line(offset)))
     };
     let table = DeTable::parse(text).map_err(|error| {
         let message = error.message().lines().collect::<Vec<_>>().join(", ");
         let at = error.span().map_or(0, |span| span.start);
-        complain(at, message + &text::suspicion(text))
+        error_at(at, message + &text::invisible_character_hint(text))
     })?;
     let mut entries: Vec<_> = table.get_ref().iter().collect();
     entries.sort_by_key(|(key, _)| key.span().start);
@@ -31,7 +31,7 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Assignment>, Failure> {
         let offset = key.span().start;
         let name: &str = key.get_ref();
         let setting = settings::find(name).ok_or_else(|| {
-            complain(
+            error_at(
                 offset,
                 format!("unknown key `{name}`; `kvorum config` lists all settings"),
             )
@@ -50,7 +50,7 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Assignment>, Failure> {
             } else {
                 "one value"
             };
-            complain(offset, format!("{name} takes {takes}"))
+            error_at(offset, format!("{name} takes {takes}"))
         })?;
         assignments.push(Assignment {
             key: setting.key,

@@ -11,9 +11,11 @@ use kvorum_api::ServeOptions;
 use kvorum_api::options::MEMORY_BUDGET;
 use kvorum_cli::units::{format_size, parse_size};
 
-use super::{Assignment, Origin};
+pub use crate::assignment::format_memory as format;
+use crate::assignment::{Assignment, Origin};
 
-/// The settings whose defaults depend on the budget: name, default for a budget of [`MEMORY_BUDGET`], and minimum, in bytes.
+/// The settings whose defaults scale with the memory budget, as `(name, default, minimum)`. Sizes are in bytes. The default
+/// applies when the budget is [`MEMORY_BUDGET`].
 const SHARES: [(&str, u64, u64); 5] = [
     ("memtable-bytes", 64 << 20, 4 << 20),
     ("cache-bytes", 128 << 20, 8 << 20),
@@ -97,11 +99,6 @@ pub(super) fn defaults(budget: Option<u64>, available: Option<u64>) -> Vec<Assig
             origin: origin.clone(),
         })
         .collect()
-}
-
-/// Formats a size in MiB, for messages.
-pub fn format(bytes: u64) -> String {
-    format!("{}MiB", bytes >> 20)
 }
 
 /// The log line that a starting member writes: the available memory, and the sizes of caches and buffers.

@@ -4,12 +4,12 @@ use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::PathBuf;
 
 use kvorum_api::etcd_options::{Endpoint, EtcdIdentity, Listener, Serves};
-use kvorum_api::{Address, Founder, ServeOptions};
+use kvorum_api::{Address, InitialMember, ServeOptions};
 
 use super::IsInitialized;
 use super::flags::find;
 use super::urls::{Scheme, Url, parse_cluster, parse_list};
-use super::values::{Place, Values};
+use super::values::{ValueSource, Values};
 
 /// Members by name, with their peer URLs.
 type Members = Vec<(String, Vec<Url>)>;
@@ -142,7 +142,7 @@ fn peers_speak(listen: &[Url], serve: &mut ServeOptions, notes: &mut Vec<String>
 fn advertised(values: &Values, name: &str, listen: &Url) -> Result<Vec<Url>, String> {
     let is_explicit = matches!(
         values.place("listen-client-urls"),
-        Some(Place::Flag | Place::Environment)
+        Some(ValueSource::Flag | ValueSource::Environment)
     );
     let given = values.given(name).filter(|text| !text.is_empty());
     if name == "advertise-client-urls" && is_explicit && given.is_none() {
@@ -248,7 +248,7 @@ pub fn membership(
         .iter()
         .map(|(name, urls)| {
             let addresses = peer_addresses("initial-cluster", &urls[..1], Url::address)?;
-            Ok(Founder {
+            Ok(InitialMember {
                 name: name.clone(),
                 address: addresses[0].clone(),
             })

@@ -6,11 +6,11 @@
 use std::ffi::{OsStr, OsString};
 
 use super::flags::{FLAGS, FORGOTTEN, Flag, Kind, find};
-use super::values::{Place, Values};
+use super::values::{ValueSource, Values};
 
 /// The action that the command line requests.
 #[derive(Debug)]
-pub enum Asked {
+pub enum Invocation {
     /// Run a member with these values.
     Member(Values),
     /// Print the list of flags.
@@ -19,7 +19,7 @@ pub enum Asked {
 
 /// The reason why the command line is refused.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Mistake {
+pub enum UsageError {
     /// The flags cannot be parsed: exit code 2, and the usage is printed.
     Syntax(String),
     /// Another error, such as an invalid environment variable or an argument that is not a flag: exit code 1.
@@ -33,13 +33,13 @@ const NO_FLAGS: [&str; 1] = ["ETCD_UNSUPPORTED_ARCH"];
 ///
 /// # Errors
 /// The first error in the arguments, in the wording of Go and etcd.
-pub fn read(arguments: &[OsString]) -> Result<Asked, Mistake> {
+pub fn read(arguments: &[OsString]) -> Result<Invocation, UsageError> {
     let mut values = Values::default();
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let text = argument
             .to_str()
-            .ok_or_else(|| Mistake::Syntax(format!("{}: not UTF-8", argument.display())))?;
+            .ok_or_else(|| UsageError::Syntax(format!("{}: not UTF-8", argument.display())))?;
         let bare = match text.strip_prefix("--").or_else(|| text.strip_prefix('-')) {
             Some("") if text == "--" => match rest.next() {
                 Some(next) => return Err(no_flag(next)),
@@ -49,7 +49,7 @@ pub fn read(arguments: &[OsString]) -> Result<Asked, Mistake> {
             _ => return Err(no_flag(argument)),
         };
         if bare.starts_with(['-', '=']) {
-            return Err(Mistake::Syntax(format!("bad flag syntax: {text}")));
+            return Err(UsageError::Syntax(format!("bad flag syntax: {text}")));
         }
         let (name, value) = match bare.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
@@ -63,9 +63,11 @@ pub fn read(arguments: &[OsString]) -> Result<Asked, Mistake> {
                         .push(format!("flag \"-{known}\" is no longer supported - ignoring."));
                     continue;
                 }
-                None if name == "help" || name == "h" => return Ok(Asked::Help),
+                None if name == "help" || name == "h" => return Ok(Invocation::Help),
                 None => {
-                    return Err(Mistake::Syntax(format!("flag provided but not defined: -{name}")));
+                    return Err(UsageError::Syntax(format!(
+                        "flag provided but not defined: -{name}"
+                    )));
                 }
             }
         };
@@ -74,24 +76,24 @@ pub fn read(arguments: &[OsString]) -> Result<Asked, Mistake> {
             (None, Kind::Bool) => "true".to_owned(),
             (None, _) => match rest.next().map(|value| value.to_str()) {
                 Some(Some(value)) => value.to_owned(),
-                Some(None) => return Err(Mistake::Syntax(format!("-{name}: the value is not UTF-8"))),
-                None => return Err(Mistake::Syntax(format!("flag needs an argument: -{name}"))),
+                Some(None) => return Err(UsageError::Syntax(format!("-{name}: the value is not UTF-8"))),
+                None => return Err(UsageError::Syntax(format!("flag needs an argument: -{name}"))),
             },
         };
-        if let Err(why) = values.set(flag, &value, Place::Flag) {
+        if let Err(why) = values.set(flag, &value, ValueSource::Flag) {
             let boolean = if flag.kind == Kind::Bool { "boolean " } else { "" };
-            return Err(Mistake::Syntax(match flag.kind {
+            return Err(UsageError::Syntax(match flag.kind {
                 Kind::Bool => format!("invalid {boolean}value {value:?} for -{name}: {why}"),
                 _ => format!("invalid value {value:?} for flag -{name}: {why}"),
             }));
         }
     }
-    Ok(Asked::Member(values))
+    Ok(Invocation::Member(values))
 }
 
-fn no_flag(argument: &OsStr) -> Mistake {
+fn no_flag(argument: &OsStr) -> UsageError {
     let text = argument.to_string_lossy();
-    Mistake::Meaning(match text.as_ref() {
+    UsageError::Meaning(match text.as_ref() {
         "gateway" | "grpc-proxy" => {
             format!("`etcd {text}` is not yet supported by kvorum: connect clients directly to the members")
         }
@@ -116,7 +118,7 @@ pub fn variable(name: &str) -> String {
 pub fn read_environment(
     values: &mut Values,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Result<(), Mistake> {
+) -> Result<(), UsageError> {
     let all = environment.into_iter().filter_map(|(name, value)| {
         let name = name.into_string().ok()?;
         name.starts_with("ETCD_").then_some((name, value))
@@ -138,8 +140,8 @@ pub fn read_environment(
             }
             continue;
         };
-        if values.place(flag.name) == Some(Place::Flag) {
-            return Err(Mistake::Meaning(format!(
+        if values.place(flag.name) == Some(ValueSource::Flag) {
+            return Err(UsageError::Meaning(format!(
                 "conflicting environment variable {name:?} is shadowed by corresponding command-line flag (either \
                  unset environment variable or disable flag)"
             )));
@@ -147,10 +149,10 @@ pub fn read_environment(
         if value.is_empty() {
             continue;
         }
-        let bad = |why: String| Mistake::Meaning(format!("invalid value {value:?} for {name}: {why}"));
+        let bad = |why: String| UsageError::Meaning(format!("invalid value {value:?} for {name}: {why}"));
         let text = value.to_str().ok_or_else(|| bad("it is not UTF-8".to_owned()))?;
         values
-            .set(flag, text, Place::Environment)
+            .set(flag, text, ValueSource::Environment)
             .map_err(|why| bad(why.to_string()))?;
         values.notes.push(format!(
             "recognized and used environment variable {name}={}",
@@ -169,20 +171,20 @@ pub fn read_environment(
 mod tests {
     use super::*;
 
-    fn read_words(line: &str) -> Result<Asked, Mistake> {
+    fn read_words(line: &str) -> Result<Invocation, UsageError> {
         let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
         read(&words)
     }
 
     fn values(line: &str) -> Values {
         match read_words(line).unwrap() {
-            Asked::Member(values) => values,
-            Asked::Help => panic!("help for {line}"),
+            Invocation::Member(values) => values,
+            Invocation::Help => panic!("help for {line}"),
         }
     }
 
     #[track_caller]
-    fn fails(line: &str, expected: Mistake) {
+    fn fails(line: &str, expected: UsageError) {
         assert_eq!(read_words(line).err(), Some(expected), "{line}");
     }
 
@@ -217,8 +219,8 @@ mod tests {
 
     #[test]
     fn mistakes_have_gos_words() {
-        let syntax = |text: &str| Mistake::Syntax(text.to_owned());
-        let meaning = |text: &str| Mistake::Meaning(text.to_owned());
+        let syntax = |text: &str| UsageError::Syntax(text.to_owned());
+        let meaning = |text: &str| UsageError::Meaning(text.to_owned());
         fails("--bogus", syntax("flag provided but not defined: -bogus"));
         fails("-name", syntax("flag needs an argument: -name"));
         fails("---name=a", syntax("bad flag syntax: ---name=a"));
@@ -240,12 +242,12 @@ mod tests {
                 "invalid value \"h:1\" for flag -listen-client-urls: URL scheme must be http, https, unix, or unixs: h:1",
             ),
         );
-        let Err(Mistake::Meaning(text)) = read_words("grpc-proxy start") else {
+        let Err(UsageError::Meaning(text)) = read_words("grpc-proxy start") else {
             panic!("a proxy")
         };
         assert!(text.contains("not yet supported"), "{text}");
         for line in ["--help", "-h", "-help", "--name a -h"] {
-            assert!(matches!(read_words(line), Ok(Asked::Help)), "{line}");
+            assert!(matches!(read_words(line), Ok(Invocation::Help)), "{line}");
         }
     }
 
@@ -280,10 +282,10 @@ mod tests {
         );
         assert_eq!(given.notes.len(), 2);
         let shadowed = read_environment(&mut values("--name a"), environment(&[("ETCD_NAME", "b")]));
-        assert!(matches!(shadowed, Err(Mistake::Meaning(text)) if text.contains("shadowed")));
+        assert!(matches!(shadowed, Err(UsageError::Meaning(text)) if text.contains("shadowed")));
         let bad = read_environment(&mut values(""), environment(&[("ETCD_ELECTION_TIMEOUT", "1s")]));
         let expected = "invalid value \"1s\" for ETCD_ELECTION_TIMEOUT: parse error";
-        assert_eq!(bad, Err(Mistake::Meaning(expected.to_owned())));
+        assert_eq!(bad, Err(UsageError::Meaning(expected.to_owned())));
         for flag in FLAGS {
             let name = variable(flag.name);
             assert!(

@@ -9,7 +9,7 @@ use kvorum_cli::text;
 use yaml_rust2::Yaml;
 
 use super::flags::{FLAGS, Flag, Kind};
-use super::values::{Malformed, Place, Values};
+use super::values::{Malformed, ValueSource, Values};
 use super::yaml;
 
 /// The sections with TLS options. Each key of a section is listed with the flag that it sets.
@@ -60,8 +60,12 @@ pub fn read(path: &Path) -> Result<Values, String> {
 
 fn parse(text: &str) -> Result<Values, String> {
     let mut values = Values::default();
-    let document = yaml::first_document(text)
-        .map_err(|error| format!("error converting YAML: {error}{}", text::suspicion(text)))?;
+    let document = yaml::first_document(text).map_err(|error| {
+        format!(
+            "error converting YAML: {error}{}",
+            text::invisible_character_hint(text)
+        )
+    })?;
     let top = match &document {
         Yaml::Null => return Ok(values),
         Yaml::Hash(top) => top,
@@ -156,7 +160,7 @@ fn refuse_discovery(values: &mut Values, value: &Yaml) -> Result<(), String> {
         Yaml::Null => Ok(()),
         Yaml::Hash(fields) if fields.is_empty() => Ok(()),
         _ => values
-            .set(flag, "discovery-config", Place::File)
+            .set(flag, "discovery-config", ValueSource::File)
             .map_err(|why| why.to_string()),
     }
 }
@@ -183,7 +187,7 @@ fn set(values: &mut Values, flag: &'static Flag, key: &str, value: &Yaml) -> Res
         ));
     }
     values
-        .set(flag, &text, Place::File)
+        .set(flag, &text, ValueSource::File)
         .map_err(|Malformed(why)| format!("{key}: invalid value {text:?}: {why}"))
 }
 
@@ -272,7 +276,7 @@ grpc-keepalive-interval: 10s
         assert_eq!(values.given("cert-file"), None);
         assert_eq!(values.given("client-cert-auth"), Some("false"));
         assert!(!values.is_set("strict-reconfig-check"));
-        assert_eq!(values.place("name"), Some(Place::File));
+        assert_eq!(values.place("name"), Some(ValueSource::File));
     }
 
     #[test]

@@ -4,9 +4,9 @@
 //! kvorum does not support are accepted with a warning. The flags for discovery are refused: without discovery, the member
 //! would start a cluster of its own.
 
-use Fate::{Effect, Gate, Ignored, Ours, Refused, Renamed};
 use Group::{Auth, Clustering, Experimental, Kvorum, Logging, Member, Profiling, Security, Tracing, Unsafe};
 use Kind::{Bool, Duration, Int, Text, Texts, Uint, Urls};
+use Support::{Effect, Gate, Ignored, Ours, Refused, Renamed};
 
 /// A group of flags in the help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub enum Kind {
 
 /// How kvorum handles a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Support {
     /// The flag works as in etcd, or as the table in `docs/etcd.md` says.
     Effect,
     /// A deprecated flag. The text is the name of the flag that replaces it.
@@ -80,7 +80,7 @@ pub struct Flag {
     pub kind: Kind,
     /// etcd's default, as its help shows it.
     pub default: &'static str,
-    pub fate: Fate,
+    pub support: Support,
     /// Help text, one line.
     pub help: &'static str,
 }
@@ -90,7 +90,7 @@ const fn flag(
     group: Group,
     kind: Kind,
     default: &'static str,
-    fate: Fate,
+    support: Support,
     help: &'static str,
 ) -> Flag {
     Flag {
@@ -98,7 +98,7 @@ const fn flag(
         group,
         kind,
         default,
-        fate,
+        support,
         help,
     }
 }
@@ -194,12 +194,12 @@ pub static FLAGS: &[Flag] = &[
     flag("auto-compaction-mode", Clustering, Text, "periodic", Effect, "Interpret 'auto-compaction-retention' one of: periodic|revision."),
     flag("v2-deprecation", Clustering, Text, "write-only", Ignored("kvorum has no v2 store"), "Phase of v2store deprecation."),
     flag("enable-v2", Clustering, Bool, "false", Ignored("kvorum has no v2 API"), "Accept etcd V2 client requests (etcd 3.5)."),
-    flag("proxy", Clustering, Text, "off", Ignored("kvorum is no proxy"), "Proxy mode (etcd 3.5)."),
-    flag("proxy-failure-wait", Clustering, Uint, "5000", Ignored("kvorum is no proxy"), "Time (in milliseconds) an endpoint is held in a failed state (etcd 3.5)."),
-    flag("proxy-refresh-interval", Clustering, Uint, "30000", Ignored("kvorum is no proxy"), "Time (in milliseconds) of the endpoints refresh interval (etcd 3.5)."),
-    flag("proxy-dial-timeout", Clustering, Uint, "1000", Ignored("kvorum is no proxy"), "Time (in milliseconds) for a dial to timeout (etcd 3.5)."),
-    flag("proxy-write-timeout", Clustering, Uint, "5000", Ignored("kvorum is no proxy"), "Time (in milliseconds) for a write to timeout (etcd 3.5)."),
-    flag("proxy-read-timeout", Clustering, Uint, "0", Ignored("kvorum is no proxy"), "Time (in milliseconds) for a read to timeout (etcd 3.5)."),
+    flag("proxy", Clustering, Text, "off", Ignored("kvorum has no proxy mode"), "Proxy mode (etcd 3.5)."),
+    flag("proxy-failure-wait", Clustering, Uint, "5000", Ignored("kvorum has no proxy mode"), "Time (in milliseconds) an endpoint is held in a failed state (etcd 3.5)."),
+    flag("proxy-refresh-interval", Clustering, Uint, "30000", Ignored("kvorum has no proxy mode"), "Time (in milliseconds) of the endpoints refresh interval (etcd 3.5)."),
+    flag("proxy-dial-timeout", Clustering, Uint, "1000", Ignored("kvorum has no proxy mode"), "Time (in milliseconds) for a dial to timeout (etcd 3.5)."),
+    flag("proxy-write-timeout", Clustering, Uint, "5000", Ignored("kvorum has no proxy mode"), "Time (in milliseconds) for a write to timeout (etcd 3.5)."),
+    flag("proxy-read-timeout", Clustering, Uint, "0", Ignored("kvorum has no proxy mode"), "Time (in milliseconds) for a read to timeout (etcd 3.5)."),
     flag("cert-file", Security, Text, "", Effect, "Path to the client server TLS cert file."),
     flag("key-file", Security, Text, "", Effect, "Path to the client server TLS key file."),
     flag("client-cert-auth", Security, Bool, "false", Effect, "Enable client cert authentication."),
@@ -255,7 +255,7 @@ pub static FLAGS: &[Flag] = &[
     flag("experimental-distributed-tracing-sampling-rate", Tracing, Int, "0", Renamed("distributed-tracing-sampling-rate"), ""),
     flag("corrupt-check-time", Experimental, Duration, "0s", Effect, "Duration of time between cluster corruption check passes; ignored, because members always compare digests."),
     flag("experimental-corrupt-check-time", Experimental, Duration, "0s", Renamed("corrupt-check-time"), ""),
-    flag("compact-hash-check-time", Experimental, Duration, "1m0s", Effect, "Duration of time between leader checks followers compaction hashes; ignored, because members always compare digests."),
+    flag("compact-hash-check-time", Experimental, Duration, "1m0s", Effect, "Interval at which the leader checks the compaction hashes of followers; ignored, because members always compare digests."),
     flag("experimental-compact-hash-check-time", Experimental, Duration, "1m0s", Renamed("compact-hash-check-time"), ""),
     flag("compaction-batch-limit", Experimental, Int, "1000", Effect, "Maximum number of revisions deleted in each --compaction-sleep-interval after a compaction."),
     flag("experimental-compaction-batch-limit", Experimental, Int, "1000", Renamed("compaction-batch-limit"), ""),
@@ -290,7 +290,7 @@ pub static FLAGS: &[Flag] = &[
 ];
 
 /// The feature gates of etcd 3.6: name, default, and how kvorum handles a value that differs from the default.
-pub const GATES: [(&str, bool, Fate); 9] = [
+pub const GATES: [(&str, bool, Support); 9] = [
     (
         "StopGRPCServiceOnDefrag",
         false,

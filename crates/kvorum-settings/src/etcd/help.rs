@@ -1,6 +1,6 @@
 //! The texts of `--help`, `--version` and usage errors.
 
-use super::flags::{FLAGS, Fate, Flag, GATES, Group};
+use super::flags::{FLAGS, Flag, GATES, Group, Support};
 
 /// The usage text, as etcd prints it.
 pub const USAGE: &str = "Usage:
@@ -46,21 +46,21 @@ pub fn flags() -> String {
 /// The description of a flag; `None` for internal flags.
 fn described(flag: &Flag) -> Option<String> {
     let help = flag.help;
-    Some(match flag.fate {
-        Fate::Effect if flag.name == "feature-gates" => {
+    Some(match flag.support {
+        Support::Effect if flag.name == "feature-gates" => {
             let names: Vec<String> = GATES
                 .iter()
                 .map(|(name, default, _)| format!("{name}={default}"))
                 .collect();
             format!("{help} Known gates, with their defaults: {}.", names.join(", "))
         }
-        Fate::Effect => help.to_owned(),
-        Fate::Ours if help.is_empty() => return None,
-        Fate::Ours => help.to_owned(),
-        Fate::Ignored(why) => format!("{help} No effect in kvorum: {why}."),
-        Fate::Refused(instead) => format!("{help} Not yet supported: {instead}."),
-        Fate::Renamed(name) => format!("Deprecated. Use '--{name}' instead."),
-        Fate::Gate(gate) => format!("Deprecated. Use '--feature-gates={gate}=...' instead."),
+        Support::Effect => help.to_owned(),
+        Support::Ours if help.is_empty() => return None,
+        Support::Ours => help.to_owned(),
+        Support::Ignored(why) => format!("{help} No effect in kvorum: {why}."),
+        Support::Refused(instead) => format!("{help} Not yet supported: {instead}."),
+        Support::Renamed(name) => format!("Deprecated. Use '--{name}' instead."),
+        Support::Gate(gate) => format!("Deprecated. Use '--feature-gates={gate}=...' instead."),
     })
 }
 

@@ -21,7 +21,7 @@ mod yaml;
 use std::ffi::OsString;
 use std::path::Path;
 
-use command_line::{Asked, Mistake};
+use command_line::{Invocation, UsageError};
 use kvorum_cli::failure::Failure;
 pub use plan::Plan;
 use values::Values;
@@ -52,11 +52,11 @@ pub enum Start {
 /// A flag, a variable or the configuration file is invalid. If the flags cannot be parsed, the exit code is 2 and the usage
 /// follows the error.
 pub fn read(arguments: &[OsString], is_initialized: IsInitialized) -> Result<Start, Failure> {
-    match command_line::read(arguments).map_err(told)? {
-        Asked::Help => Ok(Start::Text(Some(help::USAGE), help::flags())),
-        Asked::Member(values) if values.is_set("version") => Ok(Start::Text(None, help::version())),
-        Asked::Member(values) => {
-            let plan = planned(with_surroundings(values)?, is_initialized)?;
+    match command_line::read(arguments).map_err(usage_failure)? {
+        Invocation::Help => Ok(Start::Text(Some(help::USAGE), help::flags())),
+        Invocation::Member(values) if values.is_set("version") => Ok(Start::Text(None, help::version())),
+        Invocation::Member(values) => {
+            let plan = planned(with_file_or_environment(values)?, is_initialized)?;
             Ok(Start::Member(Box::new(plan)))
         }
     }
@@ -83,25 +83,25 @@ fn planned(values: Values, is_initialized: IsInitialized) -> Result<Plan, Failur
     Ok(plan)
 }
 
-fn told(mistake: Mistake) -> Failure {
-    match mistake {
-        Mistake::Syntax(why) => {
+fn usage_failure(usage_error: UsageError) -> Failure {
+    match usage_error {
+        UsageError::Syntax(why) => {
             // As in etcd, the usage follows the error.
             Failure::usage(format!("{why}\n{}", help::USAGE.trim_end()))
         }
-        Mistake::Meaning(why) => Failure::error(why),
+        UsageError::Meaning(why) => Failure::error(why),
     }
 }
 
 /// Returns the values of the configuration file if one is given, else those of the command line and the environment.
-fn with_surroundings(mut values: Values) -> Result<Values, Failure> {
+fn with_file_or_environment(mut values: Values) -> Result<Values, Failure> {
     let variable = std::env::var(command_line::variable("config-file")).unwrap_or_default();
     let path = match values.text("config-file") {
         "" => variable,
         path => path.to_owned(),
     };
     if path.is_empty() {
-        command_line::read_environment(&mut values, std::env::vars_os()).map_err(told)?;
+        command_line::read_environment(&mut values, std::env::vars_os()).map_err(usage_failure)?;
         return Ok(values);
     }
     let mut read = config_file::read(Path::new(&path)).map_err(Failure::error)?;

@@ -11,7 +11,7 @@ use kvorum_api::options::{BCRYPT_COST_MAX, BCRYPT_COST_MIN, ELECTION_TIMEOUT_MAX
 
 use super::IsInitialized;
 use super::cluster;
-use super::flags::{Fate, GATES};
+use super::flags::{GATES, Support};
 use super::values::{Values, boolean, is_same, nanoseconds};
 use crate::config::{LogFormat, LogOutput, Settings, auth_token};
 
@@ -87,12 +87,12 @@ pub fn plan(mut values: Values, base: Settings, is_initialized: IsInitialized) -
 
 /// Moves the values of deprecated flags to the flags and feature gates that replace them.
 fn rename(values: &mut Values, warnings: &mut Vec<String>) -> Result<(), String> {
-    let old: Vec<(&'static str, Fate)> = values.all().map(|(flag, _)| (flag.name, flag.fate)).collect();
+    let old: Vec<(&'static str, Support)> = values.all().map(|(flag, _)| (flag.name, flag.support)).collect();
     let given_gates = values.text("feature-gates").to_owned();
-    for (name, fate) in old {
-        let new = match fate {
-            Fate::Renamed(new) => new,
-            Fate::Gate(gate) => {
+    for (name, support) in old {
+        let new = match support {
+            Support::Renamed(new) => new,
+            Support::Gate(gate) => {
                 let (text, place) = values.take(name).expect("it was given");
                 let value = boolean(&text).expect("checked when it was given");
                 let setting = format!("{gate}={value}");
@@ -130,11 +130,11 @@ fn refuse(values: &Values, warnings: &mut Vec<String>) -> Result<(), String> {
         if is_same(flag.kind, text, flag.default) || text.is_empty() {
             continue;
         }
-        match flag.fate {
-            Fate::Refused(instead) => {
+        match flag.support {
+            Support::Refused(instead) => {
                 return Err(format!("--{} is not yet supported: {instead}", flag.name));
             }
-            Fate::Ignored(why) => warnings.push(format!("--{} has no effect: {why}", flag.name)),
+            Support::Ignored(why) => warnings.push(format!("--{} has no effect: {why}", flag.name)),
             _ => {}
         }
     }
@@ -149,18 +149,18 @@ fn gates(values: &Values, warnings: &mut Vec<String>) -> Result<(), String> {
             .ok_or_else(|| format!("missing bool value for {part}"))?;
         let (name, text) = (name.trim(), value.trim());
         let value = boolean(text).ok_or_else(|| format!("invalid value of {name}={text}: parse error"))?;
-        let (_, default, fate) = GATES
+        let (_, default, support) = GATES
             .iter()
             .find(|(known, ..)| *known == name)
             .ok_or_else(|| format!("unrecognized feature gate: {name}"))?;
-        match fate {
+        match support {
             _ if value == *default => {}
-            Fate::Refused(instead) => {
+            Support::Refused(instead) => {
                 return Err(format!(
                     "--feature-gates={name}={value} is not yet supported: {instead}"
                 ));
             }
-            Fate::Ignored(why) => {
+            Support::Ignored(why) => {
                 warnings.push(format!("--feature-gates={name}={value} has no effect: {why}"));
             }
             _ => {}

@@ -7,10 +7,10 @@ use kvorum_api::etcd_options::{Compaction, Endpoint, Serves};
 use kvorum_api::options::{AuthToken, SignMethod};
 use kvorum_api::{Address, ServeOptions};
 
-use super::command_line::{Asked, read};
-use super::flags::{FLAGS, FORGOTTEN, Fate, GATES, Kind, find};
+use super::command_line::{Invocation, read};
+use super::flags::{FLAGS, FORGOTTEN, GATES, Kind, Support, find};
 use super::plan::{Plan, plan};
-use super::values::{Place, Values, is_same};
+use super::values::{ValueSource, Values, is_same};
 use crate::config::{LogFormat, LogOutput, Settings};
 
 /// The flags of etcd 3.6.16, from its source (`embed.Config.AddFlags` and `etcdmain`).
@@ -62,7 +62,7 @@ fn words(text: &str) -> BTreeSet<&str> {
 fn values(line: &str) -> Values {
     let arguments: Vec<_> = line.split_whitespace().map(Into::into).collect();
     match read(&arguments) {
-        Ok(Asked::Member(values)) => values,
+        Ok(Invocation::Member(values)) => values,
         other => panic!("{line}: {other:?}"),
     }
 }
@@ -143,7 +143,7 @@ fn no_flag_of_etcd_is_missing() {
     let theirs: BTreeSet<&str> = words(OF_ETCD).union(&words(OF_OLDER_ETCDS)).copied().collect();
     let own: BTreeSet<&str> = FLAGS
         .iter()
-        .filter(|flag| flag.fate == Fate::Ours)
+        .filter(|flag| flag.support == Support::Ours)
         .map(|flag| flag.name)
         .collect();
     assert_eq!(ours, theirs.union(&own).copied().collect());
@@ -155,7 +155,7 @@ fn no_flag_of_etcd_is_missing() {
     for flag in FLAGS {
         let mut probe = Values::default();
         assert_eq!(
-            probe.set(flag, flag.default, Place::Flag),
+            probe.set(flag, flag.default, ValueSource::Flag),
             Ok(()),
             "{}",
             flag.name
@@ -189,8 +189,8 @@ fn every_flag_has_its_effect_its_warning_or_its_refusal() {
     for flag in FLAGS {
         let line = with_value(flag);
         let result = planned(&line);
-        match flag.fate {
-            Fate::Refused(_) => {
+        match flag.support {
+            Support::Refused(_) => {
                 assert!(refused.contains(flag.name), "{} is not listed", flag.name);
                 let why = result.expect_err(flag.name);
                 assert!(
@@ -200,7 +200,7 @@ fn every_flag_has_its_effect_its_warning_or_its_refusal() {
                 let default = format!("--{}={}", flag.name, flag.default);
                 assert!(planned(&default).is_ok(), "{default} was refused");
             }
-            Fate::Ignored(_) => {
+            Support::Ignored(_) => {
                 let warnings = result.expect(flag.name).warnings;
                 let expected = format!("--{} has no effect: ", flag.name);
                 assert!(
@@ -208,7 +208,7 @@ fn every_flag_has_its_effect_its_warning_or_its_refusal() {
                     "{warnings:?}"
                 );
             }
-            Fate::Effect | Fate::Ours => {
+            Support::Effect | Support::Ours => {
                 let plan = result.unwrap_or_else(|why| panic!("{line}: {why}"));
                 assert!(plan.warnings.is_empty(), "{line}: {:?}", plan.warnings);
                 let before = plain(flag);
@@ -216,7 +216,7 @@ fn every_flag_has_its_effect_its_warning_or_its_refusal() {
                     before.settings == plan.settings && before.until_stdin_closes == plan.until_stdin_closes;
                 assert_eq!(is_same, elsewhere.contains(&flag.name), "{line} has no effect");
             }
-            Fate::Renamed(new) => {
+            Support::Renamed(new) => {
                 let other = find(new).expect("a flag of the table");
                 assert_eq!(
                     (other.kind, other.default),
@@ -242,7 +242,7 @@ fn every_flag_has_its_effect_its_warning_or_its_refusal() {
                     &format!("cannot set --{} and --{new} at the same time", flag.name),
                 );
             }
-            Fate::Gate(gate) => {
+            Support::Gate(gate) => {
                 let value = other_value(flag);
                 match (result, planned(&format!("--feature-gates={gate}={value}"))) {
                     (Ok(old), Ok(new)) => assert_eq!(old.warnings.len(), new.warnings.len() + 1, "{line}"),
@@ -255,7 +255,7 @@ fn every_flag_has_its_effect_its_warning_or_its_refusal() {
     }
     for name in refused {
         assert!(
-            matches!(find(name).map(|flag| flag.fate), Some(Fate::Refused(_))),
+            matches!(find(name).map(|flag| flag.support), Some(Support::Refused(_))),
             "{name}"
         );
     }
@@ -263,7 +263,7 @@ fn every_flag_has_its_effect_its_warning_or_its_refusal() {
 
 #[test]
 fn gates_are_known_refused_or_without_effect() {
-    for (name, default, fate) in GATES {
+    for (name, default, support) in GATES {
         assert!(
             planned(&format!("--feature-gates={name}={default}"))
                 .unwrap()
@@ -271,9 +271,9 @@ fn gates_are_known_refused_or_without_effect() {
                 .is_empty()
         );
         let other = planned(&format!("--feature-gates={name}={}", !default));
-        match fate {
-            Fate::Refused(_) => assert!(other.unwrap_err().contains("is not yet supported")),
-            Fate::Ignored(_) => assert!(other.unwrap().warnings[0].contains("has no effect")),
+        match support {
+            Support::Refused(_) => assert!(other.unwrap_err().contains("is not yet supported")),
+            Support::Ignored(_) => assert!(other.unwrap().warnings[0].contains("has no effect")),
             _ => assert!(other.unwrap().warnings.is_empty(), "{name}"),
         }
     }
@@ -307,7 +307,7 @@ fn without_flags_it_is_etcds_default_member() {
         ("localhost:2379".into(), "localhost:2380".into())
     );
     assert_eq!(serve.client_urls(), ["http://localhost:2379"]);
-    assert_eq!(serve.founders().len(), 1);
+    assert_eq!(serve.initial_members().len(), 1);
     assert_eq!((serve.quota.bytes, serve.quota.alarm_stays), (2 << 30, true));
     assert_eq!(serve.etcd.compaction, Some(Compaction::Off));
     assert_eq!(serve.election_timeout, Duration::from_secs(1));
@@ -561,22 +561,22 @@ fn members_speak_tls_if_they_listen_on_it() {
 const THREE: &str = "--initial-cluster=n1=http://127.0.0.1:1,n2=http://127.0.0.1:2,n3=http://127.0.0.1:3,n3=http://127.0.0.1:4";
 
 #[test]
-fn members_are_founders_or_join() {
+fn members_are_initial_or_join() {
     let line = format!("--name n1 --initial-advertise-peer-urls http://127.0.0.1:1 {THREE}");
     let serve = served(&line);
-    let founders: Vec<String> = serve.founders().iter().map(ToString::to_string).collect();
-    assert_eq!(founders.join(","), "n1=127.0.0.1:1,n2=127.0.0.1:2,n3=127.0.0.1:3");
+    let members: Vec<String> = serve.initial_members().iter().map(ToString::to_string).collect();
+    assert_eq!(members.join(","), "n1=127.0.0.1:1,n2=127.0.0.1:2,n3=127.0.0.1:3");
     let identity = serve.etcd.identity.as_ref().unwrap_or_else(|| unreachable!());
     assert_eq!(identity.urls("n3"), ["http://127.0.0.1:3", "http://127.0.0.1:4"]);
     assert_eq!(
-        serve.founder_addresses(&serve.founders()[2]),
+        serve.initial_member_addresses(&serve.initial_members()[2]),
         ["127.0.0.1:3", "127.0.0.1:4"]
     );
     assert!(!serve.join);
     assert!(served(&format!("{line} --initial-cluster-state existing")).join);
     // Without `--initial-cluster`, a member starts a cluster of one.
     let alone = served("--name n9 --initial-advertise-peer-urls http://127.0.0.1:9");
-    assert_eq!(alone.founders()[0].to_string(), "n9=127.0.0.1:9");
+    assert_eq!(alone.initial_members()[0].to_string(), "n9=127.0.0.1:9");
     assert_eq!(alone.data_dir.to_str(), Some("n9.etcd"));
     fails(
         &format!("--name n7 {THREE}"),
@@ -621,7 +621,7 @@ fn members_are_founders_or_join() {
 fn the_documentation_has_every_flag() {
     let text = include_str!("../../../../docs/etcd.md");
     for flag in FLAGS.iter().filter(|flag| flag.name != "until-stdin-closes") {
-        let is_old_name = matches!(flag.fate, Fate::Renamed(_) | Fate::Gate(_));
+        let is_old_name = matches!(flag.support, Support::Renamed(_) | Support::Gate(_));
         assert!(
             is_old_name || text.contains(&format!("`{}`", flag.name)),
             "{}",

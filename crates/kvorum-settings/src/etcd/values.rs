@@ -8,7 +8,7 @@ use super::flags::{Flag, Kind, find};
 
 /// The source of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ValueSource {
     /// The command line.
     Flag,
     /// The environment.
@@ -17,10 +17,15 @@ pub enum Place {
     File,
 }
 
+// Not a type alias, because variants cannot be imported through one.
+/// The former name of [`ValueSource`].
+#[deprecated = "use `ValueSource`"]
+pub use ValueSource as Place;
+
 /// The given values by flag name.
 #[derive(Debug, Default)]
 pub struct Values {
-    given: BTreeMap<&'static str, (String, Place)>,
+    given: BTreeMap<&'static str, (String, ValueSource)>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
     /// Messages for the log at start, one line each.
@@ -42,7 +47,7 @@ impl Values {
     ///
     /// # Errors
     /// The text cannot be parsed as the type of the flag.
-    pub fn set(&mut self, flag: &'static Flag, text: &str, place: Place) -> Result<(), Malformed> {
+    pub fn set(&mut self, flag: &'static Flag, text: &str, place: ValueSource) -> Result<(), Malformed> {
         check(flag.kind, text)?;
         self.given.insert(flag.name, (text.to_owned(), place));
         Ok(())
@@ -54,7 +59,7 @@ impl Values {
     }
 
     /// The source of the given value.
-    pub fn place(&self, name: &str) -> Option<Place> {
+    pub fn place(&self, name: &str) -> Option<ValueSource> {
         self.given.get(name).map(|(_, place)| *place)
     }
 
@@ -66,12 +71,12 @@ impl Values {
     }
 
     /// Removes a value and returns it with its source.
-    pub fn take(&mut self, name: &str) -> Option<(String, Place)> {
+    pub fn take(&mut self, name: &str) -> Option<(String, ValueSource)> {
         self.given.remove(name)
     }
 
     /// Stores a value that was removed with [`Values::take`], possibly under another flag's name.
-    pub fn put(&mut self, name: &'static str, value: (String, Place)) {
+    pub fn put(&mut self, name: &'static str, value: (String, ValueSource)) {
         self.given.insert(name, value);
     }
 

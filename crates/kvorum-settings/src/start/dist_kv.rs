@@ -6,29 +6,12 @@ use kvorum_api::Address;
 use kvorum_api::options::EVERY_INTERFACE;
 use kvorum_cli::failure::Failure;
 
-use super::Words;
+use super::Translation;
+use super::dist_kv_names::{COMMON, PREFIXES, VARIABLES};
 use super::variables::{Variable, Variables};
 
 /// Name of the replaced system in messages.
 pub const FAMILY: &str = "dist-kv-store";
-
-/// If one of these variables is set, they and [`COMMON`] configure the member.
-pub const VARIABLES: [&str; 11] = [
-    "SERVICE_RAFT_NODE_ID",
-    "SERVICE_RAFT_LEADER",
-    "SERVICE_RAFT_STORE_DIR",
-    "SERVICE_RAFT_ADDR",
-    "SERVICE_RAFT_JOIN_ADDR",
-    "SERVICE_RAFT_TIMEOUT",
-    "SERVICE_DEBUG",
-    "SERVICE_KEY_MAX_LEN",
-    "SERVICE_VAL_MAX_LEN",
-    "SERVICE_MAX_MAP_SIZE",
-    "ROUTER_REQUEST_TIMEOUT",
-];
-/// Variables of dist-kv-store that other programs use, too. Without one of [`VARIABLES`], they have no effect.
-const COMMON: [&str; 2] = ["SERVER_ADDRESS", "SERVER_SHUTDOWN_TIMEOUT"];
-const PREFIXES: [&str; 3] = ["SERVER_", "ROUTER_", "SERVICE_"];
 
 /// Variables that correspond to one setting each: the variable, the setting, and the default of dist-kv-store.
 const PLAIN: [(&str, &str, &str); 6] = [
@@ -45,44 +28,39 @@ const PLAIN: [(&str, &str, &str); 6] = [
 /// seconds.
 const LISTEN_BEFORE_FOUNDING: &str = "3s";
 
-/// True if the name begins with a prefix of dist-kv-store. Only such variables are read from the default `.env`.
-pub fn owns(name: &str) -> bool {
-    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-}
-
 /// Translates the variables into settings.
-pub fn translate(variables: &Variables) -> Result<Words, Failure> {
+pub fn translate(variables: &Variables) -> Result<Translation, Failure> {
     let known: Vec<&str> = VARIABLES.iter().chain(&COMMON).copied().collect();
-    let mut words = Words {
+    let mut translation = Translation {
         warnings: variables.unknown(&PREFIXES, &known),
-        ..Words::default()
+        ..Translation::default()
     };
     for (name, key, default) in PLAIN {
-        words.default_of(FAMILY, key, default);
+        translation.default_of(FAMILY, key, default);
         if let Some(variable) = variables.get(name) {
-            words.variable(key, variable.text()?.trim(), variable);
+            translation.variable(key, variable.text()?.trim(), variable);
         }
     }
-    words.default_of(FAMILY, "listen-client", "localhost:8888");
+    translation.default_of(FAMILY, "listen-client", "localhost:8888");
     if let Some(variable) = variables.get("SERVER_ADDRESS") {
-        words.variable("listen-client", address(variable)?.to_string(), variable);
+        translation.variable("listen-client", address(variable)?.to_string(), variable);
     }
-    words.default_of(FAMILY, "allow-plaintext", "true");
-    words.default_of(FAMILY, "errors-as-text", "true");
+    translation.default_of(FAMILY, "allow-plaintext", "true");
+    translation.default_of(FAMILY, "errors-as-text", "true");
     match switch(variables, "SERVICE_DEBUG")? {
-        Some((variable, true)) => alone(&mut words, variables, variable),
-        _ => in_cluster(&mut words, variables)?,
+        Some((variable, true)) => alone(&mut translation, variables, variable),
+        _ => in_cluster(&mut translation, variables)?,
     }
-    Ok(words)
+    Ok(translation)
 }
 
 /// Configures the debug mode: one member without peers, whose data is deleted at exit.
-fn alone(words: &mut Words, variables: &Variables, debug: &Variable) {
-    words.variable("in-memory", "true", debug);
-    words.variable("listen-peer", "127.0.0.1:0", debug);
-    words.default_of(FAMILY, "name", "debug");
+fn alone(translation: &mut Translation, variables: &Variables, debug: &Variable) {
+    translation.variable("in-memory", "true", debug);
+    translation.variable("listen-peer", "127.0.0.1:0", debug);
+    translation.default_of(FAMILY, "name", "debug");
     if let Some(name) = variables.get("SERVICE_RAFT_NODE_ID") {
-        words.variable("name", name.raw().to_string_lossy(), name);
+        translation.variable("name", name.raw().to_string_lossy(), name);
     }
     for name in [
         "SERVICE_RAFT_ADDR",
@@ -90,21 +68,21 @@ fn alone(words: &mut Words, variables: &Variables, debug: &Variable) {
         "SERVICE_RAFT_JOIN_ADDR",
     ] {
         if let Some(variable) = variables.get(name) {
-            words
+            translation
                 .notes
                 .push(format!("{} has no effect with SERVICE_DEBUG", variable.origin));
         }
     }
 }
 
-fn in_cluster(words: &mut Words, variables: &Variables) -> Result<(), Failure> {
+fn in_cluster(translation: &mut Translation, variables: &Variables) -> Result<(), Failure> {
     let required = |name: &str, what: &str| {
         variables
             .get(name)
             .ok_or_else(|| Failure::usage(format!("{name} is not set: {FAMILY} needs {what}")))
     };
     let id = required("SERVICE_RAFT_NODE_ID", "this member's name")?;
-    words.variable("name", id.text()?.trim(), id);
+    translation.variable("name", id.text()?.trim(), id);
     let peer = required("SERVICE_RAFT_ADDR", "the peer address of this member, host:port")?;
     let reached = address(peer)?;
     if reached.is_unspecified() {
@@ -117,28 +95,28 @@ fn in_cluster(words: &mut Words, variables: &Variables) -> Result<(), Failure> {
     {
         return Err(peer.malformed(format!("{reached} is also SERVER_ADDRESS; use different ports")));
     }
-    words.variable("listen-peer", reached.to_string(), peer);
-    words.variable("advertise-peer", reached.to_string(), peer);
+    translation.variable("listen-peer", reached.to_string(), peer);
+    translation.variable("advertise-peer", reached.to_string(), peer);
     let directory = required("SERVICE_RAFT_STORE_DIR", "the directory of this member's data")?;
-    words.variable("data-dir", directory.text()?, directory);
+    translation.variable("data-dir", directory.text()?, directory);
 
     let leader = switch(variables, "SERVICE_RAFT_LEADER")?;
     let join = variables.get("SERVICE_RAFT_JOIN_ADDR");
-    words.default_of(FAMILY, "bootstrap", "false");
-    words.default_of(FAMILY, "open-join", "true");
-    words.default_of(FAMILY, "serve-when-voter", "true");
+    translation.default_of(FAMILY, "bootstrap", "false");
+    translation.default_of(FAMILY, "open-join", "true");
+    translation.default_of(FAMILY, "serve-when-voter", "true");
     match (leader, join) {
         (Some((leader, true)), join) => {
-            words.variable("bootstrap", "true", leader);
-            words.default_of(FAMILY, "listen-before-founding", LISTEN_BEFORE_FOUNDING);
+            translation.variable("bootstrap", "true", leader);
+            translation.default_of(FAMILY, "listen-before-founding", LISTEN_BEFORE_FOUNDING);
             if let Some(join) = join {
-                words.notes.push(format!(
+                translation.notes.push(format!(
                     "{} has no effect with SERVICE_RAFT_LEADER=true",
                     join.origin
                 ));
             }
         }
-        (_, Some(join)) => words.variable("join-through", address(join)?.to_string(), join),
+        (_, Some(join)) => translation.variable("join-through", address(join)?.to_string(), join),
         (_, None) => {}
     }
     Ok(())
@@ -186,7 +164,7 @@ mod tests {
         ("SERVICE_RAFT_STORE_DIR", "./node2"),
     ];
 
-    fn translated(pairs: &[(&str, &str)]) -> Result<Words, String> {
+    fn translated(pairs: &[(&str, &str)]) -> Result<Translation, String> {
         let all = pairs.iter().map(|(k, v)| ((*k).into(), (*v).into()));
         let variables = Variables::read(all, EnvFile::None, Path::new(".")).unwrap();
         translate(&variables).map_err(|failure| failure.to_string())
@@ -194,8 +172,8 @@ mod tests {
 
     #[track_caller]
     fn check(more: &[(&str, &str)], key: &str, expected: Option<&str>) {
-        let words = translated(&[&NODE[..], more].concat()).unwrap();
-        let mut all = words.defaults.iter().chain(&words.variables);
+        let translation = translated(&[&NODE[..], more].concat()).unwrap();
+        let mut all = translation.defaults.iter().chain(&translation.variables);
         let value = all.rfind(|a| a.key == key).map(|a| a.value.as_str());
         assert_eq!(value, expected, "{key} of {more:?}");
     }
@@ -232,13 +210,13 @@ mod tests {
 
     #[test]
     fn one_member_for_trying_out_needs_nothing_more() {
-        let words = translated(&[("SERVICE_DEBUG", "true")]).unwrap();
-        assert!(words.notes.is_empty() && words.warnings.is_empty());
-        let words = translated(&[&NODE[..], &[("SERVICE_DEBUG", "true")]].concat()).unwrap();
+        let translation = translated(&[("SERVICE_DEBUG", "true")]).unwrap();
+        assert!(translation.notes.is_empty() && translation.warnings.is_empty());
+        let translation = translated(&[&NODE[..], &[("SERVICE_DEBUG", "true")]].concat()).unwrap();
         assert!(
-            words.notes[0].contains("SERVICE_RAFT_ADDR has no effect"),
+            translation.notes[0].contains("SERVICE_RAFT_ADDR has no effect"),
             "{:?}",
-            words.notes
+            translation.notes
         );
     }
 
@@ -276,11 +254,11 @@ mod tests {
             );
         }
         fails(&with("SERVICE_RAFT_LEADER", "yes"), "SERVICE_RAFT_LEADER: `yes`");
-        let words = translated(&with("SERVICE_RAFT_LEADR", "true")).unwrap();
+        let translation = translated(&with("SERVICE_RAFT_LEADR", "true")).unwrap();
         assert!(
-            words.warnings[0].contains("SERVICE_RAFT_LEADR is unknown"),
+            translation.warnings[0].contains("SERVICE_RAFT_LEADR is unknown"),
             "{:?}",
-            words.warnings
+            translation.warnings
         );
     }
 }

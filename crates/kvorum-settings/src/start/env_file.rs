@@ -15,7 +15,7 @@ const REFERENCED_BYTES_MAX: usize = 1 << 20;
 pub struct Parsed {
     /// Name, value and line number of each variable.
     pub variables: Vec<(String, String, usize)>,
-    /// Line number and name of each malformed line. The name is the text before `=` or `:`, and may be invalid.
+    /// The malformed lines: the line number, and the text before `=` or `:`, which need not be a valid variable name.
     pub malformed: Vec<(usize, String)>,
 }
 

@@ -29,8 +29,8 @@ impl Host {
         let lines = hosts
             .lines()
             .map(|line| line.split('#').next().unwrap_or_default());
-        let words = lines.flat_map(|line| line.split_whitespace().skip(1));
-        let full = [node].into_iter().chain(words).find(|word| is_full(word));
+        let translation = lines.flat_map(|line| line.split_whitespace().skip(1));
+        let full = [node].into_iter().chain(translation).find(|word| is_full(word));
         Host {
             full: full.filter(|_| !name.is_empty()).map(str::to_owned),
             name,

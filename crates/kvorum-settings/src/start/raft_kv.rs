@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use kvorum_api::options::{EVERY_INTERFACE, HEARTBEATS_PER_ELECTION_MIN};
-use kvorum_api::{Address, Founder};
+use kvorum_api::{Address, InitialMember};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::units::format_duration;
 
-use super::Words;
+use super::Translation;
 use super::variables::{Variable, Variables};
 
 /// Name of the replaced system in messages.
 pub const FAMILY: &str = "raft-kv";
 
-/// If one of these variables is set, they and `LOG_LEVEL` configure the member. `LOG_LEVEL` alone does not select raft-kv.
+/// Setting any of these variables selects the configuration of raft-kv. Only then is `LOG_LEVEL` read, too.
 pub const VARIABLES: [&str; 13] = [
     "RAFT_ID",
     "RAFT_CLUSTER",
@@ -41,27 +41,27 @@ const HEARTBEAT_PERIOD: Duration = Duration::from_millis(50);
 const PEER_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// Translates the variables into settings.
-pub fn translate(variables: &Variables) -> Result<Words, Failure> {
-    let mut words = Words {
+pub fn translate(variables: &Variables) -> Result<Translation, Failure> {
+    let mut translation = Translation {
         warnings: variables.unknown(&["RAFT_", "BADGER_"], &VARIABLES),
-        ..Words::default()
+        ..Translation::default()
     };
-    cluster(&mut words, variables)?;
-    timing(&mut words, variables)?;
-    directories(&mut words, variables)?;
+    cluster(&mut translation, variables)?;
+    timing(&mut translation, variables)?;
+    directories(&mut translation, variables)?;
     if let Some(level) = variables.get("LOG_LEVEL") {
         match log_level(level)? {
-            Some(known) => words.variable("log-level", known, level),
-            None => words.warnings.push(format!(
+            Some(known) => translation.variable("log-level", known, level),
+            None => translation.warnings.push(format!(
                 "{}: unknown level, ignored; write DEBUG, INFO, WARN, ERROR, DPANIC, PANIC or FATAL",
                 level.origin
             )),
         }
     }
-    Ok(words)
+    Ok(translation)
 }
 
-fn cluster(words: &mut Words, variables: &Variables) -> Result<(), Failure> {
+fn cluster(translation: &mut Translation, variables: &Variables) -> Result<(), Failure> {
     let required = |name: &str, what: &str| {
         variables
             .get(name)
@@ -76,9 +76,9 @@ fn cluster(words: &mut Words, variables: &Variables) -> Result<(), Failure> {
         return Err(id.malformed(format!("`{name}` is not in RAFT_CLUSTER ({})", names.join(", "))));
     };
     let own = &own.address;
-    words.variable("name", name, id);
+    translation.variable("name", name, id);
     let all: Vec<String> = members.iter().map(ToString::to_string).collect();
-    words.variable("initial-cluster", all.join(","), list);
+    translation.variable("initial-cluster", all.join(","), list);
     // A loopback address means that all members run on this machine: listen on that address only.
     let host = if own.is_loopback() {
         own.host.as_str()
@@ -86,19 +86,19 @@ fn cluster(words: &mut Words, variables: &Variables) -> Result<(), Failure> {
         EVERY_INTERFACE
     };
     let at = |port| Address::new(host, port).to_string();
-    words.variable("listen-client", at(own.port), list);
-    words.variable("listen-peer", at(own.port), list);
-    words.default_of(
+    translation.variable("listen-client", at(own.port), list);
+    translation.variable("listen-peer", at(own.port), list);
+    translation.default_of(
         FAMILY,
         "listen-client-optional",
         format!("{},{}", at(HTTP_PORT), at(ADMIN_PORT)),
     );
-    words.default_of(FAMILY, "allow-plaintext", "true");
-    words.default_of(FAMILY, "cors", "*");
+    translation.default_of(FAMILY, "allow-plaintext", "true");
+    translation.default_of(FAMILY, "cors", "*");
     Ok(())
 }
 
-fn members(list: &Variable) -> Result<Vec<Founder>, Failure> {
+fn members(list: &Variable) -> Result<Vec<InitialMember>, Failure> {
     let text = list.text()?;
     let items = text.split(',').map(str::trim);
     items
@@ -111,79 +111,83 @@ fn members(list: &Variable) -> Result<Vec<Founder>, Failure> {
                 )));
             }
             let (id, address) = item.split_once('@').unwrap_or_default();
-            let founder: Result<Founder, _> = format!("{id}={address}").parse();
-            founder
+            let initial_member: Result<InitialMember, _> = format!("{id}={address}").parse();
+            initial_member
                 .ok()
-                .filter(|founder| founder.address.port != 0)
+                .filter(|initial_member| initial_member.address.port != 0)
                 .ok_or_else(|| list.malformed(format!("`{item}` is not a member; write ID@HOST:PORT")))
         })
         .collect()
 }
 
-fn timing(words: &mut Words, variables: &Variables) -> Result<(), Failure> {
+fn timing(translation: &mut Translation, variables: &Variables) -> Result<(), Failure> {
     let election = milliseconds(variables, "RAFT_ELECTION_TIMEOUT")?;
     let heartbeat = milliseconds(variables, "RAFT_HEARTBEAT_PERIOD")?;
     let limit = election.map_or(ELECTION_TIMEOUT, |(_, time)| time) / HEARTBEATS_PER_ELECTION_MIN;
     match election {
-        Some((variable, time)) => words.variable("election-timeout", format_duration(time), variable),
-        None => words.default_of(FAMILY, "election-timeout", format_duration(ELECTION_TIMEOUT)),
+        Some((variable, time)) => translation.variable("election-timeout", format_duration(time), variable),
+        None => translation.default_of(FAMILY, "election-timeout", format_duration(ELECTION_TIMEOUT)),
     }
     let capped = |time: Duration| format_duration(time.min(limit));
     match heartbeat {
-        Some((variable, time)) => words.variable("heartbeat-interval", capped(time), variable),
-        None => words.default_of(FAMILY, "heartbeat-interval", capped(HEARTBEAT_PERIOD)),
+        Some((variable, time)) => translation.variable("heartbeat-interval", capped(time), variable),
+        None => translation.default_of(FAMILY, "heartbeat-interval", capped(HEARTBEAT_PERIOD)),
     }
     let wanted = heartbeat.map_or(HEARTBEAT_PERIOD, |(_, time)| time);
     if wanted > limit {
-        words.notes.push(format!(
+        translation.notes.push(format!(
             "RAFT_HEARTBEAT_PERIOD is {wanted:?}: lowered to {limit:?}, a fifth of RAFT_ELECTION_TIMEOUT"
         ));
     }
     if let Some((variable, time)) = milliseconds(variables, "RAFT_START_DELAY")? {
-        words.variable("start-delay", format_duration(time), variable);
+        translation.variable("start-delay", format_duration(time), variable);
     }
     if let Some((variable, _)) = milliseconds(variables, "RAFT_COMMIT_PERIOD")? {
-        words.notes.push(format!(
+        translation.notes.push(format!(
             "{} has no effect: entries are applied as soon as they are committed",
             variable.origin
         ));
     }
-    stale_period(words, variables, wanted.min(limit))?;
-    peers(words, variables)
+    stale_period(translation, variables, wanted.min(limit))?;
+    peers(translation, variables)
 }
 
 /// Sets the time without a majority after which a leader steps down. It is at least two heartbeats, so that responses can
 /// arrive in time.
-fn stale_period(words: &mut Words, variables: &Variables, heartbeat: Duration) -> Result<(), Failure> {
+fn stale_period(
+    translation: &mut Translation,
+    variables: &Variables,
+    heartbeat: Duration,
+) -> Result<(), Failure> {
     let least = 2 * heartbeat;
     let Some((variable, time)) = milliseconds(variables, "RAFT_STALE_PERIOD")? else {
-        words.default_of(FAMILY, "check-quorum", format_duration(STALE_PERIOD.max(least)));
+        translation.default_of(FAMILY, "check-quorum", format_duration(STALE_PERIOD.max(least)));
         return Ok(());
     };
     if time < least {
-        words.notes.push(format!(
+        translation.notes.push(format!(
             "RAFT_STALE_PERIOD is {time:?}: raised to {least:?}, two heartbeats"
         ));
     }
-    words.variable("check-quorum", format_duration(time.max(least)), variable);
+    translation.variable("check-quorum", format_duration(time.max(least)), variable);
     Ok(())
 }
 
 /// Sets the timeouts for peers and the maximum number of log entries in a message.
-fn peers(words: &mut Words, variables: &Variables) -> Result<(), Failure> {
+fn peers(translation: &mut Translation, variables: &Variables) -> Result<(), Failure> {
     let timeouts = [
         ("RAFT_REQUEST_VOTE_TIMEOUT", "vote-timeout"),
         ("RAFT_APPEND_ENTRIES_TIMEOUT", "append-timeout"),
     ];
     for (name, key) in timeouts {
-        words.default_of(FAMILY, key, format_duration(PEER_TIMEOUT));
+        translation.default_of(FAMILY, key, format_duration(PEER_TIMEOUT));
         if let Some((variable, time)) = milliseconds(variables, name)? {
-            words.variable(key, format_duration(time), variable);
+            translation.variable(key, format_duration(time), variable);
         }
     }
-    words.default_of(FAMILY, "append-entries-max", "10000");
+    translation.default_of(FAMILY, "append-entries-max", "10000");
     if let Some(variable) = variables.get("RAFT_HEARTBEAT_BATCH_SIZE") {
-        words.variable("append-entries-max", variable.text()?.trim(), variable);
+        translation.variable("append-entries-max", variable.text()?.trim(), variable);
     }
     Ok(())
 }
@@ -204,7 +208,7 @@ fn milliseconds<'a>(
 
 /// Sets the directories. `BADGER_STATE_PATH`, where raft-kv stores its vote, becomes the data directory: there kvorum
 /// stores the member's identity and a copy of its vote.
-fn directories(words: &mut Words, variables: &Variables) -> Result<(), Failure> {
+fn directories(translation: &mut Translation, variables: &Variables) -> Result<(), Failure> {
     let paths = [
         ("BADGER_STATE_PATH", "data-dir", "/data/state"),
         ("BADGER_ENTRY_PATH", "log-dir", "/data/entry"),
@@ -212,8 +216,8 @@ fn directories(words: &mut Words, variables: &Variables) -> Result<(), Failure> 
     ];
     for (name, key, default) in paths {
         match variables.get(name) {
-            Some(variable) => words.variable(key, variable.text()?, variable),
-            None => words.default_of(FAMILY, key, default),
+            Some(variable) => translation.variable(key, variable.text()?, variable),
+            None => translation.default_of(FAMILY, key, default),
         }
     }
     Ok(())
@@ -239,7 +243,7 @@ mod tests {
     use super::super::EnvFile;
     use super::*;
 
-    fn translated(more: &[(&str, &str)]) -> Result<Words, String> {
+    fn translated(more: &[(&str, &str)]) -> Result<Translation, String> {
         let cluster = [
             ("RAFT_ID", "1"),
             ("RAFT_CLUSTER", "1@raft-kv-1:8000,2@raft-kv-2:8000"),
@@ -252,8 +256,8 @@ mod tests {
         translate(&variables).map_err(|failure| failure.to_string())
     }
 
-    fn value(words: &Words, key: &str) -> Option<String> {
-        let mut all = words.defaults.iter().chain(&words.variables);
+    fn value(translation: &Translation, key: &str) -> Option<String> {
+        let mut all = translation.defaults.iter().chain(&translation.variables);
         all.rfind(|a| a.key == key).map(|a| a.value.clone())
     }
 
@@ -306,40 +310,41 @@ mod tests {
 
     #[test]
     fn what_cannot_be_had_is_said() {
-        let words = translated(&[("RAFT_HEARTBEAT_PERIOD", "100"), ("RAFT_COMMIT_PERIOD", "50")]).unwrap();
-        assert_eq!(value(&words, "heartbeat-interval").unwrap(), "60ms");
+        let translation =
+            translated(&[("RAFT_HEARTBEAT_PERIOD", "100"), ("RAFT_COMMIT_PERIOD", "50")]).unwrap();
+        assert_eq!(value(&translation, "heartbeat-interval").unwrap(), "60ms");
         assert!(
-            words.notes[0].contains("RAFT_HEARTBEAT_PERIOD is 100ms"),
+            translation.notes[0].contains("RAFT_HEARTBEAT_PERIOD is 100ms"),
             "{:?}",
-            words.notes
+            translation.notes
         );
         assert!(
-            words.notes[1].contains("RAFT_COMMIT_PERIOD has no effect"),
+            translation.notes[1].contains("RAFT_COMMIT_PERIOD has no effect"),
             "{:?}",
-            words.notes
+            translation.notes
         );
-        let words = translated(&[("RAFT_STALE_PERIOD", "60")]).unwrap();
-        assert_eq!(value(&words, "check-quorum").unwrap(), "100ms");
+        let translation = translated(&[("RAFT_STALE_PERIOD", "60")]).unwrap();
+        assert_eq!(value(&translation, "check-quorum").unwrap(), "100ms");
         assert!(
-            words.notes[0].contains("RAFT_STALE_PERIOD is 60ms"),
+            translation.notes[0].contains("RAFT_STALE_PERIOD is 60ms"),
             "{:?}",
-            words.notes
+            translation.notes
         );
-        let words = translated(&[("RAFT_ELECTION_TIMEOUT", "150")]).unwrap();
-        assert_eq!(value(&words, "heartbeat-interval").unwrap(), "30ms");
-        let words = translated(&[("RAFT_CLUSTERS", "x")]).unwrap();
-        assert!(words.warnings[0].contains("RAFT_CLUSTERS"));
+        let translation = translated(&[("RAFT_ELECTION_TIMEOUT", "150")]).unwrap();
+        assert_eq!(value(&translation, "heartbeat-interval").unwrap(), "30ms");
+        let translation = translated(&[("RAFT_CLUSTERS", "x")]).unwrap();
+        assert!(translation.warnings[0].contains("RAFT_CLUSTERS"));
     }
 
     #[test]
     fn mistakes_are_named() {
-        let fails = |more: &[(&str, &str)], words: &str| {
+        let fails = |more: &[(&str, &str)], translation: &str| {
             let error = translated(more).unwrap_err();
-            assert!(error.contains(words), "{error}");
+            assert!(error.contains(translation), "{error}");
         };
         for (list, number) in [("1@h:1,", 2), ("1@h:1,,2@h:2", 2), (",1@h:1", 1)] {
-            let words = format!("RAFT_CLUSTER: item {number} of `{list}` is empty");
-            fails(&[("RAFT_CLUSTER", list)], &words);
+            let translation = format!("RAFT_CLUSTER: item {number} of `{list}` is empty");
+            fails(&[("RAFT_CLUSTER", list)], &translation);
         }
         for bad in ["2raft-kv-2:8000", "2@h", "@h:1", "2@:1", "2@h:0"] {
             let list = format!("1@h:1,{bad}");
@@ -350,13 +355,13 @@ mod tests {
             &[("RAFT_ELECTION_TIMEOUT", "300ms")],
             "RAFT_ELECTION_TIMEOUT: `300ms`",
         );
-        let words = translated(&[("LOG_LEVEL", "loud")]).unwrap();
+        let translation = translated(&[("LOG_LEVEL", "loud")]).unwrap();
         assert!(
-            words.warnings[0].contains("LOG_LEVEL: unknown level"),
+            translation.warnings[0].contains("LOG_LEVEL: unknown level"),
             "{:?}",
-            words.warnings
+            translation.warnings
         );
-        assert_eq!(value(&words, "log-level"), None);
+        assert_eq!(value(&translation, "log-level"), None);
         let variables = [("RAFT_CLUSTER", "1@h:1"), ("RAFT_ID", "")].map(|(k, v)| (k.into(), v.into()));
         let variables = Variables::read(variables, EnvFile::None, Path::new(".")).unwrap();
         let error = translate(&variables).unwrap_err().to_string();

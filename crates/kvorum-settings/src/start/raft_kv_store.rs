@@ -7,12 +7,12 @@
 use std::path::Path;
 
 use clap::Args;
-use kvorum_api::{Address, Founder};
+use kvorum_api::{Address, InitialMember};
 use kvorum_cli::failure::Failure;
 
-use super::Words;
+use super::Translation;
 use super::host::Host;
-use crate::config::Flags;
+use crate::assignment::Flags;
 
 /// Name of the replaced system in messages.
 pub const FAMILY: &str = "raft-kv-store";
@@ -65,16 +65,16 @@ fn every_interface(port: u16) -> String {
 }
 
 /// Translates the flags into settings.
-pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Words, Failure> {
-    let mut words = Words::default();
+pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Translation, Failure> {
+    let mut translation = Translation::default();
     let (port, http) = (flags.port.unwrap_or(PORT), flags.http_port.unwrap_or(HTTP_PORT));
     distinct_ports(port, http, flags.metrics_port)?;
-    words.default_of(FAMILY, "name", ID);
-    words.default_of(FAMILY, "listen-peer", every_interface(PORT));
+    translation.default_of(FAMILY, "name", ID);
+    translation.default_of(FAMILY, "listen-peer", every_interface(PORT));
     let listen = |port, http| format!("{},{}", every_interface(port), every_interface(http));
-    words.default_of(FAMILY, "listen-client", listen(PORT, HTTP_PORT));
-    words.default_of(FAMILY, "listen-client-optional", every_interface(METRICS_PORT));
-    words.default_of(FAMILY, "allow-plaintext", "true");
+    translation.default_of(FAMILY, "listen-client", listen(PORT, HTTP_PORT));
+    translation.default_of(FAMILY, "listen-client-optional", every_interface(METRICS_PORT));
+    translation.default_of(FAMILY, "allow-plaintext", "true");
 
     let id = flags.id.as_deref().unwrap_or(ID);
     if matches!(id, "." | "..") || id.contains('/') {
@@ -83,11 +83,11 @@ pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Word
         )));
     }
     if flags.id.is_some() {
-        words.flag("id", "name", id);
+        translation.flag("id", "name", id);
     }
-    directory(&mut words, flags, native, id);
+    directory(&mut translation, flags, native, id);
     if flags.port.is_some() {
-        words.flag("port", "listen-peer", every_interface(port));
+        translation.flag("port", "listen-peer", every_interface(port));
     }
     let metrics = flags.metrics_port;
     let ports = [
@@ -96,7 +96,7 @@ pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Word
         ("--metrics-port", metrics),
     ];
     for (flag, port) in ports {
-        words
+        translation
             .called
             .extend(port.map(|port| ("listen-client", every_interface(port), flag)));
     }
@@ -108,19 +108,19 @@ pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Word
         };
         let all = [Some(listen(port, http)), metrics.map(every_interface)];
         let all: Vec<String> = all.into_iter().flatten().collect();
-        words.flag(flag, "listen-client", all.join(","));
+        translation.flag(flag, "listen-client", all.join(","));
     }
     if flags.metrics_port.is_some() {
-        words.flag("metrics-port", "listen-client-optional", "");
+        translation.flag("metrics-port", "listen-client-optional", "");
     }
     cluster(
-        &mut words,
+        &mut translation,
         flags.peers.as_deref().unwrap_or_default(),
         id,
         port,
         host,
     )?;
-    Ok(words)
+    Ok(translation)
 }
 
 /// Returns an error if two flags have the same port number, which can be bound only once.
@@ -140,42 +140,48 @@ fn distinct_ports(port: u16, http: u16, metrics: Option<u16>) -> Result<(), Fail
 }
 
 /// Sets the data directory: a subdirectory of `--data-dir` with the member's ID as its name.
-fn directory(words: &mut Words, flags: &StoreFlags, native: &Flags, id: &str) {
+fn directory(translation: &mut Translation, flags: &StoreFlags, native: &Flags, id: &str) {
     let given = native.get("data-dir");
     let path = Path::new(given.unwrap_or(DATA_DIR))
         .join(id)
         .display()
         .to_string();
     if given.is_some() {
-        words.flag("data-dir", "data-dir", path);
-        words.consumed.push("data-dir");
+        translation.flag("data-dir", "data-dir", path);
+        translation.consumed.push("data-dir");
     } else if flags.id.is_some() {
-        words.flag("id", "data-dir", path);
+        translation.flag("id", "data-dir", path);
     } else {
-        words.default_of(FAMILY, "data-dir", path);
+        translation.default_of(FAMILY, "data-dir", path);
     }
 }
 
-fn cluster(words: &mut Words, peers: &str, id: &str, port: u16, host: &Host) -> Result<(), Failure> {
+fn cluster(
+    translation: &mut Translation,
+    peers: &str,
+    id: &str,
+    port: u16,
+    host: &Host,
+) -> Result<(), Failure> {
     let Peers { own, others, unnamed } = read_peers(peers, id, port)?;
     let own = own.unwrap_or_else(|| own_address(&others, &unnamed, id, port, host));
     if others.is_empty() && unnamed.is_empty() {
-        words.default_of("this machine's name", "advertise-peer", own.to_string());
+        translation.default_of("this machine's name", "advertise-peer", own.to_string());
         return Ok(());
     }
-    let mut all = vec![Founder {
+    let mut all = vec![InitialMember {
         name: id.to_owned(),
         address: own,
     }];
     all.extend(others);
     let all: Vec<String> = all.iter().map(ToString::to_string).collect();
-    words.flag("peers", "initial-cluster", all.join(","));
+    translation.flag("peers", "initial-cluster", all.join(","));
     if !unnamed.is_empty() {
         let unnamed: Vec<String> = unnamed.iter().map(ToString::to_string).collect();
-        words.flag("peers", "unnamed-founders", unnamed.join(","));
+        translation.flag("peers", "unnamed-founders", unnamed.join(","));
     }
     if let Some(domain) = host.domain() {
-        words.default_of("this machine's name", "peer-domain", domain);
+        translation.default_of("this machine's name", "peer-domain", domain);
     }
     Ok(())
 }
@@ -186,7 +192,7 @@ struct Peers {
     /// This member's own address, if the list has it.
     own: Option<Address>,
     /// The members listed with a name.
-    others: Vec<Founder>,
+    others: Vec<InitialMember>,
     /// The members listed with an address only.
     unnamed: Vec<Address>,
 }
@@ -202,7 +208,7 @@ fn read_peers(list: &str, id: &str, port: u16) -> Result<Peers, Failure> {
             )),
         };
         let malformed = |_| bad();
-        let founder: Founder = if item.contains('=') {
+        let initial_member: InitialMember = if item.contains('=') {
             item.parse().map_err(malformed)?
         } else if item.contains(':') {
             let address: Address = item.parse().map_err(malformed)?;
@@ -218,13 +224,13 @@ fn read_peers(list: &str, id: &str, port: u16) -> Result<Peers, Failure> {
         } else {
             format!("{item}={item}:{port}").parse().map_err(malformed)?
         };
-        if founder.address.port == 0 {
+        if initial_member.address.port == 0 {
             return Err(bad());
         }
-        if founder.name == id {
-            peers.own = Some(founder.address);
+        if initial_member.name == id {
+            peers.own = Some(initial_member.address);
         } else {
-            peers.others.push(founder);
+            peers.others.push(initial_member);
         }
     }
     Ok(peers)
@@ -232,8 +238,11 @@ fn read_peers(list: &str, id: &str, port: u16) -> Result<Peers, Failure> {
 
 /// Derives this member's address if `--peers` does not identify it. When the member starts, it asks the members at the unnamed
 /// addresses for their names. If one of these addresses is its own, it uses that one instead.
-fn own_address(others: &[Founder], unnamed: &[Address], id: &str, port: u16, host: &Host) -> Address {
-    let mut addresses = others.iter().map(|founder| &founder.address).chain(unnamed);
+fn own_address(others: &[InitialMember], unnamed: &[Address], id: &str, port: u16, host: &Host) -> Address {
+    let mut addresses = others
+        .iter()
+        .map(|initial_member| &initial_member.address)
+        .chain(unnamed);
     if addresses.clone().next().is_some() && addresses.all(Address::is_loopback) {
         return Address::new("127.0.0.1", port);
     }
@@ -242,7 +251,9 @@ fn own_address(others: &[Founder], unnamed: &[Address], id: &str, port: u16, hos
     let own_name = names.into_iter().flatten().find_map(usable);
     // If the ID of another member is also its host name, assume the same for this member. But if this machine's full host name
     // is `ID.domain`, use the full name.
-    let by_name = others.iter().any(|founder| founder.address.host == founder.name);
+    let by_name = others
+        .iter()
+        .any(|initial_member| initial_member.address.host == initial_member.name);
     let full = host
         .full
         .as_deref()
@@ -275,9 +286,9 @@ mod tests {
 
     #[track_caller]
     fn check(peers: &str, host: &Host, expected: &[(&str, &str)]) {
-        let words = translate(&flags(peers), &Flags::default(), host).unwrap();
+        let translation = translate(&flags(peers), &Flags::default(), host).unwrap();
         for (key, value) in expected {
-            let mut all = words.defaults.iter().chain(&words.flags);
+            let mut all = translation.defaults.iter().chain(&translation.flags);
             let found = all.rfind(|a| a.key == *key).map(|a| a.value.as_str());
             assert_eq!(found, Some(*value).filter(|v| !v.is_empty()), "{key} for {peers}");
         }
@@ -359,8 +370,8 @@ mod tests {
     fn a_malformed_item_is_named() {
         for (list, number) in [("a=h:1,", 2), ("a=h:1,,b=h:2", 2)] {
             let error = translate(&flags(list), &Flags::default(), &pod()).unwrap_err();
-            let words = format!("--peers: item {number} of `{list}` is empty");
-            assert!(error.to_string().contains(&words), "{error}");
+            let translation = format!("--peers: item {number} of `{list}` is empty");
+            assert!(error.to_string().contains(&translation), "{error}");
         }
         for bad in ["a=b", "a=:1", "h:x", "a b", "=h:1", "a=h:1:2", "a=h:0", "h:0"] {
             let error = translate(&flags(&format!("ok=h:1,{bad}")), &Flags::default(), &pod());
@@ -396,9 +407,9 @@ mod tests {
 
     #[test]
     fn ports_and_directories_have_that_stores_defaults() {
-        let words = translate(&StoreFlags::default(), &Flags::default(), &pod()).unwrap();
+        let translation = translate(&StoreFlags::default(), &Flags::default(), &pod()).unwrap();
         let of = |key: &str| {
-            words
+            translation
                 .defaults
                 .iter()
                 .find(|a| a.key == key)
@@ -413,15 +424,23 @@ mod tests {
         );
         assert_eq!(of("data-dir"), "/tmp/raft-data/node-1");
         assert_eq!(of("listen-client-optional"), "*:9091");
-        assert!(words.flags.is_empty());
+        assert!(translation.flags.is_empty());
         let given = StoreFlags {
             port: Some(1),
             http_port: Some(2),
             metrics_port: Some(3),
             ..StoreFlags::default()
         };
-        let words = translate(&given, &Flags::default(), &pod()).unwrap();
-        let of = |key: &str| words.flags.iter().find(|a| a.key == key).unwrap().value.clone();
+        let translation = translate(&given, &Flags::default(), &pod()).unwrap();
+        let of = |key: &str| {
+            translation
+                .flags
+                .iter()
+                .find(|a| a.key == key)
+                .unwrap()
+                .value
+                .clone()
+        };
         assert_eq!(
             (of("listen-client"), of("listen-peer")),
             ("*:1,*:2,*:3".into(), "*:1".into())

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::text;
 
-use super::{dist_kv, env_file};
-use crate::config::Origin;
+use super::{dist_kv_names, env_file};
+use crate::assignment::Origin;
 
 /// The file that is read by default.
 const DEFAULT_FILE: &str = ".env";
@@ -147,7 +147,7 @@ impl Variables {
             let place = format!("{}, line {line}", path.display());
             // A misspelled variable of dist-kv-store is an error in any file. Other malformed lines of the default file cause
             // only a warning, because the file may belong to another program.
-            if let Some((known, c)) = text::mistaken(name, dist_kv::VARIABLES) {
+            if let Some((known, c)) = text::mistaken(name, dist_kv_names::VARIABLES) {
                 return Err(Failure::usage(format!(
                     "{place}: the name {name:?} looks like {known}, but has the character {}; type the name again",
                     text::code(c)
@@ -162,7 +162,7 @@ impl Variables {
                 .push(format!("{place}: ignored, because it is not NAME=value"));
         }
         for (name, value, line) in parsed.variables {
-            if value.is_empty() || !(is_given || dist_kv::owns(&name)) {
+            if value.is_empty() || !(is_given || dist_kv_names::owns(&name)) {
                 continue;
             }
             self.file = Some(path.to_owned());
@@ -279,9 +279,12 @@ mod tests {
         std::fs::write(&file, "SERVER_ADDRESS=a:1\nSERVICE_RAFT_STORE_DIR\u{200b}=/d\n").unwrap();
         for asked in [EnvFile::Default, EnvFile::Given(&file)] {
             let refused = Variables::read([], asked, dir.path()).unwrap_err().to_string();
-            let words =
+            let translation =
                 "line 2: the name \"SERVICE_RAFT_STORE_DIR\\u{200b}\" looks like SERVICE_RAFT_STORE_DIR";
-            assert!(refused.contains(words) && refused.contains("U+200B"), "{refused}");
+            assert!(
+                refused.contains(translation) && refused.contains("U+200B"),
+                "{refused}"
+            );
         }
     }
 

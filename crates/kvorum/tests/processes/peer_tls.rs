@@ -102,7 +102,7 @@ async fn a_running_cluster_moves_to_tls_and_no_write_fails() {
     member.start();
     eventually("the log says what is missing", PATIENCE, async || {
         let log = std::fs::read_to_string(&member.log).unwrap();
-        log.contains("it speaks TLS, and this member has no peer-cert-file")
+        log.contains("the peer requires TLS, but this member has no --peer-cert-file")
             .then_some(())
     })
     .await;

@@ -8,12 +8,12 @@ use kvorum_model::{
     KeyRange, KeyValue, RangeRequest, RangeResponse, ResponseOp, Revision, TxnRequest, TxnResponse,
 };
 use kvorum_mvcc::{LeaseRecord, Page, StoreError, walk_at_most};
-use tokio::sync::oneshot;
 use tonic::Status;
 
+pub use crate::blocking::blocking;
 use crate::budget::{Budget, Held};
 use crate::handle::ReplicaHandle;
-use crate::local::{LocalState, Seen, StateError};
+use crate::local::{AtRevision, LocalState, StateError};
 
 /// Ranges with more records than this are never read on the caller's thread.
 const SHORT_WALK_KEYS: u64 = 1024;
@@ -33,7 +33,7 @@ pub struct Reads {
 /// An answer with its memory reservation.
 pub struct Answered<T> {
     /// The answer and its revision.
-    pub seen: Seen<T>,
+    pub seen: AtRevision<T>,
     /// The reserved memory, which is released on drop; `None` if the answer is small.
     pub held: Option<Held>,
 }
@@ -45,7 +45,10 @@ impl Reads {
     }
 
     /// Reads a range.
-    pub(super) async fn range(&self, request: RangeRequest) -> Result<Answered<RangeResponse>, Status> {
+    pub(super) async fn range_within_budget(
+        &self,
+        request: RangeRequest,
+    ) -> Result<Answered<RangeResponse>, Status> {
         let state = self.handle.state().clone();
         let records = match request.range.is_point() {
             true => 1,
@@ -57,7 +60,7 @@ impl Reads {
     }
 
     /// Runs a transaction that only reads.
-    pub(super) async fn txn(&self, txn: TxnRequest) -> Result<Answered<TxnResponse>, Status> {
+    pub(super) async fn txn_within_budget(&self, txn: TxnRequest) -> Result<Answered<TxnResponse>, Status> {
         let state = self.handle.state().clone();
         let may_be_short = state.facts().keys <= SHORT_WALK_KEYS || touches_only_points(&txn);
         let read = move |state: &dyn LocalState, bytes_max| state.read_txn(&txn, bytes_max);
@@ -71,7 +74,7 @@ impl Reads {
         at: Revision,
         records_max: usize,
         bytes_max: usize,
-    ) -> Result<Seen<Page>, Status> {
+    ) -> Result<AtRevision<Page>, Status> {
         let state = self.handle.state().clone();
         blocking(move || state.page(&range, at, records_max, bytes_max))
             .await?
@@ -79,7 +82,7 @@ impl Reads {
     }
 
     /// The keys of a lease; `None` if there is no such lease.
-    pub(super) async fn lease_keys(&self, id: i64) -> Result<Seen<Option<Vec<Bytes>>>, Status> {
+    pub(super) async fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, Status> {
         let state = self.handle.state().clone();
         blocking(move || state.lease_keys(id))
             .await?
@@ -87,7 +90,7 @@ impl Reads {
     }
 
     /// All leases.
-    pub(super) async fn leases(&self) -> Result<Seen<Vec<LeaseRecord>>, Status> {
+    pub(super) async fn leases(&self) -> Result<AtRevision<Vec<LeaseRecord>>, Status> {
         let state = self.handle.state().clone();
         blocking(move || state.leases()).await?.map_err(state_status)
     }
@@ -111,7 +114,7 @@ impl Reads {
         &self,
         state: Arc<dyn LocalState>,
         may_be_short: bool,
-        read: impl Fn(&dyn LocalState, usize) -> Result<Seen<T>, StateError> + Send + 'static,
+        read: impl Fn(&dyn LocalState, usize) -> Result<AtRevision<T>, StateError> + Send + 'static,
         bytes_of: fn(&T) -> usize,
     ) -> Result<Answered<T>, Status> {
         if may_be_short && let Some(result) = if_short(|| read(&*state, SMALL_ANSWER_BYTES)) {
@@ -156,16 +159,6 @@ fn if_short<T>(read: impl FnOnce() -> Result<T, StateError>) -> Option<Result<T,
         Err(StateError::TooLarge | StateError::Failed(StoreError::TooFar)) => None,
         result => Some(result),
     }
-}
-
-/// Runs `work`, which may block, on a thread for blocking work.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-    let (done, result) = oneshot::channel();
-    // Boxed, so that tokio's generic code is compiled for one type only.
-    let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(done.send(work())));
-    tokio::task::spawn_blocking(work);
-    let stopped = |_| Status::unavailable("etcdserver: server stopped");
-    result.await.map_err(stopped)
 }
 
 /// Converts an error of the local state to a gRPC status.

@@ -6,7 +6,7 @@
 //! same locks as the callers of this module.
 //!
 //! Each step is a call of the KV service with the caller's metadata, and so with the caller's permissions. If the
-//! caller disconnects during any step, its [`Place`] is dropped, which deletes its key.
+//! caller disconnects during any step, its [`QueueEntry`] is dropped, which deletes its key.
 //!
 //! etcd's clients put their key and read the oldest key in one transaction. This module reads the oldest key after the
 //! transaction, because the read can be slow: it may have to skip many deleted keys that are not compacted yet. In the
@@ -40,7 +40,7 @@ const WITHDRAWALS_MAX: usize = 10;
 /// Pause between two attempts to delete the key.
 const WITHDRAWAL_PAUSE: Duration = Duration::from_millis(200);
 /// How long the response to a failed request waits for the deletion of the caller's key.
-const WITHDRAWAL_PATIENCE: Duration = Duration::from_secs(1);
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The caller of a lock or election request.
 #[derive(Clone)]
@@ -240,11 +240,11 @@ impl Queues {
         name: &[u8],
         lease: i64,
         value: Bytes,
-    ) -> Result<Place, Status> {
+    ) -> Result<QueueEntry, Status> {
         let (queues, own_caller, prefix) = (self.clone(), caller.clone(), prefix_of(name));
         let joining = tokio::spawn(async move {
             let lease = queues.lease_or_new(&own_caller, lease).await?;
-            queues.stand(own_caller, prefix, lease, value).await
+            queues.enqueue(own_caller, prefix, lease, value).await
         });
         let joined = async {
             match joining.await {
@@ -252,11 +252,17 @@ impl Queues {
                 Err(_) => Err(Status::unavailable("etcdserver: server stopped")),
             }
         };
-        // If the caller disconnects here, the task continues and then drops the [`Place`], which deletes the key.
+        // If the caller disconnects here, the task continues and then drops the [`QueueEntry`], which deletes the key.
         self.within(caller, joined).await
     }
 
-    async fn stand(self, caller: Caller, prefix: Bytes, lease: i64, value: Bytes) -> Result<Place, Status> {
+    async fn enqueue(
+        self,
+        caller: Caller,
+        prefix: Bytes,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<QueueEntry, Status> {
         // Checks first whether the caller may watch the other keys. If not, no key is put.
         let context = Context::of(&caller.request(()), &self.core.handle)?;
         let passed = self.core.may_watch(&context, &below(&prefix)).await;
@@ -267,7 +273,7 @@ impl Queues {
         let revision = earlier
             .as_ref()
             .map_or(revision_of(answer.header.as_ref()), |kv| kv.create_revision);
-        let mut place = Place {
+        let mut place = QueueEntry {
             queues: self,
             caller,
             prefix,
@@ -291,7 +297,7 @@ impl Queues {
             .kvs
             .into_iter()
             .next();
-        // Also `false` if the caller's key is already deleted. [`Place::still_there`] detects that later.
+        // Also `false` if the caller's key is already deleted. [`QueueEntry::still_there`] detects that later.
         place.is_first = oldest.is_some_and(|oldest| oldest.create_revision == revision);
         Ok(place)
     }
@@ -363,7 +369,7 @@ impl Queues {
             match watching.next().await? {
                 Some((_, events)) if events.iter().any(is_delete) => return Ok(()),
                 Some(_) => {}
-                // The changes are compacted. [`Place::turn`] reads the keys again.
+                // The changes are compacted. [`QueueEntry::wait_until_first`] reads the keys again.
                 None => return Ok(()),
             }
         }
@@ -429,9 +435,9 @@ impl Watching {
     }
 }
 
-/// The key of a caller below the prefix of a lock or an election. Dropping a `Place` deletes the key, except after
-/// [`Place::keep`].
-pub(crate) struct Place {
+/// The key of a caller below the prefix of a lock or an election. Dropping a `QueueEntry` deletes the key, except after
+/// [`QueueEntry::keep`].
+pub(crate) struct QueueEntry {
     queues: Queues,
     caller: Caller,
     prefix: Bytes,
@@ -443,14 +449,14 @@ pub(crate) struct Place {
     pub(crate) header: Option<pb::ResponseHeader>,
     /// The existing record, if the caller's lease already had a key below the prefix.
     pub(crate) earlier: Option<KeyValue>,
-    /// Whether the key was the oldest one when this `Place` was created.
+    /// Whether the key was the oldest one when this `QueueEntry` was created.
     pub(crate) is_first: bool,
     is_kept: bool,
 }
 
-impl Place {
+impl QueueEntry {
     /// Waits until there is no older key.
-    pub(crate) async fn turn(&self) -> Result<(), Status> {
+    pub(crate) async fn wait_until_first(&self) -> Result<(), Status> {
         let wait = async {
             loop {
                 // At least 1, because 0 means no limit.
@@ -480,7 +486,7 @@ impl Place {
         Ok((answer.header, is_there))
     }
 
-    /// From now on, dropping this `Place` does not delete the key.
+    /// From now on, dropping this `QueueEntry` does not delete the key.
     pub(crate) fn keep(&mut self) {
         self.is_kept = true;
     }
@@ -503,7 +509,7 @@ impl Place {
     pub(crate) async fn withdraw(mut self) {
         if let Some(withdrawn) = self.start_withdrawal() {
             // If the deletion takes longer, it continues in the background.
-            let _ = tokio::time::timeout(WITHDRAWAL_PATIENCE, withdrawn).await;
+            let _ = tokio::time::timeout(WITHDRAWAL_TIMEOUT, withdrawn).await;
         }
     }
 
@@ -518,7 +524,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
         drop(self.start_withdrawal());
     }

@@ -1,0 +1,26 @@
+//! IDs and TLS flags of members, as the commands print them.
+
+use kvorum_client::proto::v1;
+
+/// Formats an ID in hexadecimal. JSON output has this string, too, because many JSON parsers cannot represent 64-bit numbers.
+pub fn id(id: u64) -> String {
+    format!("{id:016x}")
+}
+
+/// True if the members use TLS for clients.
+pub fn is_secure(members: &[v1::Member]) -> bool {
+    let is_url = |url: &String| url.starts_with("https://");
+    members.iter().any(|member| member.client_urls.iter().any(is_url))
+}
+
+/// The certificate flags for the command that starts a new member, with a leading space; empty if the members do not use TLS.
+/// If they do, the new member needs a certificate, too: clients refuse it otherwise.
+pub fn tls_flags(name: &str, members: &[v1::Member]) -> String {
+    match is_secure(members) {
+        true => format!(
+            " --cert-file {name}.crt --key-file {name}.key --trusted-ca-file ca.crt \
+             --peer-cert-file {name}.crt --peer-key-file {name}.key --peer-trusted-ca-file ca.crt"
+        ),
+        false => String::new(),
+    }
+}

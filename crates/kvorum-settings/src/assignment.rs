@@ -1,0 +1,81 @@
+//! Unparsed values of settings and their sources. The translations of other systems produce them, and the configuration
+//! merges them.
+
+use std::fmt;
+use std::path::PathBuf;
+
+/// The source of a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// kvorum's default.
+    Default,
+    /// The default of a replaced system, or a default derived from the host name. The text names the source in messages.
+    Family(&'static str),
+    /// The default for a machine with this much memory, in bytes.
+    Memory(u64),
+    /// The default for a memory budget of this size, in bytes.
+    Budget(u64),
+    /// The configuration file.
+    File {
+        /// Its path.
+        path: PathBuf,
+        /// The line, counted from 1.
+        line: usize,
+    },
+    /// A file of variables (`.env`).
+    EnvFile {
+        /// Its path.
+        path: PathBuf,
+        /// The line, counted from 1.
+        line: usize,
+        /// The name of the variable.
+        name: String,
+    },
+    /// The environment variable of this name.
+    Environment(String),
+    /// A command-line flag. The text is its name without the leading `--`.
+    Flag(&'static str),
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Origin::Default => f.write_str("default"),
+            Origin::File { path, line } => write!(f, "file {}, line {line}", path.display()),
+            Origin::Family(family) => write!(f, "default from {family}"),
+            Origin::Memory(bytes) => write!(f, "default for {} of memory", format_memory(*bytes)),
+            Origin::Budget(bytes) => write!(f, "default for --memory-budget {}", format_memory(*bytes)),
+            Origin::EnvFile { path, line, name } => write!(f, "{}, line {line} ({name})", path.display()),
+            Origin::Environment(name) => write!(f, "environment {name}"),
+            Origin::Flag(key) => write!(f, "flag --{key}"),
+        }
+    }
+}
+
+/// Formats a size in MiB, for messages.
+pub fn format_memory(bytes: u64) -> String {
+    format!("{}MiB", bytes >> 20)
+}
+
+/// A value for one setting, not yet parsed.
+#[derive(Clone, Debug)]
+pub struct Assignment {
+    /// The name of the setting in the table of settings.
+    pub key: &'static str,
+    /// The value as text, for the parser of the setting.
+    pub value: String,
+    /// The source of the value.
+    pub origin: Origin,
+}
+
+/// The settings that are given as flags: name and value, in the order of the table of settings.
+#[derive(Clone, Debug, Default)]
+pub struct Flags(pub(crate) Vec<(&'static str, String)>);
+
+impl Flags {
+    /// The value given for a setting.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        let given = self.0.iter().find(|(given, _)| *given == key);
+        given.map(|(_, value)| value.as_str())
+    }
+}

@@ -1,0 +1,26 @@
+//! The names of dist-kv-store's variables. Both the reader of `.env` files and the translation need them.
+
+/// If one of these variables is set, they and [`COMMON`] configure the member.
+pub const VARIABLES: [&str; 11] = [
+    "SERVICE_RAFT_NODE_ID",
+    "SERVICE_RAFT_LEADER",
+    "SERVICE_RAFT_STORE_DIR",
+    "SERVICE_RAFT_ADDR",
+    "SERVICE_RAFT_JOIN_ADDR",
+    "SERVICE_RAFT_TIMEOUT",
+    "SERVICE_DEBUG",
+    "SERVICE_KEY_MAX_LEN",
+    "SERVICE_VAL_MAX_LEN",
+    "SERVICE_MAX_MAP_SIZE",
+    "ROUTER_REQUEST_TIMEOUT",
+];
+
+/// Variables of dist-kv-store that other programs use, too. Without one of [`VARIABLES`], they have no effect.
+pub const COMMON: [&str; 2] = ["SERVER_ADDRESS", "SERVER_SHUTDOWN_TIMEOUT"];
+
+pub const PREFIXES: [&str; 3] = ["SERVER_", "ROUTER_", "SERVICE_"];
+
+/// True if the name begins with a prefix of dist-kv-store. Only such variables are read from the default `.env`.
+pub fn owns(name: &str) -> bool {
+    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
