@@ -8,6 +8,10 @@ use std::path::Path;
 
 use super::{Disk, DiskFile, ListedFile, LockError};
 
+/// Maximum size of one `write` call. Linux caches a larger write in larger units (folios), and each later write and sync
+/// of a few pages then handles the whole unit.
+const WRITE_BYTES_MAX: usize = 32 * 1024;
+
 /// The real file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
@@ -117,7 +121,7 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
-        FileExt::write_at(&self.0, bytes, offset)
+        FileExt::write_at(&self.0, &bytes[..bytes.len().min(WRITE_BYTES_MAX)], offset)
     }
 
     #[cfg(target_os = "linux")]
