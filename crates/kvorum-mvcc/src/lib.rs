@@ -15,6 +15,7 @@ mod cache;
 mod events;
 mod features;
 mod join_tokens;
+mod key_map;
 mod keys;
 mod layout;
 mod leases;

@@ -8,7 +8,7 @@
 use kvorum_model::Revision;
 
 /// Hints that share a place; of those the one of the oldest change gives way.
-const WAYS: usize = 4;
+const WAYS: usize = 8;
 
 /// A change: a place in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,60 +17,75 @@ pub(crate) struct Hint {
     pub sub: u32,
 }
 
-#[derive(Clone, Copy)]
-struct Entry {
-    hash: u64,
-    hint: Hint,
-}
+/// Memory for the hint of one key. With half of the entries unused, few buckets overflow.
+pub(super) const BYTES_PER_KEY: usize = 2 * size_of::<Entry>();
 
 /// An entry of revision 0 is empty.
-const EMPTY: Entry = Entry {
-    hash: 0,
-    hint: Hint { main: 0, sub: 0 },
-};
+#[derive(Clone, Copy, Default)]
+struct Entry {
+    /// The low bits of the key's hash. The high bits chose the shard.
+    hash: u32,
+    sub: u32,
+    main: Revision,
+}
 
-/// A table of fixed size. Invariant: a hash stands in it once at most.
-#[derive(Default)]
+type Bucket = [Entry; WAYS];
+
+/// A hash table that drops entries instead of growing by itself. Invariant: it has at most one entry for a hash.
 pub(super) struct Hints {
-    buckets: Vec<[Entry; WAYS]>,
+    buckets: Vec<Bucket>,
+}
+
+impl Default for Hints {
+    fn default() -> Self {
+        Hints {
+            buckets: vec![Bucket::default()],
+        }
+    }
 }
 
 impl Hints {
-    /// A table of about `bytes`; it is allocated at the first use.
-    pub fn set(&mut self, hash: u64, hint: Hint, bytes: usize) {
-        if self.buckets.is_empty() {
-            self.buckets = vec![[EMPTY; WAYS]; (bytes / size_of::<[Entry; WAYS]>()).max(1)];
+    /// Grows to `bytes`, if that is at least a quarter more than now. Returns whether it grew.
+    pub fn grow_to(&mut self, bytes: usize) -> bool {
+        let buckets = bytes / size_of::<Bucket>();
+        if buckets <= self.buckets.len() + self.buckets.len() / 4 {
+            return false;
         }
-        let bucket = self.bucket(hash);
-        let known = bucket
-            .iter()
-            .position(|entry| entry.hint.main > 0 && entry.hash == hash);
-        let oldest = (0..WAYS).min_by_key(|at| bucket[*at].hint.main).unwrap_or(0);
-        bucket[known.unwrap_or(oldest)] = Entry { hash, hint };
+        let old = std::mem::replace(&mut self.buckets, vec![Bucket::default(); buckets]);
+        for &Entry { hash, sub, main } in old.iter().flatten().filter(|entry| entry.main > 0) {
+            self.set(hash.into(), Hint { main, sub });
+        }
+        true
+    }
+
+    pub fn set(&mut self, hash: u64, Hint { main, sub }: Hint) {
+        let (at, hash) = (self.bucket_of(hash), hash as u32);
+        let entries = self.buckets[at].iter_mut();
+        let same_or_oldest = entries.min_by_key(|entry| if entry.is_of(hash) { -1 } else { entry.main });
+        *same_or_oldest.expect("a bucket has entries") = Entry { hash, sub, main };
     }
 
     /// Adds a hint only where one is missing.
-    pub fn offer(&mut self, hash: u64, hint: Hint, bytes: usize) {
+    pub fn offer(&mut self, hash: u64, hint: Hint) {
         if self.get(hash).is_none() {
-            self.set(hash, hint, bytes);
+            self.set(hash, hint);
         }
     }
 
-    pub fn get(&mut self, hash: u64) -> Option<Hint> {
-        if self.buckets.is_empty() {
-            return None;
-        }
-        let found = self
-            .bucket(hash)
-            .iter()
-            .find(|entry| entry.hint.main > 0 && entry.hash == hash);
-        found.map(|entry| entry.hint)
+    pub fn get(&self, hash: u64) -> Option<Hint> {
+        let mut entries = self.buckets[self.bucket_of(hash)].iter();
+        let &Entry { main, sub, .. } = entries.find(|entry| entry.is_of(hash as u32))?;
+        Some(Hint { main, sub })
     }
 
-    fn bucket(&mut self, hash: u64) -> &mut [Entry; WAYS] {
-        // The top bits chose the shard.
-        let at = (u64::from(hash as u32) * self.buckets.len() as u64) >> 32;
-        &mut self.buckets[at as usize]
+    fn bucket_of(&self, hash: u64) -> usize {
+        ((u64::from(hash as u32) * self.buckets.len() as u64) >> 32) as usize
+    }
+}
+
+impl Entry {
+    fn is_of(&self, hash: u32) -> bool {
+        self.main > 0 && self.hash == hash
     }
 }
 
@@ -78,22 +93,37 @@ impl Hints {
 mod tests {
     use super::*;
 
+    fn hint(main: u64) -> Hint {
+        Hint {
+            main: main as Revision,
+            sub: 7,
+        }
+    }
+
     #[test]
     fn the_oldest_gives_way() {
         let mut hints = Hints::default();
-        let hint = |main| Hint { main, sub: 7 };
-        assert_eq!(hints.get(1), None);
-        for n in 1..=5 {
-            hints.set(n << 40, hint(n as Revision), 1);
+        assert_eq!(hints.get(0), None);
+        for n in 1..=WAYS as u64 + 1 {
+            hints.set(n, hint(n));
         }
-        assert_eq!(hints.get(1 << 40), None);
-        assert_eq!(hints.get(2 << 40), Some(hint(2)));
-        hints.set(2 << 40, hint(9), 1);
-        hints.offer(2 << 40, hint(3), 1);
-        assert_eq!(
-            hints.get(2 << 40),
-            Some(hint(9)),
-            "one hint a hash, the last that was set"
-        );
+        assert_eq!((hints.get(1), hints.get(2)), (None, Some(hint(2))));
+        hints.set(3, hint(19));
+        hints.offer(3, hint(4));
+        assert_eq!((hints.get(2), hints.get(3)), (Some(hint(2)), Some(hint(19))));
+    }
+
+    #[test]
+    fn a_table_that_grows_with_the_keys_keeps_most_hints() {
+        let mut hints = Hints::default();
+        let hash = |n: u64| crate::cache::hash_of(&n.to_le_bytes());
+        for n in 1..=10_000 {
+            hints.grow_to(n as usize * BYTES_PER_KEY);
+            hints.set(hash(n), hint(n));
+        }
+        let kept = (1..=10_000)
+            .filter(|n| hints.get(hash(*n)) == Some(hint(*n)))
+            .count();
+        assert!(kept > 9_000, "{kept}");
     }
 }

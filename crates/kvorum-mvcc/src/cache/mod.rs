@@ -118,7 +118,7 @@ struct Slot {
 }
 
 impl HeadCache {
-    /// A cache of about `bytes_max` for records and `hint_bytes` for hints.
+    /// A cache of about `bytes_max` for records and at most `hint_bytes` for hints.
     pub fn new(bytes_max: usize, hint_bytes: usize) -> Self {
         HeadCache {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
@@ -147,7 +147,7 @@ impl HeadCache {
     pub fn set(&self, key: Bytes, hash: u64, head: Head, sub: u32) {
         let mut shard = self.shard(hash);
         shard.newest = shard.newest.max(head.main());
-        shard.set(hash, key, head, sub, self);
+        shard.set(hash, key, head, sub, self.shard_bytes_max);
     }
 
     /// A record that a reader found in a view of `revision`, as the newest of its key.
@@ -155,7 +155,7 @@ impl HeadCache {
         let mut shard = self.shard(hash);
         if shard.newest <= revision && !shard.index.contains_key(&hash) {
             let kv = detached(kv);
-            shard.set(hash, kv.key.clone(), Head::Live(kv), sub, self);
+            shard.set(hash, kv.key.clone(), Head::Live(kv), sub, self.shard_bytes_max);
         }
     }
 
@@ -163,8 +163,15 @@ impl HeadCache {
     pub fn offer_hint(&self, hash: u64, hint: Hint, revision: Revision) {
         let mut shard = self.shard(hash);
         if shard.newest <= revision && !shard.index.contains_key(&hash) {
-            shard.hints.offer(hash, hint, self.shard_hint_bytes);
+            shard.hints.offer(hash, hint);
         }
+    }
+
+    /// Makes room for the hints of this many keys, within the limit. Resizes one shard at most, to bound the pause of the
+    /// applier. Returns whether it did.
+    pub fn grow_hints(&self, keys: usize) -> bool {
+        let bytes = (keys * hints::BYTES_PER_KEY / SHARDS).min(self.shard_hint_bytes);
+        (0..SHARDS as u64).any(|shard| self.shard(shard << 60).hints.grow_to(bytes))
     }
 
     /// Forgets everything; readers of views before `revision` add nothing from now on.
@@ -205,7 +212,7 @@ impl Shard {
         Known::Head(slot.head.clone())
     }
 
-    fn set(&mut self, hash: u64, key: Bytes, head: Head, sub: u32, sizes: &HeadCache) {
+    fn set(&mut self, hash: u64, key: Bytes, head: Head, sub: u32, bytes_max: usize) {
         let value_bytes = if let Head::Live(kv) = &head {
             kv.value.len()
         } else {
@@ -235,15 +242,15 @@ impl Shard {
             }
         }
         // One entry never takes the place of hundreds.
-        if bytes > sizes.shard_bytes_max / 4 {
-            self.remove(at, sizes.shard_hint_bytes);
+        if bytes > bytes_max / 4 {
+            self.remove(at);
         }
-        while self.bytes > sizes.shard_bytes_max {
-            self.evict_one(sizes.shard_hint_bytes);
+        while self.bytes > bytes_max {
+            self.evict_one();
         }
     }
 
-    fn evict_one(&mut self, hint_bytes: usize) {
+    fn evict_one(&mut self) {
         loop {
             if self.hand >= self.slots.len() {
                 self.hand = 0;
@@ -255,16 +262,16 @@ impl Shard {
             slot.used = false;
             self.hand += 1;
         }
-        self.remove(self.hand, hint_bytes);
+        self.remove(self.hand);
     }
 
-    fn remove(&mut self, at: usize, hint_bytes: usize) {
+    fn remove(&mut self, at: usize) {
         let slot = self.slots.swap_remove(at);
         let hint = Hint {
             main: slot.head.main(),
             sub: slot.sub,
         };
-        self.hints.set(slot.hash, hint, hint_bytes);
+        self.hints.set(slot.hash, hint);
         self.index.remove(&slot.hash);
         self.bytes -= slot.bytes;
         if let Some(moved) = self.slots.get(at) {
@@ -315,7 +322,7 @@ mod tests {
         set(&cache, "a", Head::Deleted(9));
         assert_eq!(get(&cache, "a", 8), Known::Nothing);
         assert_eq!(get(&cache, "a", 9), Known::Head(Head::Deleted(9)));
-        cache.shard(hash_of(b"a")).remove(0, 1000);
+        cache.shard(hash_of(b"a")).remove(0);
         assert_eq!(get(&cache, "a", 8), Known::Nothing, "nor where it stands");
         assert_eq!(get(&cache, "a", 9), Known::Hint(Hint { main: 9, sub: 0 }));
     }
@@ -328,7 +335,7 @@ mod tests {
         set(&cache, "a", live("a", 7, 1));
         let forget = |cache: &HeadCache| {
             let mut shard = cache.shard(hash_of(b"a"));
-            shard.remove(0, 1000);
+            shard.remove(0);
             shard.hints = Hints::default();
         };
         forget(&cache);
@@ -379,12 +386,12 @@ mod tests {
         let cache = HeadCache::new(1 << 20, 1 << 20);
         let set = |name: &str, main| cache.set(key(name), 1, live(name, main, 1), 0);
         set("a", 5);
-        cache.shard(1).remove(0, 1000);
+        cache.shard(1).remove(0);
         assert_eq!(cache.get(b"a", 1, 5), Known::Hint(Hint { main: 5, sub: 0 }));
         set("a", 9);
         set("b", 12);
         assert_eq!(cache.get(b"a", 1, 20), Known::Nothing);
-        cache.shard(1).remove(0, 1000);
+        cache.shard(1).remove(0);
         assert_eq!(
             cache.get(b"a", 1, 20),
             Known::Hint(Hint { main: 12, sub: 0 }),

@@ -9,8 +9,6 @@
 //! Answers never depend on the index: without it, the same reads walk over the store. That is so while the keys are gathered
 //! after a start, if they take more memory than allowed, and for revisions too old for [`RECENT_MAX`].
 
-mod set;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
@@ -18,7 +16,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 use bytes::Bytes;
 use kvorum_model::{KeyRange, Revision};
 
-use self::set::KeySet;
+use crate::key_map::KeyMap;
 
 /// Changes that are kept for readers of older revisions.
 const RECENT_MAX: usize = if cfg!(test) { 64 } else { 64 * 1024 };
@@ -41,7 +39,7 @@ pub(crate) struct LiveKeys(RwLock<Option<Gathered>>);
 
 #[derive(Debug)]
 struct Gathered {
-    set: KeySet,
+    set: KeyMap<()>,
     /// The last changes in `set`, the oldest first.
     recent: VecDeque<LifeChange>,
     recent_bytes: usize,
@@ -52,7 +50,7 @@ struct Gathered {
 /// The keys while they are gathered, in order: those below `end` are complete.
 #[derive(Debug, Default)]
 pub(crate) struct Gathering {
-    set: KeySet,
+    set: KeyMap<()>,
     /// A place in the store.
     pub end: Vec<u8>,
 }
@@ -60,15 +58,15 @@ pub(crate) struct Gathering {
 impl Gathering {
     /// Adds a key that the walk found.
     pub fn found(&mut self, key: &[u8]) {
-        self.set.insert(key);
+        self.set.insert(key, ());
     }
 
     /// Takes in a change by the applier. What lies beyond the walk is found later.
     pub fn change(&mut self, stored: &[u8], change: &LifeChange) {
         if *stored < *self.end {
             match change.is_created {
-                true => self.set.insert(&change.key),
-                false => self.set.remove(&change.key),
+                true => self.set.insert(&change.key, ()).is_none(),
+                false => self.set.remove(&change.key).is_some(),
             };
         }
     }
@@ -160,7 +158,7 @@ impl LiveKeys {
         for change in waiting.filter(|change| range.contains(&change.key)) {
             corrections.insert(change.key.clone(), change.is_created);
         }
-        corrections.retain(|key, lived| known.set.contains(key) != *lived);
+        corrections.retain(|key, lived| known.set.get(key).is_some() != *lived);
         Some(KeysAt { keys, corrections })
     }
 }
@@ -168,8 +166,8 @@ impl LiveKeys {
 impl Gathered {
     fn take_in(&mut self, change: LifeChange) {
         let is_new = match change.is_created {
-            true => self.set.insert(&change.key),
-            false => self.set.remove(&change.key),
+            true => self.set.insert(&change.key, ()).is_none(),
+            false => self.set.remove(&change.key).is_some(),
         };
         assert!(
             is_new,
@@ -190,7 +188,7 @@ fn change_bytes(change: &LifeChange) -> usize {
 }
 
 impl KeysAt<'_> {
-    fn set(&self) -> &KeySet {
+    fn set(&self) -> &KeyMap<()> {
         &self.keys.as_ref().expect("checked at the beginning").set
     }
 
@@ -211,7 +209,7 @@ impl KeysAt<'_> {
         let mut keys = Packed::default();
         // Of the corrections, those that are in the set did not live, and the others did.
         let mut corrections = self.corrections.keys().peekable();
-        self.set().each_from(&range.key, &mut |key| {
+        self.set().each_from(self.set().rank(&range.key), |key, ()| {
             if !range.is_from_key() && *key >= *range.end {
                 return ControlFlow::Break(());
             }

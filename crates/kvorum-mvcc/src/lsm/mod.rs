@@ -1,6 +1,6 @@
 //! The store on disk: an LSM tree without a journal of its own, because the Raft log already is one.
 //!
-//! It owns the tree (crate `lsm-tree`, one tree for everything), the directory around it ([`layout`]), what it
+//! It owns the tree (crate `lsm-tree`, one tree for everything), its memtables ([`memtable`]), the directory around it ([`layout`]), what it
 //! must hold ([`manifest`]), the threads that flush and compact ([`workers`]), how what they write reaches the disk
 //! ([`write_behind`]), and the views ([`view`]).
 //! `docs/design/store-format.md` has the files byte by byte and every rule with its reason.
@@ -25,7 +25,7 @@ mod graveyard;
 mod install;
 mod layout;
 mod manifest;
-mod mem_range;
+mod memtable;
 mod shape;
 #[cfg(test)]
 mod tests;
@@ -41,10 +41,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lsm_tree::{
-    AbstractTree, AnyTree, Cache, CompressionType, InternalValue, Memtable, SeqNo, SequenceNumberCounter,
-    Tree, ValueType,
-};
+use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, SeqNo, SequenceNumberCounter, Tree};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::fault::{Fault, guarded};
@@ -53,7 +50,8 @@ pub use self::install::Installer;
 pub use self::layout::InstallRecord;
 use self::layout::{Current, Generation};
 use self::manifest::Manifest;
-use self::shape::Shape;
+use self::memtable::Memtable;
+use self::shape::Tables;
 pub use self::view::LsmView;
 use self::view::Published;
 use self::workers::{Control, Structure};
@@ -100,12 +98,12 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The size at which this memtable is sealed.
-    fn seal_bytes(&self, memtable: &Memtable) -> u64 {
+    /// The size at which the memtable that follows this mark is sealed.
+    fn seal_bytes(&self, mark: u64) -> u64 {
         let Some(seed) = self.stagger else {
             return self.memtable_bytes;
         };
-        let drawn = xxh3_64_with_seed(&memtable.id().to_le_bytes(), seed);
+        let drawn = xxh3_64_with_seed(&mark.to_le_bytes(), seed);
         self.memtable_bytes - drawn % (self.memtable_bytes / 4).max(1)
     }
 
@@ -217,8 +215,9 @@ impl LsmStore {
         // Numbers begin at 1, so that the first read number has something below it.
         numbers.set(newest.map_or(1, |newest| newest + 1));
 
-        let active = tree.active_memtable();
-        let shape = Shape::capture(&tree, vec![active.clone()])?;
+        let active = Arc::<Memtable>::default();
+        let structure = Structure::new(active.clone(), Tables::capture(&tree)?);
+        let shape = structure.shape();
         let mark = match shape.get(MARK_KEY, SeqNo::MAX)? {
             None => 0,
             Some(bytes) => u64::from_le_bytes(
@@ -238,12 +237,12 @@ impl LsmStore {
             published: Published::new(numbers.get(), shape, home.clone(), graveyard.clone()),
             graveyard,
             writer: Mutex::new(Writer {
-                active: active.clone(),
+                active,
                 deletions: 0,
                 mark,
-                seal_bytes: options.seal_bytes(&active),
+                seal_bytes: options.seal_bytes(mark),
             }),
-            structure: Mutex::new(Structure::new(active)),
+            structure: Mutex::new(structure),
             manifest: Mutex::new(manifest::Stated::durable(found)),
             tables_busy: RwLock::default(),
             control,
@@ -345,30 +344,22 @@ impl Shared {
     /// Waits until the active memtable may be sealed, and seals it.
     fn make_room(&self, writer: &mut Writer) -> Result<(), Fault> {
         self.wait_for_room()?;
-        self.latching(self.rotate(writer))
+        self.rotate(writer);
+        Ok(())
     }
 
     /// Seals the active memtable, unless it is empty, and hands it to the flush.
-    fn rotate(&self, writer: &mut Writer) -> Result<(), Fault> {
+    fn rotate(&self, writer: &mut Writer) {
+        if writer.active.size() == 0 {
+            return;
+        }
         let mut structure = lock(&self.structure);
-        let Some(sealed) = guarded("rotating the memtable", || Ok(self.tree.rotate_memtable()))? else {
-            return Ok(());
-        };
-        writer.active = self.tree.active_memtable();
+        writer.active = structure.rotate(writer.mark);
         writer.deletions = 0;
-        writer.seal_bytes = self.options.seal_bytes(&writer.active);
-        structure.rotated(sealed, writer.mark, writer.active.clone());
-        self.publish(&structure)?;
+        writer.seal_bytes = self.options.seal_bytes(writer.mark);
+        self.published.reshape(structure.shape());
         drop(structure);
         self.sealed_one();
-        Ok(())
-    }
-
-    /// Publishes the structure that the caller has changed under its lock.
-    fn publish(&self, structure: &Structure) -> Result<(), Fault> {
-        self.published
-            .reshape(Shape::capture(&self.tree, structure.memtables())?);
-        Ok(())
     }
 }
 
@@ -391,7 +382,7 @@ impl Store for LsmStore {
         Ok(self.shared.published.get_newest(key)?)
     }
 
-    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+    fn write(&self, mut batch: Batch) -> Result<(), StoreError> {
         let shared = &*self.shared;
         shared.check()?;
         let mut writer = lock(&shared.writer);
@@ -414,21 +405,9 @@ impl Store for LsmStore {
         }
         writer.deletions += batch.writes.iter().filter(|(_, value)| value.is_none()).count() as u64;
         let number = shared.numbers.next();
-        // Two entries of one key and one number are one entry of the memtable, the later one: as the batch says.
-        for (key, value) in batch.writes {
-            writer.active.insert(match value {
-                Some(value) => InternalValue::from_components(key, value, number, ValueType::Value),
-                None => InternalValue::new_tombstone(key, number),
-            });
-        }
         let mark = Bytes::copy_from_slice(&batch.mark.to_le_bytes());
-        let key = Bytes::from_static(MARK_KEY);
-        writer.active.insert(InternalValue::from_components(
-            key,
-            mark,
-            number,
-            ValueType::Value,
-        ));
+        batch.writes.push((Bytes::from_static(MARK_KEY), Some(mark)));
+        writer.active.write(&batch.writes, number);
         writer.mark = batch.mark;
         shared.published.advance(number + 1);
         Ok(())
@@ -457,7 +436,7 @@ impl Store for LsmStore {
         if writer.deletions >= workers::LITTER_MIN / 8
             && shared.would_be_littered(writer.deletions, writer.active.len() as u64)
         {
-            shared.latching(shared.rotate(&mut writer))?;
+            shared.rotate(&mut writer);
         }
         Ok(())
     }
@@ -467,7 +446,7 @@ impl Store for LsmStore {
         shared.check()?;
         let mut writer = lock(&shared.writer);
         let mark = writer.mark;
-        shared.latching(shared.rotate(&mut writer))?;
+        shared.rotate(&mut writer);
         shared.wait_for_flush()?;
         assert!(
             shared.flushed_mark.load(Ordering::Acquire) == mark,

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lsm_tree::merge::{BoxedIterator, Merger};
 use lsm_tree::mvcc_stream::MvccStream;
-use lsm_tree::{AbstractTree, InternalValue, Memtable, SeqNo, Slice, Tree, UserKey};
+use lsm_tree::{AbstractTree, InternalValue, SeqNo, Slice, Tree, UserKey};
 
 use super::fault::{Fault, guarded};
-use super::mem_range::MemRange;
+use super::memtable::{MemRange, Memtable};
 
 /// The newest entry of each key in key order, from both ends. Deletions are among them: they cost as much as others.
 pub(super) type Entries = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<InternalValue>> + Send>;
@@ -30,22 +30,26 @@ type Scan = dyn Fn(&Interval) -> Vec<BoxedIterator<'static>> + Send + Sync;
 
 pub(super) struct Shape {
     /// Newest first; the active one is the first.
-    memtables: Vec<Arc<Memtable>>,
-    // The types behind these two are public in the tree's crate but cannot be named outside it.
-    tables: Box<Lookup>,
-    scan: Box<Scan>,
-    table_bytes: u64,
+    pub(super) memtables: Vec<Arc<Memtable>>,
+    pub(super) tables: Arc<Tables>,
 }
 
-impl Shape {
-    /// The tree's present state. The caller holds the lock under which memtables are rotated and flushed;
-    /// `memtables` are the active one and the sealed ones, newest first.
-    pub(super) fn capture(tree: &Tree, memtables: Vec<Arc<Memtable>>) -> Result<Self, Fault> {
+/// The table files of one version of the tree.
+pub(super) struct Tables {
+    // The types behind these two are public in the tree's crate but cannot be named outside it.
+    lookup: Box<Lookup>,
+    scan: Box<Scan>,
+    bytes: u64,
+}
+
+impl Tables {
+    /// The tree's present tables. Waits while a worker syncs a change of the tree.
+    pub(super) fn capture(tree: &Tree) -> Result<Arc<Self>, Fault> {
         guarded("reading the tree's state", || {
             let version = tree.current_version();
-            let table_bytes = version.iter_levels().map(|level| level.size()).sum();
+            let bytes = version.iter_levels().map(|level| level.size()).sum();
             let scanned = version.clone();
-            let tables = move |key: &[u8], number| {
+            let lookup = move |key: &[u8], number| {
                 let hash = lsm_tree::table::filter::standard_bloom::Builder::get_hash(key);
                 for level in version.iter_levels() {
                     for run in level.iter() {
@@ -69,30 +73,31 @@ impl Shape {
                 });
                 sources.collect()
             };
-            Ok(Self {
-                memtables,
-                tables: Box::new(tables),
+            Ok(Arc::new(Self {
+                lookup: Box::new(lookup),
                 scan: Box::new(scan),
-                table_bytes,
-            })
+                bytes,
+            }))
         })
     }
+}
 
+impl Shape {
     /// Bytes in memtables, as they have grown until now, and in tables.
     pub(super) fn bytes(&self) -> u64 {
         let memtables: u64 = self.memtables.iter().map(|memtable| memtable.size()).sum();
-        memtables + self.table_bytes
+        memtables + self.tables.bytes
     }
 
     /// The newest version of `key` below `number`.
     pub(super) fn get(&self, key: &[u8], number: SeqNo) -> Result<Option<Bytes>, Fault> {
         guarded("reading a key", || {
             for memtable in &self.memtables {
-                if let Some(item) = memtable.get(key, number) {
-                    return Ok(live(item));
+                if let Some(value) = memtable.get(key, number) {
+                    return Ok(value);
                 }
             }
-            Ok((self.tables)(key, number)?.and_then(live))
+            Ok((self.tables.lookup)(key, number)?.and_then(live))
         })
     }
 
@@ -105,7 +110,7 @@ impl Shape {
     ) -> Result<Entries, Fault> {
         let range = (from.map(Slice::from), to.map(Slice::from));
         guarded("opening a range", || {
-            let mut sources = (self.scan)(&range);
+            let mut sources = (self.tables.scan)(&range);
             for source in &mut sources {
                 let entries = std::mem::replace(source, Box::new(std::iter::empty()));
                 let is_newer = move |entry: &InternalValue| entry.key.seqno >= number;

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::io;
+use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -15,10 +16,12 @@ use std::time::{Duration, Instant};
 
 use lsm_tree::compaction::filter::{Context, ItemAccessor};
 use lsm_tree::compaction::{CompactionFilter, Factory, Leveled, Verdict};
-use lsm_tree::{AbstractTree, InternalValue, Memtable};
+use lsm_tree::{AbstractTree, SeqNo};
 
 use super::fault::{Fault, STOPPED, caught, guarded};
 use super::manifest::{self, Manifest};
+use super::memtable::{MemRange, Memtable};
+use super::shape::{Shape, Tables};
 use super::write_behind::WriteBehind;
 use super::{L0_RUNS_MAX, SEALED_MAX, Shared, lock, shape};
 
@@ -39,36 +42,35 @@ const RECLAIM_BYTES_PER_SECOND_MEAN: u64 = 2 << 20;
 /// Level-0 runs at which such a merge gives up, long before writes would wait for the compaction.
 const CROWDED_L0_RUNS: usize = L0_RUNS_MAX / 2;
 
-/// Which memtables there are.
-///
-/// Invariant: these are the tree's own, in its order; marks ascend.
+/// The memtables and tables that new views read.
 pub(super) struct Structure {
     active: Arc<Memtable>,
     /// Oldest first, each with the mark of its last batch.
     sealed: VecDeque<(Arc<Memtable>, u64)>,
+    tables: Arc<Tables>,
 }
 
 impl Structure {
-    pub(super) fn new(active: Arc<Memtable>) -> Self {
+    pub(super) fn new(active: Arc<Memtable>, tables: Arc<Tables>) -> Self {
         Self {
             active,
             sealed: VecDeque::new(),
+            tables,
         }
     }
 
-    pub(super) fn rotated(&mut self, sealed: Arc<Memtable>, mark: u64, active: Arc<Memtable>) {
-        assert!(
-            self.active.id() == sealed.id(),
-            "only the applier rotates the memtable"
-        );
-        self.sealed.push_back((sealed, mark));
-        self.active = active;
+    /// Seals the active memtable, whose last batch has this mark. Returns the new active one.
+    pub(super) fn rotate(&mut self, mark: u64) -> Arc<Memtable> {
+        self.sealed.push_back((std::mem::take(&mut self.active), mark));
+        self.active.clone()
     }
 
-    /// Newest first.
-    pub(super) fn memtables(&self) -> Vec<Arc<Memtable>> {
+    pub(super) fn shape(&self) -> Shape {
         let sealed = self.sealed.iter().rev().map(|(memtable, _)| memtable.clone());
-        std::iter::once(self.active.clone()).chain(sealed).collect()
+        Shape {
+            memtables: std::iter::once(self.active.clone()).chain(sealed).collect(),
+            tables: self.tables.clone(),
+        }
     }
 
     pub(super) fn sealed_bytes(&self) -> u64 {
@@ -202,10 +204,7 @@ pub(super) fn start(shared: &Arc<Shared>, workers: &mut Vec<JoinHandle<()>>) -> 
         let shared = shared.clone();
         let worker = thread::Builder::new()
             .name(name.into())
-            .spawn(move || {
-                step_back();
-                body(&shared);
-            })
+            .spawn(move || body(&shared))
             .map_err(|error| Fault::io("starting a thread of the store", &error))?;
         workers.push(worker);
     }
@@ -214,7 +213,7 @@ pub(super) fn start(shared: &Arc<Shared>, workers: &mut Vec<JoinHandle<()>>) -> 
 
 /// Lets every other thread of the member go first. Where all cores are in use, what rewrites tables for half a second
 /// would otherwise take its turn between any two steps of a write. It still gets a tenth of what they get, so that
-/// whoever waits for the flush, or for a lock that it holds, does not wait for ever.
+/// a thread that waits for the compaction, or for a lock that it holds, does not wait for ever.
 pub(super) fn step_back() {
     // Linux counts this for the calling thread alone (setpriority(2), "C library/kernel differences"). Refused, all
     // goes on as it was.
@@ -236,6 +235,7 @@ fn flush_loop(shared: &Shared) {
 }
 
 fn compact_loop(shared: &Shared) {
+    step_back();
     let strategy = Arc::new(Leveled::default());
     let mut reclaim_from = Instant::now();
     loop {
@@ -281,19 +281,6 @@ fn compact_loop(shared: &Shared) {
     }
 }
 
-/// The newest version of each key of a memtable. All its numbers are below the read number that was published
-/// when it was sealed, so no view that will read the table asks for an older one.
-fn newest_versions(memtable: &Memtable) -> impl Iterator<Item = InternalValue> + '_ {
-    let mut last = None;
-    memtable.iter().filter_map(move |item| {
-        if last.as_ref() == Some(&item.key.user_key) {
-            return None;
-        }
-        last = Some(item.key.user_key.clone());
-        Some(item)
-    })
-}
-
 impl Shared {
     /// Flushes the oldest sealed memtable, or completes a flush whose manifest is not written yet.
     fn flush_step(&self) -> Result<(), Fault> {
@@ -306,7 +293,14 @@ impl Shared {
             let _busy = self.tables_busy.read().unwrap_or_else(PoisonError::into_inner);
             let mut behind = WriteBehind::new(self.home.tables());
             let tables = guarded("flushing a memtable", || {
-                let items = newest_versions(&memtable).map(|item| {
+                // Only the newest version of each key: every view that will read the table sees all of these batches.
+                let all = MemRange::new(
+                    memtable.clone(),
+                    &(Bound::Unbounded, Bound::Unbounded),
+                    SeqNo::MAX,
+                );
+                let items = all.map(|item| {
+                    let item = item?;
                     behind.wrote(item.key.user_key.len() + item.value.len())?;
                     Ok(item)
                 });
@@ -316,13 +310,15 @@ impl Shared {
                 .expect("a tree that keeps its values together writes tables")
                 .0;
             let watermark = self.published.number();
-            let mut structure = lock(&self.structure);
+            // This syncs files, so it runs without the lock that the applier needs to seal a memtable. For a moment,
+            // views then find the same entries in the memtable and in the new tables.
             guarded("registering a flush", || {
-                self.tree
-                    .register_tables(&tables, None, None, &[memtable.id()], watermark)
+                self.tree.register_tables(&tables, None, None, &[], watermark)
             })?;
+            self.adopt_tables()?;
+            let mut structure = lock(&self.structure);
             structure.sealed.pop_front();
-            self.adopt_tables(&structure)?;
+            self.published.reshape(structure.shape());
         }
         drop(memtable);
         self.changed(Some(mark))
@@ -381,7 +377,7 @@ impl Shared {
             guarded("rewriting all tables", || {
                 self.tree.major_compact(REWRITTEN_TABLE_BYTES, watermark)
             })?;
-            self.adopt_tables(&lock(&self.structure))?;
+            self.adopt_tables()?;
         }
         self.changed(None)
     }
@@ -404,16 +400,22 @@ impl Shared {
             if version()? == before {
                 return Ok(());
             }
-            self.adopt_tables(&lock(&self.structure))?;
+            self.adopt_tables()?;
         }
         self.changed(None)
     }
 
     /// Ends a change of the tree's tables while `tables_busy` is held: from now on readers use the new tables, and
     /// [`Self::remove_strays`] keeps them.
-    fn adopt_tables(&self, structure: &Structure) -> Result<(), Fault> {
+    fn adopt_tables(&self) -> Result<(), Fault> {
         self.know_tables()?;
-        self.publish(structure)
+        let mut structure = lock(&self.structure);
+        let replaced = std::mem::replace(&mut structure.tables, Tables::capture(&self.tree)?);
+        self.published.reshape(structure.shape());
+        drop(structure);
+        // The last reference to a table removes its file.
+        drop(replaced);
+        Ok(())
     }
 
     fn know_tables(&self) -> Result<(), Fault> {
@@ -544,16 +546,6 @@ impl Shared {
         lock(&self.control).latched.get_or_insert_with(|| fault.clone());
         self.work.notify_all();
         self.progress.notify_all();
-    }
-
-    /// Latches what is neither success nor a full disk.
-    pub(super) fn latching<T>(&self, result: Result<T, Fault>) -> Result<T, Fault> {
-        if let Err(fault) = &result
-            && !matches!(fault, Fault::NoSpace(_))
-        {
-            self.latch(fault);
-        }
-        result
     }
 
     /// The latched failure, if there is one.

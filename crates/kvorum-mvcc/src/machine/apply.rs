@@ -41,7 +41,7 @@ impl<S: Store> StateMachine<S> {
         // The one that was published may be old, and old views end.
         self.core.view = self.store.view();
         let mut replies = Vec::with_capacity(entries.len());
-        self.core.writes.reserve(2 * entries.len() + 1);
+        self.core.writes.reserve(2 * entries.len() + 2);
         let cluster = Arc::clone(&self.core.cluster);
         for entry in entries {
             let applied = self.core.state.index;

@@ -105,7 +105,9 @@ impl<V: View> Core<V> {
         if let Some(head) = self.pending.get(key) {
             return Ok(head.clone());
         }
-        let Some((stored, record)) = newest(&self.view, key, hash, self.filter.as_deref(), hint)? else {
+        let Some((stored, record)) =
+            newest(&self.view, key, Revision::MAX, hash, self.filter.as_deref(), hint)?
+        else {
             return Ok(Head::Absent);
         };
         // It will be kept: without the block of the store that it lies in.

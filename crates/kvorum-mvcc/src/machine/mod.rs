@@ -54,7 +54,7 @@ const VIEW_RENEW_MS: u64 = 1000;
 pub struct Options {
     /// Memory for the newest records of recently used keys, in bytes.
     pub cache_bytes: usize,
-    /// Memory for hints where the newest records of other keys stand, in bytes; 24 a key.
+    /// Most memory for hints where the newest records of other keys stand, in bytes; 32 a key.
     pub hint_bytes: usize,
     /// Most memory for the index of live keys, in bytes. If the keys take more, ranges walk over the store.
     pub key_index_bytes: usize,
@@ -482,6 +482,11 @@ impl<S: Store> StateMachine<S> {
         }
         let pending = self.removal.is_pending(compacted) || self.warmup.is_pending(&self.core);
         Ok(Maintenance { removed, pending })
+    }
+
+    /// Whether the index of live keys is still being built. [`StateMachine::maintenance`] then needs no pause between calls.
+    pub fn is_warming_up(&self) -> bool {
+        self.warmup.is_pending(&self.core)
     }
 
     /// Makes this state the beginning of another cluster, of these members: keys, history and sessions stay, and who

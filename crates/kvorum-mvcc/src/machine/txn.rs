@@ -110,7 +110,9 @@ impl<V: View> Run<'_, V> {
         let mut responses = Vec::with_capacity(ops.len());
         for op in ops {
             responses.push(match op {
-                RequestOp::Range(range) => ResponseOp::Range(answer_range(self, &range, usize::MAX)?),
+                RequestOp::Range(range) => {
+                    ResponseOp::Range(answer_range(self, &range, &mut |_| usize::MAX)?)
+                }
                 RequestOp::Put(put) => {
                     let old = self.core.head(&put.key)?;
                     let (planned, response) = plan_put(put, old)?;

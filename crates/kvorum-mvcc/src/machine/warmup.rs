@@ -14,6 +14,8 @@ use crate::store::{StoreError, View};
 
 /// Records that one step walks over: well below a millisecond.
 const STEP_RECORDS: usize = 256;
+/// The room for hints is checked each time the store has this many more keys.
+const HINTED_KEYS_STEP: usize = 4096;
 
 /// Where the walk is. The applier adds to what it fills, too: so no key is missed, whether it is written before or behind the
 /// walk.
@@ -23,6 +25,8 @@ pub(super) struct Warmup {
     from: Vec<u8>,
     /// There is no index: the live keys take more memory than allowed, or their number contradicts the state.
     is_too_large: bool,
+    /// The number of keys for whose hints the cache has room.
+    hinted_keys: usize,
 }
 
 impl Warmup {
@@ -43,6 +47,7 @@ impl Warmup {
         key_index_bytes: usize,
     ) -> Result<(), StoreError> {
         self.check_memory(core, key_index_bytes);
+        self.grow_hints(core);
         if !self.is_pending(core) {
             return Ok(());
         }
@@ -78,6 +83,13 @@ impl Warmup {
             }
         }
         Ok(())
+    }
+
+    fn grow_hints<V>(&mut self, core: &Core<V>) {
+        let keys = (core.state.live_keys as usize + 1).next_multiple_of(HINTED_KEYS_STEP);
+        if keys > self.hinted_keys && !core.shared.cache.grow_hints(keys) {
+            self.hinted_keys = keys;
+        }
     }
 
     fn check_memory<V>(&mut self, core: &mut Core<V>, bytes_max: usize) {

@@ -13,11 +13,11 @@ use super::{ReadError, Source, check_bounds, check_revision, kv_bytes};
 /// Records kept beyond twice the limit before a sorted answer is trimmed.
 const TRIM_RECORDS: usize = 1024;
 
-/// Answers a read. An answer that would hold more than `bytes_max` is refused.
+/// Answers a read. An answer that would hold more bytes than `reserve` returns is refused.
 pub(crate) fn answer_range(
     source: &impl Source,
     request: &RangeRequest,
-    bytes_max: usize,
+    reserve: &mut dyn FnMut(usize) -> usize,
 ) -> Result<RangeResponse, ReadError> {
     check_bounds(&request.range)?;
     let at = check_revision(request.revision, source.revision(), source.compacted())?;
@@ -48,7 +48,7 @@ pub(crate) fn answer_range(
     let drop_values = request.keys_only && request.sort_target != SortTarget::Value;
 
     let (mut kvs, mut count, mut bytes) = (Vec::new(), 0, 0);
-    let mut too_large = false;
+    let (mut bytes_max, mut too_large) = (0, false);
     source.each(&request.range, at, &mut |found| {
         if counted.is_some() && kvs.len() >= fetch_max {
             return Ok(ControlFlow::Break(()));
@@ -70,6 +70,9 @@ pub(crate) fn answer_range(
             sort(request, &mut kvs);
             kvs.truncate(limit + 1);
             bytes = kvs.iter().map(kv_bytes).sum();
+        }
+        if bytes > bytes_max {
+            bytes_max = reserve(bytes);
         }
         too_large = bytes > bytes_max;
         Ok(if too_large {

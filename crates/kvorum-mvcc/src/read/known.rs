@@ -2,10 +2,10 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use bytes::Bytes;
 use kvorum_model::{KeyRange, Revision};
 
-use super::{Found, ReadView, Source};
+use super::{Found, ReadView};
+use crate::cache::{Head, Known, hash_of};
 use crate::keys::Packed;
 use crate::layout::{DATA, corrupt, data_key, push_data_prefix, split_data_key};
 use crate::store::{Store, StoreError, StoreIter, View};
@@ -49,13 +49,18 @@ impl<S: Store> ReadView<S> {
         visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<ControlFlow<()>, StoreError> {
         let mut walk = Walk::new(self.store_view(), at);
-        let mut is_slow = false;
-        for (before, key) in keys.iter().enumerate() {
-            // To go back to the walk would mean to search for the place again.
-            is_slow = is_slow || at == self.revision() && walk.steps > (before + 4) * STEPS_AVERAGE_MAX;
-            let found = match is_slow {
-                true => self.point(&Bytes::copy_from_slice(key), None)?.map(Found::Known),
-                false => walk.to(key)?,
+        let (mut walked_keys, cache) = (0, &self.shared().1.cache);
+        for key in keys.iter() {
+            // Records come from the cache until it lacks one. Then the walk takes over, unless it turns out to be slow.
+            let found = if walked_keys == 0
+                && let Known::Head(Head::Live(kv)) = cache.get(key, hash_of(key), at)
+            {
+                Some(Found::Known(kv))
+            } else if walk.steps > (walked_keys + 4) * STEPS_AVERAGE_MAX {
+                self.look_up(key, at)?.map(Found::Known)
+            } else {
+                walked_keys += 1;
+                walk.to(key)?
             };
             let found = found.ok_or_else(|| corrupt("a live key has no record"))?;
             if visit(found)?.is_break() {

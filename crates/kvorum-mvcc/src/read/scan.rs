@@ -67,11 +67,12 @@ pub(crate) fn point_at(
         .transpose()
 }
 
-/// The newest version of a key in a view, as [`point_at`] finds it; without a search if the filter has not seen the
-/// key's hash, or if the hint is right.
+/// The newest version of a key up to `at`, as [`point_at`] finds it; without a search if the filter has not seen the
+/// key's hash, or if the hint is right. The hint must not be newer than `at`.
 pub(crate) fn newest(
     view: &impl View,
     key: &[u8],
+    at: Revision,
     hash: u64,
     filter: Option<&KeyFilter>,
     hint: Option<Hint>,
@@ -87,7 +88,7 @@ pub(crate) fn newest(
             return Ok(Some((stored, record)));
         }
     }
-    point_at(view, key, Revision::MAX)
+    point_at(view, key, at)
 }
 
 /// All live keys of a range at a revision.
@@ -226,7 +227,7 @@ mod tests {
         store.write(Batch { writes, mark: 1 }).unwrap();
         let view = store.view();
         let newest_of = |filter: Option<&KeyFilter>, hint| {
-            let found = newest(&view, b"a", hash_of(b"a"), filter, hint).unwrap();
+            let found = newest(&view, b"a", Revision::MAX, hash_of(b"a"), filter, hint).unwrap();
             found.map(|(stored, _)| split_data_key(&stored).unwrap().1)
         };
         for (main, sub) in [(5, 1), (9, 7), (9, 0), (3, 0)] {

@@ -10,7 +10,7 @@ use kvorum_model::{
 };
 
 use super::{Found, ReadError, Scan, Source, answer_range, check_bounds, check_revision, holds, kv_bytes};
-use super::{check_revision_in_txn, newest, point_at, scan_at, takes_first};
+use super::{check_revision_in_txn, newest, scan_at, takes_first};
 use crate::auth::AuthState;
 use crate::cache::{HeadCache, KeyFilter, Known, detached, hash_of};
 use crate::keys::{LifeChange, LiveKeys};
@@ -221,15 +221,24 @@ impl<S: Store> ReadView<S> {
         Ok(stored_leases(&self.published.view).collect::<Result<_, _>>()?)
     }
 
-    /// Answers a read. The request must have been validated; `count` walks over the whole range, as it is the
-    /// number of all its keys.
+    /// Answers a read. The request must have been validated.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
         self.range_within(request, usize::MAX)
     }
 
     /// As [`ReadView::range`], but gives up when the records take more than `bytes_max` in memory.
     pub fn range_within(&self, request: &RangeRequest, bytes_max: usize) -> Result<RangeResponse, ReadError> {
-        answer_range(self, request, bytes_max)
+        self.range_reserving(request, &mut |_| bytes_max)
+    }
+
+    /// As [`ReadView::range_within`], with a limit that can grow. `reserve` is called with the size of the records whenever
+    /// they exceed the limit, and returns the new limit.
+    pub fn range_reserving(
+        &self,
+        request: &RangeRequest,
+        reserve: &mut dyn FnMut(usize) -> usize,
+    ) -> Result<RangeResponse, ReadError> {
+        answer_range(self, request, reserve)
     }
 
     /// The number of records that an answer is made of; `None` if it takes a walk to know.
@@ -308,6 +317,26 @@ impl<S: Store> ReadView<S> {
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(page)
+    }
+
+    /// The record of a key at a revision. The cache serves older revisions, too, if the key has not changed since.
+    pub(super) fn look_up(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, StoreError> {
+        let (published, hash) = (&*self.published, hash_of(key));
+        let hint = match self.shared.cache.get(key, hash, at) {
+            Known::Head(head) => return Ok(head.into_live()),
+            Known::Hint(hint) => Some(hint),
+            Known::Nothing => None,
+        };
+        let Some((stored, record)) =
+            newest(&published.view, key, at, hash, published.filter.as_deref(), hint)?
+        else {
+            return Ok(None);
+        };
+        let kv = read_record(&stored, &record)?;
+        if let Some(kv) = kv.as_ref().filter(|_| at == self.revision()) {
+            self.shared.cache.offer(kv, hash, record_sub(&record)?, at);
+        }
+        Ok(kv)
     }
 
     pub(super) fn shared(&self) -> (&Published<S::View>, &Shared<S::View>) {
@@ -443,28 +472,7 @@ impl<S: Store> Source for ReadView<S> {
     }
 
     fn point(&self, key: &Bytes, at: Option<Revision>) -> Result<Option<KeyValue>, StoreError> {
-        let (published, revision) = (&*self.published, self.revision());
-        if let Some(at) = at.filter(|at| *at != revision) {
-            return match point_at(&published.view, key, at)? {
-                Some((stored, record)) => read_record(&stored, &record),
-                None => Ok(None),
-            };
-        }
-        let hash = hash_of(key);
-        let hint = match self.shared.cache.get(key, hash, revision) {
-            Known::Head(head) => return Ok(head.into_live()),
-            Known::Hint(hint) => Some(hint),
-            Known::Nothing => None,
-        };
-        let Some((stored, record)) = newest(&published.view, key, hash, published.filter.as_deref(), hint)?
-        else {
-            return Ok(None);
-        };
-        let kv = read_record(&stored, &record)?;
-        if let Some(kv) = &kv {
-            self.shared.cache.offer(kv, hash, record_sub(&record)?, revision);
-        }
-        Ok(kv)
+        self.look_up(key, at.unwrap_or(self.revision()))
     }
 
     fn each(

@@ -292,7 +292,7 @@ fn a_long_view_holds_what_it_reads_and_nothing_else() {
     assert!(store.shared.published.superseded() >= 1);
     // The tree's own list of past states would hold every memtable since; a merge that is just ending has one.
     assert!(store.shared.tree.version_free_list_len() <= 1);
-    assert!(store.shared.tree.version_memtable_size_sum() < 2 * small().memtable_bytes);
+    assert_eq!(super::lock(&store.shared.structure).sealed_bytes(), 0);
 }
 
 #[test]
