@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use lsm_tree::{AbstractTree, Tree};
@@ -195,6 +196,14 @@ impl Manifest {
                 }
             }
         }
+        for id in self.tables.keys() {
+            match has_intact_contents(&tree.join("tables").join(id.to_string())) {
+                Ok(true) => {}
+                Ok(false) => return bad(format!("the list of sections of table {id} is damaged")),
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                Err(error) => return Err(Fault::io(format_args!("table {id}"), &error)),
+            }
+        }
         Ok(())
     }
 
@@ -288,6 +297,28 @@ pub(super) fn has_no_tables(generation: &Path) -> bool {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     }
+}
+
+/// Verifies the list of sections at the end of a table file. The tree seeks and allocates by the numbers in it before it
+/// compares the checksum, so a flipped bit there could abort the process.
+///
+/// The list is followed by a trailer: magic and versions (6 bytes), xxh3-128 of the list, its offset u64, its length u64.
+fn has_intact_contents(table: &Path) -> std::io::Result<bool> {
+    const TRAILER_BYTES: usize = 38;
+    let file = fs::File::open(table)?;
+    let length = file.metadata()?.len();
+    // The list has a few sections of about 30 bytes each.
+    let start = length.saturating_sub(4096);
+    let mut tail = vec![0; (length - start) as usize];
+    file.read_exact_at(&mut tail, start)?;
+    let Some((before, trailer)) = tail.split_last_chunk::<TRAILER_BYTES>() else {
+        return Ok(false);
+    };
+    let offset = u64::from_le_bytes(trailer[22..30].try_into().expect("eight bytes"));
+    let list = offset
+        .checked_sub(start)
+        .and_then(|at| before.get(usize::try_from(at).ok()?..));
+    Ok(list.is_some_and(|list| xxh3_128(list).to_le_bytes() == trailer[6..22]))
 }
 
 #[cfg(test)]

@@ -83,6 +83,25 @@ fn a_flipped_bit_anywhere_is_reported() {
     }
 }
 
+/// The end of a table has offsets and counts. With a high bit flipped they are huge.
+#[test]
+fn a_flipped_bit_at_the_end_of_a_table_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::create(dir.path(), small()).unwrap();
+    fill(&store, 1..=1);
+    store.flush().unwrap();
+    let table = files(&store.shared.home.tables()).remove(0);
+    drop(store);
+    let intact = fs::read(&table).unwrap();
+    for at in intact.len() - 256..intact.len() {
+        let mut bytes = intact.clone();
+        bytes[at] ^= 0x80;
+        fs::write(&table, bytes).unwrap();
+        let read = read_everything(dir.path());
+        assert!(matches!(read, Err(StoreError::Corrupt(_))), "byte {at}: {read:?}");
+    }
+}
+
 #[test]
 fn a_lost_or_short_file_is_reported_before_anything_is_removed() {
     let dir = tempfile::tempdir().unwrap();
