@@ -40,7 +40,7 @@ pub use machine::{
     Applied, ApplyEntry, ApplyOutcome, Fatal, Maintenance, OpenError, Options, Payload, RevisionEvents,
     SkipEntry, StateMachine,
 };
-pub use read::{HistoryPage, KeyspaceHash, Page, ReadError, ReadView, Reader, Scan, Wanted};
+pub use read::{HistoryPage, KeyspaceHash, Page, ReadError, ReadView, Reader, Reserve, Scan, Wanted};
 pub use snapshot::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, SnapshotReader,
     SnapshotSink, frame_bytes,

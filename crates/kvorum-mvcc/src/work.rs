@@ -28,7 +28,7 @@ pub fn walk_at_most<T>(records_max: u64, read: impl FnOnce() -> T) -> T {
     read()
 }
 
-/// An engine's range walks over one more record, deleted ones included.
+/// A range walks over one more record, deleted ones included.
 pub(crate) fn step() -> Result<(), StoreError> {
     let walked = walked();
     if walked >= END.get() {

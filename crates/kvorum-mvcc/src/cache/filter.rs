@@ -3,11 +3,11 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Bits per key: about one look-up in sixty of a missing key searches in vain.
-const BITS_PER_KEY: usize = 10;
+/// Bits per key: a false positive costs a search of all levels, as much as many puts.
+const BITS_PER_KEY: usize = 16;
 /// Bits that each key sets in its block.
 const PROBES: u32 = 6;
-/// The smallest filter: 1.25 MiB.
+/// The smallest filter: 2 MiB.
 const KEYS_MIN: usize = 1 << 20;
 
 /// One cache line.

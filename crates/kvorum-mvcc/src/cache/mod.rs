@@ -29,8 +29,10 @@ pub(crate) use hints::Hint;
 use hints::Hints;
 
 const SHARDS: usize = 16;
-/// What an entry takes beside its key and value: slots, index, reference counts.
-const ENTRY_BYTES: usize = 256;
+/// What an entry takes beside its key and value: its slot, the index, and the allocator's rounding.
+const ENTRY_BYTES: usize = 144;
+/// Larger records get only a hint. Each fills a block of the store, which has its own cache.
+const RECORD_BYTES_MAX: usize = 4096;
 
 /// The newest state of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +52,13 @@ impl Head {
             Head::Live(kv) => kv.mod_revision,
             Head::Deleted(revision) => *revision,
             Head::Absent => 0,
+        }
+    }
+
+    fn value(&self) -> &[u8] {
+        match self {
+            Head::Live(kv) => &kv.value,
+            Head::Deleted(_) | Head::Absent => &[],
         }
     }
 
@@ -107,14 +116,59 @@ struct Shard {
     newest: Revision,
 }
 
+/// The newest state of a key. It shares no memory, so the next version can overwrite it in place.
+#[derive(Default)]
 struct Slot {
     hash: u64,
-    key: Bytes,
-    head: Head,
+    /// The key, then the value.
+    bytes: Box<[u8]>,
+    key_len: u32,
     /// The number of the change within its revision.
     sub: u32,
-    bytes: usize,
+    main: Revision,
+    create_revision: Revision,
+    version: i64,
+    lease: i64,
+    is_live: bool,
     used: bool,
+}
+
+impl Slot {
+    fn memory_bytes(&self) -> usize {
+        ENTRY_BYTES + self.bytes.len()
+    }
+
+    fn key(&self) -> &[u8] {
+        &self.bytes[..self.key_len as usize]
+    }
+
+    fn head(&self) -> Head {
+        if !self.is_live {
+            return Head::Deleted(self.main);
+        }
+        Head::Live(KeyValue {
+            key: Bytes::copy_from_slice(self.key()),
+            value: Bytes::copy_from_slice(&self.bytes[self.key_len as usize..]),
+            create_revision: self.create_revision,
+            mod_revision: self.main,
+            version: self.version,
+            lease: self.lease,
+        })
+    }
+
+    fn overwrite(&mut self, key: &[u8], head: &Head, sub: u32) {
+        (self.main, self.sub, self.key_len) = (head.main(), sub, key.len() as u32);
+        self.is_live = matches!(head, Head::Live(_));
+        if let Head::Live(kv) = head {
+            (self.create_revision, self.version, self.lease) = (kv.create_revision, kv.version, kv.lease);
+        }
+        if self.bytes.len() == key.len() + head.value().len() {
+            self.bytes[..key.len()].copy_from_slice(key);
+            self.bytes[key.len()..].copy_from_slice(head.value());
+        } else {
+            self.bytes = [key, head.value()].concat().into();
+        }
+    }
 }
 
 impl HeadCache {
@@ -144,7 +198,7 @@ impl HeadCache {
     }
 
     /// What the applier changed or found: the newest state of a key, by its change number `sub`.
-    pub fn set(&self, key: Bytes, hash: u64, head: Head, sub: u32) {
+    pub fn set(&self, key: &[u8], hash: u64, head: &Head, sub: u32) {
         let mut shard = self.shard(hash);
         shard.newest = shard.newest.max(head.main());
         shard.set(hash, key, head, sub, self.shard_bytes_max);
@@ -154,8 +208,7 @@ impl HeadCache {
     pub fn offer(&self, kv: &KeyValue, hash: u64, sub: u32, revision: Revision) {
         let mut shard = self.shard(hash);
         if shard.newest <= revision && !shard.index.contains_key(&hash) {
-            let kv = detached(kv);
-            shard.set(hash, kv.key.clone(), Head::Live(kv), sub, self.shard_bytes_max);
+            shard.set(hash, &kv.key, &Head::Live(kv.clone()), sub, self.shard_bytes_max);
         }
     }
 
@@ -205,46 +258,37 @@ impl Shard {
             return self.hints.get(hash).map_or(Known::Nothing, Known::Hint);
         };
         let slot = &mut self.slots[*at];
-        if slot.key != key {
+        if slot.key() != key {
             return Known::Nothing;
         }
         slot.used = true;
-        Known::Head(slot.head.clone())
+        Known::Head(slot.head())
     }
 
-    fn set(&mut self, hash: u64, key: Bytes, head: Head, sub: u32, bytes_max: usize) {
-        let value_bytes = if let Head::Live(kv) = &head {
-            kv.value.len()
-        } else {
-            0
-        };
-        let bytes = ENTRY_BYTES + 2 * key.len() + value_bytes;
-        let slot = Slot {
-            hash,
-            key,
-            head,
-            sub,
-            bytes,
-            used: false,
-        };
-        // Of two keys with one hash the later stands here.
+    fn set(&mut self, hash: u64, key: &[u8], head: &Head, sub: u32, bytes_max: usize) {
+        // Of two keys with one hash, the later one is kept.
         let known = self.index.get(&hash).copied();
-        self.bytes += bytes;
+        if key.len() + head.value().len() > RECORD_BYTES_MAX.min(bytes_max / 4) {
+            if let Some(at) = known {
+                self.remove(at);
+            }
+            let main = head.main();
+            return self.hints.set(hash, Hint { main, sub });
+        }
         let at = known.unwrap_or(self.slots.len());
-        match known {
-            Some(at) => {
-                self.bytes -= self.slots[at].bytes;
-                self.slots[at] = Slot { used: true, ..slot };
-            }
-            None => {
-                self.index.insert(hash, at);
-                self.slots.push(slot);
-            }
+        if known.is_none() {
+            self.index.insert(hash, at);
+            self.slots.push(Slot {
+                hash,
+                ..Slot::default()
+            });
+            self.bytes += ENTRY_BYTES;
         }
-        // One entry never takes the place of hundreds.
-        if bytes > bytes_max / 4 {
-            self.remove(at);
-        }
+        let slot = &mut self.slots[at];
+        self.bytes -= slot.memory_bytes();
+        slot.overwrite(key, head, sub);
+        slot.used = known.is_some();
+        self.bytes += slot.memory_bytes();
         while self.bytes > bytes_max {
             self.evict_one();
         }
@@ -268,12 +312,12 @@ impl Shard {
     fn remove(&mut self, at: usize) {
         let slot = self.slots.swap_remove(at);
         let hint = Hint {
-            main: slot.head.main(),
+            main: slot.main,
             sub: slot.sub,
         };
         self.hints.set(slot.hash, hint);
         self.index.remove(&slot.hash);
-        self.bytes -= slot.bytes;
+        self.bytes -= slot.memory_bytes();
         if let Some(moved) = self.slots.get(at) {
             self.index.insert(moved.hash, at);
         }
@@ -297,12 +341,8 @@ mod tests {
         Head::Live(record(key, revision, value_bytes))
     }
 
-    fn key(name: &str) -> Bytes {
-        Bytes::copy_from_slice(name.as_bytes())
-    }
-
     fn set(cache: &HeadCache, name: &str, head: Head) {
-        cache.set(key(name), hash_of(name.as_bytes()), head, 0);
+        cache.set(name.as_bytes(), hash_of(name.as_bytes()), &head, 0);
     }
 
     fn get(cache: &HeadCache, name: &str, revision: Revision) -> Known {
@@ -363,7 +403,7 @@ mod tests {
             assert!(shard.bytes <= 20_000 && shard.bytes > 15_000, "{}", shard.bytes);
             assert_eq!(
                 shard.bytes,
-                shard.slots.iter().map(|slot| slot.bytes).sum::<usize>()
+                shard.slots.iter().map(Slot::memory_bytes).sum::<usize>()
             );
             assert_eq!(shard.index.len(), shard.slots.len());
             for (at, slot) in shard.slots.iter().enumerate() {
@@ -384,7 +424,7 @@ mod tests {
     #[test]
     fn a_hint_that_was_not_kept_up_to_date_is_never_used() {
         let cache = HeadCache::new(1 << 20, 1 << 20);
-        let set = |name: &str, main| cache.set(key(name), 1, live(name, main, 1), 0);
+        let set = |name: &str, main| cache.set(name.as_bytes(), 1, &live(name, main, 1), 0);
         set("a", 5);
         cache.shard(1).remove(0);
         assert_eq!(cache.get(b"a", 1, 5), Known::Hint(Hint { main: 5, sub: 0 }));

@@ -123,7 +123,7 @@ pub struct LsmStore {
 
 /// What the store, its workers and nobody else share.
 ///
-/// Locks are taken in this order: `writer`, `tables_busy`, `structure`, the published state's, `manifest`,
+/// Locks are taken in this order: `writer`, `tables_busy`, `adopting`, `structure`, the published state's, `manifest`,
 /// `control`.
 struct Shared {
     tree: Tree,
@@ -138,6 +138,8 @@ struct Shared {
     manifest: Mutex<manifest::Stated>,
     /// Taken shared while tables are written, alone to remove what such a write has left behind.
     tables_busy: RwLock<()>,
+    /// Held while a worker reads the tree's tables and publishes them, so that older ones never replace newer ones.
+    adopting: Mutex<()>,
     control: Mutex<Control>,
     /// Something for the workers to do.
     work: Condvar,
@@ -245,6 +247,7 @@ impl LsmStore {
             structure: Mutex::new(structure),
             manifest: Mutex::new(manifest::Stated::durable(found)),
             tables_busy: RwLock::default(),
+            adopting: Mutex::default(),
             control,
             work: Condvar::new(),
             progress: Condvar::new(),
@@ -308,7 +311,7 @@ fn open_tree(
     numbers: &SequenceNumberCounter,
     signals: Arc<workers::Signals>,
 ) -> Result<Tree, Fault> {
-    use lsm_tree::config::CompressionPolicy;
+    use lsm_tree::config::{CompressionPolicy, PinningPolicy};
     let below = if options.compress {
         CompressionType::Lz4
     } else {
@@ -318,6 +321,11 @@ fn open_tree(
     let config = lsm_tree::Config::new(home.tree(), numbers.clone(), SequenceNumberCounter::default())
         .use_cache(Arc::new(Cache::with_capacity_bytes(options.cache_bytes)))
         .data_block_compression_policy(CompressionPolicy::new([CompressionType::None, below]))
+        // Below level 0, a cache miss reads one page of a table's index or filter instead of all of it.
+        .index_block_partitioning_policy(PinningPolicy::new([false, true]))
+        .filter_block_partitioning_policy(PinningPolicy::new([false, true]))
+        // No filters in the last level: the state machine looks up versions of which it knows that they exist.
+        .expect_point_read_hits(true)
         .with_compaction_filter_factory(Some(Arc::new(workers::BetweenRecords::new(
             signals,
             home.tables(),

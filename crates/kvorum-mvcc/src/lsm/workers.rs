@@ -30,6 +30,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Size of the tables that a rewriting of all makes; the tree's own choice for its last level.
 const REWRITTEN_TABLE_BYTES: u64 = 64 << 20;
 
+/// Level 0 is merged into the next level once it has this many tables. Each merge rewrites that level.
+const L0_TABLES_MERGED: u8 = 8;
+/// Each level is this many times as large as the one above it.
+const LEVEL_RATIO: f32 = 5.0;
+
 /// So many deletions that are not merged away make a read of an emptied range slow,
 pub(super) const LITTER_MIN: u64 = 10_000;
 /// and all tables are merged for them, if they are at least this part of all entries: one in so many. That bounds what is
@@ -236,7 +241,8 @@ fn flush_loop(shared: &Shared) {
 
 fn compact_loop(shared: &Shared) {
     step_back();
-    let strategy = Arc::new(Leveled::default());
+    let strategy = Leveled::default().with_l0_threshold(L0_TABLES_MERGED);
+    let strategy = Arc::new(strategy.with_level_ratio_policy(vec![LEVEL_RATIO]));
     let mut reclaim_from = Instant::now();
     loop {
         let mut control = lock(&shared.control);
@@ -409,8 +415,10 @@ impl Shared {
     /// [`Self::remove_strays`] keeps them.
     fn adopt_tables(&self) -> Result<(), Fault> {
         self.know_tables()?;
+        let _adopting = lock(&self.adopting);
+        let tables = Tables::capture(&self.tree)?;
         let mut structure = lock(&self.structure);
-        let replaced = std::mem::replace(&mut structure.tables, Tables::capture(&self.tree)?);
+        let replaced = std::mem::replace(&mut structure.tables, tables);
         self.published.reshape(structure.shape());
         drop(structure);
         // The last reference to a table removes its file.

@@ -110,17 +110,12 @@ impl<V: View> Core<V> {
         else {
             return Ok(Head::Absent);
         };
-        // It will be kept: without the block of the store that it lies in.
-        let (key, head) = match read_record(&stored, &record)?.as_ref().map(detached) {
-            Some(kv) => (kv.key.clone(), Head::Live(kv)),
-            None => (
-                Bytes::copy_from_slice(key),
-                Head::Deleted(split_data_key(&stored)?.1),
-            ),
+        // Events keep it, and must not keep the block of the store that it lies in.
+        let head = match read_record(&stored, &record)? {
+            Some(kv) => Head::Live(detached(&kv)),
+            None => Head::Deleted(split_data_key(&stored)?.1),
         };
-        self.shared
-            .cache
-            .set(key, hash, head.clone(), record_sub(&record)?);
+        self.shared.cache.set(key, hash, &head, record_sub(&record)?);
         Ok(head)
     }
 
@@ -253,7 +248,7 @@ impl<V: View> Core<V> {
             self.shared.keys.take_in(&mut self.life_changes);
         }
         let key = written.kv.key.clone();
-        self.shared.cache.set(key.clone(), hash, head.clone(), sub);
+        self.shared.cache.set(&key, hash, &head, sub);
         let before = self.pending.insert(key, head);
         assert!(
             before.is_none_or(|before| before.prev(0) != main),
@@ -319,7 +314,11 @@ impl<V: View> Core<V> {
         visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<(), StoreError> {
         let mut over = overlay.into_iter().peekable();
-        for found in LiveScan::new(&self.view, &self.gaps, range) {
+        let records: Box<dyn Iterator<Item = _>> = match self.indexed(range) {
+            Some(records) => Box::new(records.map(|kv| kv.map(Found::Known))),
+            None => Box::new(LiveScan::new(&self.view, &self.gaps, range)),
+        };
+        for found in records {
             let found = found?;
             if over.peek().is_none() {
                 if visit(found)?.is_break() {
@@ -395,9 +394,8 @@ impl<V: View> Source for Core<V> {
         self.state.live_keys
     }
 
-    /// The applier's answers are replicated, so they come from the store alone.
-    fn count(&self, _: &KeyRange, _: Option<Revision>) -> Option<u64> {
-        None
+    fn count(&self, range: &KeyRange, at: Option<Revision>) -> Option<u64> {
+        self.indexed_count(range, at.unwrap_or(self.state.revision))
     }
 
     fn point(&self, key: &Bytes, at: Option<Revision>) -> Result<Option<KeyValue>, StoreError> {

@@ -1,4 +1,4 @@
-//! Where no key lives.
+//! Where no key lives. The applier needs this only while there is no index of live keys.
 //!
 //! A range walks over the versions of deleted keys until history is compacted, and over their remains in the store until
 //! those are merged away. On the applier all writes wait for it, and etcd's clients ask for the oldest key of a queue in

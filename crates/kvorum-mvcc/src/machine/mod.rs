@@ -11,6 +11,7 @@
 mod apply;
 mod core;
 mod gaps;
+mod indexed;
 mod removal;
 mod skip;
 #[cfg(test)]

@@ -110,9 +110,7 @@ impl<V: View> Run<'_, V> {
         let mut responses = Vec::with_capacity(ops.len());
         for op in ops {
             responses.push(match op {
-                RequestOp::Range(range) => {
-                    ResponseOp::Range(answer_range(self, &range, &mut |_| usize::MAX)?)
-                }
+                RequestOp::Range(range) => ResponseOp::Range(answer_range(self, &range, &|_| usize::MAX)?),
                 RequestOp::Put(put) => {
                     let old = self.core.head(&put.key)?;
                     let (planned, response) = plan_put(put, old)?;
@@ -173,7 +171,15 @@ impl<V: View> Source for Run<'_, V> {
     }
 
     fn count(&self, range: &KeyRange, at: Option<Revision>) -> Option<u64> {
-        self.core.count(range, at)
+        let mut count = self.core.count(range, at)?;
+        for change in self
+            .planned
+            .iter()
+            .filter(|change| at.is_none() && range.contains(&change.key))
+        {
+            count = count + u64::from(change.put.is_some()) - u64::from(matches!(change.old, Head::Live(_)));
+        }
+        Some(count)
     }
 
     fn point(&self, key: &Bytes, at: Option<Revision>) -> Result<Option<KeyValue>, StoreError> {

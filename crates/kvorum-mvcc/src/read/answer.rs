@@ -8,7 +8,7 @@ use kvorum_model::{
     SortTarget,
 };
 
-use super::{ReadError, Source, check_bounds, check_revision, kv_bytes};
+use super::{ReadError, Reserve, Source, check_bounds, check_revision, kv_bytes};
 
 /// Records kept beyond twice the limit before a sorted answer is trimmed.
 const TRIM_RECORDS: usize = 1024;
@@ -17,7 +17,7 @@ const TRIM_RECORDS: usize = 1024;
 pub(crate) fn answer_range(
     source: &impl Source,
     request: &RangeRequest,
-    reserve: &mut dyn FnMut(usize) -> usize,
+    reserve: &Reserve<'_>,
 ) -> Result<RangeResponse, ReadError> {
     check_bounds(&request.range)?;
     let at = check_revision(request.revision, source.revision(), source.compacted())?;

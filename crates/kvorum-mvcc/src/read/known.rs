@@ -9,6 +9,7 @@ use crate::cache::{Head, Known, hash_of};
 use crate::keys::Packed;
 use crate::layout::{DATA, corrupt, data_key, push_data_prefix, split_data_key};
 use crate::store::{Store, StoreError, StoreIter, View};
+use crate::work;
 
 /// Keys that are taken from the index at once: few at first, as most ranges have a limit, then twice as many each time.
 const KEYS_FIRST: usize = 128;
@@ -51,6 +52,7 @@ impl<S: Store> ReadView<S> {
         let mut walk = Walk::new(self.store_view(), at);
         let (mut walked_keys, cache) = (0, &self.shared().1.cache);
         for key in keys.iter() {
+            work::step()?;
             // Records come from the cache until it lacks one. Then the walk takes over, unless it turns out to be slow.
             let found = if walked_keys == 0
                 && let Known::Head(Head::Live(kv)) = cache.get(key, hash_of(key), at)

@@ -18,6 +18,10 @@ pub(crate) use view::{Published, Shared};
 
 use crate::store::StoreError;
 
+/// Asks for memory while an answer is read. It is called with the size of the records whenever they exceed the last limit,
+/// and returns the new limit. Both are in bytes.
+pub type Reserve<'a> = dyn Fn(usize) -> usize + 'a;
+
 /// Why a read has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {

@@ -9,7 +9,9 @@ use kvorum_model::{
     Revision, TxnRequest, TxnResponse,
 };
 
-use super::{Found, ReadError, Scan, Source, answer_range, check_bounds, check_revision, holds, kv_bytes};
+use super::{
+    Found, ReadError, Reserve, Scan, Source, answer_range, check_bounds, check_revision, holds, kv_bytes,
+};
 use super::{check_revision_in_txn, newest, scan_at, takes_first};
 use crate::auth::AuthState;
 use crate::cache::{HeadCache, KeyFilter, Known, detached, hash_of};
@@ -228,15 +230,14 @@ impl<S: Store> ReadView<S> {
 
     /// As [`ReadView::range`], but gives up when the records take more than `bytes_max` in memory.
     pub fn range_within(&self, request: &RangeRequest, bytes_max: usize) -> Result<RangeResponse, ReadError> {
-        self.range_reserving(request, &mut |_| bytes_max)
+        self.range_reserving(request, &|_| bytes_max)
     }
 
-    /// As [`ReadView::range_within`], with a limit that can grow. `reserve` is called with the size of the records whenever
-    /// they exceed the limit, and returns the new limit.
+    /// As [`ReadView::range_within`], with a limit that can grow.
     pub fn range_reserving(
         &self,
         request: &RangeRequest,
-        reserve: &mut dyn FnMut(usize) -> usize,
+        reserve: &Reserve<'_>,
     ) -> Result<RangeResponse, ReadError> {
         answer_range(self, request, reserve)
     }
@@ -254,6 +255,15 @@ impl<S: Store> ReadView<S> {
 
     /// Answers a transaction that only reads ([`TxnRequest::is_read_only`]) without the log.
     pub fn txn(&self, request: &TxnRequest, bytes_max: usize) -> Result<TxnResponse, ReadError> {
+        self.txn_reserving(request, &|_| bytes_max)
+    }
+
+    /// As [`ReadView::txn`], with a limit that can grow.
+    pub fn txn_reserving(
+        &self,
+        request: &TxnRequest,
+        reserve: &Reserve<'_>,
+    ) -> Result<TxnResponse, ReadError> {
         debug_assert!(request.is_read_only());
         let mut succeeded = true;
         for compare in &request.compare {
@@ -264,17 +274,20 @@ impl<S: Store> ReadView<S> {
         } else {
             &request.failure
         };
-        let mut left = bytes_max;
+        let mut used = 0;
         let mut responses = Vec::new();
         for op in ops {
             if let RequestOp::Range(range) = op {
                 check_revision_in_txn(range.revision, self.revision(), self.compacted())?;
                 let too_large = |error| match error {
-                    ReadError::TooLarge { .. } => ReadError::TooLarge { bytes_max },
+                    ReadError::TooLarge { .. } => ReadError::TooLarge {
+                        bytes_max: reserve(used),
+                    },
                     other => other,
                 };
-                let response = self.range_within(range, left).map_err(too_large)?;
-                left = left.saturating_sub(response.kvs.iter().map(kv_bytes).sum());
+                let left = |bytes| reserve(used + bytes).saturating_sub(used);
+                let response = self.range_reserving(range, &left).map_err(too_large)?;
+                used += response.kvs.iter().map(kv_bytes).sum::<usize>();
                 responses.push(ResponseOp::Range(response));
             }
         }

@@ -68,3 +68,17 @@ fn deleted_keys_are_walked_over_once() {
     }
     assert!(oldest(&mut machine).1 < 20);
 }
+
+#[test]
+fn with_the_index_no_deleted_key_or_old_version_is_walked_over() {
+    let mut machine = open(MemStore::new());
+    machine.maintenance(0).unwrap();
+    for n in 0..3_000 {
+        apply(&mut machine, put(&format!("queue/0{n}"), "1"));
+        apply(&mut machine, put("queue/1", "1"));
+    }
+    delete(&mut machine, KeyRange::prefix(b"queue/0"));
+    let (found, walked) = oldest(&mut machine);
+    assert_eq!(found.unwrap(), "queue/1");
+    assert!(walked <= 1, "{walked}");
+}

@@ -79,3 +79,19 @@ fn a_view_is_one_state_whatever_the_cache_holds() {
         done.store(true, Ordering::Relaxed);
     });
 }
+
+#[test]
+fn cached_records_count_towards_the_bound_of_a_read() {
+    let mut machine = open_with(MemStore::new(), 1 << 20);
+    machine.maintenance(0).unwrap();
+    for n in 0..20 {
+        apply(&mut machine, put(&n.to_string(), "1"));
+    }
+    let all = RangeRequest {
+        range: KeyRange::prefix(b""),
+        ..Default::default()
+    };
+    let read = |bound| crate::walk_at_most(bound, || machine.reader().view().range(&all));
+    assert_eq!(read(20).unwrap().count, 20);
+    assert_eq!(read(19), Err(crate::StoreError::TooFar.into()));
+}
