@@ -28,6 +28,8 @@ const BUSY_INTERVAL: Micros = 1_000_000;
 pub(crate) struct Keeping {
     own: VecDeque<(Index, u128)>,
     heard: BTreeMap<Index, BTreeMap<MemberId, u128>>,
+    /// Whether digests were added since the last comparison that found no difference.
+    needs_comparison: bool,
     next_look: Micros,
     /// The newest index at which a member's digest differed from this one's, for the status.
     pub(crate) divergence: Option<(Index, MemberId)>,
@@ -36,6 +38,9 @@ pub(crate) struct Keeping {
 impl Node {
     /// This member passed agreed indexes.
     pub(crate) fn note_digests(&mut self, context: &mut Context<'_>, digests: Vec<(Index, u128)>) {
+        if digests.is_empty() {
+            return self.compare_digests(context);
+        }
         let peers: Vec<MemberId> = self
             .raft
             .latest_configuration()
@@ -48,6 +53,7 @@ impl Node {
                 context.send(peer, PeerBody::Digest { index, digest });
             }
             self.keeping.own.push_back((index, digest));
+            self.keeping.needs_comparison = true;
             if self.keeping.own.len() > DIGESTS_KEPT {
                 self.keeping.own.pop_front();
             }
@@ -72,12 +78,13 @@ impl Node {
             return;
         }
         self.keeping.heard.entry(index).or_default().insert(from, digest);
+        self.keeping.needs_comparison = true;
         self.compare_digests(context);
     }
 
     /// Members that went on with another history have other digests, and nothing is wrong with either (RS8).
     fn compare_digests(&mut self, context: &mut Context<'_>) {
-        if !self.raft.agrees_with_leader() {
+        if !self.keeping.needs_comparison || !self.raft.agrees_with_leader() {
             return;
         }
         let differs = |(index, own): &(Index, u128)| {
@@ -86,6 +93,7 @@ impl Node {
             Some((*index, *own, other, theirs))
         };
         let Some((index, own, other, theirs)) = self.keeping.own.iter().rev().find_map(differs) else {
+            self.keeping.needs_comparison = false;
             return;
         };
         self.keeping.divergence = Some((index, other));
