@@ -29,6 +29,8 @@ const SESSION_METADATA: &str = "kvorum-session";
 /// First and longest pause between attempts; each is drawn from its upper half.
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// With less time left, no new round of attempts begins. A timeout would turn "not applied" into an unknown outcome.
+const RETRY_TIME_MIN: Duration = Duration::from_millis(100);
 /// After so long without a failure, pauses begin with the first again.
 const BACKOFF_RESET: Duration = Duration::from_secs(10);
 
@@ -535,7 +537,8 @@ impl<'a> Attempts<'a> {
         if is_round_over {
             self.in_this_round = 0;
             sleep_until((now + self.backoff.next()).min(self.deadline)).await;
-            if Instant::now() >= self.deadline {
+            if Instant::now() + RETRY_TIME_MIN >= self.deadline {
+                sleep_until(self.deadline).await;
                 return Err(Error::Unavailable { message });
             }
         }

@@ -202,7 +202,7 @@ pub async fn change(core: &Core, request: AdminRequest, deadline: Instant) -> Re
     let retry_until = deadline.min(Instant::now() + LEADER_TIMEOUT);
     loop {
         let (own, leader) = (core.handle.identity().member_id, core.handle.leader());
-        let may_wait = Instant::now() + PAUSE < deadline;
+        let may_wait = may_retry(deadline);
         if leader == 0 && Instant::now() + PAUSE < retry_until {
             tokio::time::sleep(PAUSE).await;
             continue;
@@ -248,13 +248,17 @@ pub(crate) async fn at_leader(
             Ok(AdminReply::Changed(added)) => return Ok(added),
             Ok(AdminReply::Known(id)) => return Ok(Some(id)),
             Ok(AdminReply::TransferStarted) => return Ok(None),
-            Err(AdminError::Busy) if Instant::now() + PAUSE < deadline => tokio::time::sleep(PAUSE).await,
-            Err(AdminError::InUse(_)) if Instant::now() + PAUSE < silent_by => {
-                tokio::time::sleep(PAUSE).await
-            }
+            Err(AdminError::Busy) if may_retry(deadline) => tokio::time::sleep(PAUSE).await,
+            Err(AdminError::InUse(_)) if may_retry(silent_by) => tokio::time::sleep(PAUSE).await,
             Err(error) => return Err(error),
         }
     }
+}
+
+/// Whether there is time for a pause and another attempt. An attempt that times out would turn a refusal into an unknown
+/// outcome.
+fn may_retry(deadline: Instant) -> bool {
+    Instant::now() + 3 * PAUSE < deadline
 }
 
 /// Handles a membership change that another member forwarded.
