@@ -21,6 +21,8 @@ use crate::shared::access::MayWatch;
 
 /// Limit on the events in the queue to the hub, in bytes.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// While no stream is open, the thread is woken only when the events in its queue exceed this size, in bytes.
+const UNWATCHED_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of requests of one stream that the hub has not handled yet.
 const STREAM_REQUESTS_MAX: usize = 128;
 /// Maximum number of watchers on one stream.
@@ -58,6 +60,8 @@ struct Queue {
     /// The hub must read all revisions up to this one from history.
     reset_to: Option<Revision>,
     requests: Vec<(u64, Request)>,
+    /// Whether a stream was open when the thread began to wait.
+    has_streams: bool,
     asleep: bool,
     stopped: bool,
 }
@@ -112,7 +116,9 @@ impl WatchHandle {
         } else {
             queue.revisions.extend(revisions);
         }
-        self.0.signal(queue);
+        if queue.has_streams || queue.revision_bytes > UNWATCHED_BYTES_MAX {
+            self.0.signal(queue);
+        }
     }
 
     /// Reports that a snapshot of this revision has replaced the state.
@@ -344,7 +350,7 @@ impl<S: Store> WatchDriver<S> {
                 .notifications
                 .first()
                 .map(|(at, _)| at.saturating_duration_since(Instant::now()));
-            queue.asleep = true;
+            (queue.asleep, queue.has_streams) = (true, !self.outlets.is_empty());
             let wait = next.unwrap_or(Duration::from_secs(3600));
             let (woken, timeout) = self
                 .shared
@@ -359,6 +365,7 @@ impl<S: Store> WatchDriver<S> {
         }
         let stopped = queue.stopped;
         std::mem::swap(&mut *queue, into);
+        queue.revision_bytes = 0;
         (queue.stopped, queue.asleep, into.stopped) = (stopped, false, stopped);
     }
 
@@ -645,5 +652,17 @@ mod tests {
         assert_eq!(counts, (STREAM_WATCHERS_MAX, 1));
         handle.stop();
         thread.join().unwrap().unwrap();
+    }
+
+    #[test]
+    fn events_that_the_hub_has_taken_are_no_backlog() {
+        let (mut machine, handle, driver) = hub();
+        let revisions = put(&mut machine, vec![0; 1 << 20].into());
+        let mut taken = Queue::default();
+        for _ in 0..3 * (BACKLOG_BYTES_MAX >> 20) {
+            handle.publish(revisions.clone());
+            driver.receive(&mut taken, true);
+            assert_eq!((taken.revisions.drain(..).len(), taken.reset_to), (1, None));
+        }
     }
 }
