@@ -6,6 +6,7 @@
 //! once. The runtime's inputs are not limited here, because each of their sources has its own limit.
 
 use std::sync::{Condvar, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use kvorum_node::{AdminRequest, LeaseCall, Proposal, ReadRequest};
@@ -109,6 +110,8 @@ struct State<X> {
     batch: Batch<X>,
     /// Whether the receiver waits for a signal. The sender that clears this flag must send the signal.
     asleep: bool,
+    /// The task that waits in [`Mailbox::poll_take`].
+    waker: Option<Waker>,
 }
 
 impl<X> Mailbox<X> {
@@ -118,6 +121,7 @@ impl<X> Mailbox<X> {
         let state = State {
             batch: Batch::default(),
             asleep: false,
+            waker: None,
         };
         Mailbox {
             state: Mutex::new(state),
@@ -162,13 +166,29 @@ impl<X> Mailbox<X> {
         std::mem::swap(&mut state.batch, into);
     }
 
+    /// Like [`Self::take`], for a task: if the mailbox is empty, the next input wakes the task.
+    pub fn poll_take(&self, into: &mut Batch<X>, context: &mut Context<'_>) -> Poll<()> {
+        assert!(into.is_empty(), "the last batch was not processed");
+        let mut state = self.lock();
+        if state.batch.is_empty() {
+            state.waker = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        std::mem::swap(&mut state.batch, into);
+        Poll::Ready(())
+    }
+
     fn lock(&self) -> MutexGuard<'_, State<X>> {
         self.state.lock().expect("no holder of the lock panics")
     }
 
     fn signal(&self, mut state: MutexGuard<'_, State<X>>) {
         let asleep = std::mem::take(&mut state.asleep);
+        let waker = state.waker.take();
         drop(state);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
         if asleep {
             self.arrived.notify_one();
         }

@@ -21,8 +21,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc as std_mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -36,6 +37,7 @@ use crate::sockets::{self, Socket};
 use crate::traffic::Traffic;
 
 mod conversation;
+mod corked;
 mod gate;
 mod service;
 mod sniffed_stream;
@@ -152,6 +154,53 @@ pub fn listen(option: &str, address: &Address) -> Result<StdListener, String> {
 /// The task that a worker runs beside its connections.
 type Background = Pin<Box<dyn Future<Output = ()> + Send>>;
 
+/// Where a worker runs.
+enum Host {
+    /// On its own thread, beside the task that this function creates.
+    Thread(Box<dyn FnOnce() -> Background + Send>),
+    /// On an existing runtime.
+    Task(Handle),
+}
+
+impl Host {
+    /// Starts a worker. Returns its thread, if it has one.
+    fn spawn(
+        self,
+        number: usize,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<Option<thread::JoinHandle<()>>> {
+        let background = match self {
+            Host::Thread(background) => background,
+            Host::Task(runtime) => {
+                runtime.spawn(work);
+                return Ok(None);
+            }
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let worker = move || {
+            runtime.block_on(async {
+                tokio::spawn(background());
+                work.await;
+            });
+            // Does not wait for reads of the store that still run on blocking threads.
+            runtime.shutdown_background();
+        };
+        thread::Builder::new()
+            .name(format!("rpc-{number}"))
+            .spawn(worker)
+            .map(Some)
+    }
+}
+
+fn boxed(listeners: Vec<(impl Into<Socket>, impl Serve)>) -> Vec<(Socket, AnyService)> {
+    let listeners = listeners.into_iter();
+    listeners
+        .map(|(listener, service)| (listener.into(), AnyService::new(service)))
+        .collect()
+}
+
 /// A connection that was accepted and is sent to a worker.
 struct Accepted {
     stream: sockets::Accepted,
@@ -174,6 +223,7 @@ pub struct HttpServer {
     phase: watch::Sender<Phase>,
     connections_max: usize,
     workers: Vec<thread::JoinHandle<()>>,
+    /// Disconnects when all workers have ended.
     ended: std_mpsc::Receiver<()>,
 }
 
@@ -194,30 +244,40 @@ impl HttpServer {
     where
         B: Future<Output = ()> + Send + 'static,
     {
-        let listeners = listeners
-            .into_iter()
-            .map(|(listener, service)| (listener.into(), AnyService::new(service)));
-        let backgrounds = (0..workers).map(|number| {
+        let hosts = (0..workers).map(|number| {
             let background = background.clone();
-            Box::new(move || Box::pin(background(number)) as Background)
-                as Box<dyn FnOnce() -> Background + Send>
+            Host::Thread(Box::new(move || Box::pin(background(number))))
         });
-        HttpServer::start_workers(listeners.collect(), limits, backgrounds.collect(), phase)
+        HttpServer::start_workers(boxed(listeners), limits, hosts.collect(), phase)
+    }
+
+    /// Like [`HttpServer::start`], with one worker that runs as a task of `runtime`. If that runtime has one thread,
+    /// requests reach its other tasks without a context switch.
+    ///
+    /// # Errors
+    /// As [`HttpServer::start`].
+    pub fn start_on(
+        runtime: Handle,
+        listeners: Vec<(impl Into<Socket>, impl Serve)>,
+        limits: HttpLimits,
+    ) -> io::Result<HttpServer> {
+        let phase = watch::Sender::new(Phase::Serving);
+        HttpServer::start_workers(boxed(listeners), limits, vec![Host::Task(runtime)], phase)
     }
 
     fn start_workers(
         listeners: Vec<(Socket, AnyService)>,
         limits: HttpLimits,
-        backgrounds: Vec<Box<dyn FnOnce() -> Background + Send>>,
+        hosts: Vec<Host>,
         phase: watch::Sender<Phase>,
     ) -> io::Result<HttpServer> {
-        assert!(!backgrounds.is_empty(), "at least one worker is needed");
+        assert!(!hosts.is_empty(), "at least one worker is needed");
         let addresses = listeners
             .iter()
             .filter_map(|(listener, _)| listener.address().transpose())
             .collect::<Result<_, _>>()?;
         let (end, ended) = std_mpsc::channel();
-        let mut worker_handles = Vec::with_capacity(backgrounds.len());
+        let mut worker_handles = Vec::with_capacity(hosts.len());
         let traffic = Arc::<Traffic>::default();
         let mut server = HttpServer {
             addresses,
@@ -227,31 +287,21 @@ impl HttpServer {
             workers: Vec::new(),
             ended,
         };
-        for (number, background) in backgrounds.into_iter().enumerate() {
+        for (number, host) in hosts.into_iter().enumerate() {
             let (worker_handle, incoming) = mpsc::unbounded_channel();
             worker_handles.push(WorkerHandle {
                 worker_handle,
                 connections: Arc::default(),
             });
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            let (phase, end) = (server.phase.subscribe(), end.clone());
-            let traffic = traffic.clone();
-            let worker = move || {
-                runtime.block_on(async {
-                    tokio::spawn(background());
-                    work(incoming, limits, phase, traffic).await;
-                });
-                // Does not wait for reads of the store that still run on blocking threads.
-                runtime.shutdown_background();
-                let _ = end.send(());
-            };
-            server.workers.push(
-                thread::Builder::new()
-                    .name(format!("rpc-{number}"))
-                    .spawn(worker)?,
+            let (work, end) = (
+                work(incoming, limits, server.phase.subscribe(), traffic.clone()),
+                end.clone(),
             );
+            let work = async move {
+                work.await;
+                drop(end);
+            };
+            server.workers.extend(host.spawn(number, work)?);
         }
         server.open_gate(listeners, worker_handles, limits)?;
         Ok(server)
@@ -310,14 +360,7 @@ impl HttpServer {
     /// the remaining ones. Blocks.
     pub fn drain(mut self, timeout: Duration) {
         self.advance(Phase::Draining);
-        let deadline = Instant::now() + timeout;
-        let workers = self.workers.len() - 1;
-        for _ in 0..workers {
-            let rest = deadline.saturating_duration_since(Instant::now());
-            if self.ended.recv_timeout(rest).is_err() {
-                break;
-            }
-        }
+        let _ = self.ended.recv_timeout(timeout);
         self.advance(Phase::Stopped);
         self.join();
     }

@@ -89,11 +89,7 @@ impl Applier {
         loop {
             let next = match pending.take() {
                 Some(next) => next,
-                None => match work.recv_timeout(if self.defragmenting.is_empty() {
-                    IDLE
-                } else {
-                    Duration::ZERO
-                }) {
+                None => match work.recv_timeout(self.pause()) {
                     Ok(next) => next,
                     Err(RecvTimeoutError::Timeout) => {
                         self.maintain()?;
@@ -133,6 +129,16 @@ impl Applier {
             }
             self.build_wanted()?;
             self.maintain()?;
+        }
+    }
+
+    /// How long to wait for work before the next maintenance step.
+    fn pause(&self) -> Duration {
+        let is_busy = !self.defragmenting.is_empty() || self.driver.machine().is_warming_up();
+        if is_busy && !self.full {
+            Duration::ZERO
+        } else {
+            IDLE
         }
     }
 

@@ -53,10 +53,12 @@ use crate::peer_service::{self, DrainSignal, PeerService};
 use crate::peers::{PeerNet, WINDOW_BYTES};
 use crate::replica_thread::{self, Outlets};
 use crate::roster::{cluster_watcher, initial_members};
-use crate::shutdown::{Ending, thread};
+use crate::shutdown::{Ending, task, thread};
 use crate::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
 use crate::space::SpaceWatch;
 
+/// How long a stopping member waits for its threads.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a new member checks whether it has become a voter.
 const VOTE_POLL: Duration = Duration::from_millis(10);
 
@@ -77,7 +79,8 @@ pub(super) struct Member {
     stop: Arc<AtomicBool>,
     log_work: mpsc::Sender<LogWork>,
     apply_work: mpsc::Sender<ApplyWork>,
-    /// The threads of this member. The last one is the replica thread.
+    /// Disconnects when the replica has ended.
+    replica_ended: mpsc::Receiver<()>,
     threads: Vec<JoinHandle<()>>,
     /// The phase of the client ports: serving, leaving, draining or stopped.
     phase: watch::Sender<Phase>,
@@ -227,7 +230,7 @@ impl Member {
             .with_write_budget(writes.clone()),
         );
         let peer_port = (!peer_listeners.is_empty())
-            .then(|| open_peer_port(peer_listeners, peer_service.clone()))
+            .then(|| open_peer_port(runtime.clone(), peer_listeners, peer_service.clone()))
             .transpose()?;
 
         let (log_work, log_queue) = mpsc::channel();
@@ -328,11 +331,11 @@ impl Member {
                     .err()
                     .map(|error| End::Fatal(error.to_string()))
             })?,
-            thread("replica", &ending, {
-                let stop = stop.clone();
-                move || Some(replica_thread::run(node, &mailbox, &outlets, &stop))
-            })?,
         ];
+        let replica_ended = task("replica", &ending, &runtime, {
+            let stop = stop.clone();
+            async move { replica_thread::run(node, &mailbox, outlets, &stop).await }
+        });
         Ok(Member {
             handle,
             port,
@@ -345,6 +348,7 @@ impl Member {
             stop,
             log_work,
             apply_work,
+            replica_ended,
             threads,
             phase,
             peer_service,
@@ -525,15 +529,14 @@ impl Member {
         });
     }
 
-    /// Stops the threads, and waits up to 2 s for them.
+    /// Stops the threads, and waits up to [`STOP_TIMEOUT`] for them.
     pub(super) fn stop(mut self) {
         self.port.pending().close();
         self.stop.store(true, Ordering::Release);
         (self.inbox)(Input::Tick);
-        let deadline = Instant::now() + Duration::from_secs(2);
+        let deadline = Instant::now() + STOP_TIMEOUT;
         // The replica stops first, because its last effect is a write to the log.
-        let replica = self.threads.pop();
-        replica.into_iter().for_each(|thread| join_by(deadline, thread));
+        let _ = self.replica_ended.recv_timeout(STOP_TIMEOUT);
         // Sending fails if the thread has ended already.
         let _ = self.log_work.send(LogWork::Stop);
         let _ = self.apply_work.send(ApplyWork::Stop);
@@ -575,7 +578,11 @@ async fn defragmented(applier: mpsc::Sender<ApplyWork>) -> Result<(), Status> {
     published.await.map_err(|_| stopped())
 }
 
-fn open_peer_port(listeners: Vec<Socket>, service: Service<PeerService>) -> Result<HttpServer, ServeError> {
+fn open_peer_port(
+    runtime: tokio::runtime::Handle,
+    listeners: Vec<Socket>,
+    service: Service<PeerService>,
+) -> Result<HttpServer, ServeError> {
     let routes = RoutesBuilder::default()
         .service(service)
         .purpose("this is a member's peer port; clients use its client port (--listen-client)")
@@ -588,8 +595,7 @@ fn open_peer_port(listeners: Vec<Socket>, service: Service<PeerService>) -> Resu
         connection_window_bytes: WINDOW_BYTES,
         ..HttpLimits::default()
     };
-    let (phase, _) = watch::channel(Phase::Serving);
     let listeners = listeners.into_iter().map(|listener| (listener, routes.clone()));
-    HttpServer::start(listeners.collect(), limits, 1, phase, |_| std::future::pending())
+    HttpServer::start_on(runtime, listeners.collect(), limits)
         .map_err(|error| ServeError::Listen(format!("cannot start the peer port's threads: {error}")))
 }

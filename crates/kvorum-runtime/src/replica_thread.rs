@@ -1,9 +1,14 @@
-//! The replica thread. It feeds inputs into the event loop and executes its effects. It blocks only on its mailbox.
+//! Feeds inputs into the replica's event loop and executes its effects.
+//!
+//! The loop is a task on the thread that also serves the peer connections, so a message passes between the Raft core and
+//! a socket without a context switch. The log and the store have their own threads: a slow disk delays no heartbeat.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use kvorum_api::mailbox::{Batch, Mailbox};
 use kvorum_api::pending::Pending;
@@ -36,24 +41,41 @@ pub(crate) struct Outlets {
 }
 
 /// Runs the event loop until the member ends. `stop` is checked after each wake-up.
-pub(crate) fn run(mut node: Node, mailbox: &Mailbox<Input>, outlets: &Outlets, stop: &AtomicBool) -> End {
+pub(crate) async fn run(
+    mut node: Node,
+    mailbox: &Mailbox<Input>,
+    outlets: Outlets,
+    stop: &AtomicBool,
+) -> End {
     let (mut batch, mut effects) = (Batch::default(), Vec::new());
     let (mut publish_at, mut published) = (0, None);
+    let (mut timer, mut timer_at) = (pin!(tokio::time::sleep(Duration::ZERO)), 0);
     loop {
-        let (now, instant) = (clock::now(), Instant::now());
+        // Lets the peer connections send the last effects and receive more inputs, even if the mailbox is never empty.
+        tokio::task::yield_now().await;
         let wake = node.next_deadline().min(publish_at);
-        mailbox.take(&mut batch, clock::wake_at(now, wake, instant));
+        if wake < timer_at || timer.is_elapsed() {
+            timer_at = wake;
+            timer
+                .as_mut()
+                .reset(clock::wake_at(clock::now(), wake, Instant::now()).into());
+        }
+        tokio::select! {
+            biased;
+            () = poll_fn(|context| mailbox.poll_take(&mut batch, context)) => {}
+            () = &mut timer => {}
+        }
         if stop.load(Ordering::Acquire) {
             node.close(clock::now(), &mut effects);
             for effect in effects.drain(..) {
                 // The member is stopping already, so other reasons to stop do not matter.
-                let _ = carry_out(effect, outlets);
+                let _ = carry_out(effect, &outlets);
             }
             return End::Stopped;
         }
         feed(&mut node, &mut batch, &mut effects);
         for effect in effects.drain(..) {
-            if let Some(end) = carry_out(effect, outlets) {
+            if let Some(end) = carry_out(effect, &outlets) {
                 (outlets.publish)(node.status());
                 return end;
             }

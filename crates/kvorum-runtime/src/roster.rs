@@ -32,7 +32,8 @@ pub(super) fn cluster_watcher(
         if let Some(uuid) = net.learn(cluster) {
             let mut directory = directory.lock().expect("no panic while held");
             directory.identity.cluster_uuid = uuid;
-            if let Err(error) = directory.store_identity() {
+            // The replica waits for this one fsync. The peer connections move to another thread meanwhile.
+            if let Err(error) = tokio::task::block_in_place(|| directory.store_identity()) {
                 ending.report(End::Fatal(error.to_string()));
             }
         }

@@ -48,7 +48,7 @@ pub fn run(
     let audit = Audit::start(&options.audit, &options.name).map_err(StartError::other)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
-        .thread_name("peers")
+        .thread_name("replica")
         .enable_all()
         .build()
         .map_err(StartError::other)?;

@@ -1,8 +1,9 @@
 //! Ends a member. Each of its threads can do this, by reporting a reason or by a panic. Only the first report counts.
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::ending::End;
@@ -35,12 +36,30 @@ pub(super) fn thread(
     let body = move || match std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)) {
         Ok(Some(end)) => ending.report(end),
         Ok(None) => {}
-        Err(_) => ending.report(End::Fatal(format!(
-            "thread `{named}` panicked; see the message above"
-        ))),
+        Err(_) => ending.report(panicked(&named)),
     };
     std::thread::Builder::new()
         .name(name)
         .spawn(body)
         .map_err(StartError::other)
+}
+
+/// Starts a task. When it returns its reason or panics, the member ends, and the returned channel disconnects.
+pub(super) fn task(
+    name: &'static str,
+    ending: &Ending,
+    runtime: &Handle,
+    run: impl Future<Output = End> + Send + 'static,
+) -> mpsc::Receiver<()> {
+    let (ending, running) = (ending.clone(), runtime.spawn(run));
+    let (alive, ended) = mpsc::channel();
+    runtime.spawn(async move {
+        ending.report(running.await.unwrap_or_else(|_| panicked(name)));
+        drop(alive);
+    });
+    ended
+}
+
+fn panicked(name: &str) -> End {
+    End::Fatal(format!("thread `{name}` panicked; see the message above"))
 }

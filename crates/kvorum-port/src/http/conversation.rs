@@ -16,6 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::sync::{oneshot, watch};
 use tonic::body::Body;
 
+use super::corked::Corked;
 use super::service::{Answering, AnyService};
 use super::sniffed_stream::SniffedStream;
 use super::{ClientAddress, HttpLimits, LEAVE_TIMEOUT, Phase};
@@ -78,23 +79,25 @@ pub(super) async fn serve_connection(
     // The two branches are similar, but hyper's builders for HTTP/1 and HTTP/2 have no common trait.
     if is_http2 {
         sniffed.traffic = Some(traffic);
-        let io = TokioIo::new(sniffed);
+        let corked = Corked::new(sniffed);
+        let io = TokioIo::new(corked.clone());
         let mut connection = pin!(http2_builder(&limits).serve_connection(io, service));
         let leave = tokio::select! {
             biased;
-            result = connection.as_mut() => return result,
+            () = corked.drive(connection.as_mut()) => return Ok(()),
             leave = &mut leave => leave,
         };
         connection.as_mut().graceful_shutdown();
         match leave {
-            Leave::Drain => connection.await,
+            Leave::Drain => corked.drive(connection).await,
             // The shutdown has sent a GOAWAY frame, after which the client should close the connection. If it does not,
             // the server closes the connection as soon as no request is in progress.
             Leave::MakeRoom => tokio::select! {
-                result = connection => result,
-                () = still_idle(activity) => Ok(()),
+                () = corked.drive(connection) => {}
+                () = still_idle(activity) => {}
             },
         }
+        Ok(())
     } else {
         activity.note_bytes();
         sniffed.headers = Some(activity.clone());

@@ -1,0 +1,180 @@
+//! Sends the frames of many HTTP/2 responses with one system call.
+//!
+//! The HTTP/2 library writes and flushes after each DATA frame of 256 bytes or more. [`Corked`] collects these writes.
+//! [`Corked::drive`] sends them as soon as the connection has nothing more to do, so no response waits for a timer.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Once this many bytes are collected, they are sent before more are accepted.
+const BUFFER_BYTES_MAX: usize = 128 * 1024;
+/// Maximum size of the buffer that an idle connection keeps, in bytes.
+const IDLE_BYTES_MAX: usize = 4096;
+
+/// A stream that ignores flushes. All clones are the same stream, and one task uses them.
+pub(super) struct Corked<S>(Arc<Mutex<Buffered<S>>>);
+
+struct Buffered<S> {
+    stream: S,
+    buffer: Vec<u8>,
+    /// Number of bytes of `buffer` that the stream has accepted.
+    sent: usize,
+}
+
+impl<S> Clone for Corked<S> {
+    fn clone(&self) -> Self {
+        Corked(self.0.clone())
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Corked<S> {
+    pub(super) fn new(stream: S) -> Self {
+        let (buffer, sent) = (Vec::new(), 0);
+        Corked(Arc::new(Mutex::new(Buffered { stream, buffer, sent })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Buffered<S>> {
+        self.0.lock().expect("no holder of the lock panics")
+    }
+
+    /// Runs the connection that writes to this stream, and sends its output whenever it waits. Returns when the
+    /// connection has ended or the stream has failed.
+    pub(super) async fn drive(&self, mut connection: Pin<&mut impl Future>) {
+        poll_fn(|context| {
+            let polled = connection.as_mut().poll(context);
+            let mut buffered = self.lock();
+            let was_full = buffered.is_full();
+            let flushed = buffered.poll_flush(context);
+            if polled.is_ready() || matches!(flushed, Poll::Ready(Err(_))) {
+                return Poll::Ready(());
+            }
+            if was_full && !buffered.is_full() {
+                // The connection may be waiting for room in the buffer.
+                context.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Buffered<S> {
+    fn is_full(&self) -> bool {
+        self.buffer.len() >= BUFFER_BYTES_MAX
+    }
+
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.sent < self.buffer.len() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.buffer[self.sent..]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.sent += written,
+            }
+        }
+        self.buffer.clear();
+        self.sent = 0;
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_send(context))?;
+        if self.buffer.capacity() > IDLE_BYTES_MAX {
+            self.buffer = Vec::new();
+        }
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Corked<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.lock().stream).poll_read(context, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut buffered = self.lock();
+        if buffered.is_full() {
+            ready!(buffered.poll_send(context))?;
+        }
+        let buffer = &mut buffered.buffer;
+        let before = buffer.len();
+        for slice in slices {
+            let room = BUFFER_BYTES_MAX - buffer.len();
+            if buffer.len() + slice.len() > IDLE_BYTES_MAX {
+                buffer.reserve_exact(room);
+            }
+            buffer.extend_from_slice(&slice[..slice.len().min(room)]);
+        }
+        Poll::Ready(Ok(buffer.len() - before))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut buffered = self.lock();
+        ready!(buffered.poll_send(context))?;
+        Pin::new(&mut buffered.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn output_is_sent_when_the_connection_waits() {
+        let corked = Corked::new(Vec::new());
+        let connection = async {
+            for frame in [b"a", b"b"] {
+                corked.clone().write_all(frame).await.unwrap();
+                corked.clone().flush().await.unwrap();
+            }
+            assert_eq!(corked.lock().stream, b"");
+            tokio::task::yield_now().await;
+            assert_eq!(corked.lock().stream, b"ab");
+        };
+        corked.drive(pin!(connection)).await;
+    }
+
+    #[tokio::test]
+    async fn a_slow_reader_gets_all_bytes_from_a_bounded_buffer() {
+        let (near, mut far) = duplex(1000);
+        let sent: Vec<u8> = (0..3 * BUFFER_BYTES_MAX + 7).map(|n| (n % 251) as u8).collect();
+        let corked = Corked::new(near);
+        let connection = pin!(async {
+            corked.clone().write_all(&sent).await.unwrap();
+            assert!(corked.lock().buffer.capacity() <= BUFFER_BYTES_MAX);
+            corked.clone().shutdown().await.unwrap();
+        });
+        let mut received = Vec::new();
+        let ((), read) = tokio::join!(corked.drive(connection), far.read_to_end(&mut received));
+        assert!(read.is_ok() && received == sent);
+    }
+}
