@@ -10,7 +10,7 @@ pub const MEMORY_BUDGET: usize = 2 << 30;
 pub struct MemoryParts {
     /// Cache of the newest records of recently used keys.
     pub records: usize,
-    /// Positions in the store of the newest records of other keys.
+    /// Limit on the table that has the revision of each key's newest record.
     pub places: usize,
     /// Cache of the newest log entries, for replication and apply. Can become twice as large while entries wait to be
     /// applied.
@@ -20,18 +20,18 @@ pub struct MemoryParts {
 }
 
 impl ServeOptions {
-    /// Divides the memory budget. A budget above the default raises only the limit on the index of live keys, which
-    /// needs memory for each key. The other parts would gain nothing from more memory.
+    /// Divides the memory budget. A budget above the default raises only the limits of the two parts that
+    /// need memory for each key. The other parts would gain nothing from more memory.
     pub fn memory_parts(&self) -> MemoryParts {
         let share = |full: usize| {
             let budget = self.memory_budget.min(MEMORY_BUDGET) as u128;
             ((full as u128 * budget / MEMORY_BUDGET as u128) as usize).max(1 << 20)
         };
         MemoryParts {
-            records: share(32 << 20),
-            places: share(32 << 20),
-            log_tail: share(32 << 20),
-            key_index: self.memory_budget / 16 * 5,
+            records: share(48 << 20),
+            places: self.memory_budget / 16 * 3,
+            log_tail: share(8 << 20),
+            key_index: self.memory_budget / 4,
         }
     }
 }

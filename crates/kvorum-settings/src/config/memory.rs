@@ -17,11 +17,11 @@ use crate::assignment::{Assignment, Origin};
 /// The settings whose defaults scale with the memory budget, as `(name, default, minimum)`. Sizes are in bytes. The default
 /// applies when the budget is [`MEMORY_BUDGET`].
 const SHARES: [(&str, u64, u64); 5] = [
-    ("memtable-bytes", 64 << 20, 4 << 20),
-    ("cache-bytes", 128 << 20, 8 << 20),
+    ("memtable-bytes", 32 << 20, 4 << 20),
+    ("cache-bytes", 32 << 20, 8 << 20),
     ("write-bytes-max", 256 << 20, 16 << 20),
     ("range-bytes-max", 512 << 20, 32 << 20),
-    ("watch-ring-bytes", 32 << 20, 4 << 20),
+    ("watch-ring-bytes", 4 << 20, 1 << 20),
 ];
 /// The settings whose defaults grow further if the user sets a budget above [`MEMORY_BUDGET`]. More memory would not improve
 /// the others.
@@ -132,11 +132,11 @@ mod tests {
         assert_eq!(sizes(None, Some(8 << 30)), ["memory-budget=4GiB"]);
         let small = [
             "memory-budget=512MiB",
-            "memtable-bytes=16MiB",
-            "cache-bytes=32MiB",
+            "memtable-bytes=8MiB",
+            "cache-bytes=8MiB",
             "write-bytes-max=64MiB",
             "range-bytes-max=128MiB",
-            "watch-ring-bytes=8MiB",
+            "watch-ring-bytes=1MiB",
         ];
         assert_eq!(sizes(None, Some(1 << 30)), small);
         assert_eq!(sizes(Some(512 << 20), Some(8 << 30)), small);
@@ -148,10 +148,10 @@ mod tests {
                 "cache-bytes=8MiB",
                 "write-bytes-max=16MiB",
                 "range-bytes-max=32MiB",
-                "watch-ring-bytes=4MiB"
+                "watch-ring-bytes=1MiB"
             ]
         );
-        let large = ["memory-budget=8GiB", "cache-bytes=512MiB", "range-bytes-max=2GiB"];
+        let large = ["memory-budget=8GiB", "cache-bytes=128MiB", "range-bytes-max=2GiB"];
         assert_eq!(sizes(Some(8 << 30), None), large);
     }
 
