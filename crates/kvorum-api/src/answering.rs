@@ -11,6 +11,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::budget::hold;
+use crate::unary::too_large;
 
 /// The future of the HTTP response to a request.
 pub type Answering = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
@@ -89,9 +90,10 @@ fn translated(status: &Status) -> Option<Status> {
                 .split(|c: char| !c.is_ascii_digit())
                 .filter(|n| !n.is_empty())
                 .collect();
-            let (found, max) = (sizes.first().copied()?, sizes.get(1).copied()?);
-            let text = format!("grpc: received message larger than max ({found} vs. {max})");
-            Some(Status::resource_exhausted(text))
+            Some(too_large(
+                sizes.first()?.parse().ok()?,
+                sizes.get(1)?.parse().ok()?,
+            ))
         }
         Code::Internal if text.starts_with("failed to decode Protobuf message") => {
             Some(Status::invalid_argument(text))

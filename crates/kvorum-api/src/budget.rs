@@ -70,6 +70,17 @@ impl Reserved {
         taken.is_ok()
     }
 
+    /// Grows to `bytes`, or by all free bytes if there are too few. Returns the new size.
+    pub(crate) fn grow_towards(&mut self, bytes: usize) -> usize {
+        let free = Budget(self.account.clone()).free();
+        self.grow(bytes.saturating_sub(self.bytes).min(free));
+        self.bytes
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Releases all but `bytes`.
     pub fn shrink(&mut self, bytes: usize) {
         let over = self.bytes.saturating_sub(bytes);

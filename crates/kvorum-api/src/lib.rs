@@ -29,6 +29,7 @@ pub mod shared;
 pub mod streamed;
 pub mod time;
 mod tokens;
+pub mod unary;
 pub mod watching;
 pub mod write_budget;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_model::{Alarm, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse};
 use kvorum_mvcc::{
-    AuthState, ClusterState, KeyspaceHash, LeaseRecord, Page, ReadError, ReadView, Reader, SnapshotReader,
-    Store, StoreError, View,
+    AuthState, ClusterState, KeyspaceHash, LeaseRecord, Page, ReadError, ReadView, Reader, Reserve,
+    SnapshotReader, Store, StoreError, View,
 };
 use kvorum_raft::Configuration;
 
@@ -89,9 +89,29 @@ pub trait LocalState: Send + Sync {
         bytes_max: usize,
     ) -> Result<AtRevision<RangeResponse>, StateError>;
 
+    /// Like [`Self::range`], with a limit that can grow; see [`ReadView::range_reserving`].
+    fn range_reserving(
+        &self,
+        request: &RangeRequest,
+        reserve: &Reserve<'_>,
+    ) -> Result<AtRevision<RangeResponse>, StateError> {
+        self.range(request, reserve(usize::MAX))
+    }
+
+    /// Like [`Self::read_txn`], with a limit that can grow.
+    fn read_txn_reserving(
+        &self,
+        txn: &TxnRequest,
+        reserve: &Reserve<'_>,
+    ) -> Result<AtRevision<TxnResponse>, StateError> {
+        self.read_txn(txn, reserve(usize::MAX))
+    }
+
     /// The number of records that must be read to answer a request; cheap. `None` if only a walk over the store could
     /// determine this number.
-    fn records_of(&self, request: &RangeRequest) -> Option<u64>;
+    fn records_of(&self, _request: &RangeRequest) -> Option<u64> {
+        None
+    }
 
     /// Runs a transaction that only reads. Fails if the answer takes more than `bytes_max` bytes of memory.
     fn read_txn(&self, txn: &TxnRequest, bytes_max: usize) -> Result<AtRevision<TxnResponse>, StateError>;
@@ -182,6 +202,22 @@ impl<S: Store> LocalState for Reader<S> {
         bytes_max: usize,
     ) -> Result<AtRevision<RangeResponse>, StateError> {
         on_sound_view(self, |view| view.range_within(request, bytes_max))
+    }
+
+    fn range_reserving(
+        &self,
+        request: &RangeRequest,
+        reserve: &Reserve<'_>,
+    ) -> Result<AtRevision<RangeResponse>, StateError> {
+        on_sound_view(self, |view| view.range_reserving(request, reserve))
+    }
+
+    fn read_txn_reserving(
+        &self,
+        txn: &TxnRequest,
+        reserve: &Reserve<'_>,
+    ) -> Result<AtRevision<TxnResponse>, StateError> {
+        on_sound_view(self, |view| view.txn_reserving(txn, reserve))
     }
 
     fn records_of(&self, request: &RangeRequest) -> Option<u64> {

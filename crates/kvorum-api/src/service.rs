@@ -13,11 +13,12 @@ use kvorum_proto::codec::{AnyMessage, Outgoing, Received as ReceivedAs, decode};
 use prost::Message;
 use tokio_stream::{Stream, StreamExt};
 use tonic::codec::Codec;
-use tonic::server::{ClientStreamingService, Grpc, ServerStreamingService, StreamingService, UnaryService};
+use tonic::server::{ClientStreamingService, Grpc, ServerStreamingService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::answering::GrpcAnswering;
 use crate::received::Received;
+use crate::unary::{self, Encoded};
 
 /// The future of a method's response.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'a>>;
@@ -82,7 +83,17 @@ impl<S: Send + Sync + 'static> Service<S> {
         Q: Message + Default + 'static,
         A: Message + 'static,
     {
-        let handler = self.handler(call, decoded, Outgoing::new);
+        self.unary_encoded(name, call, Encoded::whole)
+    }
+
+    /// Like [`Self::unary`], with a function that encodes the answer.
+    pub fn unary_encoded<Q: Message + Default + 'static, A: 'static>(
+        self,
+        name: &'static str,
+        call: impl for<'a> Fn(&'a S, Request<Q>) -> Answer<'a, A> + Send + Sync + 'static,
+        encode: fn(A) -> Encoded,
+    ) -> Self {
+        let handler = self.handler(call, decoded, encode);
         self.plain(name, false, handler)
     }
 
@@ -97,7 +108,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         Q: Message + Default + 'static,
         A: Message + 'static,
     {
-        let handler = self.handler(call, decoded, Outgoing::new);
+        let handler = self.handler(call, decoded, Encoded::whole);
         self.plain(name, true, handler)
     }
 
@@ -157,8 +168,8 @@ impl<S: Send + Sync + 'static> Service<S> {
         })
     }
 
-    /// Converts a method to a handler for tonic. `before` converts the received request to the type that the method
-    /// expects. `after` converts the method's answer to the type that tonic encodes.
+    /// Converts a method to a handler. `before` converts the received request to the type that the method
+    /// expects. `after` converts the method's answer to the type that is sent.
     fn handler<W: 'static, Q: Send + 'static, A: 'static, O: 'static>(
         &self,
         call: impl for<'a> Fn(&'a S, Request<Q>) -> Answer<'a, A> + Send + Sync + 'static,
@@ -178,10 +189,16 @@ impl<S: Send + Sync + 'static> Service<S> {
 }
 
 impl<S> Service<S> {
-    fn plain(self, name: &'static str, is_write: bool, handler: Handler<Bytes, Outgoing>) -> Self {
+    fn plain(self, name: &'static str, is_write: bool, handler: Handler<Bytes, Encoded>) -> Self {
         self.method(name, is_write, move |request, bytes_max| {
             let handler = handler.clone();
-            Box::pin(async move { Ok(grpc(AnyMessage, bytes_max).unary(handler, request).await) })
+            Box::pin(async move {
+                let answer = match unary::receive(request, bytes_max).await {
+                    Ok(request) => (handler.0)(request),
+                    Err(status) => return Ok(status.into_http()),
+                };
+                Ok(unary::respond(answer.await))
+            })
         })
     }
 
@@ -270,15 +287,6 @@ struct Handler<Q, A>(Arc<dyn Fn(Request<Q>) -> Answer<'static, A> + Send + Sync>
 impl<Q, A> Clone for Handler<Q, A> {
     fn clone(&self) -> Self {
         Handler(self.0.clone())
-    }
-}
-
-impl UnaryService<Bytes> for Handler<Bytes, Outgoing> {
-    type Response = Outgoing;
-    type Future = Answer<'static, Outgoing>;
-
-    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        (self.0)(request)
     }
 }
 

@@ -17,6 +17,7 @@ mod health;
 mod kvorum_v1;
 mod lock;
 mod maintenance;
+mod range_encoding;
 mod snapshot;
 pub mod table;
 

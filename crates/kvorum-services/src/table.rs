@@ -14,7 +14,7 @@ use kvorum_proto::v3lockpb::lock_server::Lock;
 
 use crate::{
     AuthService, ClusterService, ElectionService, EtcdKv, EtcdLease, EtcdWatch, HealthService, KvorumService,
-    LockService, MaintenanceService,
+    LockService, MaintenanceService, range_encoding,
 };
 use kvorum_api::routes::RoutesBuilder;
 use kvorum_api::service::Service;
@@ -41,7 +41,7 @@ pub fn add(builder: RoutesBuilder, core: &Core, watch: &WatchHandle) -> RoutesBu
 
 fn kv(kv: EtcdKv) -> Service<EtcdKv> {
     Service::new("etcdserverpb.KV", kv)
-        .unary("Range", |kv, request| kv.range(request))
+        .unary_encoded("Range", |kv, request| kv.range(request), range_encoding::encode)
         .stream("RangeStream", |kv, request| kv.range_stream(request))
         .write("Put", |kv, request| kv.put(request))
         .write("DeleteRange", |kv, request| kv.delete_range(request))

@@ -22,6 +22,7 @@ mod joining;
 mod journey;
 mod kill_cycles;
 mod leases;
+mod lists;
 mod load;
 mod moving;
 mod one_member;

@@ -1,13 +1,14 @@
 //! Reads the local state for asynchronous tasks. Short reads run on the thread of the task, long ones on a thread that
 //! may block. Large answers reserve memory in a [`Budget`].
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{
     KeyRange, KeyValue, RangeRequest, RangeResponse, ResponseOp, Revision, TxnRequest, TxnResponse,
 };
-use kvorum_mvcc::{LeaseRecord, Page, StoreError, walk_at_most};
+use kvorum_mvcc::{LeaseRecord, Page, Reserve, StoreError, walk_at_most};
 use tonic::Status;
 
 pub use crate::blocking::blocking;
@@ -55,7 +56,8 @@ impl Reads {
             false => state.records_of(&request).unwrap_or(state.facts().keys),
         };
         let may_be_short = records <= SHORT_WALK_KEYS;
-        let read = move |state: &dyn LocalState, bytes_max| state.range(&request, bytes_max);
+        let read =
+            move |state: &dyn LocalState, reserve: &Reserve<'_>| state.range_reserving(&request, reserve);
         self.within_budget(state, may_be_short, read, range_bytes).await
     }
 
@@ -63,7 +65,8 @@ impl Reads {
     pub(super) async fn txn_within_budget(&self, txn: TxnRequest) -> Result<Answered<TxnResponse>, Status> {
         let state = self.handle.state().clone();
         let may_be_short = state.facts().keys <= SHORT_WALK_KEYS || touches_only_points(&txn);
-        let read = move |state: &dyn LocalState, bytes_max| state.read_txn(&txn, bytes_max);
+        let read =
+            move |state: &dyn LocalState, reserve: &Reserve<'_>| state.read_txn_reserving(&txn, reserve);
         self.within_budget(state, may_be_short, read, txn_bytes).await
     }
 
@@ -114,40 +117,27 @@ impl Reads {
         &self,
         state: Arc<dyn LocalState>,
         may_be_short: bool,
-        read: impl Fn(&dyn LocalState, usize) -> Result<AtRevision<T>, StateError> + Send + 'static,
+        read: impl Fn(&dyn LocalState, &Reserve<'_>) -> Result<AtRevision<T>, StateError> + Send + 'static,
         bytes_of: fn(&T) -> usize,
     ) -> Result<Answered<T>, Status> {
-        if may_be_short && let Some(result) = if_short(|| read(&*state, SMALL_ANSWER_BYTES)) {
+        if may_be_short && let Some(result) = if_short(|| read(&*state, &|_| SMALL_ANSWER_BYTES)) {
             return result
                 .map(|seen| Answered { seen, held: None })
                 .map_err(state_status);
         }
         let budget = self.budget.clone();
         let read_large = move || {
-            match read(&*state, SMALL_ANSWER_BYTES) {
-                Err(StateError::TooLarge) => {}
-                result => return result.map(|seen| Answered { seen, held: None }),
-            }
-            let mut allowed = SMALL_ANSWER_BYTES;
-            loop {
-                // Each attempt reads from the start again. Its limit is four times the previous one, or all free bytes
-                // of the budget if these are fewer.
-                let next = allowed.saturating_mul(4).min(budget.free());
-                let reserved = (next > allowed).then(|| budget.reserve(next)).flatten();
-                let mut reserved = reserved.ok_or(StateError::TooLarge)?;
-                allowed = next;
-                match read(&*state, allowed) {
-                    Err(StateError::TooLarge) => {}
-                    Ok(seen) => {
-                        reserved.shrink(bytes_of(&seen.answer));
-                        return Ok(Answered {
-                            seen,
-                            held: Some(Held::new(reserved)),
-                        });
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
+            let reserved = RefCell::new(budget.nothing());
+            let seen = read(&*state, &|bytes| match bytes {
+                ..=SMALL_ANSWER_BYTES => SMALL_ANSWER_BYTES,
+                _ => reserved
+                    .borrow_mut()
+                    .grow_towards(bytes.saturating_add(SMALL_ANSWER_BYTES)),
+            })?;
+            let mut reserved = reserved.into_inner();
+            reserved.shrink(bytes_of(&seen.answer));
+            let held = (reserved.bytes() > 0).then(|| Held::new(reserved));
+            Ok(Answered { seen, held })
         };
         blocking(read_large).await?.map_err(state_status)
     }

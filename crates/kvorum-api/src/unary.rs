@@ -1,0 +1,221 @@
+//! gRPC's framing for calls with one request and one response.
+//!
+//! tonic treats such a call as two streams, each with a buffer of its own, and encodes the whole response before it sends
+//! the first byte. Here a request that arrives in one frame is not copied, and a large response is encoded in pieces
+//! while the client reads it.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes, BytesMut};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue};
+use http_body::{Body as HttpBody, Frame};
+use http_body_util::BodyExt;
+use prost::Message;
+use tonic::body::Body;
+use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue};
+use tonic::{Request, Response, Status};
+
+use crate::received::Received;
+
+/// Each message begins with a compression flag of one byte and its length in four.
+const PREFIX_BYTES: usize = 5;
+/// gRPC's default limit on a received message, in bytes.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// Reads the only message of a request.
+pub(crate) async fn receive(
+    request: http::Request<Received>,
+    bytes_max: Option<usize>,
+) -> Result<Request<Bytes>, Status> {
+    let (head, mut body) = request.into_parts();
+    refuse_compression(&head.headers)?;
+    let (mut received, mut is_complete) = (Bytes::new(), false);
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame.map_err(Status::from_error)?.into_data() else {
+            continue;
+        };
+        if received.is_empty() {
+            received = data;
+        } else {
+            let mut joined = BytesMut::from(received);
+            joined.extend_from_slice(&data);
+            received = joined.freeze();
+        }
+        is_complete = is_whole_message(&received, bytes_max.unwrap_or(MESSAGE_BYTES_MAX))?;
+    }
+    if !is_complete {
+        return Err(Status::internal(
+            "grpc: the request ends before its message is complete",
+        ));
+    }
+    received.advance(PREFIX_BYTES);
+    Ok(Request::from_parts(
+        MetadataMap::from_headers(head.headers),
+        head.extensions,
+        received,
+    ))
+}
+
+fn refuse_compression(headers: &HeaderMap) -> Result<(), Status> {
+    let Some(encoding) = headers
+        .get("grpc-encoding")
+        .filter(|encoding| *encoding != "identity")
+    else {
+        return Ok(());
+    };
+    let mut status = Status::unimplemented(format!("grpc: compression with {encoding:?} is not supported"));
+    status
+        .metadata_mut()
+        .insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
+    Err(status)
+}
+
+/// Whether the bytes are exactly one message. Fails as soon as more bytes cannot make them one.
+fn is_whole_message(received: &[u8], bytes_max: usize) -> Result<bool, Status> {
+    let Some(([flag, length @ ..], message)) = received.split_first_chunk::<PREFIX_BYTES>() else {
+        return Ok(false);
+    };
+    let length = u32::from_be_bytes(*length) as usize;
+    if *flag != 0 {
+        Err(Status::internal(
+            "grpc: the message is compressed, but the request has no grpc-encoding",
+        ))
+    } else if length > bytes_max {
+        Err(too_large(length, bytes_max))
+    } else if message.len() > length {
+        Err(Status::internal("grpc: this method takes only one message"))
+    } else {
+        Ok(message.len() == length)
+    }
+}
+
+/// grpc-go's error for a message above the limit.
+pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({bytes} vs. {bytes_max})"
+    ))
+}
+
+/// Converts the result of a method to an HTTP response.
+pub(crate) fn respond(result: Result<Response<Encoded>, Status>) -> http::Response<Body> {
+    let (metadata, mut encoded, extensions) = match result {
+        Ok(response) => response.into_parts(),
+        Err(status) => return status.into_http(),
+    };
+    let Ok(length) = u32::try_from(encoded.length) else {
+        return Status::resource_exhausted("grpc: the response is larger than 4 GiB").into_http();
+    };
+    encoded.first[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+    let mut response = http::Response::new(Body::new(encoded));
+    *response.headers_mut() = metadata.into_headers();
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    *response.extensions_mut() = extensions;
+    response
+}
+
+/// The body of a successful response: its message, then the trailers.
+pub struct Encoded {
+    /// Size of the whole message, in bytes.
+    length: usize,
+    /// The prefix and the first bytes of the message. Empty once they are sent.
+    first: Vec<u8>,
+    /// The other bytes. `None` once the trailers are sent.
+    rest: Option<Box<dyn Iterator<Item = Vec<u8>> + Send>>,
+}
+
+impl Encoded {
+    /// Encodes a message at once.
+    pub fn whole(message: impl Message) -> Self {
+        let mut encoded = Encoded::in_pieces(message.encoded_len(), std::iter::empty());
+        encoded.first.reserve_exact(encoded.length);
+        message.encode_raw(&mut encoded.first);
+        encoded
+    }
+
+    /// A message of `length` bytes. Each piece is requested when the connection has room for it.
+    pub fn in_pieces(length: usize, pieces: impl Iterator<Item = Vec<u8>> + Send + 'static) -> Self {
+        Encoded {
+            length,
+            first: vec![0; PREFIX_BYTES],
+            rest: Some(Box::new(pieces)),
+        }
+    }
+}
+
+impl HttpBody for Encoded {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let first = std::mem::take(&mut self.first);
+        let piece = match &mut self.rest {
+            None => return Poll::Ready(None),
+            Some(rest) if first.is_empty() => rest.next(),
+            Some(_) => Some(first),
+        };
+        Poll::Ready(Some(Ok(match piece {
+            Some(piece) => Frame::data(piece.into()),
+            None => {
+                self.rest = None;
+                let mut trailers = HeaderMap::with_capacity(1);
+                trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+                Frame::trailers(trailers)
+            }
+        })))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.rest.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    async fn received(body: &'static [u8], frame_bytes: usize, encoding: &str) -> Result<Bytes, Code> {
+        let frames = body
+            .chunks(frame_bytes)
+            .map(|data| Ok::<_, Status>(Frame::data(Bytes::from(data))));
+        let body = Body::new(http_body_util::StreamBody::new(tokio_stream::iter(frames)));
+        let request = http::Request::builder().header("grpc-encoding", encoding);
+        let result = receive(request.body(Received::Within(body)).unwrap(), Some(3)).await;
+        result.map(Request::into_inner).map_err(|status| status.code())
+    }
+
+    #[tokio::test]
+    async fn a_request_is_one_whole_message_in_frames_of_any_size() {
+        let cases: [(&[u8], Result<&str, Code>); 9] = [
+            (b"\0\0\0\0\0", Ok("")),
+            (b"\0\0\0\0\x03abc", Ok("abc")),
+            (b"\0\0\0\0\x04abcd", Err(Code::ResourceExhausted)),
+            (b"\0\xff\xff\xff\xff", Err(Code::ResourceExhausted)),
+            (b"", Err(Code::Internal)),
+            (b"\0\0\0", Err(Code::Internal)),
+            (b"\0\0\0\0\x03ab", Err(Code::Internal)),
+            (b"\x01\0\0\0\x01a", Err(Code::Internal)),
+            (b"\0\0\0\0\x01a\0\0\0\0\0", Err(Code::Internal)),
+        ];
+        for (body, expected) in cases {
+            for frame_bytes in 1..12 {
+                let expected = expected.map(Bytes::from);
+                assert_eq!(
+                    received(body, frame_bytes, "identity").await,
+                    expected,
+                    "{body:?}"
+                );
+            }
+        }
+        assert_eq!(
+            received(b"\x01\0\0\0\0", 5, "gzip").await,
+            Err(Code::Unimplemented)
+        );
+    }
+}
