@@ -15,6 +15,8 @@ class Row(NamedTuple):
     by_latency: bool = False
     # Calls in flight. `None`: as `--in-flight` says.
     in_flight: int | None = None
+    # Whether its keys are one byte longer than those of the suite, so that they do not exist yet.
+    has_new_keys: bool = False
 
 
 class Suite(NamedTuple):
@@ -108,6 +110,6 @@ SUITES = [
         versions=1,
         restarts=True,
         against="empty",
-        rows=[Row("puts of random keys", "put", "put")],
+        rows=[Row("puts of new keys", "put", "put", has_new_keys=True), Row("puts of existing keys", "put", "put")],
     ),
 ]

@@ -2,6 +2,7 @@
 
 import statistics
 from collections.abc import Callable
+from operator import itemgetter
 from typing import Any
 
 from suites import Row, Suite
@@ -61,11 +62,11 @@ def tables(suite: Suite, pairs: list[Pair]) -> str:
         metric, unit = (latency_ms(row, "p50"), " ms") if row.by_latency else (rate, "/s")
         lines.append(compared(row.name, metric, unit))
     if suite.restarts:
-        lines.append(compared(RESTART, lambda result: result["seconds"], " s"))
+        lines.append(compared(RESTART, itemgetter("seconds"), " s"))
     lines += ["", *head(" / ".join(sides), "p50, ms", "p99", "p99.9", "CPU of members, µs", "of client", "memory, MiB")]
     for row in suite.rows:
         metrics: list[Metric] = [latency_ms(row, quantile) for quantile in ("p50", "p99", "p99_9")]
-        metrics += [members_cpu_us, lambda result: result["client_cpu_us_per_op"], largest_rss_mib]
+        metrics += [members_cpu_us, itemgetter("client_cpu_us_per_op"), largest_rss_mib]
         lines.append(line(row.name, *(" / ".join(medians(row.name, metric)) for metric in metrics)))
     if pairs[0]["kvorum"].get("puts", {}).get("written"):
         written = medians("puts", lambda result: result["written"] / result["committed"])

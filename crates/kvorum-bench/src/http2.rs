@@ -143,6 +143,8 @@ pub struct Connection<C> {
     /// An incomplete header block: its stream, its flags, and the bytes received so far.
     headers: Option<(u32, u8, Vec<u8>)>,
     going_away: bool,
+    /// The buffer of the last response. The next call reuses it.
+    spare: Vec<u8>,
 }
 
 fn broken(what: impl Into<String>) -> io::Error {
@@ -197,6 +199,7 @@ impl<C> Connection<C> {
             received: 0,
             headers: None,
             going_away: false,
+            spare: Vec::new(),
         };
         let out = &mut connection.out;
         out.extend_from_slice(PREFACE);
@@ -294,7 +297,7 @@ impl<C> Connection<C> {
             received: 0,
             unsent: VecDeque::new(),
             window: self.stream_window,
-            partial: Vec::new(),
+            partial: std::mem::take(&mut self.spare),
             answered: false,
             status: None,
             message: Vec::new(),
@@ -576,6 +579,8 @@ impl<C> Connection<C> {
             None if !stream.http_status => Err("the server returned an HTTP error".to_owned()),
             None => Err("the stream ended without a status".to_owned()),
         };
+        self.spare = stream.partial;
+        self.spare.clear();
         handler.end(stream.call, outcome);
     }
 
