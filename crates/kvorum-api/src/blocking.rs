@@ -3,7 +3,7 @@
 use tokio::sync::oneshot;
 use tonic::Status;
 
-/// Runs `work`, which may block, on a thread for blocking work.
+/// Runs `work` on tokio's blocking thread pool.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     let (done, result) = oneshot::channel();
     // Boxed, so that tokio's generic code is compiled for one type only.

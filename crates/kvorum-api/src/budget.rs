@@ -1,5 +1,5 @@
-//! A memory limit that many requests share. One budget is for large unary answers, which are complete in memory before
-//! their first byte is sent. Another one is for writes ([`crate::write_budget`]).
+//! A memory limit shared by many requests. One budget covers large unary responses, whose data is read into memory
+//! before sending begins. Another budget covers writes ([`crate::write_budget`]).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use kvorum_port::Holding;
 use tonic::body::Body;
 
-/// A limited number of bytes that requests reserve. Cheap to clone.
+/// A pool of bytes from which requests reserve memory. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Budget(Arc<Account>);
 
@@ -42,7 +42,7 @@ impl Budget {
         reserved.grow(bytes).then_some(reserved)
     }
 
-    /// A reservation of no bytes, which can grow.
+    /// An empty reservation, which can grow later.
     pub(crate) fn nothing(&self) -> Reserved {
         Reserved {
             account: self.0.clone(),
@@ -51,7 +51,7 @@ impl Budget {
     }
 }
 
-/// Bytes reserved in a [`Budget`]. Dropping this releases them.
+/// Bytes reserved in a [`Budget`], released on drop.
 #[derive(Debug)]
 pub struct Reserved {
     account: Arc<Account>,
@@ -70,7 +70,7 @@ impl Reserved {
         taken.is_ok()
     }
 
-    /// Grows to `bytes`, or by all free bytes if there are too few. Returns the new size.
+    /// Grows the reservation to `bytes`, or as far as the budget allows. Returns the new size.
     pub(crate) fn grow_towards(&mut self, bytes: usize) -> usize {
         let free = Budget(self.account.clone()).free();
         self.grow(bytes.saturating_sub(self.bytes).min(free));
@@ -81,7 +81,7 @@ impl Reserved {
         self.bytes
     }
 
-    /// Releases all but `bytes`.
+    /// Shrinks the reservation to at most `bytes`.
     pub fn shrink(&mut self, bytes: usize) {
         let over = self.bytes.saturating_sub(bytes);
         self.account.used.fetch_sub(over, Ordering::Relaxed);
@@ -95,7 +95,7 @@ impl Drop for Reserved {
     }
 }
 
-/// Carries the reservation of a response from its handler to [`hold`].
+/// A response extension that passes a memory reservation from the handler to [`hold`].
 #[derive(Clone, Debug)]
 pub struct Held {
     _reserved: Arc<Reserved>,

@@ -17,18 +17,18 @@ use crate::handle::{ReadError, ReplicaHandle, WriteError};
 pub struct Context {
     /// The deadline of the request.
     pub deadline: Instant,
-    /// The session of the request, and the request's number in it.
+    /// The client's session ID and the request's sequence number, used to deduplicate retries.
     pub session: Option<SessionRef>,
-    /// Whether to read this member's state without a read barrier. Used only by APIs whose requests have no field for
-    /// this option.
+    /// Whether to skip the read barrier and accept stale data. Used only by APIs whose request messages have no
+    /// consistency field.
     pub local: bool,
     /// Whether the request fails at once if no leader is known, instead of waiting for one.
     pub require_leader: bool,
-    /// The caller's token. Debug output does not show it.
+    /// The caller's auth token. Must not appear in debug output.
     pub token: Option<Arc<str>>,
-    /// The user in the certificate of the connection. A token takes precedence.
+    /// The user name in the client's TLS certificate. Ignored if there is a token.
     pub certified: Option<Arc<str>>,
-    /// Maximum number of operations in one list of a transaction, if the API has its own limit.
+    /// An API-specific limit on the comparisons, or the operations per branch, of a transaction.
     pub txn_ops_max: Option<usize>,
     /// The audit record of the request.
     pub audit: RequestAudit,
@@ -79,8 +79,7 @@ impl Context {
             }
         };
         let (token, audit) = (token(headers), RequestAudit::of(extensions));
-        // The permission check records the user in the audit log. Some requests end before that check, so the user is
-        // also recorded here.
+        // Record the user now, because some requests end before the permission check, which normally does so.
         let known = token.as_deref().filter(|_| audit.is_on());
         if let Some(user) = known.and_then(|token| handle.tokens().user(token)) {
             audit.user(&user, Proof::Token);
@@ -132,8 +131,8 @@ pub fn requires_leader(headers: &HeaderMap) -> bool {
         .is_some_and(|value| value.as_bytes() == b"true")
 }
 
-/// The token in the header `token`, or else in `authorization`, where `Bearer` may precede it. A value that is not text
-/// becomes an empty token, which is invalid.
+/// Reads the token from the `token` header, or else from `authorization`, and strips any `Bearer` prefix. A non-text
+/// value yields an empty token, which is invalid.
 fn token(headers: &HeaderMap) -> Option<Arc<str>> {
     let value = headers.get("token").or_else(|| headers.get("authorization"))?;
     let value = value.to_str().unwrap_or_default();

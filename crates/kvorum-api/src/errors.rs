@@ -12,7 +12,7 @@ use tonic::Status;
 pub enum WriteError {
     /// The write was refused: it is invalid, not permitted, or there is no space. It was not appended to the log.
     Refused(Error),
-    /// No leader is known. The write waited for one until its deadline, unless its caller requires a leader.
+    /// No leader is known. Returned at the deadline, or at once if the caller requires a leader.
     NoLeader,
     /// Too many requests wait on this member or on the leader.
     Overloaded,
@@ -22,14 +22,14 @@ pub enum WriteError {
     Stopped,
     /// This member stopped while the write was in progress.
     StoppedInFlight,
-    /// The write was forwarded to the leader, which was lost before it answered.
+    /// The write was forwarded to the leader, but contact or leadership was lost before the result arrived.
     LeaderLost,
     /// The deadline of the write passed.
     TimedOut,
 }
 
 impl WriteError {
-    /// The outcome of the write.
+    /// Whether the write may have been applied despite this error.
     pub fn outcome(&self) -> Outcome {
         use WriteError::*;
         match self {
@@ -90,9 +90,9 @@ pub enum ReadError {
     NoLeader,
     /// No leader confirmed the read before the deadline.
     TimedOut,
-    /// Too many reads wait.
+    /// Too many reads are waiting.
     Overloaded,
-    /// This member's disk is full, so that it cannot apply the entries that the read must see.
+    /// This member's disk is full, so the entries that the read must see cannot be applied.
     NoSpace,
     /// This member is stopping.
     Stopped,
@@ -134,7 +134,7 @@ impl From<ReadError> for Status {
     }
 }
 
-/// The error of a learner for a request that only voters serve, with etcd's text.
+/// The error that a learner returns for a request that only voters serve. The text is etcd's.
 pub fn not_by_learner() -> Status {
     Status::failed_precondition("etcdserver: rpc not supported for learner")
 }

@@ -1,12 +1,11 @@
-//! etcd's IDs of members and clusters. Tools print and compare them.
+//! Computes member and cluster IDs exactly as etcd does, because tools print and compare these IDs.
 
 use sha1::Digest;
 
 /// etcd's ID of a member: the first 8 bytes of a SHA-1, or 1 if these bytes are 0.
 ///
-/// For an initial member, the hash covers the sorted peer URLs and the cluster token. For a member that was added
-/// later, the hash covers the sorted peer URLs and the Unix time of the addition in seconds (decimal); `token` must
-/// then be empty.
+/// The hash covers the sorted peer URLs, followed by the cluster token for an initial member. For a member added later,
+/// pass an empty `token`, and the Unix time in seconds as `added_at_s` (hashed as decimal text).
 pub fn etcd_member_id(peer_urls: &[String], token: &str, added_at_s: Option<u64>) -> u64 {
     let mut urls = peer_urls.to_vec();
     urls.sort();
@@ -26,7 +25,7 @@ pub fn etcd_cluster_id(initial_members: &[u64]) -> u64 {
     first_8(&sha1::Sha1::digest(bytes))
 }
 
-/// The first 8 bytes of a hash, as a number.
+/// The first 8 bytes of a hash, as a big-endian integer.
 pub fn first_8(hash: &[u8]) -> u64 {
     u64::from_be_bytes(hash[..8].try_into().expect("a SHA has at least 20 bytes"))
 }

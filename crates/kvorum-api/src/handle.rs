@@ -32,16 +32,15 @@ pub struct Identity {
     pub cluster_id: u64,
     /// This member's ID.
     pub member_id: u64,
-    /// A number that is different at each start of this member.
+    /// Identifies this run of the member: changes at each start.
     pub boot: u64,
     /// This member's name.
     pub name: String,
-    /// The names of the initial members by ID, from this member's options. Each is used until that member publishes its
-    /// name.
+    /// The configured names of the initial members, by ID. A fallback for members that have not published a name yet.
     pub founders: BTreeMap<u64, String>,
 }
 
-/// Metrics of the store that [`LocalState`] does not provide. The applier thread publishes them.
+/// Store metrics that [`LocalState`] does not provide, published by the applier thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreMetrics {
     /// Size of the store on disk, in bytes.
@@ -59,11 +58,11 @@ pub type StoreFigures = StoreMetrics;
 pub struct HandleOptions {
     /// Number of threads that serve the client port. Each of them runs [`Pending::dispatch`] for its own shard.
     pub shards: usize,
-    /// Maximum number of requests of each kind that wait for the replica.
+    /// Maximum number of requests that wait for the replica, per request kind.
     pub requests_max: usize,
     /// Maximum size of an encoded command, in bytes.
     pub request_bytes_max: usize,
-    /// Maximum number of operations in one list of a transaction.
+    /// Maximum number of comparisons, or operations per branch, in a transaction.
     pub txn_ops_max: usize,
     /// Time limit of a request whose caller sets no shorter deadline.
     pub request_timeout: Duration,
@@ -85,28 +84,27 @@ struct Shared {
     state: Arc<dyn LocalState>,
     tokens: Tokens,
     passwords: Passwords,
-    // Copies of the parts of `node` that each request needs. They can be read without a lock.
+    // Copies of the fields of `node` that every request needs, readable without a lock.
     term: AtomicU64,
     leader: AtomicU64,
     is_learner: AtomicBool,
     key_bytes_max: AtomicU64,
-    /// The readiness of this member, and whether it is stranded: it needs a leader to become more ready, but has found
-    /// none for a long time.
+    /// `(readiness, is_stranded)`. A member is stranded if it needs a leader to catch up but has found none for a long
+    /// time.
     standing: watch::Sender<(Readiness, bool)>,
     /// Whether this member is [`Readiness::Ready`].
     is_ready: AtomicBool,
-    /// Highest index and term of the writes that this member has applied. Updated before their callers get the answers.
+    /// Highest `(index, term)` of the applied writes. Updated before the writes are answered.
     answered: (AtomicU64, AtomicU64),
 }
 
-/// The replica's end of a [`ReplicaHandle`]. The threads of the replica publish answers and status through it.
+/// The replica's end of a [`ReplicaHandle`], used to publish answers and status.
 #[derive(Clone)]
 pub struct ReplicaPort(Arc<Shared>);
 
-/// Creates a handle and the port for the replica's threads.
+/// Creates a [`ReplicaHandle`] for the services and a [`ReplicaPort`] for the replica's threads.
 ///
-/// `mailbox` transports the callers' requests to the replica. `node`, `store_metrics` and `state` are the values that the
-/// member recovered at its start.
+/// `mailbox` carries requests to the replica. `node`, `store_metrics` and `state` are the values recovered at startup.
 pub fn replica_handle<X: Send + 'static>(
     identity: Identity,
     options: HandleOptions,
@@ -142,8 +140,7 @@ impl ReplicaPort {
         &self.0.pending
     }
 
-    /// Adds and removes login tokens. `changes` come from applied entries. Must run before the callers that wrote these
-    /// entries get their answers.
+    /// Updates the login tokens with the `changes` of newly applied writes. Must run before those writes are answered.
     pub fn note_auth(&self, changes: Vec<AuthChange>) {
         if !changes.is_empty() {
             self.0.tokens.note(changes);
@@ -156,11 +153,10 @@ impl ReplicaPort {
         self.0.tokens.clear();
     }
 
-    /// Answers the callers of applied writes. Only writes that this member has received since its start have waiting
-    /// callers.
+    /// Answers the callers of applied writes. Ignores writes received by another member or before the last restart.
     pub fn complete(&self, applied: Vec<Applied>) {
         let Identity { member_id, boot, .. } = self.0.identity;
-        // The last result need not have the highest index: the result of a retried write has the index of its first
+        // The last result may not have the highest index, because a retried write reports the index of its first
         // attempt.
         let index = applied.iter().map(|applied| applied.index).max();
         let term = applied.last().map(|applied| applied.term);
@@ -220,8 +216,8 @@ impl ReplicaHandle {
         self.0.node.read().expect("no holder of the lock panics").clone()
     }
 
-    /// The last published status, corrected for newer writes: all writes that this member has answered before this call
-    /// count as committed and applied. The replica publishes its status only periodically.
+    /// Like [`Self::status`], but with indexes and term advanced to cover every write that this member has answered.
+    /// The published status can lag behind those writes.
     pub fn status_after_answers(&self) -> Arc<NodeStatus> {
         let mut status = self.status();
         let (index, term) = &self.0.answered;
@@ -289,8 +285,8 @@ impl ReplicaHandle {
         self.is_ready() || self.0.standing.borrow().0 >= wanted
     }
 
-    /// Waits until the readiness of this member is at least `wanted`. Until then, its state may be older than before
-    /// its restart, and may lack changes to users.
+    /// Waits until this member's readiness is at least `wanted`. While a restarted member catches up, its state
+    /// (including users) may be older than before the restart.
     ///
     /// # Errors
     /// The deadline passed, or no leader was found for too long.
@@ -338,14 +334,13 @@ impl ReplicaHandle {
         }
     }
 
-    /// The deadline of a request that arrives now. `wanted` is the time limit that the caller has set.
+    /// The deadline of a request that arrives now. `wanted` is the caller's timeout, capped at the configured one.
     pub fn deadline(&self, wanted: Option<Duration>) -> Instant {
         let limit = self.0.options.request_timeout;
         Instant::now() + wanted.map_or(limit, |wanted| wanted.min(limit))
     }
 
-    /// Proposes a write, and waits until this member has applied it. `caller` is `None` for a write of the cluster
-    /// itself.
+    /// Proposes a write, and waits until this member has applied it. `caller` is `None` for an internal write.
     ///
     /// # Errors
     /// If the error's [`WriteError::outcome`] is unknown, the write may have been applied. Dropping the future does not
@@ -367,7 +362,7 @@ impl ReplicaHandle {
         .await
     }
 
-    /// Like [`Self::write`], with other limits.
+    /// Like [`Self::write`], but validates the command against `limits`.
     ///
     /// # Errors
     /// As [`Self::write`].
@@ -447,7 +442,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// Renews a lease, or reads its remaining time. Both can be repeated safely.
+    /// Renews a lease, or reads its remaining TTL. Both operations are safe to retry.
     pub async fn ask_lease(
         &self,
         ask: LeaseAsk,
@@ -493,8 +488,8 @@ impl ReplicaHandle {
     }
 }
 
-/// The deadline for the replica. It is slightly before the caller's deadline, so that the replica can still report the
-/// outcome, which only the replica knows.
+/// Returns a slightly earlier deadline for the replica. The margin lets the replica report the request's outcome before
+/// the caller times out with an unknown outcome.
 fn earlier(deadline: Instant) -> Instant {
     let margin = deadline.saturating_duration_since(Instant::now()) / 10;
     deadline

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kvorum_model::Secret;
 use sha2::{Digest, Sha256};
 
-/// A join token: `ID.SECRET.CLUSTER`, the last two with 32 hexadecimal digits each.
+/// A join token: `ID.SECRET.CLUSTER`. `SECRET` and `CLUSTER` have 32 hexadecimal digits each.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     /// The ID of the token in its cluster.

@@ -32,12 +32,12 @@ use serde::de::IgnoredAny;
 
 use crate::options::{JwtOptions, SignMethod};
 
-/// Maximum number of verified tokens in the cache. Without the cache, each request would verify its token again, which
-/// takes 0.04 ms (RSA) to 1.5 ms (P-384), longer than most requests.
+/// Maximum number of cached tokens. The cache saves a signature check per request. That check takes 0.04 ms (RSA) to
+/// 1.5 ms (P-384), longer than most requests.
 const VERIFIED_MAX: usize = 16_384;
-/// How error messages name the file with the public key.
+/// Prefix of error messages about the public key file.
 const PUBLIC_KEY: &str = "auth-token: pub-key";
-/// How error messages name the file with the private key or the secret.
+/// Prefix of error messages about the private key or secret file.
 const PRIVATE_KEY: &str = "auth-token: priv-key";
 
 /// Issues and verifies JSON Web Tokens.
@@ -48,7 +48,7 @@ pub struct Jwt {
     verified: Mutex<HashMap<String, Claims>>,
 }
 
-/// The output does not contain keys or tokens.
+/// Omits keys and tokens.
 impl fmt::Debug for Jwt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Jwt")
@@ -76,12 +76,11 @@ struct Header {
     crit: Option<IgnoredAny>,
 }
 
-/// The claims of a token. `exp` and `nbf` are in seconds since 1970. As in etcd's library, 0 means that the claim is
-/// not set.
+/// The claims of a token. `exp` and `nbf` are Unix times in seconds; 0 means unset, as in etcd's JWT library.
 #[derive(Clone, Deserialize)]
 struct Claims {
     username: String,
-    /// Not an integer type, because tokens of other issuers may contain `7.0`.
+    /// A float, because other issuers may encode the revision as `7.0`.
     revision: f64,
     #[serde(default)]
     exp: f64,
@@ -93,7 +92,7 @@ impl Jwt {
     /// Reads the keys.
     ///
     /// # Errors
-    /// One line that names the file and says what to do.
+    /// The options or key files are invalid. The one-line message names the cause and the remedy.
     pub fn open(options: &JwtOptions) -> Result<Self, String> {
         options.validate().map_err(|error| error.0)?;
         Ok(Jwt {
@@ -127,7 +126,7 @@ impl Jwt {
         Ok(format!("{text}.{}", BASE64.encode(signature)))
     }
 
-    /// The user that a token names, and the auth revision of its login.
+    /// Validates a token. Returns its user and the auth revision at the time of the login.
     ///
     /// # Errors
     /// The reason why the token is invalid.
@@ -308,8 +307,8 @@ impl Key {
     }
 }
 
-/// Converts an ECDSA signature from the format of TLS to that of RFC 7518, which is two numbers of `length` bytes each.
-/// TLS uses a DER sequence of two integers. All lengths in it are below 128, so each takes one byte.
+/// Converts an ECDSA signature from a DER sequence of two integers to two numbers of `length` bytes each (RFC 7518).
+/// Each DER length is below 128 and therefore takes one byte.
 fn fixed(der: &[u8], length: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(2 * length);
     let mut rest = &der[2..];
@@ -331,8 +330,8 @@ mod tests {
 
     use super::*;
 
-    /// The directory with keys that only these tests use. Its file `tokens` contains the tokens that etcd 3.6.16 issued
-    /// with these keys, all for the user `alice` at auth revision 4.
+    /// The directory of test keys. The file `tokens` there holds tokens that etcd 3.6.16 signed with these keys, for
+    /// the user `alice` at auth revision 4.
     const KEYS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/keys");
     const NOW: Duration = Duration::from_secs(1_800_000_000);
 
@@ -438,8 +437,8 @@ mod tests {
         check("", Err("needs the claims"));
     }
 
-    /// Tokens are rejected if they have no signature, the signature of other claims, another algorithm, or an HMAC with
-    /// the public key as the secret.
+    /// Covers a missing signature, altered claims, a wrong algorithm, and an HMAC that uses the public key as its
+    /// secret.
     #[test]
     fn forged_tokens_are_invalid() {
         let jwt = jwt("RS256");

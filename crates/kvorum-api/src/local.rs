@@ -16,7 +16,7 @@ pub enum StateError {
     /// The state does not permit this read. For example, the requested revision is compacted.
     #[error(transparent)]
     Refused(#[from] Error),
-    /// The answer is larger than the limit that the reader has set.
+    /// The answer exceeds the caller's size limit.
     #[error("kvorum: the answer is too large; set `limit` in the request, or use RangeStream")]
     TooLarge,
     /// The store could not be read.
@@ -34,10 +34,10 @@ impl From<ReadError> for StateError {
     }
 }
 
-/// An answer, and the newest revision of the view that it was read from.
+/// The result of a read, with the store's revision at the time of the read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AtRevision<T> {
-    /// The newest revision of the view, even if the request reads an older one.
+    /// The store's current revision, even if the request reads an older one.
     pub revision: Revision,
     /// The answer.
     pub answer: T,
@@ -47,14 +47,14 @@ pub struct AtRevision<T> {
 #[deprecated = "use `AtRevision`"]
 pub type Seen<T> = AtRevision<T>;
 
-/// Properties of a view.
+/// Revisions, key count and apply progress of the state at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateSummary {
     /// The newest revision.
     pub revision: Revision,
     /// The last compacted revision; 0 for none. Older revisions cannot be read.
     pub compacted: Revision,
-    /// The revision of the last compaction whose discarded versions are already deleted from the store.
+    /// The revision of the last compaction that has finished deleting old versions from the store.
     pub removed: Revision,
     /// The number of live keys.
     pub keys: u64,
@@ -72,14 +72,14 @@ pub type Facts = StateSummary;
 pub trait SnapshotFrames: Send {
     /// The next frame; `None` after the last one.
     fn next_frame(&mut self) -> Result<Option<Bytes>, StoreError>;
-    /// Goes back to the first frame. The frames have the same bytes again.
+    /// Rewinds to the first frame. The next pass yields identical frames.
     fn restart(&mut self);
 }
 
 /// The state machine's state on this member. Each call reads one consistent view. Only [`LocalState::snapshot`] keeps
 /// its view open after the call. Methods that are not marked as cheap may read from the disk.
 pub trait LocalState: Send + Sync {
-    /// Properties of the newest view; cheap.
+    /// A summary of the current state; cheap.
     fn facts(&self) -> StateSummary;
 
     /// Reads a range. Fails if the answer takes more than `bytes_max` bytes of memory.
@@ -89,7 +89,7 @@ pub trait LocalState: Send + Sync {
         bytes_max: usize,
     ) -> Result<AtRevision<RangeResponse>, StateError>;
 
-    /// Like [`Self::range`], with a limit that can grow; see [`ReadView::range_reserving`].
+    /// Like [`Self::range`], but asks `reserve` for memory as the answer grows; see [`ReadView::range_reserving`].
     fn range_reserving(
         &self,
         request: &RangeRequest,
@@ -98,7 +98,7 @@ pub trait LocalState: Send + Sync {
         self.range(request, reserve(usize::MAX))
     }
 
-    /// Like [`Self::read_txn`], with a limit that can grow.
+    /// Like [`Self::read_txn`], but asks `reserve` for memory as the answer grows.
     fn read_txn_reserving(
         &self,
         txn: &TxnRequest,
@@ -107,8 +107,7 @@ pub trait LocalState: Send + Sync {
         self.read_txn(txn, reserve(usize::MAX))
     }
 
-    /// The number of records that must be read to answer a request; cheap. `None` if only a walk over the store could
-    /// determine this number.
+    /// How many records the request must read; cheap. `None` if counting them would require a scan of the store.
     fn records_of(&self, _request: &RangeRequest) -> Option<u64> {
         None
     }
@@ -137,8 +136,8 @@ pub trait LocalState: Send + Sync {
     /// Users, roles and permissions; cheap.
     fn auth(&self) -> Arc<AuthState>;
 
-    /// The configuration (voters and learners) and the records of the members, both as of the same applied entry. The
-    /// configuration is `None` until an entry has set it.
+    /// The Raft configuration and the member records, read from the same view. The configuration is `None` until the
+    /// first configuration entry is applied.
     fn membership(&self) -> (Option<Configuration>, Arc<ClusterState>);
 
     /// etcd's hash of the keyspace up to a revision (0: the newest).
@@ -151,7 +150,7 @@ pub trait LocalState: Send + Sync {
     fn snapshot(&self) -> Box<dyn SnapshotFrames>;
 }
 
-/// Runs `ask` on a new view. If the store ended that view early, tries again with another one, at most twice.
+/// Runs `ask` on a new view. If the view expires during the read, retries up to twice with a fresh view.
 fn on_view<S: Store, T>(
     reader: &Reader<S>,
     ask: impl Fn(&ReadView<S>) -> Result<T, ReadError>,

@@ -1,9 +1,10 @@
 //! The input queue of the replica's thread. It contains requests of callers and inputs of the runtime.
 //!
-//! Sending takes one short lock, and wakes the thread only if it sleeps. The thread takes all waiting inputs as one
-//! batch. So a burst of requests costs it one wake-up and one lock. While it works on a batch, new inputs collect for
-//! the next one. The number of requests is limited, and also the size of the writes; further requests are refused at
-//! once. The runtime's inputs are not limited here, because each of their sources has its own limit.
+//! Sending holds one lock briefly, and wakes the thread only if it is asleep. The thread takes all queued inputs as one
+//! batch, so a burst of requests costs one wake-up and one lock.
+//!
+//! Requests are refused at once if too many are queued, or if writes exceed their memory budget. The runtime's inputs
+//! are not limited here, because each source has its own limit.
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
@@ -25,7 +26,7 @@ pub type Lease = LeaseCall<Instant>;
 /// An administrator's request on its way to the replica.
 #[derive(Debug)]
 pub struct Admin {
-    /// The ID under which the caller waits for the answer.
+    /// The ID that matches the answer to the waiting caller.
     pub id: u64,
     /// The request.
     pub request: AdminRequest,
@@ -108,15 +109,15 @@ pub struct Mailbox<X> {
 #[derive(Debug)]
 struct State<X> {
     batch: Batch<X>,
-    /// Whether the receiver waits for a signal. The sender that clears this flag must send the signal.
+    /// Whether the receiver is waiting on `arrived`. The sender that clears this flag must wake the receiver.
     asleep: bool,
     /// The task that waits in [`Mailbox::poll_take`].
     waker: Option<Waker>,
 }
 
 impl<X> Mailbox<X> {
-    /// A mailbox for at most `requests_max` requests of each kind. Its writes reserve memory in the budget `writes`
-    /// until the log has them.
+    /// Creates a mailbox for at most `requests_max` requests of each kind. Each write reserves memory in `writes` until
+    /// it is in the log.
     pub fn new(requests_max: usize, writes: WriteBudget) -> Self {
         let state = State {
             batch: Batch::default(),
@@ -145,8 +146,7 @@ impl<X> Mailbox<X> {
         self.signal(state);
     }
 
-    /// Waits until the mailbox is not empty, or until `deadline`. Moves its whole content to `into`, which must be
-    /// empty.
+    /// Waits for input or for `deadline`, then moves all queued inputs to `into`, which must be empty.
     pub fn take(&self, into: &mut Batch<X>, deadline: Instant) {
         assert!(into.is_empty(), "the last batch was not processed");
         let mut state = self.lock();
@@ -166,7 +166,7 @@ impl<X> Mailbox<X> {
         std::mem::swap(&mut state.batch, into);
     }
 
-    /// Like [`Self::take`], for a task: if the mailbox is empty, the next input wakes the task.
+    /// The async form of [`Self::take`]. If the mailbox is empty, the next input wakes the task.
     pub fn poll_take(&self, into: &mut Batch<X>, context: &mut Context<'_>) -> Poll<()> {
         assert!(into.is_empty(), "the last batch was not processed");
         let mut state = self.lock();
@@ -321,8 +321,8 @@ mod tests {
         assert_eq!(mailbox.write(write(3)), Ok(()));
     }
 
-    /// While the log stalls, the replica keeps writes that it has taken from the mailbox. They still count towards the
-    /// limit.
+    /// While the log stalls, writes that have left the mailbox stay in the replica, so they must still count towards
+    /// the limit.
     #[test]
     fn writes_are_limited_in_bytes_until_the_replica_drops_them() {
         let writes = WriteBudget::new(10_000);

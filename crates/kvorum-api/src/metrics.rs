@@ -1,4 +1,5 @@
-//! Metrics in the text format of Prometheus. If etcd or another replaced system has the same metric, its name is used.
+//! Metrics in the Prometheus text format. A metric that also exists in etcd, or in another system that kvorum replaces,
+//! has the same name as there.
 //!
 //! No registry library is used. Counters are plain atomics in one struct, so counting on the hot path is one relaxed
 //! addition, without a look-up or a label set. Metrics of the replica and the store are read from their published
@@ -201,7 +202,7 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// The HTTP methods by which REST requests are counted. The last one stands for all other methods.
+/// Values of the `method` label of REST metrics.
 const REST_METHODS: [&str; 4] = ["GET", "POST", "DELETE", "other"];
 
 /// The former name of [`PeerMetrics`].
@@ -211,12 +212,12 @@ pub type PeerFigures = PeerMetrics;
 #[derive(Debug, Default)]
 struct MethodMetrics {
     started: Counter,
-    /// Messages received on streams of requests. Single requests are not counted here.
+    /// Messages received on request streams. Excludes methods that take a single request.
     received: Counter,
-    /// Messages sent on streams of answers. Single answers are not counted here.
+    /// Messages sent on response streams. Excludes unary responses.
     sent: Counter,
     handled: [Counter; CODES.len()],
-    /// Durations of calls: first of the failed ones, then of the successful ones.
+    /// Call durations: `[failed, successful]`.
     durations: [Histogram; 2],
 }
 
@@ -230,12 +231,13 @@ impl Default for PerMethod {
     }
 }
 
-/// If applying a batch of entries takes longer than this, it counts as slow (etcd's `--warning-apply-duration`).
+/// Threshold above which applying a batch of entries counts as slow (etcd's `--warning-apply-duration`).
 pub const SLOW_APPLY: Duration = Duration::from_millis(100);
-/// If the confirmation of a linearizable read takes longer than this, it counts as slow (etcd's `readIndexRetryTime`).
+/// Threshold above which a read barrier counts as slow (etcd's `readIndexRetryTime`).
 pub const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
 
-/// A call in progress. If it is dropped before its end, it counts as canceled: its client disconnected or gave up.
+/// Measures an RPC in progress. Dropping it without [`Call::end`], as when the client disconnects, counts the RPC as
+/// canceled.
 pub struct Call<'a> {
     metrics: &'a Metrics,
     method: Method,
@@ -255,8 +257,7 @@ impl Call<'_> {
         self.metrics.finish(self.method, self.started, code);
     }
 
-    /// Hands the call over to its stream of answers, which records the end. Dropping the call then records nothing.
-    /// Returns the start time of the call.
+    /// Returns the call's start time without recording an end. The response stream must record the end instead.
     pub(crate) fn goes_on(mut self) -> Instant {
         self.is_over = true;
         self.started
@@ -271,7 +272,7 @@ impl Drop for Call<'_> {
     }
 }
 
-/// A function that adds the metrics of another part of the process to the page.
+/// A callback that adds another component's metrics to the `/metrics` page.
 type Source = Box<dyn Fn(&mut Exposition) + Send + Sync>;
 
 /// Options of the metrics.
@@ -279,7 +280,7 @@ type Source = Box<dyn Fn(&mut Exposition) + Send + Sync>;
 pub struct Detail {
     /// Report the durations of RPCs by method (etcd's `--metrics=extensive`).
     pub rpc_durations: bool,
-    /// Unary RPCs that take longer than this are logged; zero logs none.
+    /// Unary RPCs that take longer than this are logged; zero disables the logging.
     pub slow_request: Duration,
     /// The store's size at which writes are refused, in bytes; 0 for no limit.
     pub quota_bytes: u64,
@@ -332,7 +333,7 @@ pub struct Metrics {
     pub client_requests: ClientRequests,
     /// Metrics of each peer.
     pub peers: Peers,
-    /// Current number of watchers that read from history.
+    /// Current number of watchers that lag behind and read from the store's history.
     pub slow_watchers: AtomicU64,
     /// Current number of events that are not sent yet.
     pub pending_events: AtomicU64,
@@ -348,9 +349,8 @@ pub struct Metrics {
     pub request_votes: Counter,
     /// Unix time of the last heartbeat that this member sent or received, in seconds; 0 for none.
     pub last_heartbeat: AtomicU64,
-    /// The commit index at the start of this process. `raft_committed_entries_total` is the commit index minus this
-    /// value. The commit index itself can be slightly lower after a crash, and Prometheus would take that for a counter
-    /// that restarted from zero.
+    /// The commit index at startup, subtracted from the current one to give `raft_committed_entries_total`. The raw
+    /// index can decrease slightly after a crash, which Prometheus would misread as a counter reset.
     pub committed_before: AtomicU64,
     /// Durations of REST requests, by method.
     rest: [Histogram; REST_METHODS.len()],
@@ -425,7 +425,7 @@ impl Metrics {
         }
     }
 
-    /// Counts applied commands. Commands from clients of other members count, too.
+    /// Counts applied commands, regardless of which member received them.
     pub fn note_applied(&self, applied: &[Applied]) {
         let count = |is: fn(&Reply) -> bool| {
             applied
@@ -513,8 +513,7 @@ impl Metrics {
             "RPC messages received on the server.",
         );
         for (name, metrics) in rows() {
-            // A method with a single request counts it in `started`. A method with a stream of requests counts all of
-            // them in `received`.
+            // `received` covers only request streams. Every other call has exactly one request message.
             let calls = if name.2 == "bidi_stream" {
                 0
             } else {
@@ -702,7 +701,7 @@ impl Metrics {
                 .commit
                 .saturating_sub(self.committed_before.load(Ordering::Relaxed)),
         );
-        // A leader without followers sends no heartbeats. So every leader reports the current time.
+        // A leader always reports the current time, because a leader without followers sends no heartbeats.
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let heartbeat = match (status.role, now) {
             (Role::Leader, Ok(now)) => now.as_secs(),

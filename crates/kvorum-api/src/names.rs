@@ -7,12 +7,12 @@ use kvorum_node::NodeStatus;
 use kvorum_proto::etcdserverpb::AlarmType;
 use kvorum_raft::Role;
 
-/// Converts the version `X.Y.Z` to `X.Y.0`, etcd's name of the storage format.
+/// Converts `X.Y.Z` to `X.Y.0`, the form of etcd's storage version.
 pub fn storage_version(version: &str) -> String {
     format!("{}.0", minor_version(version))
 }
 
-/// Converts the version `X.Y.Z` to `X.Y`, etcd's form of the cluster version.
+/// Converts `X.Y.Z` to `X.Y`, the form of etcd's cluster version.
 pub fn minor_version(version: &str) -> &str {
     version.rsplit_once('.').map_or(version, |(minor, _)| minor)
 }
@@ -39,8 +39,7 @@ pub fn state_name(status: &NodeStatus) -> &'static str {
     }
 }
 
-/// A member's name. If the member has not published one yet, the name of the initial member with this ID (`initial_members`),
-/// or else the ID.
+/// A member's published name. Falls back to the name in `initial_members`, then to the ID in hexadecimal.
 pub fn member_name(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, id: u64) -> String {
     name_of(status.cluster.members.get(&id), initial_members.get(&id), id)
 }

@@ -1,8 +1,8 @@
 //! Options of a member: plain data, without command line, environment or files.
 //!
-//! The binary merges defaults, a file, the environment and flags into one [`ServeOptions`]. Its error messages name the
-//! source of a value. [`ServeOptions::validate`] checks whether the values fit together, so that a program that embeds
-//! kvorum gets the same errors as the command line.
+//! The binary merges defaults, a file, the environment and flags into one [`ServeOptions`], and reports the source of
+//! an invalid value. Consistency checks are in [`ServeOptions::validate`], so a program that embeds kvorum gets the
+//! same errors as the command line.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -42,11 +42,11 @@ pub const INITIAL_MEMBERS_MAX: usize = 31;
 /// The former name of [`INITIAL_MEMBERS_MAX`].
 #[deprecated = "use `INITIAL_MEMBERS_MAX`"]
 pub const FOUNDERS_MAX: usize = INITIAL_MEMBERS_MAX;
-/// Default time limit of a request, without the time for elections (etcd's).
+/// Base of the default request timeout. As in etcd, two election timeouts are added.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lower limit of the option `election-timeout`. With a shorter timeout, scheduling delays alone would cause elections.
 pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(50);
-/// Upper limit of the option `election-timeout` (etcd's).
+/// Upper limit of the option `election-timeout`, as in etcd.
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 /// The election timeout must be at least this many heartbeat intervals (rule TM1 in `docs/raft.md`).
 pub const HEARTBEATS_PER_ELECTION_MIN: u32 = 5;
@@ -145,7 +145,7 @@ pub struct CompatOptions {
     pub key_bytes_max: usize,
     /// Maximum length of a value in requests to `/key`, in bytes.
     pub value_bytes_max: usize,
-    /// `/key` creates no further key if the store has this many. Keys that other APIs created count, too.
+    /// `/key` refuses to create keys once the store holds this many, including keys created through other APIs.
     pub keys_max: usize,
 }
 
@@ -193,22 +193,22 @@ pub struct ServeOptions {
     pub name: String,
     /// The data directory; created with mode 0700 if it is missing.
     pub data_dir: PathBuf,
-    /// The directory of the Raft log; `None`: `log` in `data_dir`. If it is set, the second copy of the Raft vote is in
-    /// `data_dir`.
+    /// The directory of the Raft log; `None`: `log` in `data_dir`. The Raft vote is stored twice; with a separate log
+    /// directory, the second copy stays in `data_dir`.
     pub log_dir: Option<PathBuf>,
     /// The directory of the store; `None`: `store` in `data_dir`.
     pub store_dir: Option<PathBuf>,
     /// Distinguishes clusters whose members have equal names.
     pub cluster_token: String,
-    /// The initial members, including this one; empty if this member creates a cluster alone. The list is used if the
-    /// data directory is empty. Its peer addresses are also used later, until the replicated list of members is known.
+    /// The initial members, including this one; empty for a one-member cluster. Used when the data directory is empty.
+    /// On later starts, supplies peer addresses until the replicated member list is available.
     pub initial_cluster: Vec<InitialMember>,
-    /// Addresses of initial members whose names are unknown. This member asks them for their names before it creates
-    /// the cluster.
+    /// Addresses of initial members that were configured without a name. Each is asked for its name before the cluster
+    /// is created.
     pub unnamed_founders: Vec<Address>,
     /// Whether this member may create a cluster if its data directory is empty.
     pub bootstrap: bool,
-    /// Client addresses of running members. If this member's data directory is empty, it joins their cluster instead of
+    /// Client addresses of an existing cluster. With an empty data directory, this member joins that cluster instead of
     /// creating one.
     pub join_through: Vec<Address>,
     /// The join token for `join_through`.
@@ -221,8 +221,8 @@ pub struct ServeOptions {
     pub serve_when_voter: bool,
     /// Delay D before this member takes part in the cluster. The actual delay is random, from [D, 2D).
     pub start_delay: Duration,
-    /// This member was added with `kvorum member add` or `kvorum member replace`. If its data directory is empty, it
-    /// asks the peers in `initial_cluster` for its ID instead of creating a cluster.
+    /// Whether this member was added with `kvorum member add` or `kvorum member replace`. With an empty data directory,
+    /// such a member gets its ID from the peers in `initial_cluster` instead of creating a cluster.
     pub join: bool,
     /// Addresses to listen on for clients. Each serves all services.
     pub listen_client: Vec<Address>,
@@ -231,8 +231,7 @@ pub struct ServeOptions {
     pub listen_client_optional: Vec<Address>,
     /// The address to listen on for peers. If it is also in `listen_client`, that port serves both.
     pub listen_peer: Address,
-    /// A DNS domain. If the host of an initial member contains no dot, it is also looked up in this domain. Empty: no
-    /// domain.
+    /// DNS search domain for initial members whose host name has no dot; empty for none.
     pub peer_domain: String,
     /// URLs to advertise to clients; empty: made from `listen_client`, see [`ServeOptions::client_urls`].
     pub advertise_client: Vec<String>,
@@ -253,10 +252,9 @@ pub struct ServeOptions {
     /// Time D after which a leader steps down if no majority answers. The actual time is random, from [D, 2D), and
     /// chosen once at the start. Zero: two election timeouts.
     pub check_quorum: Duration,
-    /// Time limit for opening a connection for votes and heartbeats. After it, the next attempt begins. Zero: four
-    /// seconds.
+    /// Connect timeout per attempt for the peer connection that carries votes and heartbeats. Zero: four seconds.
     pub vote_timeout: Duration,
-    /// A connection for log entries is reopened if the peer sends no answer on it for this time. Zero: never.
+    /// Time without a response after which the peer connection that carries log entries is reopened. Zero: never.
     pub append_timeout: Duration,
     /// Maximum number of log entries in one message to a peer.
     pub append_entries_max: usize,
@@ -265,14 +263,13 @@ pub struct ServeOptions {
     pub lease_reads: bool,
     /// The limit on the store's size.
     pub quota: Quota,
-    /// Age up to which automatic compaction keeps old revisions; zero: keeps all. This is only the initial setting of a
-    /// new cluster.
+    /// How long automatic compaction keeps old revisions; zero: forever. Used only when a cluster is created.
     pub history: Duration,
     /// Time limit of a request whose caller sets no shorter deadline. Zero: as in etcd, see
     /// [`ServeOptions::request_limit`].
     pub request_timeout: Duration,
-    /// Time for which this member waits before it creates a cluster in an empty data directory. If a member of a
-    /// running cluster connects in this time, this member joins that cluster instead. Zero: no wait.
+    /// How long this member waits before creating a cluster in an empty data directory. If a peer from an existing
+    /// cluster connects during the wait, this member joins that cluster instead. Zero: no wait.
     pub listen_before_founding: Duration,
     /// How long a stopping member still accepts requests while `/readyz` answers 503.
     pub stop_delay: Duration,
@@ -280,10 +277,10 @@ pub struct ServeOptions {
     pub drain_timeout: Duration,
     /// Maximum size of an encoded request, in bytes.
     pub request_bytes_max: usize,
-    /// Maximum length of a key, in bytes. This is only the initial setting of a new cluster.
+    /// Maximum length of a key, in bytes. Used only when a cluster is created.
     pub key_bytes_max: usize,
-    /// Maximum number of requests of each kind (writes, linearizable reads, lease renewals, administration) that wait
-    /// for the replica.
+    /// Maximum number of requests that wait for the replica. Applies separately to writes, linearizable reads, lease
+    /// renewals and admin requests.
     pub requests_max: usize,
     /// Limit on the writes that are not in the log yet, in bytes; see [`ServeOptions::write_limit`].
     pub write_bytes_max: usize,
@@ -296,8 +293,8 @@ pub struct ServeOptions {
     /// Limit on the events that wait to be sent on one watch stream, in bytes. Above the limit, the watchers of this
     /// stream read from history.
     pub watch_stream_bytes_max: usize,
-    /// Memory for caches and buffers, in bytes. It determines the sizes of those that have no option of their own
-    /// ([`ServeOptions::memory_parts`]). `kvorum-settings` also derives the default sizes of the others from it.
+    /// Memory for caches and buffers, in bytes. Sizes the caches that have no option ([`ServeOptions::memory_parts`]).
+    /// `kvorum-settings` also derives the defaults of the other cache and buffer options from this budget.
     pub memory_budget: usize,
     /// Size of the store's memtable, in bytes. A full memtable is flushed.
     pub memtable_bytes: usize,
@@ -305,7 +302,7 @@ pub struct ServeOptions {
     pub cache_bytes: usize,
     /// Limit on the log entries that the store has not flushed yet, in bytes. A restart replays at most this much.
     pub log_bytes_max: usize,
-    /// Log entries that every member skips, because applying them makes each member stop.
+    /// Log entries to skip because applying them would stop the member. Every member must skip the same entries.
     pub skip_entries: Vec<SkipEntry>,
     /// Options of the APIs of other key-value stores that kvorum replaces.
     pub surfaces: CompatOptions,
@@ -313,7 +310,7 @@ pub struct ServeOptions {
     pub etcd: EtcdOptions,
     /// Options for logins.
     pub auth: AuthOptions,
-    /// The kind of tokens for users who log in.
+    /// The kind of token issued at login.
     pub auth_token: AuthToken,
     /// The audit log.
     pub audit: AuditOptions,
@@ -438,8 +435,8 @@ impl ServeOptions {
         }
     }
 
-    /// Limit on the writes that are not in the log yet, in bytes: `write_bytes_max`, but at least the size of the two
-    /// largest possible writes.
+    /// Limit on the writes that are not in the log yet, in bytes: `write_bytes_max`, raised if necessary to fit two
+    /// writes of the maximum size.
     pub fn write_limit(&self) -> usize {
         let largest = self.request_bytes_max.saturating_add(WIRE_OVERHEAD_BYTES);
         self.write_bytes_max.max(largest.saturating_mul(2))
@@ -458,8 +455,8 @@ impl ServeOptions {
     /// The address where peers reach this member: `advertise_peer`, or else this member's address in `initial_cluster`,
     /// or else `listen_peer`.
     ///
-    /// If the address in `initial_cluster` has the same host as `listen_peer` but another port, it is ignored as a
-    /// typing error: this member does not listen on that port.
+    /// An `initial_cluster` address that differs from `listen_peer` only in the port is ignored as a typo, because this
+    /// member does not listen there.
     pub fn peer_address(&self) -> Address {
         let is_mistyped = |listed: &Address| {
             let listen = &self.listen_peer;
@@ -493,7 +490,7 @@ impl ServeOptions {
             .collect()
     }
 
-    /// Checks whether the values fit together.
+    /// Checks that the options are valid and consistent.
     ///
     /// # Errors
     /// The first invalid value, in one line that names the option and the remedy.
@@ -607,9 +604,8 @@ impl ServeOptions {
         })
     }
 
-    /// Whether `initial_cluster` names no other member. The peer address of this member may then be one that others
-    /// cannot reach, like `0.0.0.0`. Members that join later have a reachable address of it in their own
-    /// `--initial-cluster`.
+    /// Whether `initial_cluster` lists no other member. If so, the peer address may be unreachable, like `0.0.0.0`:
+    /// members that join later find this member through their own `--initial-cluster`.
     fn is_alone(&self) -> bool {
         self.initial_cluster.len() <= 1 && !self.join
     }
@@ -663,13 +659,13 @@ impl ServeOptions {
         })?;
         let is_proved = !self.peer_tls.is_on() || self.peer_tls.auto || self.etcd.identity.is_some();
         require(is_proved || !self.peer_tls.is_open_to_all(), || {
-            "peer-cert-file needs peer-trusted-ca-file, the CA certificate for the certificates of members: without it, \
-             any client that reaches the peer port could act as a member"
+            "peer-cert-file needs peer-trusted-ca-file, the CA certificate for the certificates of members: without \
+             it, any client that reaches the peer port could act as a member"
                 .into()
         })?;
         require(!(self.serve_when_voter && self.shares_peer_port()), || {
-            "with serve-when-voter, listen-peer needs a port of its own: other members must reach this member before it \
-             serves clients"
+            "with serve-when-voter, listen-peer needs a port of its own: other members must reach this member before \
+             it serves clients"
                 .into()
         })?;
         let peer = self.peer_address();
@@ -727,7 +723,7 @@ impl ServeOptions {
     }
 }
 
-/// Checks a member's name. It must fit into lists (`name=host:port,...`) and into one line of the file `identity`.
+/// Checks that a member name is usable in a `name=host:port,...` list and on one line of the `identity` file.
 pub fn check_name(option: &str, name: &str) -> Result<(), OptionsError> {
     let is_legal = !name.is_empty()
         && name.len() <= NAME_BYTES_MAX

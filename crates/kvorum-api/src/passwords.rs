@@ -23,13 +23,12 @@ const HASHES_AT_ONCE: usize = 2;
 pub struct Passwords {
     cost: u32,
     places: Arc<Semaphore>,
-    /// The hash for logins with an unknown user name. Comparing the password with this hash makes such a login take as
-    /// long as one with a known name.
+    /// A dummy hash that is verified for unknown users, so that their logins take as long as those of known users.
     nobodys: Arc<OnceLock<String>>,
 }
 
 impl Passwords {
-    /// `cost` applies to new passwords. See [`BCRYPT_COST_MIN`] for its unit.
+    /// `cost` is the bcrypt cost for new passwords: the binary logarithm of the number of rounds.
     pub fn new(cost: u32) -> Self {
         Passwords {
             cost: cost.clamp(BCRYPT_COST_MIN, BCRYPT_COST_MAX),
@@ -64,7 +63,7 @@ impl Passwords {
         Ok(Secret(hashed.map_err(failed)?.into()))
     }
 
-    /// Whether a password matches a hash; `None` stands for an unknown user. Takes the same time for every result.
+    /// Whether `password` matches `hash`. Pass `None` for an unknown user. The duration does not reveal the result.
     pub async fn verify(&self, password: String, hash: Option<Secret>) -> Result<bool, Status> {
         let (cost, nobodys) = (self.cost, self.nobodys.clone());
         self.work(move || match hash {
@@ -135,7 +134,7 @@ mod tests {
         assert_eq!(&nobodys.as_bytes()[..7], &users.0[..7]);
     }
 
-    /// A client that does not wait for the answers occupies no more threads than one that waits.
+    /// A client must not be able to occupy extra hashing threads by canceling its requests.
     #[tokio::test]
     async fn a_hash_keeps_its_place_until_it_is_done() {
         let passwords = Passwords::new(0);

@@ -1,9 +1,9 @@
 //! The table of callers that wait for the replica, and the delivery of the replica's answers to them.
 //!
-//! The table has one shard for each worker thread of the server, so that callers on different workers share nothing.
-//! The replica's threads put batches of answers into the shards' inboxes and notify each shard once. The shard's
-//! dispatcher delivers them to the callers. It runs on the same worker as they do, so it wakes them without a system
-//! call. The dispatcher also ends waits whose deadline has passed.
+//! The table has one shard per worker thread, so callers on different workers share nothing. The replica's threads put
+//! batches of answers into the shards' inboxes and notify each shard once. Each shard has a dispatcher task that
+//! delivers answers and enforces deadlines. The dispatcher runs on the callers' thread, so waking a caller needs no
+//! system call.
 //!
 //! Invariants: every registered wait ends with exactly one answer, unless the caller drops it. An answer without a
 //! waiting caller is dropped. After [`Pending::close`], no caller waits.
@@ -86,7 +86,7 @@ struct Slot {
 #[derive(Debug, Default)]
 struct Waiters {
     slots: FxHashMap<u64, Slot>,
-    /// The number of slots of each [`Kind`].
+    /// Slot count per [`Kind`].
     counts: [usize; 4],
     next: u64,
     closed: bool,
@@ -105,7 +105,7 @@ struct Shard {
     waiters: Mutex<Waiters>,
     inbox: Mutex<Vec<(u64, Answer)>>,
     bell: Notify,
-    /// Whether the dispatcher checks deadlines periodically. If it does not, a new caller must notify it.
+    /// Whether the dispatcher's deadline timer is running. If not, a new caller must wake the dispatcher.
     ticking: AtomicBool,
 }
 
@@ -113,8 +113,8 @@ struct Shard {
 #[derive(Debug)]
 pub struct Pending {
     shards: Box<[Shard]>,
-    /// Maximum number of waits of one kind in one shard. Each kind has its own limit, so that reads can still wait when
-    /// writes have reached theirs because the disk stalls.
+    /// Maximum number of waiting callers per kind and shard. Separate limits keep writes from crowding out reads when
+    /// the disk stalls.
     waits_max: usize,
 }
 
@@ -144,7 +144,7 @@ impl Pending {
         self.len() == 0
     }
 
-    /// Registers the calling task. The ID of its wait is unique in this process and never 0.
+    /// Registers the calling task for an answer. The returned [`Wait`] has a nonzero ID that is unique in this process.
     ///
     /// # Errors
     /// `full` if too many callers of this kind wait, `closed` after [`Self::close`].
@@ -188,8 +188,8 @@ impl Pending {
         })
     }
 
-    /// Answers writes with their results. `applied` must contain only writes that this member has received from its
-    /// callers since its start, because `origin.seq` is unique only within one run of one member.
+    /// Answers writes with their results. Pass only writes that this member received since its last start: `origin.seq`
+    /// is not unique across members or restarts.
     pub fn complete(&self, applied: impl IntoIterator<Item = Applied>) {
         self.deliver(
             applied
@@ -203,7 +203,7 @@ impl Pending {
         self.deliver(seqs.iter().map(|&seq| (seq, Answer::Write(Err(why.clone())))));
     }
 
-    /// Tells the callers of these reads that they can now read from a new view of the state.
+    /// Completes these read barriers, so that their callers can read the local state.
     pub fn reads_ready(&self, ids: &[u64]) {
         self.deliver(ids.iter().map(|&id| (id, Answer::Read(Ok(())))));
     }
@@ -240,8 +240,8 @@ impl Pending {
     }
 
     fn deliver(&self, answers: impl IntoIterator<Item = (u64, Answer)>) {
-        // Locks all inboxes at the same time, always in the same order. There are only as many inboxes as processors,
-        // and they are locked briefly.
+        // Lock all inboxes, always in the same order. The cost is low: there is one inbox per processor, and the locks
+        // are held briefly.
         let mut inboxes: Vec<_> = self.shards.iter().map(|shard| (shard.inbox(), false)).collect();
         for (id, answer) in answers {
             let (inbox, used) = &mut inboxes[(id % self.shards.len() as u64) as usize];
@@ -306,8 +306,8 @@ impl Shard {
         }
         let mut waiters = self.waiters();
         for (id, answer) in batch.drain(..) {
-            // Only the first answer counts. For example, a result that arrives after a timeout must not replace the
-            // timeout, even if the caller has not received it yet.
+            // The first answer wins. For example, a late result must not replace a timeout that the caller has yet to
+            // read.
             if let Some(slot) = waiters.slots.get_mut(&id).filter(|slot| slot.answer.is_none()) {
                 slot.answer = Some(answer);
                 wakers.extend(slot.waker.take());
@@ -328,7 +328,7 @@ impl Shard {
     }
 }
 
-/// The wait of one caller. Dropping this value removes the wait from the table.
+/// The future of one caller's answer. Dropping it removes the caller from the table.
 #[derive(Debug)]
 pub(crate) struct Wait<'a> {
     shard: &'a Shard,
@@ -462,7 +462,7 @@ mod tests {
         });
     }
 
-    /// Even if the maximum number of writes waits for a stalled disk, reads and lease renewals must be able to wait.
+    /// Reads and lease renewals must still be accepted when a stalled disk has filled the table with writes.
     #[test]
     fn writes_leave_room_for_everything_else() {
         with_table(1, 1, async |table| {

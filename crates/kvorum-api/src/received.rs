@@ -1,4 +1,4 @@
-//! The body of a gRPC request. All sources use the same type, so that each service is compiled only once.
+//! One body type for all gRPC requests, so that each service is compiled only once.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

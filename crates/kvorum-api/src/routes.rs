@@ -34,7 +34,7 @@ use crate::write_budget::{Arriving, WriteBudget};
 trait Grpc: Send + Sync {
     fn call(&self, request: Request<Received>) -> GrpcAnswering;
 
-    /// Whether a method writes. If it does, its errors contain the outcome of the write.
+    /// Whether `method` writes. Errors of a write method state whether the write may have been applied.
     fn is_write(&self, method: &str) -> bool;
 }
 
@@ -91,7 +91,7 @@ impl<S> GeneratedService for S where
 {
 }
 
-// Not a type alias, because variants cannot be imported through one.
+// A re-export, because enum variants cannot be imported through a type alias.
 /// The former name of [`HttpCall`].
 #[deprecated = "use `HttpCall`"]
 pub use HttpCall as Asked;
@@ -101,14 +101,13 @@ pub trait Rest: Send + Sync {
     /// Answers one request.
     fn call(&self, request: Request<Incoming>) -> Answering;
 
-    /// The method that the audit log shows for a request with this HTTP method and path; `None` if the request is not
-    /// recorded.
+    /// Identifies a request for the audit log by its HTTP method and path; `None` if the request is not audited.
     fn asked(&self, _method: &str, _path: &str) -> Option<HttpCall> {
         None
     }
 }
 
-/// Serves only some paths of another [`Rest`], and the paths below them.
+/// Restricts a [`Rest`] handler to a list of paths and their subpaths.
 pub struct Only<R> {
     inner: R,
     paths: &'static [&'static str],
@@ -130,7 +129,7 @@ impl<R: Rest> Rest for Only<R> {
         };
         match self.paths.iter().any(is_below) {
             true => self.inner.call(request),
-            // This is the text of Go's router, which etcd uses.
+            // The same text as in Go's HTTP router, which etcd uses.
             false => Box::pin(async { plain(404, "404 page not found\n") }),
         }
     }
@@ -155,7 +154,7 @@ struct Offer {
     metrics: Option<Arc<Metrics>>,
     /// The replica whose state the services read.
     replica: Option<ReplicaHandle>,
-    /// Limits the memory for writes while they arrive.
+    /// Limits the memory for write requests that are being received.
     writes: Option<WriteBudget>,
 }
 
@@ -170,9 +169,8 @@ impl Services {
             .is_some_and(|entry| entry.service.is_write(method))
     }
 
-    /// Counts a request to etcd's services, and checks whether this member can serve it, like etcd's interceptors.
-    /// Refuses the request if this member is a learner and learners do not serve the method. Also refuses it if the
-    /// caller requires a leader and none is known.
+    /// Counts and checks a request to etcd's services, as etcd's interceptors do. A learner refuses methods that only
+    /// voters serve. A member without a leader refuses callers that require one.
     fn admit(&self, entry: &Entry, method: &str, headers: &HeaderMap) -> Result<(), Status> {
         let Some(replica) = &self.0.replica else {
             return Ok(());
@@ -224,8 +222,8 @@ impl Services {
         })
     }
 
-    /// Answers a gRPC request that this member sends to itself. If the answer has a memory reservation
-    /// ([`Held`](crate::budget::Held)), it stays in the extensions, and the caller must keep it as long as the answer.
+    /// Handles an internal gRPC request. The response's extensions may contain a memory reservation
+    /// ([`Held`](crate::budget::Held)). The caller must keep that reservation while it uses the response data.
     pub fn call_within(&self, request: Request<Body>) -> GrpcAnswering {
         let (service, method) = method_of(request.uri().path());
         let found = self
@@ -266,24 +264,23 @@ pub struct Routes {
 /// The methods of etcd's services that a learner answers. `Range` and `RangeStream` requests must be serializable;
 /// their handlers check this.
 const OF_LEARNERS: [&str; 4] = ["Status", "Snapshot", "Range", "RangeStream"];
-/// Methods of etcd's services that are streams.
+/// The streaming methods of etcd's services.
 const STREAMS: [&str; 5] = ["Watch", "LeaseKeepAlive", "Snapshot", "RangeStream", "Observe"];
 /// Methods that report changes as they happen. They wait until this member has caught up completely, so that an old
 /// change does not look like a new one.
 const LIVE: [&str; 2] = ["Watch", "Observe"];
-/// The method that reports the state of a member. If the member is not ready, the call fails at once instead of
-/// waiting.
+/// The method that fails at once, instead of waiting, if this member is not ready.
 const AT_ONCE: &str = "Status";
 /// Services that answer even before this member is ready.
 const ALWAYS: [&str; 2] = ["grpc.health.v1.Health", "kvorum.v1.Peer"];
-/// The packages of etcd's services. The health service belongs to them, as in etcd.
+/// Package prefixes of the services that etcd serves, including gRPC health.
 const OF_ETCD: [&str; 4] = ["etcdserverpb.", "v3lockpb.", "v3electionpb.", "grpc.health."];
 
 #[derive(Default)]
 struct Listener {
     grpc: Services,
     rest: Option<Arc<dyn Rest>>,
-    /// A text that says what the listener serves. Clients that request something else get it in the error.
+    /// Describes what the listener serves. Included in errors for unsupported requests.
     purpose: Option<&'static str>,
     audit: Audit,
 }
@@ -294,7 +291,7 @@ pub struct RoutesBuilder {
     grpc: Offer,
     rest: Option<MakeRest>,
     purpose: Option<&'static str>,
-    /// Whether only `rest` can call the gRPC services. Clients then cannot call them on this listener.
+    /// Whether the gRPC services are hidden from clients and available only to the `rest` handler.
     without_grpc: bool,
     audit: Audit,
 }
@@ -302,8 +299,7 @@ pub struct RoutesBuilder {
 type MakeRest = Box<dyn FnOnce(Services) -> Arc<dyn Rest>>;
 
 impl RoutesBuilder {
-    /// Adds a gRPC service. The services are searched in the order in which they were added, so the most used one
-    /// should be first.
+    /// Adds a gRPC service. Lookup is a linear search, so add the busiest service first.
     pub fn service<S: Send + Sync + 'static>(mut self, service: Service<S>) -> Self {
         let table = service.into_table();
         self.grpc.entries.push(Entry {
@@ -313,8 +309,8 @@ impl RoutesBuilder {
         self
     }
 
-    /// Adds a service that tonic generated. With it, a program that embeds kvorum can serve its own services on the
-    /// same port. `writes` contains the names of the methods that write.
+    /// Adds a tonic-generated service, so that a program that embeds kvorum can serve its own API on the same port.
+    /// `writes` lists the service's write methods.
     pub fn grpc<S: GeneratedService>(mut self, service: S, writes: &'static [&'static str]) -> Self {
         self.grpc.entries.push(Entry {
             name: S::NAME,
@@ -336,7 +332,7 @@ impl RoutesBuilder {
         self
     }
 
-    /// Limits the memory for writes while they arrive.
+    /// Limits the memory for write requests that are being received.
     pub fn writes(mut self, budget: WriteBudget) -> Self {
         self.grpc.writes = Some(budget);
         self
@@ -348,8 +344,8 @@ impl RoutesBuilder {
         self
     }
 
-    /// Sets the handler of all requests that are not gRPC. `make` creates the handler. It receives the gRPC services,
-    /// so that the handler can call them.
+    /// Sets the handler for non-gRPC requests. `make` builds the handler and is given the gRPC services for internal
+    /// calls.
     pub fn rest<R: Rest + 'static>(mut self, make: impl FnOnce(Services) -> R + 'static) -> Self {
         self.rest = Some(Box::new(|services| Arc::new(make(services))));
         self
@@ -361,7 +357,7 @@ impl RoutesBuilder {
         self
     }
 
-    /// Sets a text that says what this listener serves. Clients that request something else get it in the error.
+    /// Sets a description of what this listener serves, to include in errors for unsupported requests.
     pub fn purpose(mut self, text: &'static str) -> Self {
         self.purpose = Some(text);
         self

@@ -39,7 +39,7 @@ pub struct Service<S> {
     table: Table,
 }
 
-/// The methods of a service. This type is the same for all services.
+/// The methods of a [`Service`], with the service's type erased.
 #[derive(Clone)]
 pub(crate) struct Table {
     pub(crate) name: &'static str,
@@ -86,7 +86,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.unary_encoded(name, call, Encoded::whole)
     }
 
-    /// Like [`Self::unary`], with a function that encodes the answer.
+    /// Like [`Self::unary`], but uses `encode` to encode the answer.
     pub fn unary_encoded<Q: Message + Default + 'static, A: 'static>(
         self,
         name: &'static str,
@@ -97,8 +97,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.plain(name, false, handler)
     }
 
-    /// Adds a method that writes, with one request and one answer. If a request is refused before the method is called,
-    /// the error says that nothing was applied.
+    /// Adds a unary method that writes. Errors that occur before `call` runs are marked "not applied".
     pub fn write<Q, A>(
         self,
         name: &'static str,
@@ -242,12 +241,11 @@ impl Table {
         self.methods.iter().find(|method| method.name == name)
     }
 
-    /// Returns true if a method writes.
     pub(crate) fn is_write(&self, name: &str) -> bool {
         self.find(name).is_some_and(|method| method.is_write)
     }
 
-    /// Calls the method that the request names.
+    /// Calls the method named in the request's path.
     pub(crate) fn call(&self, request: HttpRequest<Received>) -> GrpcAnswering {
         let name = request.uri().path().rsplit('/').next().unwrap_or_default();
         match self.find(name) {

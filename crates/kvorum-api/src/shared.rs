@@ -42,7 +42,7 @@ pub struct Core {
     pub writes: WriteBudget,
     /// The metrics of this member.
     pub metrics: Arc<Metrics>,
-    /// The phase of the server, which changes when the server stops.
+    /// The server's shutdown phase.
     pub phase: watch::Receiver<Phase>,
     /// The etcd version that this member reports.
     pub etcd_version: &'static str,
@@ -83,8 +83,7 @@ impl Core {
         }
     }
 
-    /// The response header for a write. The published term may be older than the term of the write, so the newer one is
-    /// used.
+    /// The response header for a write. Uses the write's term if the replica's published term lags behind.
     pub fn header_of(&self, applied: &Applied) -> ResponseHeader {
         let header = self.header(applied.revision);
         ResponseHeader {
@@ -122,9 +121,9 @@ impl Core {
             .handle
             .propose(&limits, sized, caller.as_ref(), session, deadline)
             .await;
-        // This member checked the caller against an old state, so the state machine refused the command. Now this
-        // member has applied the newer state, and repeats the check and the command. (This is not done for a command in
-        // a session: the session has stored the refusal, and would return it for every retry.)
+        // These errors can mean that the permission check above used stale auth state. This member has since caught up,
+        // so check again and retry. A command in a session is not retried, because the session would return the cached
+        // error.
         if let Ok(applied) = &result
             && context.session.is_none()
             && matches!(
@@ -150,16 +149,15 @@ impl Core {
         result
     }
 
-    /// Whether this member's disk is full and this member is not the leader. The leader may still have space. (A leader
-    /// with a full disk transfers its leadership by itself.)
+    /// Whether this member has a full disk and is not the leader. The leader may then still accept the write. (A leader
+    /// with a full disk transfers leadership automatically.)
     fn follows_with_full_disk(&self) -> bool {
         let status = self.handle.status();
         status.space_exhausted && status.leader != status.id
     }
 
-    /// Raises the NOSPACE alarm after a write was refused because of the quota. Does nothing if the quota is configured
-    /// without such an alarm. The caller does not wait until the alarm is raised. (A full disk raises no alarm, because
-    /// it may have space again a moment later.)
+    /// Raises the NOSPACE alarm in the background after a write exceeded the quota, if `quota.alarm_stays` is set. (A
+    /// full disk raises no alarm, because space may be freed a moment later.)
     fn note_full(&self) {
         let member = self.handle.identity().member_id;
         let alarm = (Alarm::NoSpace, member);
@@ -211,7 +209,7 @@ impl Core {
         counted.end(call.await).map(Response::new)
     }
 
-    /// Returns an error if this member is a learner. Learners answer only reads of their own state.
+    /// Fails if this member is a learner. Learners serve only local reads.
     pub fn refuse_as_learner(&self) -> Result<(), Status> {
         match self.handle.is_learner() {
             true => Err(not_by_learner()),
@@ -238,8 +236,7 @@ impl Core {
         result
     }
 
-    /// The error text for APIs other than etcd's. If a request is too large, the text contains the limit and its
-    /// option.
+    /// The error text for non-etcd APIs. For an oversized request, adds the size limit and the flag that sets it.
     pub fn explain(&self, error: &Error) -> String {
         let limits = self.handle.limits();
         match error {

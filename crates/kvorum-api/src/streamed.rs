@@ -1,5 +1,5 @@
-//! Streams of answers. They are counted in the metrics. If the caller requires a leader, its stream ends when no leader
-//! has been known for some time.
+//! Wraps response streams to count them in the metrics. If the caller requires a leader, the stream ends after a
+//! prolonged loss of the leader.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,11 +13,10 @@ use crate::errors::ReadError;
 use crate::metrics::{Method, Metrics};
 use crate::shared::Core;
 
-/// Number of election timeouts without a leader after which a stream ends if its caller requires one (etcd's
-/// `maxNoLeaderCnt`).
+/// A stream that requires a leader ends after this many election timeouts without one (etcd's `maxNoLeaderCnt`).
 const LEADERLESS_ELECTION_TIMEOUTS: u32 = 3;
 
-/// A stream of answers. If it is dropped before its end, it counts as canceled.
+/// A response stream. Dropping it early counts the RPC as canceled.
 pub struct Streamed<S> {
     answers: S,
     metrics: Arc<Metrics>,

@@ -1,8 +1,8 @@
-//! Simple tokens: random texts, each of which identifies a user. ([`super::jwt`] has the signed tokens.)
+//! Simple tokens: random strings that each identify a user. For signed tokens, see [`super::jwt`].
 //!
-//! A login goes through the log, so all members get its token. Each member measures the lifetime of a token by itself,
-//! from the last request with this token to this member. A member that restarts or receives a snapshot has no earlier
-//! tokens, so clients must log in again. etcd does all of this in the same way.
+//! The behavior matches etcd's. A login is replicated through the log, so all members receive the token. Each member
+//! expires the token independently, based on the last use at that member. A member loses its tokens on a restart or
+//! snapshot installation, and clients must then log in again.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use kvorum_mvcc::AuthChange;
 
-/// Maximum number of tokens. Above it, new tokens are dropped until others have expired.
+/// Maximum number of tokens. At the limit, new tokens are dropped until others expire.
 const TOKENS_MAX: usize = 262_144;
-/// While there are fewer tokens than this, the table is not searched for expired ones.
+/// Minimum table size for a sweep of expired tokens.
 const TOKENS_FEW: usize = 1024;
 
 /// The simple tokens that this member accepts. Cheap to clone.
@@ -36,7 +36,7 @@ impl std::fmt::Debug for Shared {
 #[derive(Default)]
 struct Table {
     held: HashMap<String, Held>,
-    /// Number of tokens at which the table is next searched for expired ones.
+    /// Table size that triggers the next sweep of expired tokens.
     sweep_at: usize,
 }
 
@@ -58,8 +58,7 @@ impl Tokens {
         self.0.table.lock().expect("no holder of the lock panics")
     }
 
-    /// Adds and removes tokens. `changes` come from applied entries. Must run before the callers that wrote these
-    /// entries get their answers.
+    /// Updates the tokens with the `changes` of newly applied writes. Must run before those writes are answered.
     pub fn note(&self, changes: Vec<AuthChange>) {
         for change in changes {
             match change {
@@ -107,7 +106,7 @@ impl Tokens {
     }
 }
 
-/// The index of the log entry that issued a token. It is the part of the token after the dot.
+/// Parses the part of a token after the dot: the index of the log entry that issued the token.
 pub(crate) fn index_of(token: &str) -> Option<u64> {
     let (prefix, index) = token.split_once('.')?;
     let is_plain = !prefix.is_empty() && index.bytes().all(|byte| byte.is_ascii_digit());

@@ -1,8 +1,7 @@
 //! gRPC's framing for calls with one request and one response.
 //!
-//! tonic treats such a call as two streams, each with a buffer of its own, and encodes the whole response before it sends
-//! the first byte. Here a request that arrives in one frame is not copied, and a large response is encoded in pieces
-//! while the client reads it.
+//! tonic treats a unary call as two buffered streams, and encodes the whole response before sending the first byte.
+//! This module avoids copying a single-frame request, and encodes a large response in pieces while the client reads.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -19,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 use crate::received::Received;
 
-/// Each message begins with a compression flag of one byte and its length in four.
+/// Size of gRPC's message prefix: a one-byte compression flag and a four-byte length.
 const PREFIX_BYTES: usize = 5;
 /// gRPC's default limit on a received message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -72,7 +71,8 @@ fn refuse_compression(headers: &HeaderMap) -> Result<(), Status> {
     Err(status)
 }
 
-/// Whether the bytes are exactly one message. Fails as soon as more bytes cannot make them one.
+/// Returns true if `received` is exactly one message, and false if more bytes are needed. Fails for a compressed or
+/// oversized message, and for trailing bytes.
 fn is_whole_message(received: &[u8], bytes_max: usize) -> Result<bool, Status> {
     let Some(([flag, length @ ..], message)) = received.split_first_chunk::<PREFIX_BYTES>() else {
         return Ok(false);
@@ -121,12 +121,12 @@ pub struct Encoded {
     length: usize,
     /// The prefix and the first bytes of the message. Empty once they are sent.
     first: Vec<u8>,
-    /// The other bytes. `None` once the trailers are sent.
+    /// The remaining pieces of the message. `None` once the trailers are sent.
     rest: Option<Box<dyn Iterator<Item = Vec<u8>> + Send>>,
 }
 
 impl Encoded {
-    /// Encodes a message at once.
+    /// Encodes a message into a single buffer.
     pub fn whole(message: impl Message) -> Self {
         let mut encoded = Encoded::in_pieces(message.encoded_len(), std::iter::empty());
         encoded.first.reserve_exact(encoded.length);
@@ -134,7 +134,7 @@ impl Encoded {
         encoded
     }
 
-    /// A message of `length` bytes. Each piece is requested when the connection has room for it.
+    /// A message of `length` bytes that is encoded lazily. `pieces` is advanced when the connection can take more data.
     pub fn in_pieces(length: usize, pieces: impl Iterator<Item = Vec<u8>> + Send + 'static) -> Self {
         Encoded {
             length,

@@ -1,10 +1,10 @@
-//! Runs the watch hub of [`kvorum_mvcc::watch`] on one thread. The thread receives new revisions from the applier, and
-//! requests from the watch streams. It sends each stream its events, no faster than the client reads them.
+//! Runs the watch hub ([`kvorum_mvcc::watch`]), which matches events to watchers, on one thread. The thread receives
+//! revisions from the applier and requests from the watch streams. Events are sent no faster than each client reads.
 //!
 //! - The applier never waits for watchers. If the thread falls behind by more than [`BACKLOG_BYTES_MAX`], the revisions
 //!   in its queue are dropped, and the hub reads them from history instead.
-//! - Only one batch of answers waits in the channel of a stream. Further answers stay in the hub, which limits them. If
-//!   a client sends requests but does not read the answers, its requests are no longer read, either.
+//! - A stream's channel holds one batch of answers. Further answers wait in the hub's bounded buffer. If a client stops
+//!   reading answers, the server stops reading that client's requests.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,18 +19,18 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::metrics::Metrics;
 use crate::shared::access::MayWatch;
 
-/// Limit on the events in the queue to the hub, in bytes.
+/// Maximum total size of the events queued for the hub, in bytes.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// While no stream is open, the thread is woken only when the events in its queue exceed this size, in bytes.
 const UNWATCHED_BYTES_MAX: usize = 256 * 1024;
-/// Maximum number of requests of one stream that the hub has not handled yet.
+/// Maximum number of unhandled requests per stream.
 const STREAM_REQUESTS_MAX: usize = 128;
 /// Maximum number of watchers on one stream.
 pub const STREAM_WATCHERS_MAX: usize = 65_536;
 /// The error text when a stream already has the maximum number of watchers.
 const TOO_MANY_WATCHERS: &str = "kvorum: too many watchers on one stream; open another stream";
 
-/// A request of a stream.
+/// A message from a watch stream to the hub's thread.
 #[derive(Debug)]
 enum Request {
     Open(mpsc::Sender<Vec<WatchOutput>>, Arc<FlowControl>),
@@ -100,8 +100,8 @@ impl Shared {
 pub struct WatchHandle(Arc<Shared>);
 
 impl WatchHandle {
-    /// Publishes new revisions, each once and in order. Must run after readers can see them and before their writers
-    /// are answered.
+    /// Publishes new revisions. Pass each revision once and in order, after it is visible to reads and before its write
+    /// is answered.
     pub fn publish(&self, revisions: Vec<RevisionEvents>) {
         let Some(last) = revisions.last().map(|last| last.revision) else {
             return;
@@ -121,7 +121,7 @@ impl WatchHandle {
         }
     }
 
-    /// Reports that a snapshot of this revision has replaced the state.
+    /// Tells the hub that a snapshot at `revision` has replaced the state.
     pub fn reset(&self, revision: Revision) {
         let mut queue = self.0.lock();
         queue.revisions.clear();
@@ -164,7 +164,7 @@ impl WatchHandle {
     }
 }
 
-/// The size of an event in the queue to the hub, in bytes. A buffer that several events share counts for each of them.
+/// The size of a queued event, in bytes. A shared buffer is counted once per event.
 fn event_bytes(event: &Event) -> usize {
     let previous = event
         .prev_kv
@@ -202,7 +202,7 @@ impl StreamRequests {
         self.send(Request::Progress).await;
     }
 
-    /// Sends a request. Waits first while [`STREAM_REQUESTS_MAX`] requests of this stream are in progress.
+    /// Sends a request. Waits if this stream already has [`STREAM_REQUESTS_MAX`] requests in progress.
     async fn send(&self, request: Request) {
         let permit = self
             .flow_control
@@ -246,7 +246,7 @@ impl Drop for StreamAnswers {
     }
 }
 
-/// The data of the hub's thread about one stream.
+/// The hub thread's state for one stream.
 #[derive(Debug)]
 struct Outlet {
     stream: StreamId,
@@ -263,14 +263,14 @@ pub struct WatchDriver<S: Store> {
     hub: Hub,
     outlets: HashMap<u64, Outlet>,
     by_stream: HashMap<StreamId, u64>,
-    /// For each handled request whose permit is held back: the ID of its stream.
+    /// IDs of the streams that are owed a flow-control permit: one entry per handled request.
     owing: Vec<u64>,
     notifications: BTreeSet<(Instant, u64)>,
     progress_interval: Duration,
     metrics: Arc<Metrics>,
 }
 
-/// Creates a hub that continues from the state of `reader`, and the handle to it. Watchers with `progress_notify` get a
+/// Creates a watch hub that starts at the current revision of `reader`. Watchers with `progress_notify` get a
 /// notification every `progress_interval` (etcd's default: ten minutes).
 pub fn watch_hub<S: Store>(
     reader: Reader<S>,
@@ -330,13 +330,13 @@ impl<S: Store> WatchDriver<S> {
             }
             self.grant_permits();
             self.count();
-            // This is checked after sending, because sending makes room for further events.
+            // Check after sending, which frees buffer space for more events.
             goes_on = self.hub.can_catch_up();
         }
     }
 
-    /// Moves the content of the queue to `into`. If the queue is empty, waits for input or for the time of the next
-    /// notification, unless `goes_on` says that the hub still has work.
+    /// Moves the queued input to `into`. If there is none, waits for input or the next progress notification. Does not
+    /// wait if `goes_on` is set, which means that the hub still has work.
     fn receive(&self, into: &mut Queue, goes_on: bool) {
         let mut queue = self.shared.lock();
         let is_idle = |queue: &Queue| {
@@ -407,7 +407,7 @@ impl<S: Store> WatchDriver<S> {
             Request::Refuse(reason) => self.hub.refuse(stream, reason),
             Request::Cancel(watch_id) => self.hub.cancel(stream, watch_id),
             Request::Progress => self.hub.progress_request(stream),
-            // This request only wakes the thread. Afterwards, all streams with room in their channels get their output.
+            // `Ready` only wakes the thread. `run` then sends output to every stream whose channel has room.
             Request::Ready => {}
             Request::Close => self.close(id),
             Request::Open(..) => unreachable!("handled above"),
@@ -427,8 +427,8 @@ impl<S: Store> WatchDriver<S> {
     /// Moves the answers that the hub has queued for a stream to the stream's channel, unless the channel is full.
     fn move_output(&mut self, stream: StreamId) {
         let outlet = &self.outlets[&self.by_stream[&stream]];
-        // The flag must be set before the attempt to send. If the stream empties its channel just after a failed
-        // attempt, it sees the flag and sends `Ready`.
+        // Set the flag before trying to send. A stream that drains its channel just after a failed attempt then sees
+        // the flag and sends `Ready`.
         outlet.flow_control.wants_ready.store(true, Ordering::Release);
         match outlet.answers.try_reserve() {
             Ok(place) => {
@@ -441,8 +441,8 @@ impl<S: Store> WatchDriver<S> {
         }
     }
 
-    /// Returns a permit to the stream for each handled request, so that it can send another request. While too much
-    /// unsent data of the stream waits in the hub, its permits are held back.
+    /// Returns one permit per handled request, which lets the stream send another request. Withholds the permits while
+    /// the stream's buffer in the hub is full.
     fn grant_permits(&mut self) {
         let WatchDriver {
             owing, outlets, hub, ..
@@ -457,8 +457,8 @@ impl<S: Store> WatchDriver<S> {
         });
     }
 
-    /// Schedules the next progress notification of a stream, unless one is already scheduled. Streams that were opened
-    /// at the same time get slightly different times, so that their notifications are spread.
+    /// Schedules a stream's next progress notification, unless one is already scheduled. Jitter spreads out the
+    /// notifications of streams that were opened together.
     fn schedule(&mut self, id: u64) {
         let jitter = self.progress_interval.mul_f64((id % 11) as f64 / 100.0);
         let outlet = self.outlets.get_mut(&id).expect("the stream is open");
@@ -500,7 +500,7 @@ mod tests {
     use kvorum_model::{Command, Envelope, KeyRange, Origin, PutRequest};
     use kvorum_mvcc::{ApplyEntry, MemStore, Options, Payload, StateMachine};
 
-    /// A state machine, the handle to its watch hub, and the driver of the hub, which does not run yet.
+    /// Creates a state machine and its watch hub. The hub's driver is not started.
     fn hub() -> (StateMachine<MemStore>, WatchHandle, WatchDriver<MemStore>) {
         let machine = StateMachine::open(MemStore::new(), Options::default()).unwrap();
         let (handle, driver) = watch_hub(

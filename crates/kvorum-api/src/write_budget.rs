@@ -1,10 +1,9 @@
 //! The memory limit for writes from their arrival until they are in the log.
 //!
-//! While the log accepts no entries (its disk stalls, or no majority answers), writes accumulate: in the mailbox, in
-//! the replica, and on the leader as writes that other members forwarded. `requests-max` limits only the number of
-//! waiting callers. But a write stays in memory when its caller gives up, and one write can be a thousand times as
-//! large as another. So each of these places reserves memory for its writes, all from one shared [`WriteBudget`]. A
-//! write that does not fit is refused before it is appended to the log.
+//! If the disk stalls or the quorum is lost, writes accumulate in the mailbox and the replica. The leader also
+//! accumulates forwarded writes. `requests-max` cannot bound this memory, because it counts only waiting callers: a
+//! write outlives a caller that gives up, and write sizes vary a thousandfold. All these writes therefore reserve
+//! memory in one [`WriteBudget`]. A write that does not fit is refused before it reaches the log.
 //!
 //! Reads, lease renewals and membership changes need no reservation, so they work even while writes are refused.
 
@@ -21,11 +20,10 @@ use crate::budget::{Budget, Reserved};
 use crate::errors::WriteError;
 use kvorum_metrics::{Counter, Exposition};
 
-/// Bytes that are counted for each command in addition to its length: for its entries in queues, and for the data of
-/// its caller.
+/// Bytes added to each command's reservation, to cover queue entries and the caller's state.
 const COMMAND_OVERHEAD_BYTES: usize = 512;
-/// While a message arrives, its first bytes are not counted. So small messages can be received even if the budget is
-/// used up.
+/// This many bytes of each incoming message need no reservation, so small messages are received even if the budget is
+/// exhausted.
 const SMALL_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// The error type that tonic and http-body-util accept.
@@ -89,7 +87,6 @@ impl WriteBudget {
     }
 }
 
-/// A command and its reservation.
 struct Held {
     command: Bytes,
     _reserved: Reserved,
@@ -101,11 +98,11 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-/// The body of a write while it arrives. The received bytes are counted in the budget until this value is dropped.
+/// The body of an incoming write request. Received bytes count against the budget until the body is dropped.
 ///
-/// If the budget is used up, the body fails with `etcdserver: too many requests`, after its rest was read and
-/// discarded. The stream is not reset, because each further frame of the body would then count as an error of the
-/// connection, which is closed after too many errors.
+/// If the budget runs out, the remaining data is read and discarded, and then the body fails with
+/// `etcdserver: too many requests`. Resetting the HTTP/2 stream instead would make each later frame count as an error,
+/// and too many errors close the connection.
 pub struct Arriving<B> {
     body: B,
     budget: WriteBudget,
@@ -127,7 +124,7 @@ impl<B> Arriving<B> {
         }
     }
 
-    /// Counts further bytes. Returns false if the budget has too few free bytes for them.
+    /// Reserves memory for `bytes` newly received bytes. Returns false if they do not fit the budget.
     fn count(&mut self, bytes: usize) -> bool {
         let free = bytes.min(self.uncounted);
         self.uncounted -= free;

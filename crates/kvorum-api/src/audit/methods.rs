@@ -1,5 +1,5 @@
-//! Decides by the method whether the audit log records a request. A gRPC method that is in none of the lists below
-//! counts as a change, so its requests are recorded.
+//! Classifies methods for the audit log. A gRPC method that is not listed below counts as a change, so its requests are
+//! always recorded.
 
 use crate::answering::HttpCall;
 
@@ -27,7 +27,7 @@ const READS: [&str; 17] = [
 const BY_CONTENT: [&str; 2] = ["etcdserverpb.KV/Txn", "etcdserverpb.Maintenance/Alarm"];
 /// gRPC methods with a stream of requests.
 const STREAMS_OF_REQUESTS: [&str; 2] = ["etcdserverpb.Watch/Watch", "etcdserverpb.Lease/LeaseKeepAlive"];
-/// Services whose requests are never recorded: they have no access to the state, or serve other members.
+/// Services that are never audited, because they do not access the state or only serve other members.
 const NEVER: [&str; 2] = ["grpc.health.v1.Health/", "kvorum.v1.Peer/"];
 
 /// Maximum length of a method name, in bytes. Requests with a longer name are not recorded, because no such method
@@ -52,7 +52,7 @@ pub(crate) struct Method {
     pub(super) name: String,
     pub(super) kind: Kind,
     pub(super) is_grpc: bool,
-    /// Whether the method has a stream of requests.
+    /// Whether the client sends a stream of requests.
     pub(super) has_many: bool,
 }
 

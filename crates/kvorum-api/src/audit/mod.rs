@@ -25,9 +25,9 @@ pub struct Audit(Option<Arc<Log>>);
 #[derive(Debug)]
 struct Log {
     member: String,
-    /// Whether successful reads are recorded.
+    /// Whether to record successful reads.
     reads: bool,
-    /// Whether an answer waits until its line is written.
+    /// Whether a response is delayed until its audit line is written.
     waits: bool,
     writer: Writer,
 }

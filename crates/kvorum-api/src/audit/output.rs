@@ -17,14 +17,14 @@ use crate::options::LogOutput;
 
 /// A destination for the lines of the audit log.
 pub(super) trait Output: Send + 'static {
-    /// Writes lines. After an error, all these lines count as not written.
+    /// Writes a batch of lines. On error, the whole batch counts as not written.
     fn write(&mut self, lines: &[u8]) -> io::Result<()>;
 }
 
-/// Opens an output. `options` has the limits of a file.
+/// Opens an output. For a file, `options` sets the rotation limits.
 pub(super) fn open(output: &LogOutput, options: &AuditOptions) -> io::Result<Box<dyn Output>> {
-    // `io::stdout()` is locked during each write. If that write blocks, all other threads that print must wait. So the
-    // audit log writes to a duplicate of the file descriptor.
+    // Duplicate the file descriptor instead of using `io::stdout()`. A blocked write would otherwise hold the stdout
+    // lock and stall every thread that prints.
     let standard = |stream: BorrowedFd<'_>| -> io::Result<Box<dyn Output>> {
         Ok(Box::new(Stream {
             file: stream.try_clone_to_owned()?.into(),
@@ -38,7 +38,7 @@ pub(super) fn open(output: &LogOutput, options: &AuditOptions) -> io::Result<Box
     })
 }
 
-/// Writes all bytes. An error comes with the number of bytes that were written before it.
+/// Writes all bytes. On failure, returns how many bytes were written, and the error.
 fn write_all(mut file: &File, bytes: &[u8]) -> Result<(), (usize, io::Error)> {
     let mut written = 0;
     while written < bytes.len() {
@@ -49,8 +49,7 @@ fn write_all(mut file: &File, bytes: &[u8]) -> Result<(), (usize, io::Error)> {
                 Ok(())
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
-            // Another process that shares the output has switched it to non-blocking mode. Wait until it accepts data
-            // again.
+            // Another process has made the shared descriptor non-blocking. Wait until the descriptor is writable.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let mut ready = [PollFd::new(file, PollFlags::OUT)];
                 retry_on_intr(|| poll(&mut ready, None))
@@ -64,7 +63,8 @@ fn write_all(mut file: &File, bytes: &[u8]) -> Result<(), (usize, io::Error)> {
     Ok(())
 }
 
-/// A standard stream. The member's log messages may go to the same stream, so each line is written with one call.
+/// Standard output or standard error. Each line is written with one call, so that log messages on the same stream do
+/// not split it.
 struct Stream {
     file: File,
     /// Whether the last line is incomplete.
@@ -87,7 +87,7 @@ impl Output for Stream {
     }
 }
 
-/// A file that is rotated: `audit.log`, then `audit.log.1` and so on, the oldest with the highest number.
+/// A log file with rotation: `audit.log`, `audit.log.1` and so on. The highest suffix is the oldest file.
 pub(super) struct LogFile {
     path: PathBuf,
     file: File,
@@ -95,7 +95,7 @@ pub(super) struct LogFile {
     bytes_max: u64,
     files_max: usize,
     is_torn: bool,
-    /// Whether the last rotation failed. Further failures are then not logged.
+    /// Whether the last rotation failed. Suppresses repeated warnings.
     is_stuck: bool,
 }
 
@@ -128,9 +128,8 @@ impl LogFile {
         name.into()
     }
 
-    /// Renames the current file and the rotated ones, and opens a new file. If a number is unused, for example after an
-    /// interrupted rotation, only the files with lower numbers are renamed, and no file is replaced. Otherwise the
-    /// oldest file is replaced.
+    /// Renames each file to the next higher suffix, and opens a new file. Renaming stops at the first unused suffix,
+    /// such as a gap left by an interrupted rotation. If all suffixes are in use, the oldest file is overwritten.
     fn rotate(&mut self) -> io::Result<()> {
         let is_free = |number: &usize| std::fs::symlink_metadata(self.numbered(*number)).is_err();
         let last = (1..self.files_max).find(is_free).unwrap_or(self.files_max);
@@ -142,7 +141,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// Prepares the file for a write of `bytes` bytes: reopens or rotates it if necessary. Returns its metadata.
+    /// Reopens or rotates the file if necessary before a write of `bytes` bytes. Returns the file's metadata.
     fn prepare(&mut self, bytes: u64) -> io::Result<Metadata> {
         let is_same = |a: &Metadata, b: &Metadata| (a.dev(), a.ino()) == (b.dev(), b.ino());
         let mut own = self.file.metadata()?;
@@ -243,7 +242,7 @@ mod tests {
         fixture.has(&[("audit.log", "1234\n5678\n")]);
         fixture.write("a\n");
         fixture.has(&[("audit.log", "a\n"), ("audit.log.1", "1234\n5678\n")]);
-        // A batch of lines is not divided, even if it is larger than the limit.
+        // A batch is never split across files, even if it exceeds the size limit.
         fixture.write("0123456789abc\n");
         for line in ["b23456789\n", "c23456789\n"] {
             fixture.write(line);
@@ -284,7 +283,7 @@ mod tests {
         std::fs::rename(&path, fixture.dir.path().join("moved")).unwrap();
         fixture.write("b\n");
         fixture.has(&[("audit.log", "b\n"), ("moved", "a\n")]);
-        // logrotate truncates the file in the same way if it has the option `copytruncate`.
+        // Truncate the file, as logrotate's `copytruncate` does.
         File::create(&path).unwrap();
         fixture.write("c\n");
         fixture.has(&[("audit.log", "c\n"), ("moved", "a\n")]);

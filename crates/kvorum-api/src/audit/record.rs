@@ -1,7 +1,7 @@
 //! One line of the audit log: the user, the client's address, the request and its outcome.
 //!
-//! A line contains no values, passwords, tokens or hashes, because [`Target`] takes only keys and names. Its length is
-//! limited.
+//! A line has a bounded length. It contains no values, passwords, tokens or hashes, because [`Target`] stores only keys
+//! and names.
 
 use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -14,7 +14,7 @@ use crate::time::rfc_3339;
 
 /// Maximum length of a key, name or error in a line, in bytes. The rest is cut off.
 const TEXT_BYTES_MAX: usize = 512;
-/// Maximum number of keys and ranges together in one line. The same limit applies to the number of peer addresses.
+/// Maximum number of keys plus ranges in one line. Also the maximum number of peer addresses.
 const ITEMS_MAX: usize = 16;
 
 /// How the user was authenticated.
@@ -24,9 +24,9 @@ pub enum Proof {
     /// The user was not authenticated.
     #[default]
     None,
-    /// By the token of a login.
+    /// By a login token.
     Token,
-    /// By the certificate of the connection.
+    /// By the client's TLS certificate.
     Certificate,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Record<'a> {
     pub(super) revision: Option<i64>,
 }
 
-/// The content of a line that replaces lost lines.
+/// A line that reports how many lines were lost.
 #[derive(Debug, Serialize)]
 struct Lost<'a> {
     time: String,
@@ -65,7 +65,6 @@ struct Lost<'a> {
     lost_lines: u64,
 }
 
-/// A record as a line of JSON.
 fn line(record: &impl Serialize) -> String {
     let mut line = serde_json::to_string(record).expect("records are structs of numbers and strings");
     line.push('\n');
@@ -102,7 +101,7 @@ pub(super) fn now() -> String {
 pub(super) fn text(bytes: &[u8]) -> String {
     let mut end = bytes.len().min(TEXT_BYTES_MAX);
     if end < bytes.len() {
-        // The text is not cut inside a character. A character has at most three continuation bytes.
+        // Cut at a character boundary. A UTF-8 character has at most three continuation bytes.
         let is_inside = |at: &usize| bytes[*at] & 0xc0 == 0x80;
         end = (end - 3..=end).rev().find(|at| !is_inside(at)).unwrap_or(end);
     }
@@ -129,8 +128,7 @@ pub(super) fn text(bytes: &[u8]) -> String {
     text
 }
 
-/// The objects of a request: the keys, users or members that it reads or changes. [`crate::shared::access`] reports
-/// them.
+/// The keys, users or other objects that a request reads or changes, as reported by [`crate::shared::access`].
 #[derive(Clone, Copy, Debug)]
 pub enum Subject<'a> {
     /// No particular object.
@@ -165,7 +163,7 @@ struct Range {
     to: Option<String>,
 }
 
-/// The objects of a request, as the audit log shows them.
+/// The `target` field of an audit line: the objects that the request reads or changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Target {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -249,7 +247,7 @@ impl Target {
         }
     }
 
-    /// Adds the keys of writes first. So if there are too many keys, those of reads and comparisons are left out.
+    /// Adds written keys first, so that keys of reads and comparisons are the first to be omitted at [`ITEMS_MAX`].
     fn add_txn(&mut self, txn: &TxnRequest) {
         let operations = || txn.success.iter().chain(&txn.failure);
         for operation in operations() {
@@ -266,7 +264,7 @@ impl Target {
             }
         }
         for compare in &txn.compare {
-            // `LiveKeys` compares the number of all live keys, so such a comparison names no key.
+            // A `LiveKeys` comparison checks the store's total key count, so there is no key to record.
             if !matches!(compare.target, CompareTarget::LiveKeys(_)) {
                 self.add_range(&compare.range);
             }
@@ -444,7 +442,7 @@ mod tests {
         let longest = "x".repeat(TEXT_BYTES_MAX);
         assert_eq!(text(longest.as_bytes()), longest);
         assert_eq!(text(format!("{longest}yz").as_bytes()), format!("{longest}\\+2"));
-        // A character of four bytes is not divided.
+        // A four-byte character is not split.
         let before = "x".repeat(TEXT_BYTES_MAX - 2);
         let cut = text(format!("{before}\u{1f980}").as_bytes());
         assert_eq!(cut, format!("{before}\\+4"));

@@ -1,13 +1,12 @@
 //! The audit record of one request, from its arrival to its answer.
 //!
-//! [`Routes`](crate::routes::Routes) creates a [`RequestAudit`] for each request, and completes it with the answer.
-//! While the request is handled, [`crate::shared::access`] and [`Core::write`](crate::shared::Core) add the user, the
-//! objects of the request, and whether it is refused. So the requests of every API are recorded, and no API needs code
-//! for it.
+//! [`Routes`](crate::routes::Routes) creates a [`RequestAudit`] for each request, and completes the record when the
+//! response is ready. In between, [`crate::shared::access`] and [`Core::write`](crate::shared::Core) add the user, the
+//! accessed objects and any error. The individual APIs therefore need no audit code.
 //!
-//! A request has one line, which is written when the request is answered. If the request accesses the state after its
-//! answer, that access has its own line, for example the deletion of the key when a lock or election request is
-//! canceled. On a stream of requests, each recorded access has its own line.
+//! A request normally produces one line, written when the response is ready. A later access to the state gets a
+//! separate line, for example when a canceled lock or election request deletes its key. On a request stream, each
+//! recorded access gets a separate line.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,7 +27,7 @@ use super::writer::Written;
 use crate::answering::{Answering, Routed};
 use crate::errors::WriteError;
 
-/// Maximum time for which an answer waits until its line is written.
+/// Maximum time that a response waits for its audit line to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The audit record of one request; empty if the request is not recorded. Cheap to clone.
@@ -50,7 +49,7 @@ struct Notes {
     proof: Proof,
     /// Whether the request lacks credentials although authentication is on.
     is_anonymous: bool,
-    /// The objects that the request changes. If it changes none, those that it reads.
+    /// The objects that the request changes or, for a read-only request, the objects that it reads.
     target: Target,
     revision: Option<i64>,
     /// The error of the last access to the state, if it failed.
@@ -59,8 +58,8 @@ struct Notes {
     has_steps: bool,
     /// Whether the request tried to change the state.
     has_changes: bool,
-    /// Whether each further access to the state gets its own line, because the request is already answered or is a
-    /// stream of requests.
+    /// If true, each further access to the state gets a separate line. Set when the request is answered, or from the
+    /// start for a request stream.
     is_answered: bool,
     has_line: bool,
 }
@@ -155,8 +154,8 @@ impl RequestAudit {
         self.step(subject, true, || refusal, revision);
     }
 
-    /// Records the error of a gRPC request that this member sent to itself, for example in the JSON gateway. The answer
-    /// to the client does not always contain this error.
+    /// Records the error of an internal gRPC call, for example from the JSON gateway. The client's response does not
+    /// always contain that error.
     pub(crate) fn answered_within(&self, response: &Response<Body>) {
         if let Some(entry) = &self.0
             && let Some(refusal) = refusal_of(response)
@@ -198,7 +197,7 @@ impl RequestAudit {
         })))
     }
 
-    /// Returns an error response if the request needs a line, but lines cannot be written at the moment.
+    /// Returns an error response if the request must be recorded but the audit log is failing.
     pub(crate) fn refused(&self) -> Option<Response<Body>> {
         let entry = self.0.as_ref()?;
         let has_line = entry.method.kind != Kind::Read || entry.log.reads;
@@ -206,8 +205,7 @@ impl RequestAudit {
         (has_line && entry.log.writer.is_failing()).then(|| entry.unavailable(text, Effect::NotApplied))
     }
 
-    /// Waits for the answer, then writes the line. If the future is dropped before the answer, the line reports this as
-    /// an error.
+    /// Waits for the response, then writes the audit line. If the future is dropped early, the line reports a failure.
     pub(crate) fn answer(self, answering: Routed) -> Answering {
         let ending = Ending(self);
         Box::pin(async move {
@@ -228,7 +226,8 @@ impl RequestAudit {
     }
 }
 
-/// Writes the line of a request that gets no answer, because its client disconnected or this member stops.
+/// A drop guard that writes the audit line of an unanswered request (the client disconnected, or this member is
+/// stopping).
 struct Ending(RequestAudit);
 
 impl Drop for Ending {
@@ -261,7 +260,7 @@ impl Entry {
             if step.is_change || step.refusal.is_some() || (is_read && is_new) {
                 notes.target = Target::of(step.subject);
                 (notes.refusal, notes.revision) = (step.refusal, step.revision);
-                // No request waits until this line is written.
+                // The response is not delayed for this line, so the write's result is not needed.
                 drop(self.write(&mut notes, false));
             }
             return;
@@ -278,8 +277,8 @@ impl Entry {
         notes.revision = step.revision.or(notes.revision);
     }
 
-    /// Ends the request, and writes its audit line if one is required. If no error is recorded yet, calls `failure` to get
-    /// the error from the response. If the result is `Some`, the caller must await it before it sends the response.
+    /// Ends the request, and writes an audit line if required. `failure` supplies the error if none is recorded yet.
+    /// The caller must await the returned receiver, if any, before sending the response.
     fn end(&self, failure: impl FnOnce() -> Option<Refusal>) -> Option<Written> {
         let mut notes = self.notes();
         if std::mem::replace(&mut notes.is_answered, true) {
@@ -328,8 +327,8 @@ impl Entry {
     }
 }
 
-/// The outcome of a write that was refused. `UserEmpty` counts as a denial only if the request has no credentials.
-/// Otherwise, the command itself contains an empty user name.
+/// Classifies a refused write as denied or failed. `UserEmpty` is a denial only if the request has no credentials. With
+/// credentials, that error means that the command has an empty user name as an argument.
 fn outcome_of(error: &Error, is_anonymous: bool) -> Outcome {
     match error {
         Error::PermissionDenied
@@ -341,8 +340,8 @@ fn outcome_of(error: &Error, is_anonymous: bool) -> Outcome {
     }
 }
 
-/// Extracts the error from a response. For a REST response, only the HTTP status is used: the error text could copy parts
-/// of the request body into the audit log.
+/// Extracts the error from a response. For REST, uses only the HTTP status, because the error text could leak parts of
+/// the request body into the audit log.
 fn refusal_of(response: &Response<Body>) -> Option<Refusal> {
     if let Some(status) = Status::from_header_map(response.headers()) {
         let outcome = match status.code() {

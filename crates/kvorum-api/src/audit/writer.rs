@@ -1,9 +1,9 @@
 //! The queue of the audit log, and the thread that writes the queued lines.
 //!
-//! While the thread writes a batch of lines, new lines collect in the queue and become the next batch. The size of the
-//! queue is limited: a line that does not fit is lost and counted. By default, lines that cannot be written are lost,
-//! too. With [`OnAuditFailure::Refuse`], the thread retries them until they are written. During that time the writer
-//! reports the failure, so that requests are refused.
+//! While the thread writes one batch, new lines collect in the queue and form the next batch. If the queue is full, new
+//! lines are dropped and counted as lost. By default, so are the lines of a failed write. With
+//! [`OnAuditFailure::Refuse`], the thread retries the write instead, and audited requests are refused until it
+//! succeeds.
 //!
 //! [`OnAuditFailure::Refuse`]: super::OnAuditFailure::Refuse
 
@@ -18,7 +18,7 @@ use super::output::Output;
 use super::record;
 use kvorum_metrics::Counter;
 
-/// Limit on the lines in the queue, in bytes.
+/// Maximum total size of the queued lines, in bytes.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Pause after a failed write, before the next attempt to write the same lines.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ struct Queue {
     work: Condvar,
     /// Notified when all lines are written or lost.
     done: Condvar,
-    /// Whether lines stay in the queue until they are written.
+    /// Whether to retry a failed write instead of dropping its lines.
     keeps: bool,
     /// Whether the last batch could not be written.
     is_failing: AtomicBool,
@@ -54,7 +54,7 @@ struct Batch {
     count: u64,
     /// Requests that wait until their lines are written.
     callers: Vec<oneshot::Sender<bool>>,
-    /// Number of lines that were lost after these lines, because they did not fit into the queue.
+    /// How many later lines were dropped because the queue was full.
     refused: u64,
     /// Whether the queue was closed before this attempt to write the batch.
     is_last_try: bool,
@@ -102,8 +102,8 @@ impl Queue {
         Some(batch)
     }
 
-    /// Puts a failed batch back into the queue, before newer lines, and pauses before the next attempt. After the queue is closed
-    /// there is one more attempt, without a pause. If that was it, the batch is returned.
+    /// Puts a failed batch back at the front of the queue, and pauses before the retry. Closing the queue ends the
+    /// pause and allows one last attempt. A batch that failed its last attempt is returned instead.
     fn put_back(&self, mut batch: Batch) -> Option<Batch> {
         let retry_at = Instant::now() + RETRY_PAUSE;
         let mut waiting = self.waiting();
@@ -151,8 +151,8 @@ impl Writer {
         Ok(Writer(queue))
     }
 
-    /// Adds a line to the queue. With `waits`, returns a receiver for the result, and adds the line even if the queue
-    /// is full. Such lines need no limit here, because the number of waiting requests is limited.
+    /// Queues a line. If `waits` is set, returns a receiver for the write's result and ignores the queue's size limit.
+    /// Memory is still bounded, because only a limited number of requests can wait.
     pub(super) fn push(&self, line: &str, waits: bool) -> Option<Written> {
         let mut waiting = self.0.waiting();
         let batch = &mut waiting.batch;
@@ -173,7 +173,7 @@ impl Writer {
         written
     }
 
-    /// Whether lines stay in the queue because they cannot be written.
+    /// Whether the last write failed and is being retried.
     pub(super) fn is_failing(&self) -> bool {
         self.0.keeps && self.0.is_failing.load(Ordering::Relaxed)
     }
@@ -192,7 +192,7 @@ impl Writer {
         true
     }
 
-    /// The numbers of written and of lost lines.
+    /// Line counts: `(written, lost)`.
     pub(super) fn counts(&self) -> (u64, u64) {
         (self.0.written.get(), self.0.lost.get())
     }
@@ -247,7 +247,7 @@ impl Thread {
         }
     }
 
-    /// Writes the lines. Wherever lines were lost, an additional line reports their number.
+    /// Writes a batch. Each gap is marked by an extra line that says how many lines were lost.
     fn write(&mut self, batch: &Batch) -> io::Result<()> {
         if self.unreported + batch.refused == 0 {
             return self.output.write(&batch.lines);
@@ -332,13 +332,13 @@ mod tests {
             self.0.1.notify_all();
         }
 
-        /// Waits until this number of writes has begun.
+        /// Waits until `tries` writes have begun.
         fn wait_for_tries(&self, tries: usize) {
             let state = self.0.0.lock().unwrap();
             drop(self.0.1.wait_while(state, |state| state.tries < tries).unwrap());
         }
 
-        /// The written lines. A line that reports lost lines is shortened to their number and the member.
+        /// The written lines. A report of lost lines is shortened to `<count> of <member>`.
         fn lines(&self) -> Vec<String> {
             let state = self.0.0.lock().unwrap();
             let shown = |line: &str| match serde_json::from_str::<serde_json::Value>(line) {

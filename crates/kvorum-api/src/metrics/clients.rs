@@ -4,8 +4,8 @@ use std::sync::OnceLock;
 
 use super::{Counter, Exposition};
 
-/// Maximum number of versions that are counted separately. Further versions are counted together, because a client can
-/// send any text as its version.
+/// Maximum number of distinct version labels; further versions count as `other`. The limit is needed because a client
+/// can send any text as its version.
 const VERSIONS_MAX: usize = 16;
 /// Maximum length of a version that is counted separately, in bytes.
 const VERSION_BYTES_MAX: usize = 32;
@@ -80,8 +80,8 @@ mod tests {
             "{text}"
         );
         assert!(text.contains(&line("unknown", "unary", 1)), "{text}");
-        // Two versions were counted before (`3.6.0` and `unknown`), so 14 of the 32 new ones are counted separately.
-        // The rest and the version that is too long count as `other`.
+        // `3.6.0` and `unknown` take two of the 16 labels, which leaves 14 for the 32 new versions. The remaining 18
+        // and the overlong version count as `other`.
         assert!(text.contains(&line("other", "unary", 2 * 16 - 14 + 1)), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! Metrics with the names and buckets of etcd's, for dashboards, alerts and scripts that were written for etcd.
+//! Metrics with etcd's names and buckets, so that dashboards, alerts and scripts written for etcd keep working.
 
 use kvorum_metrics::Bounds;
 
@@ -7,7 +7,7 @@ use crate::handle::ReplicaHandle;
 use crate::names::alarm_name;
 
 impl Metrics {
-    /// Adds those of etcd's metrics that the functions in `metrics.rs` do not add.
+    /// Adds the etcd-compatible metrics that `metrics.rs` does not cover.
     pub(super) fn render_etcd(&self, page: &mut Exposition, handle: &ReplicaHandle) {
         let own = handle.status().id;
         page.counter(
@@ -99,7 +99,7 @@ impl Metrics {
         }
     }
 
-    /// Durations of the calls of a method: first of the failed ones, then of the successful ones.
+    /// A method's call durations: `[failed, successful]`.
     fn durations(&self, method: Method) -> &[Histogram; 2] {
         &self.methods.0[method as usize].durations
     }

@@ -62,7 +62,7 @@ pub struct PeerMetrics {
     /// Snapshots received from the peer.
     pub snapshots_received: Transfers,
     round_trips: Histogram,
-    /// When the oldest unanswered heartbeat was sent. The next answer belongs to it.
+    /// Send time of the oldest unanswered heartbeat. The next response is matched to that heartbeat.
     asked: Mutex<Option<Instant>>,
 }
 
@@ -82,7 +82,7 @@ impl PeerMetrics {
         }
     }
 
-    /// Forgets the unanswered heartbeats. Called when their connection has ended, so that no answer can arrive.
+    /// Stops timing the unanswered heartbeat. Called when the connection closes, because no response can arrive then.
     pub fn forget_heartbeat(&self) {
         *self.asked.lock().expect("no holder of the lock panics") = None;
     }
@@ -93,13 +93,13 @@ impl PeerMetrics {
 pub struct Peers(Mutex<BTreeMap<u64, Arc<PeerMetrics>>>);
 
 impl Peers {
-    /// The metrics of one peer. They are created at the first call for this peer.
+    /// The metrics of one peer, created on first use.
     pub fn of(&self, peer: u64) -> Arc<PeerMetrics> {
         let mut all = self.0.lock().expect("no holder of the lock panics");
         all.entry(peer).or_default().clone()
     }
 
-    /// Drops the metrics of all members for which `is_peer` returns false, because they were removed.
+    /// Drops the metrics of removed members: those for which `is_peer` returns false.
     pub fn keep(&self, is_peer: impl Fn(u64) -> bool) {
         let mut all = self.0.lock().expect("no holder of the lock panics");
         all.retain(|peer, _| is_peer(*peer));

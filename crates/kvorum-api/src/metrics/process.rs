@@ -8,8 +8,8 @@ use super::Exposition;
 pub(super) fn render(page: &mut Exposition) {
     let ticks_per_second = rustix::param::clock_ticks_per_second() as f64;
     let read = |name: &str| std::fs::read_to_string(format!("/proc/self/{name}")).ok();
-    // Field 2 is the name of the command in parentheses, which can contain any character. So the line is split after
-    // the last parenthesis, and `fields` begins with field 3. All fields after that one are numbers.
+    // Field 2 is the command name in parentheses and may contain any character, so split at the last `)`. Later fields
+    // contain no parentheses. `fields` starts at field 3.
     let stat = read("stat");
     let fields: Option<Vec<&str>> = stat
         .as_deref()
@@ -56,8 +56,7 @@ pub(super) fn render(page: &mut Exposition) {
     }
 }
 
-/// Unix time of the system's start. `/proc/stat` is read only once, because it is long: it has counters for each
-/// processor and each interrupt.
+/// The system's boot time as a Unix time. Cached, because `/proc/stat` is long: it lists every processor and interrupt.
 fn boot_seconds() -> Option<f64> {
     static BOOT: OnceLock<Option<f64>> = OnceLock::new();
     *BOOT.get_or_init(|| {
@@ -67,8 +66,8 @@ fn boot_seconds() -> Option<f64> {
     })
 }
 
-/// The number of open file descriptors. Since Linux 6.2, the size of the directory is this number. Older versions
-/// report the size 0, so the entries of the directory must be counted.
+/// Counts the open file descriptors. Linux 6.2 and later report the count as the size of `/proc/self/fd`. Older kernels
+/// report 0, so the directory must be listed.
 fn open_descriptors() -> Option<u64> {
     const DIRECTORY: &str = "/proc/self/fd";
     match std::fs::metadata(DIRECTORY).ok()?.len() {

@@ -18,8 +18,7 @@ fn the_text_format() {
     assert_eq!(page.into_text(), expected);
 }
 
-/// The label `success` exists in etcd, too. Without it, slow successful requests could not be distinguished from slow
-/// failures.
+/// As in etcd, the `success` label separates slow successful requests from slow failures.
 #[test]
 fn durations_of_requests_tell_failures_apart() {
     let metrics = Metrics::default();

@@ -10,7 +10,7 @@ use super::LogOutput;
 pub struct AuditOptions {
     /// The destination of the audit log; `None` turns it off.
     pub output: Option<LogOutput>,
-    /// Also write successful reads.
+    /// Also record successful reads.
     pub reads: bool,
     /// Maximum size of the file before it is rotated, in bytes; 0: no rotation.
     pub file_bytes_max: usize,

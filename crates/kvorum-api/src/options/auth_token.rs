@@ -1,4 +1,4 @@
-//! The kind of tokens for users who log in: `--auth-token`, as in etcd.
+//! The kind of token issued at login: `--auth-token`, as in etcd.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use super::{OptionsError, require};
 
-/// Default lifetime of a JSON Web Token (etcd's).
+/// Default lifetime of a JSON Web Token, as in etcd.
 const TTL: Duration = Duration::from_secs(300);
 /// Minimum lifetime of a JSON Web Token, because its expiry time is in whole seconds.
 const TTL_MIN: Duration = Duration::from_secs(1);
 
-/// The kind of tokens. All members must use the same.
+/// The kind of token issued at login. All members must use the same kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum AuthToken {
-    /// Random texts. A login replicates its token to all members. Members keep tokens only in memory, so a member that
-    /// restarts no longer accepts earlier ones.
+    /// Random strings, replicated to all members at login. They are kept only in memory, so a restarted member rejects
+    /// earlier tokens.
     #[default]
     Simple,
     /// JSON Web Tokens.
@@ -30,15 +30,14 @@ pub struct JwtOptions {
     pub sign_method: SignMethod,
     /// The file with the public key, or with a certificate for it. Not needed with `private_key`.
     pub public_key: Option<PathBuf>,
-    /// The file with the private key, or with the secret of an HMAC. A member without it verifies tokens but issues
-    /// none.
+    /// The file with the private key or the HMAC secret. If `None`, this member can verify tokens but not issue them.
     pub private_key: Option<PathBuf>,
     /// Lifetime of a token after the login.
     pub ttl: Duration,
 }
 
 impl JwtOptions {
-    /// Options without a key, with etcd's lifetime.
+    /// Options with no keys and etcd's default token lifetime.
     pub fn new(sign_method: SignMethod) -> Self {
         JwtOptions {
             sign_method,
@@ -48,7 +47,7 @@ impl JwtOptions {
         }
     }
 
-    /// Checks whether the values fit together. Reads no file.
+    /// Checks that the options are consistent. Does not read the key files.
     pub(crate) fn validate(&self) -> Result<(), OptionsError> {
         let method = self.sign_method;
         require(self.private_key.is_some() || !method.is_hmac(), || {
@@ -97,7 +96,7 @@ impl SignMethod {
         (SignMethod::EdDsa, "EdDSA"),
     ];
 
-    /// The name in the header of a token.
+    /// The algorithm's name in a token's `alg` header field.
     pub fn name(self) -> &'static str {
         let own = SignMethod::ALL.iter().find(|(method, _)| *method == self);
         own.expect("all methods are listed").1

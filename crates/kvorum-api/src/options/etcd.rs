@@ -1,5 +1,5 @@
-//! Options that exist so that a member can replace an etcd server: plain data, like [`crate::options`]. Every member
-//! has them; the defaults are for members that do not replace one.
+//! Options for running as a drop-in replacement for etcd: plain data, like [`crate::options`]. The defaults suit a
+//! member that does not replace etcd.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,10 +12,10 @@ pub const ETCD_VERSION: &str = "3.6.12";
 /// Minimum interval of progress notifications (etcd's limit). A shorter interval is raised to this one.
 pub const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(100);
 
-/// Options that exist so that a member can replace an etcd server. On other members, most of them keep their defaults.
+/// Options for running as a drop-in replacement for etcd. Other members leave most of these at their defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdOptions {
-    /// The data from which etcd's IDs of members and the cluster are computed; `None`: kvorum's own IDs.
+    /// Input for computing member and cluster IDs as etcd does; `None`: use kvorum's own IDs.
     pub identity: Option<EtcdIdentity>,
     /// The etcd version that this member reports: `X.Y.Z`.
     pub version: String,
@@ -31,7 +31,7 @@ pub struct EtcdOptions {
     pub watch_progress: Duration,
     /// Run a pre-vote before each election.
     pub pre_vote: bool,
-    /// Maximum number of operations in one list of a transaction.
+    /// Maximum number of comparisons, or operations per branch, in a transaction.
     pub txn_ops_max: usize,
     /// Maximum number of concurrent requests on one HTTP/2 connection.
     pub streams_max: u32,
@@ -39,17 +39,17 @@ pub struct EtcdOptions {
     pub ping_interval: Duration,
     /// A client connection is closed if the answer to a ping takes longer than this.
     pub ping_timeout: Duration,
-    /// Unary requests that take longer than this are logged; zero logs none.
+    /// Unary requests that take longer than this are logged; zero disables the logging.
     pub slow_request: Duration,
     /// Include the durations of RPCs, by method, in the metrics.
     pub rpc_durations: bool,
     /// Maximum number of learners, not counting those that are promoted automatically (etcd's `--max-learners`).
     pub learners_max: usize,
-    /// Refuse membership changes after which no majority of the members would be running.
+    /// Refuse membership changes that would leave too few running members for a quorum.
     pub strict_reconfiguration: bool,
     /// Automatic compaction as with etcd's flags; `None`: the replicated setting of the cluster applies.
     pub compaction: Option<Compaction>,
-    /// Maximum number of records of compacted history that are removed per second.
+    /// Rate limit for deleting compacted history, in records per second.
     pub removals_per_second: u64,
 }
 
@@ -78,14 +78,14 @@ impl Default for EtcdOptions {
     }
 }
 
-/// The peer URLs from etcd's flags. As in etcd, the IDs of the cluster and its initial members are computed from their
-/// peer URLs and the cluster token.
+/// The peer URLs from etcd's flags. As in etcd, these URLs and the cluster token determine the IDs of the cluster and
+/// the initial members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdIdentity {
-    /// The initial members: the name and one or more peer URLs (`http://host:port` or `https://host:port`) of each.
+    /// `(name, peer URLs)` of each initial member. Each has at least one URL: `http://host:port` or
+    /// `https://host:port`.
     pub founders: Vec<(String, Vec<String>)>,
-    /// This member's own peer addresses, from its options. If the cluster has a record of this member, the addresses in
-    /// that record are used instead.
+    /// This member's configured peer addresses. The addresses in the replicated member record, if any, take precedence.
     pub advertise_peer: Vec<Address>,
 }
 
@@ -105,7 +105,7 @@ impl EtcdIdentity {
 pub struct Listener {
     /// The address.
     pub at: Endpoint,
-    /// The APIs that it serves.
+    /// The APIs served on this socket.
     pub serves: Serves,
 }
 
@@ -145,7 +145,7 @@ pub enum Compaction {
     Off,
     /// Compacts revisions that are older than this.
     Periodic(Duration),
-    /// Compacts all revisions except this number of the newest ones.
+    /// Keeps this many of the newest revisions, and compacts the rest.
     Revisions(u64),
 }
 
@@ -227,7 +227,8 @@ impl ServeOptions {
         }
     }
 
-    /// Checks the cluster token. With etcd's flags, it can be any text that fits into a line of a file.
+    /// Checks the cluster token. With etcd's flags, the token may be any single line of up to [`NAME_BYTES_MAX`] bytes
+    /// without control characters.
     pub(crate) fn validate_token(&self) -> Result<(), OptionsError> {
         let token = &self.cluster_token;
         if self.etcd.identity.is_none() {

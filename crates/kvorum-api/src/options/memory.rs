@@ -2,15 +2,15 @@
 
 use super::ServeOptions;
 
-/// The default budget, in bytes. A smaller one reduces all parts below in proportion.
+/// The default memory budget, in bytes. A smaller budget shrinks all [`MemoryParts`] proportionally.
 pub const MEMORY_BUDGET: usize = 2 << 30;
 
-/// Sizes of the caches that have no option of their own, and of the index of live keys, in bytes.
+/// Sizes of the caches and indexes that are derived from the memory budget, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryParts {
     /// Cache of the newest records of recently used keys.
     pub records: usize,
-    /// Limit on the table that has the revision of each key's newest record.
+    /// Limit on the table that maps each key to its latest revision.
     pub places: usize,
     /// Cache of the newest log entries, for replication and apply. Can become twice as large while entries wait to be
     /// applied.
@@ -20,8 +20,8 @@ pub struct MemoryParts {
 }
 
 impl ServeOptions {
-    /// Divides the memory budget. A budget above the default raises only the limits of the two parts that
-    /// need memory for each key. The other parts would gain nothing from more memory.
+    /// Divides the memory budget. Above the default budget, only `places` and `key_index` grow, because they need
+    /// memory per key. The other parts would gain nothing.
     pub fn memory_parts(&self) -> MemoryParts {
         let share = |full: usize| {
             let budget = self.memory_budget.min(MEMORY_BUDGET) as u128;

@@ -1,21 +1,20 @@
 //! Authorization of all accesses to the state.
 //!
-//! Every API (etcd's services, `kvorum.v1`, REST, and the APIs of other key-value stores that kvorum replaces) reads
-//! and writes keys, leases and settings only through the functions of [`Core`] in this module and [`Core::write`]. Only
-//! this module can call the functions that read the store ([`reads`]). So a new API needs no checks of its own and
-//! cannot forget one. Requests about members instead of keys begin with [`Core::require_user`] or
+//! Every API accesses keys, leases and settings only through [`Core::write`] and the [`Core`] methods in this module.
+//! The functions that read the store ([`reads`]) are private to this module. A new API therefore needs no permission
+//! checks of its own and cannot forget one. Handlers of membership requests must first call [`Core::require_user`] or
 //! [`Core::require_admin`].
 //!
 //! A token in the request's metadata identifies the user (`token`, or `authorization`, with or without `Bearer`).
 //! Without a token, the certificate of a gRPC connection may name the user. While authentication is off, no user is
 //! needed.
 //!
-//! A read is checked against this member's state, after the read barrier if it is linearizable. A write is checked
-//! before it is proposed, and again by every replica when it is applied ([`kvorum_mvcc::AuthState::check_command`]);
-//! the second check decides. A request that was checked at an older revision of users, roles and permissions is
-//! refused.
+//! A read is checked against this member's state; a linearizable read is checked after the read barrier. A write is
+//! checked before it is proposed. Every replica makes the authoritative check when applying the write
+//! ([`kvorum_mvcc::AuthState::check_command`]). A request is refused if users, roles or permissions have changed since
+//! its check.
 //!
-//! Each function records for the audit log what the request is about and whether it is denied ([`crate::audit`]).
+//! Each function reports the accessed objects, and any denial, to the audit log ([`crate::audit`]).
 
 pub mod reads;
 
@@ -36,12 +35,12 @@ use crate::jwt::Jwt;
 use crate::local::AtRevision;
 use crate::shared::Core;
 
-/// Proof of a passed permission check, with its caller. After the read, `Core::confirm` refuses the answer if
-/// permissions have changed since the check.
+/// Proof that this caller passed a permission check. After the read, `Core::confirm` refuses the answer if permissions
+/// have changed since the check.
 #[must_use]
 struct Passed(Option<Caller>);
 
-/// Proof that the caller may watch a range. The watch hub creates no watcher without it.
+/// Proof that the caller may watch a range; required to create a watcher.
 #[derive(Debug)]
 pub struct MayWatch(());
 
@@ -78,8 +77,8 @@ impl Core {
         }
         let mut user = self.handle.tokens().user(token);
         if user.is_none() && crate::tokens::index_of(token).is_some() {
-            // This member's state may be too old to check the token. Another member may have issued the token a moment
-            // ago, or authentication may have been disabled, which ends all tokens.
+            // Catch up before rejecting the token. Another member may have just issued it, or authentication may have
+            // been disabled, which removes all tokens.
             let _ = self.barrier(context).await;
             auth = state.auth();
             if !auth.is_enabled() {
@@ -91,8 +90,8 @@ impl Core {
         context.audit.user(&user, Proof::Token);
         Ok(Some(Caller {
             user: user.as_ref().to_owned(),
-            // `auth` was read before the token lookup. If the user has changed since, this revision is outdated and the
-            // request is refused.
+            // `auth` was read before the token lookup. If the user's account changed in between, this revision is stale
+            // and the request is refused.
             auth_revision: auth.revision(),
         }))
     }
@@ -109,7 +108,7 @@ impl Core {
         })?;
         let state = self.handle.state();
         if caller.auth_revision > state.auth().revision() {
-            // The member that issued the token had applied more entries than this one, so this member catches up first.
+            // The token's issuer is ahead of this member, so catch up first.
             let _ = self.barrier(context).await;
         }
         if !state.auth().is_enabled() {
@@ -168,8 +167,8 @@ impl Core {
         self.require_admin_or(context, subject, |_, _| false).await
     }
 
-    /// Like [`Self::require_admin`], but also permits users to whom the subject belongs: those for whom `is_own`
-    /// returns true.
+    /// Like [`Self::require_admin`], but also permits a user for whom `is_own` returns true, meaning that `subject`
+    /// belongs to that user.
     pub async fn require_admin_or(
         &self,
         context: &Context,
@@ -204,8 +203,7 @@ impl Core {
         Ok(caller?.map(|caller| caller.user))
     }
 
-    /// Checks the password of a user. Returns the auth revision at which it was checked, or `None` if the password is
-    /// wrong.
+    /// Checks a user's password. Returns the auth revision used for the check, or `None` if the password is wrong.
     ///
     /// # Errors
     /// Authentication is off, or this member is stopping.
@@ -265,7 +263,7 @@ impl Core {
         context: &Context,
         txn: TxnRequest,
     ) -> Result<Answered<TxnResponse>, Status> {
-        // The permission check needs the keys of a lease only for a put with that lease. This transaction has no puts.
+        // The check looks up a lease's keys only for puts, and a read-only transaction has none.
         let no_leases = |_| Ok::<_, Error>(Vec::new());
         let check = |auth: &AuthState, caller: Option<&Caller>| auth.check_txn(caller, &txn, &no_leases);
         let passed = self
@@ -326,8 +324,8 @@ impl Core {
         passed.map(|_| MayWatch(()))
     }
 
-    /// Permits a watch without a check if the hub refuses it anyway, because its revision is negative. So the client
-    /// gets the same error as from etcd, which checks the revision before the permission.
+    /// Skips the permission check for a negative start revision, which the watch hub always refuses. The client then
+    /// gets the same error as from etcd, which checks the revision first.
     pub fn refused_anyway(&self, request: &WatchRequest) -> Option<MayWatch> {
         (request.start_revision < 0).then_some(MayWatch(()))
     }
@@ -411,8 +409,8 @@ impl Core {
 
 /// Writes.
 impl Core {
-    /// Checks whether a command may be proposed, and returns the caller to attach to it. The keys of leases are checked
-    /// only when the command is applied.
+    /// Checks whether a command may be proposed, and returns the caller to store with the command. Permissions on a
+    /// lease's keys are checked only at apply time.
     ///
     /// # Errors
     /// The reason for the refusal. If the first check fails, it is repeated after a read barrier, because this member
@@ -446,9 +444,9 @@ impl Core {
 
 /// The caller to attach to a client's command while authentication is off.
 ///
-/// Some kinds of commands are also proposed by the cluster itself. These have no caller and are always permitted. If a
-/// client proposes such a command, the command gets a caller without a name. It is then refused if authentication is on
-/// when it is applied.
+/// For command types that the cluster also proposes internally, a missing caller means "always permitted". A client's
+/// command of such a type therefore gets an anonymous caller. That command is refused if authentication is enabled
+/// before it is applied.
 fn caller_while_off(command: &Command) -> Option<Caller> {
     let is_of_clients = matches!(
         command,

@@ -1,5 +1,5 @@
-//! Forwards writes to the leader while this member's disk is full. A member with a full disk applies no committed
-//! entries, so it never has the results of writes. The leader proposes the writes itself and returns their results.
+//! Delegates writes to the leader while this member's disk is full. This member cannot apply entries then, so it cannot
+//! compute a write's result. The leader proposes the write and returns the result instead.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 use crate::handle::{ReplicaHandle, WriteError};
 use crate::shared::Core;
 
-/// Forwards a write to the leader, after this member refused it because its disk is full.
+/// Delegates a write to the leader because this member's disk is full.
 ///
 /// # Errors
 /// `NoSpace` if the leader did not apply the write either. After any other error, the outcome is unknown.
@@ -53,8 +53,7 @@ pub(crate) async fn by_leader(
     })
 }
 
-/// Whether the leader certainly did not apply the write. A leader of an older version does not have the method, and
-/// answers `Unimplemented`.
+/// Whether the leader definitely did not apply the write. `Unimplemented` comes from an older version without this RPC.
 fn is_refusal(status: &Status) -> bool {
     Outcome::of(status) == Some(Outcome::NotApplied) || status.code() == Code::Unimplemented
 }
@@ -62,7 +61,7 @@ fn is_refusal(status: &Status) -> bool {
 /// Proposes a write that another member forwarded.
 ///
 /// # Errors
-/// The status carries the outcome.
+/// The status says whether the write may have been applied.
 pub async fn for_member(
     handle: &ReplicaHandle,
     request: PeerWriteRequest,

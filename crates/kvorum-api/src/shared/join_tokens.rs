@@ -58,9 +58,9 @@ impl Core {
         }
     }
 
-    /// Refuses join tokens while the cluster may have members of an older version, which do not support them.
+    /// Fails if any member may still run a version without support for join tokens.
     pub(crate) async fn require_join_tokens(&self, context: &Context) -> Result<(), Status> {
-        // This member's state may be old, and not yet show that all members were upgraded.
+        // Catch up first: stale state may not show that all members have been upgraded.
         let barrier = self.barrier(context).await;
         barrier.map_err(|error| Outcome::NotApplied.mark(error.into()))?;
         match self.handle.state().cluster().has_join_tokens() {

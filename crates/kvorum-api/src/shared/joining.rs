@@ -1,8 +1,8 @@
-//! Members that join by themselves: a new member sends a join request to any member, and the leader decides.
+//! Join requests: a new member asks any existing member to be added, and the leader decides.
 //!
-//! The member that receives the request forwards it to the leader over the peer port. It retries while there is no
-//! leader or another membership change is in progress. This is safe, because a repeated request changes nothing. The
-//! new member is a learner until it is in sync.
+//! The receiving member forwards the request to the leader over the peer port, and retries while there is no leader or
+//! another membership change is in progress. Retries are safe, because joining is idempotent. The new member is a
+//! learner until it has caught up.
 //!
 //! All members accept join requests with a join token. A client's request without a token is accepted only by members
 //! with `open_join`. Requests that another member forwards are trusted.
@@ -30,9 +30,9 @@ use crate::shared::Core;
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Time limit of one attempt to forward a request. The leader may be down.
+/// Timeout of one forwarding attempt, in case the leader is down.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often the published status is checked for the new member.
+/// Polling interval while waiting for the new member to appear in the replica's status.
 const PUBLISH_POLL: Duration = Duration::from_millis(5);
 /// Maximum number of peer addresses of one member.
 const ADDRESSES_MAX: usize = 8;
@@ -48,7 +48,7 @@ pub fn no_peers() -> ForwardJoin {
     Arc::new(|_, _| Box::pin(async { Err(Status::unavailable("etcdserver: no leader")) }))
 }
 
-/// Handles a client's join request without a join token. If another member leads, forwards the request to it.
+/// Handles a client's join request that has no token. A follower forwards the request to the leader.
 pub async fn join(core: &Core, context: &Context, request: JoinRequest) -> Result<JoinResponse, Status> {
     let deadline = context.deadline;
     context.audit.administers(Subject::Member(0, &request.name));
@@ -62,7 +62,7 @@ pub async fn join(core: &Core, context: &Context, request: JoinRequest) -> Resul
     register_member(core, request, deadline).await
 }
 
-/// Handles a client's join request with a join token. If another member leads, forwards the request to it.
+/// Handles a client's join request that has a token. A follower forwards the request to the leader.
 pub async fn join_with_token(
     core: &Core,
     context: &Context,
@@ -81,7 +81,7 @@ async fn register_member(
     request: JoinRequest,
     deadline: Instant,
 ) -> Result<JoinResponse, Status> {
-    // An invalid request is refused before it is sent to another member.
+    // Validate the request before forwarding it.
     record_of(&request).map_err(not_applied)?;
     loop {
         let (own, leader) = (core.handle.identity().member_id, core.handle.leader());
@@ -125,7 +125,7 @@ pub async fn at_leader(
         "" => (AdminRequest::Register(record.clone()), None),
         text => {
             let token = token_of(handle, text).map_err(not_applied)?;
-            // After the barrier, this member has applied every deletion of a token that was acknowledged before.
+            // The barrier ensures that a token is rejected once its deletion has been acknowledged.
             let barrier = handle.read_barrier(deadline).await;
             barrier.map_err(|error| not_applied(error.into()))?;
             let admin_request = AdminRequest::RegisterWithToken {
@@ -149,8 +149,8 @@ pub async fn at_leader(
         }
         Err(error) => return Err(refusal(&error, &record.name)),
     };
-    // The configuration contains the new member as soon as its entry is appended to the log. The member's record is
-    // added only when the entry is applied, so it can be missing for a moment.
+    // A member enters the Raft configuration when the log entry is appended, but gets a member record only when the
+    // entry is applied. Wait for both.
     let is_shown = |status: &NodeStatus| {
         let ids = status.configuration.members();
         ids.contains(&id) && ids.iter().all(|id| status.cluster.members.contains_key(id))
@@ -189,8 +189,8 @@ fn refusal(error: &AdminError, name: &str) -> Status {
             Status::failed_precondition(format!("kvorum: {what}")),
             Outcome::NotApplied,
         ),
-        // Only a join with a token fails with this error. Without a token, the new member replaces the one of the same
-        // name, which must have lost its data.
+        // Only a join with a token gets this error. A join without a token replaces the member of the same name, which
+        // is assumed to have lost its data.
         NameInUse(_) => {
             let text = format!(
                 "kvorum: there is a member named `{name}`; choose another name, or replace that member: `kvorum member \
@@ -207,8 +207,8 @@ fn refusal(error: &AdminError, name: &str) -> Status {
         }
         AddressInUse => {
             let text = format!(
-                "kvorum: another member has the peer address of `{name}`; remove or replace that member, or choose another \
-                 address"
+                "kvorum: another member has the peer address of `{name}`; remove or replace that member, or choose \
+                 another address"
             );
             (Status::already_exists(text), Outcome::NotApplied)
         }

@@ -1,8 +1,8 @@
-//! Operators' requests: membership changes, defragmentation, and the quota. They need other parts of this member, or
-//! other members.
+//! Administrative operations that involve other components or members: membership changes, defragmentation and the
+//! quota.
 //!
-//! Only the leader changes the membership. Another member forwards the request to the leader over the peer port. It
-//! repeats the request only if the receiver answered that it did nothing.
+//! Only the leader changes the membership. Other members forward the request over the peer port, and retry only if the
+//! response confirms that nothing was changed.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,11 +33,11 @@ use crate::options::InitialMember;
 pub use crate::options::Quota;
 use crate::shared::Core;
 
-/// How long a membership change waits until a leader is known. The read barrier before the change has the same limit.
+/// How long a membership change waits for a leader. Also the timeout of the read barrier before the change.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two attempts at a change.
+/// Pause before a membership change is retried.
 const PAUSE: Duration = Duration::from_millis(50);
-/// If a member that is not the leader receives a membership change, its error text begins with this.
+/// Prefix of the error that a non-leader returns for a membership change.
 const NOT_LEADER: &str = "etcdserver: not leader";
 
 /// The future of an answer.
@@ -49,8 +49,8 @@ pub type ForwardWrite = Arc<dyn Fn(u64, PeerWriteRequest) -> Answer<PeerWriteRes
 /// Removes compacted data and frees its space.
 pub type Defragment = Arc<dyn Fn() -> Answer<()> + Send + Sync>;
 
-/// Functions of other parts of the member, and options, that the services use. The default is for a cluster of one
-/// member whose store needs no defragmentation.
+/// Options for the services, and callbacks into other components. The default suits a one-member cluster whose store
+/// needs no defragmentation.
 #[derive(Clone)]
 pub struct Operations {
     /// Forwards a membership change to the leader.
@@ -69,8 +69,7 @@ pub struct Operations {
     pub strict_reconfiguration: bool,
     /// The source of IDs for added members.
     pub ids: MemberIds,
-    /// The initial members from this member's options, by ID. For a member that never published its record, they are
-    /// the only source of its name and address.
+    /// The configured initial members, by ID. Supplies the name and address of a member that has never published them.
     pub founders: BTreeMap<u64, InitialMember>,
     /// Accepted host names in HTTP requests; empty accepts all.
     pub hosts: Vec<String>,
@@ -85,7 +84,7 @@ pub struct Operations {
 /// The source of the ID of an added member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberIds {
-    /// The leader takes the next number of a replicated counter.
+    /// The leader assigns the next value of a replicated counter.
     #[default]
     Counted,
     /// Computed as in etcd, from the member's peer URLs and the time.
@@ -177,14 +176,14 @@ impl Core {
         Ok(())
     }
 
-    /// Whether the store stays below its quota with this many more bytes.
+    /// Whether the store would still be below its quota after growing by `bytes`.
     pub(crate) fn is_within_quota(&self, bytes: usize) -> bool {
         let quota = self.operations.quota.bytes;
         quota == 0 || self.handle.store_metrics().disk_bytes + (bytes as u64) < quota as u64
     }
 
-    /// The active alarms, sorted: the replicated ones, and NOSPACE if this member's disk is full or its store has
-    /// reached the quota.
+    /// The active `(alarm, member ID)` pairs, sorted. Besides the replicated alarms, includes NOSPACE if this member
+    /// has a full disk or has reached the quota.
     pub fn alarms(&self) -> Vec<(Alarm, u64)> {
         let status = self.handle.status();
         let mut alarms = self.handle.state().cluster().alarms.clone();
@@ -196,8 +195,7 @@ impl Core {
     }
 }
 
-/// Changes the membership. If another member leads, forwards the request to it. Returns the ID of the added member, if
-/// any.
+/// Changes the membership. A follower forwards the request to the leader. Returns the ID of the added member, if any.
 pub async fn change(core: &Core, request: AdminRequest, deadline: Instant) -> Result<Option<u64>, Status> {
     let retry_until = deadline.min(Instant::now() + LEADER_TIMEOUT);
     loop {
@@ -216,7 +214,7 @@ pub async fn change(core: &Core, request: AdminRequest, deadline: Instant) -> Re
         let forwarded = (core.operations.forward_change)(leader, encode(&request, left)?);
         match tokio::time::timeout(left, forwarded).await {
             Ok(Ok(answer)) => return Ok((answer.added != 0).then_some(answer.added)),
-            // The receiver is no longer the leader. This member will know the new one in a moment.
+            // Leadership has moved. Retry after a pause, when the new leader should be known.
             Ok(Err(status)) if may_wait && is_not_leader(&status) => tokio::time::sleep(PAUSE).await,
             Ok(Err(status)) => return Err(status),
             Err(_) => return Err(Outcome::Unknown.mark(Status::unavailable("etcdserver: request timed out"))),
@@ -232,10 +230,10 @@ fn is_not_leader(status: &Status) -> bool {
 ///
 /// Retries in two cases:
 ///
-/// - Another change is in progress: until the deadline. The leader stays busy briefly after it has answered a change, and
+/// - While another change is in progress, until the deadline. The leader stays busy briefly after each change, and
 ///   etcd's clients do not retry.
-/// - The member to replace seems to be running: for at most two election timeouts plus one second. It may have just
-///   stopped.
+/// - While the member to replace appears to be running, for up to two election timeouts plus one second. That member
+///   may have just stopped.
 pub(crate) async fn at_leader(
     handle: &ReplicaHandle,
     request: AdminRequest,
@@ -255,8 +253,8 @@ pub(crate) async fn at_leader(
     }
 }
 
-/// Whether there is time for a pause and another attempt. An attempt that times out would turn a refusal into an unknown
-/// outcome.
+/// Whether there is time for a pause and another attempt. A retry that times out would turn a definite refusal into an
+/// unknown outcome.
 fn may_retry(deadline: Instant) -> bool {
     Instant::now() + 3 * PAUSE < deadline
 }
@@ -402,7 +400,7 @@ fn name(status: &NodeStatus, id: u64) -> String {
     member_name(status, &BTreeMap::new(), id)
 }
 
-/// The error text of a member that is not the leader, with the name and the client URLs of the leader.
+/// The "not leader" error text, with the leader's name and client URLs.
 fn not_leader(status: &NodeStatus, leader: u64) -> String {
     match status.cluster.members.get(&leader) {
         Some(record) => {

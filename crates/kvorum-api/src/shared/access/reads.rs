@@ -18,8 +18,8 @@ use crate::local::{AtRevision, LocalState, StateError};
 
 /// Ranges with more records than this are never read on the caller's thread.
 const SHORT_WALK_KEYS: u64 = 1024;
-/// Maximum number of records that a read visits on the caller's thread, because other calls wait for this thread.
-/// Deleted keys and old versions count, too. So a read of a few keys can exceed the limit.
+/// Maximum number of records that a read may scan on the caller's thread, where it delays other calls. Deleted keys and
+/// old versions count, so even a read of a few live keys can exceed the limit.
 const SHORT_WALK_RECORDS: u64 = 4 * SHORT_WALK_KEYS;
 /// Answers up to this size, in bytes, reserve no memory in the budget.
 const SMALL_ANSWER_BYTES: usize = 1024 * 1024;
@@ -111,8 +111,8 @@ impl Reads {
         Ok(seen.map_err(state_status)?.answer.count)
     }
 
-    /// If the read may be short, tries it on the caller's thread. If it turns out to be long or its answer large,
-    /// repeats it on a thread that may block, where a large answer reserves memory.
+    /// Runs `read`, first on the caller's thread if `may_be_short` is set. A long scan or a large answer moves the read
+    /// to a blocking thread, where it reserves memory in the budget.
     async fn within_budget<T: Send + 'static>(
         &self,
         state: Arc<dyn LocalState>,
@@ -143,7 +143,7 @@ impl Reads {
     }
 }
 
-/// Runs a read on this thread. Returns `None` if the read turns out to be long, or its answer large.
+/// Runs a read on this thread. Returns `None` if the read scans too many records or the answer is too large.
 fn if_short<T>(read: impl FnOnce() -> Result<T, StateError>) -> Option<Result<T, StateError>> {
     match walk_at_most(SHORT_WALK_RECORDS, read) {
         Err(StateError::TooLarge | StateError::Failed(StoreError::TooFar)) => None,
@@ -156,7 +156,8 @@ pub fn state_status(error: StateError) -> Status {
     match error {
         StateError::Refused(error) => kvorum_proto::status_of(&error),
         StateError::TooLarge => Status::resource_exhausted(
-            "kvorum: the answer exceeds the free memory for unary answers; set `limit` in the request, or use RangeStream",
+            "kvorum: the answer exceeds the free memory for unary answers; set `limit` in the request, or use \
+             RangeStream",
         ),
         StateError::Failed(_) => Status::unavailable(error.to_string()),
     }
@@ -195,8 +196,8 @@ mod tests {
 
     use super::*;
 
-    /// A read of a range with 100,000 recently deleted keys takes about 150 ms. It must not run on a thread that serves
-    /// calls, even if the store has few live keys.
+    /// Scanning 100,000 recently deleted keys takes about 150 ms. Such a read must not block a worker thread, even if
+    /// the store has few live keys.
     #[test]
     fn a_range_over_many_deleted_keys_is_no_short_read() {
         let mut machine = StateMachine::open(MemStore::new(), Options::default()).unwrap();
