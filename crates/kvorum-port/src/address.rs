@@ -1,4 +1,4 @@
-//! The address of a port: a host and a port number.
+//! A network address: a host and a port.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -39,8 +39,8 @@ impl Address {
         self.host == EVERY_INTERFACE || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
 
-    /// Whether a process can listen on only one of the two addresses, because they have the same port and their hosts
-    /// overlap. Names are not resolved, but `localhost` counts as `127.0.0.1`.
+    /// Whether the two addresses have the same port and overlapping hosts, so that only one can be bound. Names are not
+    /// resolved, but `localhost` counts as `127.0.0.1`.
     pub fn collides(&self, other: &Address) -> bool {
         let all = self.is_unspecified() || other.is_unspecified();
         let is_local = |a: &Address| a.host.eq_ignore_ascii_case("localhost") || a.host == "127.0.0.1";

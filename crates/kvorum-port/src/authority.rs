@@ -36,7 +36,7 @@ pub(crate) struct AuthorityRepair {
     clean: usize,
     /// Number of bytes of `held` that the server has read.
     taken: usize,
-    /// Whether all further bytes are passed on unchanged, because the first HEADERS frame was checked.
+    /// Whether the check of the first HEADERS frame is over. All further bytes pass unchanged.
     has_passed: bool,
 }
 
@@ -70,8 +70,7 @@ impl AuthorityRepair {
         self.end();
     }
 
-    /// Lets the server read all buffered bytes. Called after the first HEADERS frame, or when the client sends nothing
-    /// more.
+    /// Releases all buffered bytes to the server. Called after the first HEADERS frame, or at the end of the stream.
     pub(crate) fn end(&mut self) {
         self.has_passed = true;
         self.clean = self.held.len();
@@ -193,8 +192,8 @@ mod tests {
         read
     }
 
-    /// Sends a connection whose first request has the fields `before` and `authority`. The server must read `expected`
-    /// instead of `authority`.
+    /// Feeds in a request with the header fields `before` and `authority`. Asserts that the server reads `expected` in
+    /// place of `authority`.
     fn check(flags: u8, before: &[u8], authority: &[u8], expected: &[u8]) {
         let connection = |authority: &[u8]| {
             let ahead: &[u8] = match flags {

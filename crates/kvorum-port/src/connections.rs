@@ -39,7 +39,7 @@ impl Connections {
         self.open.lock().expect("no holder of the lock panics")
     }
 
-    /// Adds a connection. `worker` counts the connections of the worker that serves it.
+    /// Registers a connection. `worker` is the connection counter of the worker that serves the connection.
     pub(crate) fn enter(self: &Arc<Self>, worker: Arc<AtomicUsize>) -> Slot {
         let (number, activity) = (
             self.next.fetch_add(1, Ordering::Relaxed),
@@ -56,8 +56,8 @@ impl Connections {
         }
     }
 
-    /// Tells the connection that has been idle for the longest time to close. Returns the activity of that connection:
-    /// [`Activity::closed`] waits until it is closed. Returns `None` if no connection has been idle for `idle_min`.
+    /// Asks the longest-idle connection to close and returns its [`Activity`], so the caller can await
+    /// [`Activity::closed`]. Returns `None` if no connection has been idle for `idle_min`.
     pub(crate) fn close_idlest(&self, idle_min: Duration) -> Option<Arc<Activity>> {
         let open = self.open();
         let idle = open
@@ -78,7 +78,7 @@ impl Connections {
 pub(crate) struct Slot {
     connections: Arc<Connections>,
     number: u64,
-    /// Counts the connections of the worker that serves this one.
+    /// The connection counter of the worker that serves this connection.
     worker: Arc<AtomicUsize>,
     pub(crate) activity: Arc<Activity>,
 }
@@ -93,14 +93,14 @@ impl Drop for Slot {
     }
 }
 
-/// The activity of a connection. `idle_since` and `header_since` are in microseconds since the connection was accepted,
-/// plus 1, because 0 means "none".
+/// Tracks whether a connection is busy or idle. Timestamps are in µs since the connection was accepted. They start at
+/// 1, because 0 means "not set".
 #[derive(Debug)]
 pub(crate) struct Activity {
     came: Instant,
     /// Number of requests without a complete response.
     requests: AtomicUsize,
-    /// When the last response was complete. Before the first one: when the connection was accepted.
+    /// When the last response ended. Initially, when the connection was accepted.
     idle_since: AtomicU64,
     /// When the first byte of the current request header arrived. 0 if no header is being received. HTTP/1 only.
     header_since: AtomicU64,
@@ -149,14 +149,14 @@ impl Activity {
         Busy(self.clone())
     }
 
-    /// Records that bytes were received. If no request is in progress, they belong to the header of the next one.
+    /// Records that bytes arrived. On an idle connection, they start the timeout for the next request header.
     pub(crate) fn note_bytes(&self) {
         if self.is_idle() && self.header_since.load(Ordering::Relaxed) == 0 {
             self.header_since.store(self.now(), Ordering::Relaxed);
         }
     }
 
-    /// Waits until the server decides to close this connection for a new one.
+    /// Waits until the server evicts this connection to make room for a new one.
     pub(crate) async fn evicted(&self) {
         self.leave.notified().await;
     }
@@ -166,11 +166,11 @@ impl Activity {
         self.closed.notified().await;
     }
 
-    /// Returns when `timeout` has passed since the first byte of a request header and the header is still incomplete.
-    /// Waits forever on a connection that sends nothing.
+    /// Returns if a request header is still incomplete `timeout` after its first byte. Never returns while the client
+    /// sends nothing.
     ///
-    /// Nothing wakes this future when a header begins or ends. So the task that serves the connection must poll this
-    /// future each time it has polled the connection.
+    /// The start or end of a header does not wake this future, so the caller must poll the future after every poll of
+    /// the connection.
     pub(crate) async fn late_header(&self, timeout: Duration) {
         let mut sleep = pin!(tokio::time::sleep(timeout));
         let mut awaited = 0;

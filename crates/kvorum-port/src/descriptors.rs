@@ -10,10 +10,10 @@ use rustix::process::{Resource, getrlimit};
 const FILES_MAX: u64 = 1024;
 /// Maximum number of connections from peers. A member opens only a few connections to each other member.
 const PEERS_MAX: u64 = 256;
-/// Minimum number of connections from peers. With fewer than 64 free descriptors, peers get a quarter of them instead.
+/// Lower bound for the limit on peer connections. Peers still never get more than a quarter of the free descriptors.
 const PEERS_MIN: u64 = 16;
 
-/// The part of the file descriptors that a server's connections can use. It depends on who connects to the server.
+/// Selects a server's share of the file descriptors, by the kind of caller that it serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
     /// Clients.
@@ -27,8 +27,8 @@ pub enum Share {
 pub(crate) struct Capacity {
     /// Maximum number of connections.
     pub(crate) connections: usize,
-    /// A new connection is accepted only if its file descriptor is below this number. The system assigns the lowest
-    /// free descriptor, so a higher one means that files use more descriptors than expected.
+    /// A new connection's file descriptor must be below this value. The OS assigns the lowest free descriptor, so a
+    /// higher value means that more files are open than expected.
     pub(crate) below: u64,
 }
 
@@ -36,8 +36,8 @@ impl Share {
     /// Computes the limits of this share from the descriptors that are free now.
     pub(crate) fn capacity(self) -> Capacity {
         let all = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        // The file gets the lowest free number, which is about the number of descriptors in use. If opening it fails,
-        // all descriptors are in use.
+        // Estimates how many descriptors are in use: a newly opened file gets the lowest free descriptor. If the open
+        // fails, assumes that all are in use.
         let next = File::open("/dev/null").map(|file| file.as_raw_fd());
         let in_use = next.ok().and_then(|number| u64::try_from(number).ok());
         self.of(all, in_use.unwrap_or(all).min(all))

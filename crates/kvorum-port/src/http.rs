@@ -1,9 +1,8 @@
 //! The HTTP server for clients and peers. Each port serves gRPC over HTTP/2, and REST over HTTP/1.1 and HTTP/2. Clients
 //! that use HTTP/2 without TLS need prior knowledge: a connection cannot change from HTTP/1.1 to HTTP/2.
 //!
-//! Each connection is served by one worker, a thread with its own single-threaded runtime. A worker can also run a
-//! background task. On a member, this task receives the replica's replies to the requests of the worker. So a request
-//! stays on one thread from its start to its end.
+//! Each connection is served by one worker, a thread with its own single-threaded runtime. Each worker can also run a
+//! background task. A member uses that task to deliver the replica's replies, so a request never changes threads.
 //!
 //! The server protects itself against overload and faulty clients:
 //! - When connections or file descriptors run out, new connections replace idle ones (see [`crate::connections`]).
@@ -60,7 +59,7 @@ pub struct HttpLimits {
     pub streams_max: u32,
     /// Maximum size of a request header in bytes.
     pub header_bytes_max: u32,
-    /// The server closes an HTTP/2 connection if one of these two numbers exceeds the limit:
+    /// Limit on stream resets. The server closes an HTTP/2 connection if either of these counts exceeds the limit:
     /// - Streams that the client has reset before the server accepted them. Their number grows if clients cancel calls
     ///   while the server is stalled.
     /// - Resets that the server has sent because of client errors, since the connection was opened. A DATA frame that
@@ -78,10 +77,10 @@ pub struct HttpLimits {
     pub stream_window_bytes: u32,
     /// HTTP/2 flow control: the maximum number of unread body bytes on all streams of a connection together.
     ///
-    /// This value also limits the number of small messages. For each unread DATA frame shorter than 256 bytes, the
-    /// HTTP/2 library counts the difference to 256. It closes the connection (`too_many_data_frames`) if the sum
-    /// exceeds half of this value. The default is high enough for a stream full of the smallest lease renewals, 15
-    /// bytes each.
+    /// This value also limits the number of small unread messages. The HTTP/2 library charges `256 - length` bytes for
+    /// each unread DATA frame under 256 bytes. If the total exceeds half of this value, the library closes the
+    /// connection (`too_many_data_frames`). The default allows a full stream window of 15-byte lease renewals, the
+    /// smallest possible.
     pub connection_window_bytes: u32,
     /// Whether each request gets the [`ClientAddress`] as an extension.
     pub names_clients: bool,
@@ -151,12 +150,12 @@ pub fn listen(option: &str, address: &Address) -> Result<StdListener, String> {
     Ok(listener)
 }
 
-/// The task that a worker runs beside its connections.
+/// The background task of a worker.
 type Background = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Where a worker runs.
 enum Host {
-    /// On its own thread, beside the task that this function creates.
+    /// On a dedicated thread. The closure creates the worker's background task.
     Thread(Box<dyn FnOnce() -> Background + Send>),
     /// On an existing runtime.
     Task(Handle),
@@ -230,7 +229,7 @@ pub struct HttpServer {
 impl HttpServer {
     /// Serves each socket (see [`listen`]) with its service on `workers` threads.
     ///
-    /// `background` gets the number of a worker and returns the task that this worker runs beside its connections.
+    /// `background` creates the background task of a worker from the worker's index.
     ///
     /// # Errors
     /// The system has no threads or file descriptors left.
@@ -251,8 +250,8 @@ impl HttpServer {
         HttpServer::start_workers(boxed(listeners), limits, hosts.collect(), phase)
     }
 
-    /// Like [`HttpServer::start`], with one worker that runs as a task of `runtime`. If that runtime has one thread,
-    /// requests reach its other tasks without a context switch.
+    /// Like [`HttpServer::start`], but runs a single worker as a task on `runtime`. If `runtime` is single-threaded,
+    /// requests reach the other tasks on it without a context switch.
     ///
     /// # Errors
     /// As [`HttpServer::start`].
@@ -307,8 +306,7 @@ impl HttpServer {
         Ok(server)
     }
 
-    /// Starts the thread that accepts connections. It is separate, so that new connections need not wait for a busy
-    /// worker.
+    /// Starts a dedicated thread that accepts connections, so that a busy worker does not delay new connections.
     fn open_gate(
         &mut self,
         listeners: Vec<(Socket, AnyService)>,

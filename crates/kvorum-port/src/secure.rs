@@ -1,5 +1,5 @@
-//! TLS on an accepted connection: the handshake, the response to clients that use plaintext by mistake, and the user in
-//! the client's certificate.
+//! TLS for accepted connections. Performs the handshake, rejects unexpected plaintext, and reads the user name from the
+//! client's certificate.
 
 use std::io;
 use std::net::SocketAddr;
@@ -121,8 +121,8 @@ async fn refuse(mut stream: TcpStream) -> io::Result<()> {
     close_gracefully(stream).await
 }
 
-/// Closes a connection so that the client still receives what was sent last. Reads the client's remaining data, because
-/// with unread data the system would reset the connection and discard the response.
+/// Closes a connection without losing the last response. Drains the client's input, because closing a socket with
+/// unread data resets the connection.
 async fn close_gracefully(mut stream: TcpStream) -> io::Result<()> {
     stream.shutdown().await?;
     let mut rest = [0; 1024];

@@ -164,7 +164,6 @@ pub(crate) enum Acceptor {
 }
 
 impl Acceptor {
-    /// Accepts the next connection.
     pub(crate) async fn accept(&self) -> io::Result<Accepted> {
         match self {
             Acceptor::Tcp(listener) => listener.accept().await?.0.into_std().map(Accepted::Tcp),
@@ -185,7 +184,7 @@ pub(crate) enum Accepted {
 }
 
 impl Accepted {
-    /// The connection's file descriptor.
+    /// The raw file descriptor.
     pub(crate) fn number(&self) -> u64 {
         let number = match self {
             Accepted::Tcp(stream) | Accepted::Tls(stream, _) => stream.as_raw_fd(),
@@ -194,7 +193,7 @@ impl Accepted {
         u64::try_from(number).expect("an open descriptor is not negative")
     }
 
-    /// The same connection with the lowest free descriptor number, if that is lower than its current one.
+    /// Moves the connection to the lowest free file descriptor, if that is lower than the current one.
     pub(crate) fn with_lowest_number(self) -> io::Result<Accepted> {
         let lowest = |stream: OwnedFd| -> io::Result<OwnedFd> {
             let other = rustix::io::fcntl_dupfd_cloexec(&stream, 0)?;

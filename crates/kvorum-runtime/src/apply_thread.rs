@@ -22,7 +22,7 @@ use crate::space::{Part, SpaceWatch};
 
 /// Interval at which the store is maintained while there are no entries to apply.
 const IDLE: Duration = Duration::from_millis(50);
-/// Once a batch has this number of entries, no more are added to it.
+/// Queued entries are merged into one batch until the batch has this many entries.
 const ENTRIES_MAX: usize = 8192;
 /// Interval between checks whether a full disk has space again.
 const SPACE_RETRY: Duration = Duration::from_millis(250);
@@ -47,7 +47,7 @@ pub(crate) enum ApplyWork {
     Housekeep {
         time_ms: u64,
     },
-    /// Remove compacted revisions, flush, and return the function that rewrites the store.
+    /// Remove compacted revisions, flush, and reply with a closure that rewrites the store.
     Defragment(oneshot::Sender<Rewrite>),
     /// Publish the store's metrics now, and confirm.
     Metrics(oneshot::Sender<()>),
@@ -62,7 +62,7 @@ pub(crate) struct Applier {
     pub(crate) watch: WatchHandle,
     pub(crate) built: Built,
     pub(crate) stage: Stage,
-    /// Snapshots to build, as (peer, index). Each is built as soon as the entry at its index is applied.
+    /// Pending snapshot requests, as (peer ID, log index). A snapshot is built once that index is applied.
     pub(crate) wanted: Vec<(u64, u64)>,
     pub(crate) metrics_at: u64,
     /// The log index up to which the store is flushed, as last reported to the replica.
@@ -142,8 +142,8 @@ impl Applier {
         }
     }
 
-    /// Applies entries in pieces, and maintains the store between two pieces. So a full disk is detected while the
-    /// store still has memory for the next piece. Without that memory, the member would have to stop.
+    /// Applies entries in pieces of about `piece_bytes`, with store maintenance between the pieces. Maintenance detects
+    /// a full disk before the store runs out of memory, which would stop the member.
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), String> {
         let mut piece = Vec::new();
         let mut bytes = 0;
@@ -158,8 +158,8 @@ impl Applier {
         self.apply_piece(piece, bytes)
     }
 
-    /// Applies one piece. While the disk is full, the store keeps the applied entries in memory, but at most
-    /// `piece_bytes` of them. Before it applies more, this function waits until the disk has space.
+    /// Applies one piece of a batch. While the disk is full, applied entries stay in memory. If they would exceed
+    /// `piece_bytes`, blocks until the disk has space.
     fn apply_piece(&mut self, entries: Vec<Entry>, bytes: usize) -> Result<(), String> {
         if self.full {
             self.since_full += bytes;

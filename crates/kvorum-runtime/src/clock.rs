@@ -1,5 +1,5 @@
-//! The clock of the replica. It is monotonic. On Linux, it includes the time during which the machine was suspended
-//! (CLOCK_BOOTTIME). So a leader knows after a suspension that its lease has expired.
+//! The replica's monotonic clock. On Linux it keeps counting while the machine is suspended (CLOCK_BOOTTIME), so a
+//! leader that resumes detects that its lease has expired.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ pub fn deadline(now: Micros, at: Instant, instant_now: Instant) -> Micros {
     now + at.saturating_duration_since(instant_now).as_micros() as u64
 }
 
-/// Converts a time on this clock to an [`Instant`], until which a thread can wait. The reverse of [`deadline`].
+/// Converts a time on this clock to an [`Instant`] for use in a timer. The inverse of [`deadline`].
 pub fn wake_at(now: Micros, at: Micros, instant_now: Instant) -> Instant {
     instant_now + Duration::from_micros(at.saturating_sub(now))
 }

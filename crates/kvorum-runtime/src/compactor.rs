@@ -14,7 +14,7 @@ use kvorum_model::{Command, Error, Revision};
 /// If the configured period is longer than an hour, only the first compaction waits for the whole period. After that,
 /// there is one compaction per hour.
 const HOUR: Duration = Duration::from_secs(3600);
-/// Number of checks per period. If the period is longer than an hour: number of checks per hour.
+/// Number of compaction checks per period, or per hour if the period is longer than an hour.
 const LOOKS_PER_PERIOD: u32 = 10;
 /// Interval between two checks in revision mode.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
@@ -30,8 +30,7 @@ enum Schedule {
         revisions: VecDeque<Revision>,
         /// The revision and time of the last compaction. Before the first compaction: 0 and the time of the start.
         last: (Revision, Instant),
-        /// Minimum time from the last compaction to the next one. At first, it is the period. After the first
-        /// compaction, it is the period or one hour, whichever is shorter.
+        /// Minimum time between compactions. Starts as `period`, and is capped at one hour after the first compaction.
         pause: Duration,
     },
     Revisions {
@@ -117,7 +116,7 @@ pub(crate) async fn run(core: Core, policy: Compaction) {
             continue;
         };
         tracing::info!(revision = target, "starting auto compaction");
-        // The cluster itself compacts, so the request has no user.
+        // This is an internal request, so it has no user.
         let (compact, deadline) = (Command::Compact(target), core.handle.deadline(None));
         let result = core.handle.write(compact, None, None, deadline).await;
         let result = result.and_then(|applied| applied.result.map(drop).map_err(WriteError::Refused));
@@ -156,8 +155,8 @@ mod tests {
     #[test]
     fn by_age_the_revision_of_a_period_ago() {
         let ten_minutes = Compaction::Periodic(Duration::from_secs(600));
-        // There is one check per minute. The tenth one compacts to the revision at the start. Each later compaction
-        // uses the revision of the check that ran eleven minutes earlier, as in etcd.
+        // Checks run once a minute. The tenth check compacts to the initial revision. Later compactions use the
+        // revision from eleven minutes earlier, as in etcd.
         assert_eq!(
             compacted(ten_minutes, 30, |_| true),
             [(600, 1), (1200, 91), (1800, 191)]

@@ -1,5 +1,5 @@
-//! Connections to other members. They use TLS if this member has a certificate for peers. Each stream starts with a
-//! Hello.
+//! Opens connections to other members, with TLS if this member has a peer certificate. Each stream starts with a
+//! handshake message, the [`Hello`].
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -52,8 +52,8 @@ pub(crate) struct Calls {
 
 impl Calls {
     pub(crate) fn new(options: &ServeOptions, tls: Option<Arc<PeerTls>>) -> Self {
-        // With peer-cert-file, this member presents that certificate to client ports, too. Otherwise it presents the
-        // certificate of its own client port.
+        // Chooses the certificate to present to other members' client ports: peer-cert-file if set, otherwise
+        // cert-file.
         let own = &options.tls;
         let to_client_ports = (tls.is_none() && own.is_on()).then(|| ClientOptions {
             ca_file: own.trusted_ca_file.clone(),
@@ -157,8 +157,8 @@ impl Calls {
         self.in_plaintext.lock().expect("no panic while held")
     }
 
-    /// Sends a Hello to a peer and returns the peer's Hello. If `hello.member` is 0, the field `to` of the response is
-    /// the ID that the cluster assigned to this member. The stream is closed afterwards.
+    /// Exchanges Hellos with a peer on a short-lived stream, and returns the peer's Hello. A joining member sends
+    /// `hello.member == 0` and finds its assigned ID in the response's `to` field.
     pub(crate) async fn ask(&self, address: &str, hello: Hello) -> Result<Hello, Status> {
         let mut client = tokio::time::timeout(CONNECT_TIMEOUT, self.connect(address))
             .await

@@ -7,8 +7,8 @@
 //! store/      the state machine's LSM tree (kvorum-mvcc)
 //! ```
 //!
-//! The log and the store can be in other directories. `log/` also contains the file `vote`, a second copy of the vote.
-//! If the log is in another directory, this file is next to the identity.
+//! The log and the store can be placed in other directories. The file `vote` is a second copy of the Raft vote. It is
+//! in `log/` by default, and next to `identity` if the log is placed elsewhere.
 //!
 //! Bootstrap settings are used only while the log does not exist. If the identity says that a log was created and the
 //! log is missing, the member has lost its data and does not start.
@@ -47,7 +47,7 @@ pub(crate) struct Directory {
     pub(crate) log_disk: LogDisk,
     pub(crate) path: PathBuf,
     pub(crate) identity: Identity,
-    /// Whether this start created the log.
+    /// Whether the log was created during this startup.
     begins: bool,
     log_dir: Option<PathBuf>,
     store_dir: Option<PathBuf>,
@@ -55,9 +55,10 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Opens or creates the data directory of the member that `options` describe. If a member of a running cluster has
-    /// connected to this one ([`crate::running_cluster`]), `callers` are that member's peer addresses. A new member
-    /// then joins that cluster through them. Otherwise, `callers` is empty.
+    /// Opens or creates the data directory.
+    ///
+    /// `callers` holds the peer addresses that [`crate::running_cluster`] found, if any. A member without data rejoins
+    /// its cluster through these addresses.
     pub(crate) fn open(
         options: &ServeOptions,
         calls: &Calls,
@@ -109,7 +110,7 @@ impl Directory {
         })?;
         let known = Identity::load(&disk, &path).map_err(|error| directory_error(error.to_string()))?;
         let identity = match known {
-            // If `started` is false, the first start was interrupted. Then a join replaces the identity.
+            // Reuses the stored identity, unless the first start was interrupted and the options ask to join a cluster.
             Some(known) if known.started || !(options.join || joins_by_itself(options)) => {
                 let identity = recognise(known.clone(), options).map_err(directory_error)?;
                 if identity != known {
@@ -193,8 +194,8 @@ impl Directory {
         Wal::open(self.log_disk.clone(), &dir, self.log_options(), &mark).map_err(log_error)
     }
 
-    /// Opens the store. If it is missing, creates an empty one, which is then rebuilt from the log. This fails if the
-    /// log no longer has all entries.
+    /// Opens the store. A missing store is created empty and later rebuilt from the log. Fails if the store is missing
+    /// and the log no longer has all entries.
     pub(crate) fn open_store(
         &self,
         recovered: &Recovered,
@@ -202,8 +203,8 @@ impl Directory {
     ) -> Result<LsmStore, StartError> {
         let dir = self.store_dir();
         let directory_error = |error| store_error(&dir, &self.identity.name, error);
-        // The files of the store are readable for all users. So other users must not have access to the store's
-        // directory, which can be outside the data directory.
+        // The store's files are world-readable and may be outside the data directory, so their directory needs its own
+        // access restriction.
         let made = self.disk.create_dir(&dir).and_then(|()| restrict(&dir));
         made.map_err(|error| StartError::Directory {
             dir: dir.clone(),
@@ -268,7 +269,7 @@ impl Directory {
     }
 }
 
-/// Converts an error of the log. If the disk is full, the result contains the space that the member needs to start.
+/// Converts a log error to a startup error. For a full disk, includes how much free space the member needs.
 fn log_error(error: WalError) -> StartError {
     match error {
         WalError::NoSpace { dir, bytes } => StartError::NoSpace {
@@ -317,9 +318,11 @@ fn replace_it(name: &str) -> String {
     )
 }
 
-/// Removes access for other users. The group keeps its access if other users have none, because somebody chose that
-/// mode. Two kinds of directories are used without a change: a volume that belongs to root (Kubernetes' `fsGroup`),
-/// whose mode this member cannot change, and a directory that all users share, such as `/tmp`.
+/// Sets the directory's mode to 0700 if it grants any access to "others". A mode such as 0750 is assumed to be
+/// deliberate and is kept.
+///
+/// Only warns if the directory is shared by all users (`/tmp`) or has another owner (a root-owned Kubernetes volume
+/// with `fsGroup`).
 fn restrict(path: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     let metadata = std::fs::metadata(path)?;
@@ -366,8 +369,8 @@ fn refuse_strange_content(options: &ServeOptions, path: Option<&PathBuf>) -> Res
         return Ok(());
     };
     let unreadable = |error: std::io::Error| format!("{} cannot be read: {error}", path.display());
-    // Accepts files of an interrupted start, subdirectories that contain this member's log or store, and entries
-    // without data.
+    // Allowed entries: leftovers of an interrupted start, paths to the configured log or store, and entries without
+    // data.
     let is_own = |entry: &Path| {
         let name = entry.file_name().unwrap_or_default();
         let mut parts = [&options.log_dir, &options.store_dir].into_iter().flatten();
@@ -429,10 +432,10 @@ pub(super) fn holds_nothing(entry: &Path) -> bool {
 /// Compares the identity in the directory with the options. Returns the identity to use.
 ///
 /// # Errors
-/// The options describe another member or cluster than the identity.
+/// The member name or cluster token in the options differs from the stored identity.
 fn recognise(mut identity: Identity, options: &ServeOptions) -> Result<Identity, String> {
     if options.etcd.identity.is_some() && identity.started {
-        // As in etcd, a started member can get another name, and the cluster token in the options is ignored.
+        // As in etcd, an existing member can be renamed, and the configured cluster token is ignored.
         tracing::info!(
             "the data directory has data: --initial-cluster, --initial-cluster-state and --initial-cluster-token are ignored"
         );
@@ -457,7 +460,7 @@ fn recognise(mut identity: Identity, options: &ServeOptions) -> Result<Identity,
     Ok(identity)
 }
 
-/// A random number that identifies a new data directory.
+/// Generates the random ID of a new data directory.
 fn incarnation() -> Result<u128, StartError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)
@@ -524,8 +527,7 @@ fn join(
     Err(StartError::Refused(last.message().to_owned()))
 }
 
-/// Asks the other initial members whether they have seen this one before. If they have, this member has lost its data
-/// and must not start.
+/// Asks the other initial members whether this member has run before. If so, it has lost its data and must not start.
 fn ask_peers(
     options: &ServeOptions,
     calls: &Calls,

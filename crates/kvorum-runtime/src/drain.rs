@@ -14,8 +14,7 @@ const MARGIN_MAX: Duration = Duration::from_millis(500);
 /// Time for the replica to answer the requests that it still holds. After that, all remaining requests fail.
 const LAST_WORDS: Duration = Duration::from_millis(50);
 
-/// Time from the completion of the pending requests to the end of the drain timeout. The responses are sent in this
-/// time.
+/// How long before the drain timeout the pending requests are completed. The margin leaves time to send the responses.
 pub(crate) fn margin(drain_timeout: Duration) -> Duration {
     MARGIN_MAX.min(drain_timeout / 4)
 }

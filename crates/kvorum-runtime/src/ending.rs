@@ -1,4 +1,4 @@
-//! Why a member does not start, and why it ends.
+//! The reasons why a member fails to start or stops.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ pub enum End {
     Stopped,
     /// The member was removed from the cluster.
     Removed,
-    /// This member's data belongs to another cluster than most of its peers. Contains the message for the user.
+    /// Most peers belong to a different cluster than this member's data. Contains the message for the user.
     Stranger(String),
     /// An invariant was violated, or the disk or the store failed. Contains the error message.
     Fatal(String),

@@ -10,8 +10,8 @@ use tonic::Status;
 
 use crate::identity::Identity;
 
-/// The Hello that this member sends. `record` contains the addresses that this member publishes. `boot` is the random
-/// number of this process, or 0 if the Hello only asks a question and no messages follow.
+/// Builds this member's Hello, with the addresses from `record`. `boot` is the random ID of this process, or 0 for a
+/// one-off query after which no Raft messages follow.
 pub(super) fn own_hello(identity: &Identity, boot: u64, record: &MemberRecord) -> Hello {
     Hello {
         version: PROTOCOL,

@@ -1,7 +1,7 @@
 //! The identity of a member: the file `identity` in its data directory.
 //!
-//! On the first start, it is written before the log and the store are created. Each change replaces the file durably.
-//! The format is plain text, so that an administrator can read it. A checksum detects damage.
+//! On the first start, the file is written before the log and the store are created. Each change replaces the file
+//! durably. The format is plain text, so that an administrator can read it. A checksum detects damage.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -26,12 +26,12 @@ pub struct Identity {
     pub name: String,
     /// The cluster's token.
     pub token: String,
-    /// Hash of the token and the initial members. It identifies the cluster until the UUID is known. If the options ask
-    /// for etcd's IDs, the first half is etcd's cluster ID.
+    /// Hash of the token and the initial members. Identifies the cluster until the UUID is known. With etcd-compatible
+    /// IDs, the upper 64 bits are etcd's cluster ID.
     pub token_hash: u128,
     /// The cluster's UUID. 0 until the first leader has assigned it.
     pub cluster_uuid: u128,
-    /// A random number that identifies this data directory.
+    /// The random ID of this data directory.
     pub incarnation: u128,
     /// The IDs of the initial members. Empty for a member that joined later.
     pub initial_members: Vec<u64>,
@@ -88,7 +88,8 @@ pub(crate) fn initial_member_names(options: &ServeOptions) -> BTreeMap<u64, Stri
         .collect()
 }
 
-/// The ID of an initial member: etcd's ID if the options ask for that, otherwise [`initial_member_id`].
+/// The ID of an initial member. Uses etcd's algorithm if etcd-compatible IDs are configured, otherwise
+/// [`initial_member_id`].
 pub(crate) fn configured_member_id(options: &ServeOptions, token: &str, name: &str) -> u64 {
     match &options.etcd.identity {
         Some(known) => etcd_member_id(known.urls(name), token, None),
@@ -96,7 +97,7 @@ pub(crate) fn configured_member_id(options: &ServeOptions, token: &str, name: &s
     }
 }
 
-/// Like [`token_hash`]. If the options ask for etcd's IDs, the first half of the result is etcd's cluster ID.
+/// Like [`token_hash`], but with etcd-compatible IDs the upper 64 bits are etcd's cluster ID.
 pub(crate) fn configured_token_hash(options: &ServeOptions, token: &str, initial_members: &[u64]) -> u128 {
     let hash = token_hash(token, initial_members);
     match options.etcd.identity {
@@ -143,8 +144,8 @@ impl Identity {
         (self.token_hash >> 64) as u64
     }
 
-    /// The mark in the log's header. A log with a different mark belongs to another member or data directory, and is
-    /// not opened.
+    /// The bytes in the log's header that identify the log's owner. They prevent opening the log of another member or
+    /// data directory.
     pub fn log_mark(&self) -> [u8; 40] {
         let mut mark = [0; 40];
         mark[..16].copy_from_slice(&self.token_hash.to_le_bytes());

@@ -24,13 +24,13 @@ const FRAMES_MAX: usize = 256;
 
 /// The messages to send on a lane.
 ///
-/// Invariant: the replica learns what happened to each forwarded write that leaves this queue. If the write was passed
-/// to a connection and that connection breaks, the replica gets `handed`, the number of the last such write. If the
-/// write was not passed to a connection, the replica learns that it will never be sent.
+/// Invariant: the replica can tell whether a forwarded write may have reached the peer. A write that is dropped before
+/// it reaches a connection is reported as unsent. When a connection breaks, the writes up to `handed` are reported as
+/// possibly sent.
 pub(super) struct Outbox {
     pub(super) peer: u64,
     pub(super) messages: mpsc::Receiver<PeerMessage>,
-    /// The number of the last forwarded write that was passed to the current connection. 0 if there was none.
+    /// The ID of the last forwarded write that was passed to the current connection, or 0.
     pub(super) handed: Token,
     pub(super) inbox: InputSender,
     pub(super) peer_metrics: Arc<PeerMetrics>,
@@ -133,7 +133,7 @@ impl Drop for Open {
     }
 }
 
-/// An open stream. The end of `answers` shows that the connection is closed.
+/// An open stream to a peer. `answers` ends when the connection closes.
 struct Opened {
     frames: mpsc::Sender<Frame>,
     answers: Streaming<Frame>,
@@ -163,7 +163,7 @@ impl Answers {
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether the peer responded to this append or to a later one.
+    /// Whether the peer has responded to the append `ask` or to a later append.
     fn include(&self, ask: &Ask) -> bool {
         self.count.load(Ordering::Relaxed) > ask.before && self.prev.load(Ordering::Relaxed) >= ask.prev
     }
@@ -204,7 +204,7 @@ impl ResponseTimeout {
     }
 }
 
-/// Two appends of a connection that wait for a response: the one whose deadline is checked, and the newest.
+/// Tracks unanswered appends with a single timer. The timer runs for `watched`; `newest` is the latest append sent.
 #[derive(Default)]
 struct Unanswered {
     watched: Option<Ask>,
@@ -217,8 +217,8 @@ impl Unanswered {
         self.watched = self.watched.or(ask);
     }
 
-    /// Called at the deadline of `watched`. Returns `true` if the peer has not responded to `watched`. Otherwise,
-    /// `newest` becomes the next `watched`, if it still waits for a response.
+    /// Returns `true` if `watched` is still unanswered at its deadline. Otherwise moves the timer to `newest`, if that
+    /// append is unanswered.
     fn is_over(&mut self, answers: &Answers) -> bool {
         if self.watched.take().is_some_and(|ask| !answers.include(&ask)) {
             return true;

@@ -1,4 +1,4 @@
-//! Logs each change of the leader, and when this member becomes ready for clients.
+//! Logs leader changes and the moment when this member becomes ready for clients.
 //!
 //! A member with an open port is not necessarily ready. It logs `ready to serve client requests` when three conditions
 //! hold:
@@ -8,8 +8,8 @@
 //!
 //! The message is etcd's, because some supervisors wait for it.
 //!
-//! A member can be stuck at its start: the last entries of its log may be uncommitted, and no other member answers.
-//! Then a warning is logged once, with the command that recovers the member's data.
+//! A restarted member is stuck if its last log entries may be uncommitted and no peer answers. The member then logs one
+//! warning, with the command that recovers its data.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub(crate) struct Leadership {
     version: String,
     /// The command that starts a new cluster from this member's data.
     rescue: String,
-    /// Names of the initial members, used until they have published their own.
+    /// Configured names of the initial members, by ID. Used for members that have not published a name yet.
     initial_members: BTreeMap<u64, String>,
     leader: Cell<u64>,
     was_ready: Cell<bool>,
@@ -106,7 +106,7 @@ impl Leadership {
                 );
             }
         }
-        // A member that was added to become a voter is ready only when it votes.
+        // A learner that awaits automatic promotion is not ready until it is a voter.
         let is_complete = !record.promote_when_ready || status.configuration.is_voter(status.id);
         let is_ready = status.is_published && is_complete && status.readiness == Readiness::Ready;
         if first(&self.was_ready, is_ready) {
@@ -123,7 +123,7 @@ impl Leadership {
     }
 }
 
-/// Whether `holds` is true for the first time. `held` remembers that.
+/// Returns `true` only on the first call in which `holds` is true. `held` stores the state between calls.
 fn first(held: &Cell<bool>, holds: bool) -> bool {
     holds && !held.replace(true)
 }

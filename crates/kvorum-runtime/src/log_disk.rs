@@ -1,5 +1,4 @@
-//! The disk that the log writes to. It ensures that a write into preallocated space does not fail because the disk is
-//! full.
+//! A disk wrapper for the log. On a full disk, writes into preallocated space wait instead of failing.
 //!
 //! The log preallocates its segments, so its writes need no new space. But copy-on-write file systems (btrfs, ZFS)
 //! write to new blocks, and fail if none is free. Such a write fails without any effect, so [`LogDisk`] repeats it
@@ -31,10 +30,10 @@ pub(crate) struct LogFile {
 }
 
 impl LogDisk {
-    /// Sets the recipient of reports about a full disk. Before this call, operations fail instead of waiting, so that
-    /// the start of a member cannot hang.
+    /// Reports a full disk to `space` from now on. Until this call, operations on a full disk fail instead of waiting,
+    /// so that startup cannot hang.
     pub(crate) fn report_to(&self, space: Arc<SpaceWatch>) {
-        // This cannot fail: it is called once for each member, and each member has its own `LogDisk`.
+        // Cannot fail: `report_to` is called only once per `LogDisk`.
         let _ = self.space.set(space);
     }
 

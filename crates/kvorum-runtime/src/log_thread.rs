@@ -69,8 +69,8 @@ pub(crate) fn run_writer<D: Disk>(
         }
         write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
         metrics.note_stats(&log.wal().stats());
-        // Reports when preallocation begins to fail, and when it works again. In between, the log can still use its
-        // existing segments, but the replica must reject requests that need more space.
+        // Reports when preallocation starts or stops failing. While it fails, the log can still use its existing
+        // segments, but the replica must reject requests that need more space.
         while exhausted != (log.wal().space() == Space::Exhausted) {
             exhausted = !exhausted;
             space.report(Part::Log, exhausted);
@@ -79,8 +79,8 @@ pub(crate) fn run_writer<D: Disk>(
             // The next segment is preallocated here, between two batches, and not during an append.
             fatal_to_replica(log.wal().prepare_next(), inbox)?;
         }
-        // While the disk is full, the member rejects writes, so there may be no new work for a long time. Therefore
-        // this loop does not only wait for work, but also retries the preallocation at intervals.
+        // Retries the preallocation on a timer. Waiting for new work is not enough, because the member rejects writes
+        // while the disk is full.
         let mut try_at = Instant::now() + SPACE_RETRY;
         while exhausted
             && let Some(next) = retry_claim(&mut log, work, inbox, space, &mut exhausted, &mut try_at)?
@@ -101,8 +101,8 @@ pub(crate) fn run_writer<D: Disk>(
     }
 }
 
-/// Retries the preallocation, first at `try_at`. Returns `None` when it has succeeded. If new work arrives first,
-/// returns that work. New work does not postpone the next attempt.
+/// Retries the preallocation at intervals, starting at `try_at`. Returns `None` on success, or any new work that
+/// arrives first. New work does not postpone the next attempt.
 fn retry_claim<D: Disk>(
     log: &mut LogDriver<D>,
     work: &Receiver<LogWork>,

@@ -62,8 +62,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a new member checks whether it has become a voter.
 const VOTE_POLL: Duration = Duration::from_millis(10);
 
-/// Builds the routes of a client socket. They consist of the builder's services and those for this kind of socket
-/// ([`Serves`]).
+/// Builds the routes of a client socket: adds the services that [`Serves`] selects to those already in the builder.
 pub type MakeRoutes = fn(RoutesBuilder, &Core, &WatchHandle, Serves) -> Routes;
 
 /// A running member. [`Self::open_client_port`] opens its client ports.
@@ -535,7 +534,7 @@ impl Member {
         self.stop.store(true, Ordering::Release);
         (self.inbox)(Input::Tick);
         let deadline = Instant::now() + STOP_TIMEOUT;
-        // The replica stops first, because its last effect is a write to the log.
+        // The replica must stop before the log writer, because the replica writes to the log as it closes.
         let _ = self.replica_ended.recv_timeout(STOP_TIMEOUT);
         // Sending fails if the thread has ended already.
         let _ = self.log_work.send(LogWork::Stop);
@@ -548,7 +547,7 @@ impl Member {
     }
 }
 
-/// Waits for a thread until `deadline`. A thread that still runs then is abandoned.
+/// Joins a thread, or detaches it if it is still running at `deadline`.
 fn join_by(deadline: Instant, thread: JoinHandle<()>) {
     while !thread.is_finished() && Instant::now() < deadline {
         std::thread::park_timeout(Duration::from_millis(2));
@@ -558,8 +557,8 @@ fn join_by(deadline: Instant, thread: JoinHandle<()>) {
     }
 }
 
-/// Waits until the applier has prepared the store, rewrites the store, and publishes its new size. With an outdated
-/// size, a later request to disarm the NOSPACE alarm could be rejected, or the alarm could be raised again.
+/// Defragments the store and publishes the new size before returning. A stale size could prevent disarming the NOSPACE
+/// alarm, or raise the alarm again.
 async fn defragmented(applier: mpsc::Sender<ApplyWork>) -> Result<(), Status> {
     let stopped = || Status::unavailable("etcdserver: server stopped");
     // If the applier has ended, the senders are dropped, and the waits below fail.

@@ -1,7 +1,7 @@
 //! Decides whether this member must stop because its peers reject it ([`kvorum_node::peers::Links`]).
 //!
-//! A peer can reject this member in two ways: it refuses a Hello, or its Raft core sends a message that this member was
-//! removed. One peer alone does not decide: if it reports the removal, this member asks all peers.
+//! A peer rejects this member by refusing its Hello or by sending a Raft removal notice. A single peer is not trusted:
+//! after a removal notice, this member asks all peers.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use crate::peers::{PeerNet, Shared};
 use crate::refusals::parse_refusal;
 
 impl PeerNet {
-    /// Handles a peer's message that this member was removed. The Raft core stops this member as soon as it gets such a
-    /// message. So the core gets the message only after this member's log or a majority has confirmed the removal.
+    /// Handles a peer's notice that this member was removed. The Raft core stops on such a notice, so the notice is
+    /// held back until the local log or a majority confirms the removal.
     pub(crate) fn on_removal_notice(&self, message: PeerMessage) {
         let status = self.shared.replica.status();
         let inquiry = self
@@ -81,7 +81,8 @@ impl PeerNet {
 }
 
 impl Shared {
-    /// Stops this member if its log or a majority of the voters says that it must stop.
+    /// Stops this member if its log or a majority of the voters shows that it was removed or belongs to another
+    /// cluster.
     pub(super) fn end_if_concluded(&self) {
         let status = self.replica.status();
         let links = self.links();

@@ -1,8 +1,8 @@
 //! Before the cluster starts, finds the names of the initial members that the options list only by address.
 //!
-//! The ID of an initial member is derived from its name, so each initial member must know all names first. Until then,
-//! its peer port answers only requests for its own name. It continues to answer these requests afterwards. So the
-//! members can start in any order, and never wait for each other in a cycle.
+//! Member IDs are derived from names, so each initial member needs all names before it can start. A member answers
+//! requests for its name at all times, even while it serves no other peer request. Members can therefore start in any
+//! order without deadlock.
 
 use std::time::{Duration, Instant};
 
@@ -32,8 +32,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the missing members are logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Whether names are missing. None are missing once the cluster's UUID is known, because the replicated member list
-/// then has all names.
+/// Whether name discovery must run. It is not needed once the cluster's UUID is known, because the replicated member
+/// list then has all names.
 pub(crate) fn is_needed(options: &ServeOptions) -> Result<bool, StartError> {
     if options.unnamed_founders.is_empty() {
         return Ok(false);
@@ -67,7 +67,7 @@ pub(crate) async fn learn_names(
         learned = ask_all(options, &calls) => Ok(learned),
         _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped.into()),
     };
-    // Dropping the server waits for its threads, which must not block a thread of this runtime.
+    // Dropping the server blocks until its threads end, so the drop must not run on an async thread.
     tokio::task::spawn_blocking(move || drop(server))
         .await
         .map_err(StartError::other)?;

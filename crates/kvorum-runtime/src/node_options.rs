@@ -1,4 +1,4 @@
-//! Converts the user's options to those of the replica and its Raft core, and supplies their random numbers.
+//! Builds the options of the replica and its Raft core from the user's options, and generates the random values.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use kvorum_model::MemberRecord;
 use crate::ending::StartError;
 use crate::identity::Identity;
 
-/// Interval between checkpoints of the remaining time of long leases, in µs (etcd's default).
+/// How often the remaining TTL of long leases is checkpointed, in µs (etcd's default).
 const LEASE_CHECKPOINT_INTERVAL: u64 = 300_000_000;
 const MIB: usize = 1024 * 1024;
 

@@ -17,11 +17,13 @@ use crate::survivor::rescue_command;
 /// How often the member checks whether it has a leader.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time without a leader after which a log message suggests starting a new cluster from this member's data, in µs.
+/// After this long without a leader (µs), a log message suggests starting a new cluster from this member's data.
 const GIVE_UP_AFTER: u64 = 30_000_000;
 
-/// Logs when this member has no leader, with the state of each peer, and searches for unreachable peers. Ends when
-/// `shared` has been dropped. `rescue` is the command that starts a new cluster from this member's data.
+/// Logs the state of each peer while there is no leader. Also looks up new addresses of unreachable peers. Runs until
+/// `shared` is dropped.
+///
+/// `rescue` is the suggested command for starting a new cluster from this member's data.
 async fn watch_leader(shared: Weak<Shared>, rescue: String) {
     let mut leaderless = Leaderless::default();
     loop {
@@ -88,8 +90,8 @@ impl PeerNet {
         self.shared.runtime.spawn(watch);
     }
 
-    /// Disconnects from a peer that has committed other entries than this member. Neither of the two can replicate to
-    /// the other any more.
+    /// Disconnects from a peer whose committed entries conflict with this member's. Replication between the two is no
+    /// longer possible.
     pub(super) fn mark_diverged(&self, peer: u64, why: &str) {
         let shared = &self.shared;
         shared.links().mark_diverged(peer);
@@ -112,10 +114,10 @@ impl Shared {
         member_label(&self.replica.status(), initial_members, peer)
     }
 
-    /// Records that a process answered at an address of this peer.
+    /// Records a completed handshake at `address`, where `peer` is expected.
     ///
     /// # Errors
-    /// `FailedPrecondition` if that process is not the peer.
+    /// `FailedPrecondition` if `answer` does not come from `peer`.
     pub(super) fn note_opened(&self, peer: u64, address: &str, answer: &Hello) -> Result<(), Status> {
         let opened = self.links().opened(peer, address, answer);
         let was_reported = opened.map_err(Status::failed_precondition)?;
@@ -125,7 +127,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Records that connecting to this peer at this address failed.
+    /// Records a failed attempt to connect to `peer` at `address`.
     pub(super) fn note_failure(&self, peer: u64, address: &str, status: &Status) {
         let failure = Failure {
             address: address.to_owned(),

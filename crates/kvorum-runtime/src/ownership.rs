@@ -6,11 +6,11 @@ use std::path::Path;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::{Errno, Result as Allowed};
 
-/// Files are checked up to this depth below the given path. The tables of the store are at this depth.
+/// Maximum directory depth to check. Deep enough to reach the store's table files.
 const DEPTH_MAX: usize = 4;
 
 /// # Errors
-/// The path without access, and what to do.
+/// A message with the inaccessible path and a remedy.
 pub(super) fn check(path: &Path) -> Result<(), String> {
     check_below(path, DEPTH_MAX, &|path, wanted| {
         accessat(CWD, path, wanted, AtFlags::EACCESS)

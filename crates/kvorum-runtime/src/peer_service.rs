@@ -62,9 +62,9 @@ pub struct PeerService {
     writes: WriteBudget,
 }
 
-/// Signals when to close the peers' streams on a port that also serves clients. A draining server waits until all
-/// streams have ended, and peers do not end theirs. The streams stay open while requests are pending, because the
-/// member needs its peers to complete the requests.
+/// Signals when to close peer streams on a port that is shared with clients. Peers never close their streams, which
+/// would block the drain. The signal waits until no client request is pending, because completing a request needs the
+/// peers.
 #[derive(Clone)]
 pub(crate) struct DrainSignal {
     pub(crate) phase: watch::Receiver<Phase>,
@@ -146,8 +146,8 @@ impl PeerService {
         let writes = self.writes.clone();
         let peer_metrics = (from != 0).then(|| metrics.peers.of(from));
         tokio::spawn(async move {
-            // `answers` belongs to this task. When it is dropped, the response stream ends, which tells the peer that
-            // the connection is closed.
+            // Moves `answers` into this task, so that the response stream ends when the task does. The peer then treats
+            // the connection as closed.
             let answers = answers;
             let mut let_go = pin!(async {
                 match drain {
@@ -196,11 +196,11 @@ impl PeerService {
     }
 }
 
-/// Applies the memory limit to forwarded writes. Returns the message if there is memory for its writes. Otherwise
-/// returns a refusal for the sender, and none of the writes is appended to the log. Other messages always pass.
+/// Applies the memory limit to forwarded writes. Returns the message if it fits, or a refusal to send back. No write of
+/// a refused message reaches the log. Other kinds of messages always pass.
 ///
-/// The leader keeps forwarded writes in memory until its log accepts them. The message shares the bytes of `payload`,
-/// so `payload` counts against the limit until then.
+/// The decoded writes point into `payload`, so all of `payload` counts against the limit until the leader's log has
+/// accepted them.
 fn admitted(
     message: PeerMessage,
     payload: Bytes,
@@ -288,8 +288,8 @@ impl Peer for PeerService {
                 "only members can forward join requests",
             ));
         }
-        // A process that is not a member cannot authenticate here, so it may join only while authentication is
-        // disabled. After the read barrier, this member knows the current setting.
+        // A non-member cannot authenticate on the peer port, so it may join only while authentication is disabled. The
+        // read barrier ensures that the check below uses the current setting.
         if !from_member {
             let deadline = self.handle.deadline(None);
             self.handle.read_barrier(deadline).await?;

@@ -44,10 +44,10 @@ use crate::refusals::refusal;
 
 /// Maximum number of messages that are queued for one stream to a peer.
 const LANE_MESSAGES_MAX: usize = 8192;
-/// Maximum time to find out whether a second process runs with the same data as a connecting member.
+/// Timeout of the check for a duplicate: a second process that runs with the same data as a connecting member.
 const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The connections of a member to its peers, and the checks of connections from peers.
+/// Manages the outgoing connections to peers and validates the incoming ones.
 #[derive(Clone)]
 pub struct PeerNet {
     pub(super) shared: Arc<Shared>,
@@ -55,7 +55,7 @@ pub struct PeerNet {
 
 pub(super) struct Shared {
     pub(super) calls: Calls,
-    /// If both locks are needed, this one is taken before `peers`.
+    /// Lock order: `links` before `peers`.
     links: Mutex<Links>,
     pub(super) replica: ReplicaHandle,
     pub(super) inbox: InputSender,
@@ -125,7 +125,7 @@ impl PeerNet {
         self.follow(&links);
     }
 
-    /// Opens and closes connections as [`Links`] decides. Returns all peers with their addresses.
+    /// Opens and closes connections to match the peer list in `links`. Returns the addresses of all peers, by ID.
     fn follow(&self, links: &Links) -> BTreeMap<u64, Vec<String>> {
         let wanted = links.peers(clock::now());
         let mut peers = self.shared.peers.write().expect("no panic while held");
@@ -143,7 +143,6 @@ impl PeerNet {
         wanted
     }
 
-    /// The metrics of a peer.
     pub(super) fn peer_metrics(&self, peer: u64) -> Arc<PeerMetrics> {
         self.shared.metrics.peers.of(peer)
     }
@@ -215,8 +214,8 @@ impl PeerNet {
         judged.map_err(|rejection| refusal(&rejection, links.own().member))
     }
 
-    /// Checks whether a connected process may still send messages. Its member may have been removed or replaced since
-    /// the process connected.
+    /// Checks that member `from` may still send on an open connection. The member may have been removed or replaced
+    /// since the handshake.
     ///
     /// # Errors
     /// The process is rejected.
@@ -249,7 +248,7 @@ impl PeerNet {
         }
     }
 
-    /// Returns the message if it cannot be queued.
+    /// Queues a message for its peer. Gives the message back if the peer is unknown or the queue is full.
     fn queue(&self, message: PeerMessage) -> Option<PeerMessage> {
         let peers = self.shared.peers.read().expect("no panic while held");
         let Some(peer) = peers.get(&message.to) else {
@@ -283,13 +282,13 @@ impl PeerNet {
         }
     }
 
-    /// The addresses of this peer.
+    /// The addresses of `peer`.
     pub fn addresses(&self, peer: u64) -> Vec<String> {
         let mut peers = self.shared.links().peers(clock::now());
         peers.remove(&peer).unwrap_or_default()
     }
 
-    /// Forwards a join request to this peer.
+    /// Forwards a join request to `peer`.
     pub(crate) async fn forward_join(&self, peer: u64, request: JoinRequest) -> Result<JoinResponse, Status> {
         let request = PeerJoinRequest {
             hello: Some(encode(self.hello(peer))),
@@ -299,7 +298,7 @@ impl PeerNet {
         joined.map(tonic::Response::into_inner)
     }
 
-    /// Forwards a membership change to this peer.
+    /// Forwards a membership change to `peer`.
     pub(crate) async fn forward_change(
         &self,
         peer: u64,
@@ -313,7 +312,7 @@ impl PeerNet {
         changed.map(tonic::Response::into_inner)
     }
 
-    /// Forwards a write to this peer.
+    /// Forwards a write to `peer`.
     pub(crate) async fn forward_write(
         &self,
         peer: u64,
@@ -327,7 +326,7 @@ impl PeerNet {
         written.map(tonic::Response::into_inner)
     }
 
-    /// Connects to this peer at the first of its addresses that works.
+    /// Tries the addresses of `peer` in order, and returns the first connection that succeeds.
     async fn client(&self, peer: u64) -> Result<PeerClient<Channel>, Status> {
         let mut last = Status::unavailable("the leader's address is not known yet");
         for address in self.addresses(peer) {

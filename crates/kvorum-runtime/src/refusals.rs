@@ -1,5 +1,5 @@
-//! Converts the rejection of a Hello ([`kvorum_node::peers::Rejection`]) to a gRPC status. The rejected member reads from
-//! that status whether it must stop.
+//! Converts a handshake rejection ([`kvorum_node::peers::Rejection`]) to and from a gRPC status. The rejected member
+//! uses the status to decide whether it must stop.
 //!
 //! The text of a rejection is part of the peer protocol, because earlier versions send nothing else. The status code
 //! alone is not enough: a 403 from any HTTP server arrives as `PermissionDenied`.
@@ -8,13 +8,13 @@ use kvorum_node::peers::{BootstrapRefusals, OTHER_CLUSTER, OTHER_HISTORY, Reject
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-/// Metadata key for the UUID of the rejecting member's cluster. It is sent only if the clusters differ, because earlier
-/// versions take the key as a sign of different clusters.
+/// Metadata key for the rejecting member's cluster UUID. Sent only on a cluster mismatch, because earlier versions
+/// treat the presence of the key as a mismatch.
 const CLUSTER_UUID: &str = "kvorum-cluster-uuid-bin";
 /// Metadata key for the ID of the rejecting member.
 const MEMBER_ID: &str = "kvorum-member-id-bin";
 
-/// The status with which member `own` rejects a caller.
+/// Encodes a rejection as a gRPC status. `own` is this member's ID.
 pub(super) fn refusal(rejection: &Rejection, own: u64) -> Status {
     let text = rejection.to_string();
     let mut refusal = match rejection {
@@ -42,8 +42,8 @@ fn responder(refusal: &Status, address: &str) -> Responder {
     }
 }
 
-/// Returns the process that sent this rejection from `address`, and its verdict about member `own`. `None` if the
-/// rejection contains no verdict about that member.
+/// Parses a rejection received from `address` into its sender and its verdict on this member (ID `own`). Returns `None`
+/// if there is no such verdict.
 pub(super) fn parse_refusal(refusal: &Status, address: &str, own: u64) -> Option<(Responder, Verdict)> {
     Some((responder(refusal, address), verdict(refusal, own)?))
 }
@@ -61,14 +61,14 @@ fn verdict(refusal: &Status, own: u64) -> Option<Verdict> {
     }
 }
 
-/// Records a rejection that came from `address`. Returns whether the initial member `own` must not start a cluster.
+/// Records a rejection from `address`. Returns `true` if the rejections so far forbid this member (ID `own`) to
+/// bootstrap a cluster.
 pub(super) fn forbids(beginning: &mut BootstrapRefusals, refusal: &Status, address: &str, own: u64) -> bool {
     if !matches!(refusal.code(), Code::FailedPrecondition | Code::PermissionDenied) {
         return false;
     }
     let knows_it = refusal.message().starts_with(&format!("member {own:016x} "));
-    // With two initial members, neither has a majority without the other. So it is enough that the other one belongs to
-    // another cluster.
+    // With two initial members, one cluster mismatch is decisive, because neither member has a majority alone.
     let is_of_another_cluster = beginning.founders() == 2 && refusal.message().starts_with(OTHER_CLUSTER);
     beginning.refused(responder(refusal, address), knows_it) || is_of_another_cluster
 }

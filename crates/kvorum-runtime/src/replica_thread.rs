@@ -1,7 +1,7 @@
 //! Feeds inputs into the replica's event loop and executes its effects.
 //!
-//! The loop is a task on the thread that also serves the peer connections, so a message passes between the Raft core and
-//! a socket without a context switch. The log and the store have their own threads: a slow disk delays no heartbeat.
+//! The loop runs on the same thread as the peer connections, so messages pass between the Raft core and a socket
+//! without a context switch. The log and the store have their own threads, so a slow disk does not delay heartbeats.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -51,7 +51,7 @@ pub(crate) async fn run(
     let (mut publish_at, mut published) = (0, None);
     let (mut timer, mut timer_at) = (pin!(tokio::time::sleep(Duration::ZERO)), 0);
     loop {
-        // Lets the peer connections send the last effects and receive more inputs, even if the mailbox is never empty.
+        // Yields so that the peer connections on this thread can send and receive, even if the mailbox is never empty.
         tokio::task::yield_now().await;
         let wake = node.next_deadline().min(publish_at);
         if wake < timer_at || timer.is_elapsed() {
@@ -98,7 +98,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Whether this member is a voter. Learners reject most requests of clients, so [`run`] publishes a change at once.
+/// Whether this member is a voter. [`run`] publishes a promotion at once, because learners reject most client requests.
 fn is_voter(node: &Node) -> bool {
     node.raft().latest_configuration().is_voter(node.id())
 }
@@ -152,8 +152,8 @@ fn feed(node: &mut Node, batch: &mut Batch<Input>, effects: &mut Vec<Effect>) {
     }
 }
 
-/// Executes one effect. If the effect is for a thread that has ended, it is ignored: that thread has reported why it
-/// ended, and the member stops.
+/// Executes one effect. Failed sends to other threads are ignored: a thread that has ended has already reported why,
+/// and the member is stopping.
 fn carry_out(effect: Effect, outlets: &Outlets) -> Option<End> {
     match effect {
         Effect::Persist(persist) => drop(outlets.log.send(LogWork::Persist(persist))),

@@ -2,12 +2,12 @@
 //! result is the first member of a new cluster. It has the keys, history and sessions of the old cluster, but none of
 //! its members.
 //!
-//! The directory is created under a temporary name next to its final path and renamed when it is complete. So no member
-//! can start from an interrupted restore. If the final directory exists already and is empty, such as a mounted volume,
-//! the temporary directory is created inside it. When it is complete, its files are moved up, the identity last.
+//! The data is written to a temporary sibling directory, which is renamed at the end. No member can therefore start
+//! from an interrupted restore. If the target is an existing empty directory, such as a mounted volume, the temporary
+//! directory is created inside the target. The files are then moved up one level, `identity` last.
 //!
-//! The log begins like the log of every initial member. The store contains an install record. Because of this record,
-//! the first start resets the log to the last entry of the snapshot.
+//! The new log is that of a fresh initial member. An [`InstallRecord`] in the store makes the first start reset the log
+//! to the snapshot's last entry.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -204,7 +204,7 @@ fn make<T>(
         Ok(restored)
     });
     if result.is_err() {
-        // If this fails, the next attempt reports the remaining directory.
+        // If the cleanup fails, the next restore reports the leftover directory.
         let _ = std::fs::remove_dir_all(&partial);
     }
     result
@@ -217,7 +217,8 @@ fn is_empty(path: &Path) -> bool {
     })
 }
 
-/// Moves the content of `from` into `to`, the identity last. So no member can start from a partly moved directory.
+/// Moves the content of `from` into `to`. The file `identity` moves last, so that no member can start from an
+/// incomplete directory.
 fn move_content(from: &Path, to: &Path) -> std::io::Result<()> {
     let mut names = std::fs::read_dir(from)?
         .map(|entry| Ok(entry?.file_name()))

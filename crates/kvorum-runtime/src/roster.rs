@@ -32,7 +32,8 @@ pub(super) fn cluster_watcher(
         if let Some(uuid) = net.learn(cluster) {
             let mut directory = directory.lock().expect("no panic while held");
             directory.identity.cluster_uuid = uuid;
-            // The replica waits for this one fsync. The peer connections move to another thread meanwhile.
+            // This one-time fsync blocks the replica. `block_in_place` keeps the peer connections running on another
+            // thread.
             if let Err(error) = tokio::task::block_in_place(|| directory.store_identity()) {
                 ending.report(End::Fatal(error.to_string()));
             }
@@ -51,8 +52,8 @@ pub(super) fn initial_members(options: &ServeOptions, identity: &Identity) -> BT
         .collect()
 }
 
-/// Sends a Hello to the configured addresses until this member has received the cluster's configuration. So the other
-/// members learn the address of this one, even if it was added with a wrong address.
+/// Sends Hellos to `addresses` until this member has received the cluster's configuration. The Hellos give the peers
+/// this member's real address, in case it was added with a wrong one.
 async fn greet(net: PeerNet, addresses: Vec<String>) {
     let (mut backoff, mut refusals) = (Backoff::default(), BTreeMap::new());
     while net.shared.replica.status().configuration.is_empty() && !addresses.is_empty() {

@@ -1,9 +1,9 @@
 //! Prevents a member that lost its data from starting a second cluster.
 //!
-//! A member that is configured to start a cluster does so whenever its data directory is empty, also after it lost its
-//! data. It may know no other member to ask, because its options need not name one. But the members of its old cluster
-//! know its address and keep trying to connect. So before this member starts a cluster, it listens on its peer port for
-//! a while. If a member of a running cluster connects, this member joins that cluster again ([`crate::self_join`]).
+//! A member that is configured to bootstrap starts a new cluster whenever its data directory is empty, even after data
+//! loss. Its options may list no peer to ask. However, the members of the old cluster keep trying to connect to it. The
+//! member therefore first listens on its peer port for a while. If a peer connects, the member rejoins that peer's
+//! cluster ([`crate::self_join`]).
 //!
 //! Limits: the old cluster is not found if no other member runs, if none can reach this member, or if they have another
 //! address for it.
@@ -29,8 +29,7 @@ use crate::identity::Identity;
 use crate::listeners::Listeners;
 use crate::peer_service::{self, FrameStream};
 
-/// Whether this member would start a new cluster, and must first wait for members of an existing one
-/// (`listen_before_founding`).
+/// Whether this member is about to start a new cluster and must first [`listen`] for members of an existing one.
 pub(crate) fn are_awaited(options: &ServeOptions) -> Result<bool, StartError> {
     let founds = options.bootstrap && !options.join && options.join_through.is_empty();
     if !founds || options.listen_before_founding.is_zero() {
@@ -72,7 +71,7 @@ pub(crate) async fn listen(
         () = tokio::time::sleep(timeout) => Ok(None),
         _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped.into()),
     };
-    // Dropping the server waits for its threads, which must not block a thread of this runtime.
+    // Dropping the server blocks until its threads end, so the drop must not run on an async thread.
     tokio::task::spawn_blocking(move || drop(server))
         .await
         .map_err(StartError::other)?;

@@ -1,11 +1,10 @@
-//! Joining a running cluster without an administrator. The new member sends a join request to the client port of a
-//! running member. If a member of the cluster has connected to the new one before ([`crate::running_cluster`]), the
-//! request goes to the peer port of that member.
+//! Joins a running cluster without an administrator. The new member sends a join request to the client port of a
+//! running member, or to a peer port that [`crate::running_cluster`] found.
 //!
-//! The request carries the number of the new data directory (its incarnation). A member with a new name is added as a
-//! learner and promoted once it is in sync. If the name belongs to a member that no longer answers, the new member
-//! replaces that one; with a join token, the request is rejected instead. A repeated request changes nothing, so the
-//! new member retries every temporary error until the join timeout.
+//! The request carries the incarnation, the random ID of the new data directory. A member with a new name is added as a
+//! learner and promoted once it has caught up. If an unreachable member has the same name, the new member replaces it.
+//! A request with a join token cannot replace a member and is rejected. Join requests are idempotent, so temporary
+//! errors are retried until the join timeout.
 //!
 //! The response contains the new member's ID and the peer addresses of all members. The new member then asks these
 //! members for the cluster's identity. It uses the answer of the first one that has already applied the join.
@@ -48,8 +47,7 @@ pub(crate) enum JoinEndpoint {
 }
 
 impl JoinEndpoint {
-    /// The client ports in the options, followed by the peer ports `callers` of a member that has connected to this
-    /// one.
+    /// The endpoints to try: first the client ports in `options.join_through`, then the peer ports in `callers`.
     pub(crate) fn all(options: &ServeOptions, callers: Vec<String>) -> Vec<JoinEndpoint> {
         let configured = options.join_through.iter().cloned().map(JoinEndpoint::Client);
         configured
@@ -92,7 +90,7 @@ pub(crate) async fn join(
     }
 }
 
-/// The join token from the options or from the file that they name.
+/// The configured join token. `join_token_file` takes precedence over `join_token`.
 fn token_of(options: &ServeOptions) -> Result<Option<JoinToken>, StartError> {
     let Some(path) = &options.join_token_file else {
         return Ok(options.join_token.clone());
@@ -164,8 +162,8 @@ impl Joiner<'_> {
         let id = answer.member.as_ref().map_or(0, |member| member.id);
         let mut last = Status::unavailable("the response lists no other member of the cluster");
         let others = answer.members.iter().filter(|member| member.id != id);
-        // With a join token, this Hello contains the cluster UUID from the token. A member of another cluster rejects
-        // the Hello, unless it does not know its own cluster's UUID yet. So the UUID in the response is compared, too.
+        // Sends the join token's cluster UUID, if any, so that members of other clusters reject the Hello. A member
+        // that has no cluster UUID yet cannot check that, so the loop also checks the UUID in the response.
         let cluster = self.token.as_ref().map(|token| token.cluster);
         let own = Hello {
             cluster_uuid: cluster.unwrap_or(0),

@@ -88,7 +88,8 @@ pub fn run(
         member => member?,
     };
     if options.serve_when_voter && !member.is_voter() {
-        // The client sockets stay closed until this member votes. So connections are refused at once and do not wait.
+        // Closes the client sockets until this member is a voter, so that connection attempts fail at once instead of
+        // hanging.
         listeners.clients.clear();
         if runtime.block_on(member.wait_for_vote(&stopped)) {
             listeners.clients = Listeners::open_clients(&options)?;
@@ -136,7 +137,7 @@ pub fn run(
             server.drain(deadline.saturating_duration_since(Instant::now()));
             Ok(())
         }
-        // The request to remove this member may have come through this member. Its response must still be sent.
+        // Drains first: this member may still owe the response to the request that removed it.
         End::Removed => {
             server.drain(HANDOVER.min(options.drain_timeout));
             Err(ServeError::Removed)

@@ -1,4 +1,4 @@
-//! Ends a member. Each of its threads can do this, by reporting a reason or by a panic. Only the first report counts.
+//! Stops a member when one of its threads reports a reason to stop or panics. Only the first report counts.
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -25,7 +25,7 @@ impl Ending {
     }
 }
 
-/// Starts a thread. If it returns a reason or panics, the member ends.
+/// Starts a thread. The member stops if `run` returns `Some` or panics.
 pub(super) fn thread(
     name: &str,
     ending: &Ending,
@@ -44,7 +44,7 @@ pub(super) fn thread(
         .map_err(StartError::other)
 }
 
-/// Starts a task. When it returns its reason or panics, the member ends, and the returned channel disconnects.
+/// Starts a task. When `run` returns or panics, the member stops and the returned channel disconnects.
 pub(super) fn task(
     name: &'static str,
     ending: &Ending,

@@ -101,8 +101,8 @@ impl SnapshotSender {
         Err(last)
     }
 
-    /// Makes one attempt over one connection. Returns the reader, so that the next attempt can resume, and the result
-    /// of this attempt. An error of the function itself ends the whole transfer.
+    /// Makes one transfer attempt, and gives the reader back so that the next attempt can resume. The inner error can
+    /// be retried; the outer error ends the transfer.
     async fn try_once(
         &self,
         address: &str,
@@ -158,8 +158,8 @@ impl SnapshotSender {
     }
 }
 
-/// Sends frames as fast as the receiver takes them, within the rate limit. A closed connection is no error here: the
-/// receiver's response has the reason.
+/// Sends frames as fast as the receiver and the rate limit allow. Returns `Ok` if the connection closes, because the
+/// caller gets that error from the RPC.
 fn stream_frames(
     reader: &mut SnapshotReader<View>,
     resume_at: u64,
@@ -229,7 +229,7 @@ struct Staging {
 }
 
 impl Stage {
-    /// Adds a snapshot. Returns its number, which is unique while this process runs.
+    /// Stages a snapshot and returns an ID that is unique within this process.
     fn put(&self, machine: StateMachine<LsmStore>) -> Staged {
         let mut staging = self.0.lock().expect("no panic while held");
         staging.last += 1;
@@ -286,8 +286,8 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Receives one stream. If it contains only the ID of a snapshot (an offer), the response says from which chunk to
-    /// send that snapshot.
+    /// Receives one snapshot stream. A stream with only an offer (the snapshot's ID) is a query: the response names the
+    /// chunk at which the sender should resume.
     pub(crate) async fn receive(
         &self,
         first: SnapshotChunk,

@@ -28,16 +28,15 @@ impl fmt::Display for Part {
     }
 }
 
-/// The free space that a part needs to continue after its disk was full.
+/// The free space that the log or the store needs to recover from a full disk.
 pub(crate) struct Need {
-    /// This number of free bytes is always enough.
+    /// An upper bound on the free bytes needed.
     pub(crate) bytes: u64,
     /// The directory on the full disk.
     pub(crate) dir: PathBuf,
 }
 
 impl Need {
-    /// The message that tells the operator that the disk is full.
     fn disk_full_message(&self, part: Part) -> String {
         format!(
             "the {part}'s disk is full: {} must be free in {}; writes are refused until then",
@@ -47,7 +46,7 @@ impl Need {
     }
 }
 
-/// The last reported state of each part.
+/// Tracks for each [`Part`] whether its disk is full.
 pub(crate) struct SpaceWatch {
     needs: [Need; 2],
     full: Mutex<[bool; 3]>,

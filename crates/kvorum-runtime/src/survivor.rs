@@ -1,5 +1,4 @@
-//! Recovers the state of a member whose cluster is lost, with all entries of its log, whether they were committed or
-//! not.
+//! Recovers the state of a surviving member of a lost cluster, including log entries that may be uncommitted.
 //!
 //! The last entries may contain acknowledged writes, and no other member is left that knows which entries were
 //! committed. So all entries are applied. The source directory is not changed: the log and the store are copied, and
@@ -43,8 +42,8 @@ pub(super) struct Survivor {
 }
 
 impl Survivor {
-    /// Reads the data directory `from`. `work` is an empty directory for the copy. `skip` lists entries that must not
-    /// be applied because they stop every member.
+    /// Copies the data directory `from` into the empty directory `work`, and applies the log to the copy. Entries in
+    /// `skip` are left out, because applying them would stop the member.
     ///
     /// # Errors
     /// The reason why the directory cannot be used, in one line.

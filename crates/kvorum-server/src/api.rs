@@ -15,7 +15,7 @@ pub fn routes(core: &Core, watch: WatchHandle) -> Routes {
     routes_of(RoutesBuilder::default(), core, &watch, Serves::All)
 }
 
-/// Builds the routes of a client socket. They consist of the services in `builder` and those for this kind of socket.
+/// Builds the routes of a client socket: adds the services that `serves` selects to those already in `builder`.
 pub(crate) fn routes_of(builder: RoutesBuilder, core: &Core, watch: &WatchHandle, serves: Serves) -> Routes {
     let all = |builder| add_services(builder, core, watch.clone());
     match serves {

@@ -26,7 +26,7 @@ use kvorum_api::shared::Core;
 
 /// Number of random letters at the beginning of a token, as in etcd. They have about 91 bits of randomness.
 const TOKEN_LETTERS: usize = 16;
-/// The error for a login at a member that has only the public key for JWTs.
+/// The login error of a member that can verify JWTs but has no private key to sign them.
 const VERIFIES_ONLY: &str = "kvorum: this member issues no tokens: its --auth-token has no priv-key; get a token from the \
                              service that issues them, or log in at a member that has the key";
 
@@ -142,8 +142,8 @@ impl AuthService {
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<pb::AuthenticateResponse, Status> {
         let mut context = Context::of(&request, &self.0.handle)?;
-        // A login needs no token. It also ignores the caller's session: a session stores responses for retries, but the
-        // new token must not be stored there.
+        // A login needs no token. The session is dropped too: sessions cache responses for retries, and the new token
+        // must not be cached.
         (context.token, context.session) = (None, None);
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         self.0.barrier(&context).await?;

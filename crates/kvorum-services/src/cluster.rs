@@ -23,7 +23,7 @@ use kvorum_api::shared::Core;
 
 /// Interval at which this member checks whether it has applied a membership change.
 const PUBLISH_POLL: Duration = Duration::from_millis(5);
-/// Maximum number of these checks.
+/// Maximum number of checks for an applied membership change.
 const PUBLISH_POLLS: u32 = 100;
 
 /// The gRPC service `etcdserverpb.Cluster`.
@@ -194,7 +194,7 @@ fn addresses(urls: &[String]) -> Result<Vec<String>, Status> {
                 "etcdserver: given member URLs are invalid",
             ))
         })?;
-    // etcd sorts them, too.
+    // Sorted, as in etcd.
     addresses.sort();
     Ok(addresses)
 }

@@ -2,16 +2,15 @@
 //! election. The key is attached to the caller's lease. The caller with the oldest key holds the lock, or is the
 //! leader.
 //!
-//! etcd's client libraries can also execute these steps themselves. They use the same key names, so they wait for the
-//! same locks as the callers of this module.
+//! etcd's client libraries also implement this protocol on the client side. They use the same key names, so they
+//! compete for the same locks as the callers of this module.
 //!
 //! Each step is a call of the KV service with the caller's metadata, and so with the caller's permissions. If the
 //! caller disconnects during any step, its [`QueueEntry`] is dropped, which deletes its key.
 //!
-//! etcd's clients put their key and read the oldest key in one transaction. This module reads the oldest key after the
-//! transaction, because the read can be slow: it may have to skip many deleted keys that are not compacted yet. In the
-//! transaction, it would delay all other writes. The result is the same, because no key that is created later can be
-//! older than the caller's.
+//! etcd's clients put their key and read the oldest key in one transaction. This module reads after the transaction
+//! instead. The read may have to skip many deleted keys, and would delay all other writes if it ran in the transaction.
+//! The result is the same, because keys created in between are newer than the caller's key.
 
 use std::time::{Duration, Instant};
 
@@ -53,8 +52,9 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Extracts the caller from a lock or election request. The deadline applies to all steps together. The metadata
-    /// `kvorum-session` is removed: its sequence number can identify only one write, but a request can need several.
+    /// Extracts the caller from a lock or election request. One deadline covers all KV calls made for the request.
+    /// `kvorum-session` is removed, because its sequence number identifies a single write and the request may need
+    /// several.
     pub(crate) fn of<T>(request: &Request<T>) -> Caller {
         let mut metadata = request.metadata().clone();
         let timeout = timeout_of(metadata.as_ref());
@@ -74,8 +74,8 @@ impl Caller {
     }
 }
 
-/// Converts the error of a step as etcd's servers do. The code becomes `Unknown`, except if the caller has cancelled
-/// the request or its deadline has passed.
+/// Converts the error of an internal call as etcd does: every code except `Cancelled` and `DeadlineExceeded` becomes
+/// `Unknown`.
 pub(crate) fn step_failed(status: Status) -> Status {
     let code = match status.code() {
         code @ (Code::Cancelled | Code::DeadlineExceeded) => code,
@@ -109,8 +109,8 @@ pub(crate) fn below(prefix: &Bytes) -> KeyRange {
     }
 }
 
-/// The request for the oldest key below a prefix. With `youngest_until`, the request for the youngest of the keys that
-/// were created at or before this revision.
+/// Builds a request for the oldest key under `prefix`. If `youngest_until` is set, requests the newest key created at
+/// or before that revision instead.
 fn end_of_queue(prefix: &Bytes, youngest_until: Option<i64>) -> pb::RangeRequest {
     let KeyRange { key, end } = below(prefix);
     let order = match youngest_until {
@@ -128,7 +128,7 @@ fn end_of_queue(prefix: &Bytes, youngest_until: Option<i64>) -> pb::RangeRequest
     }
 }
 
-/// The condition that a key was created at this revision. With revision 0: that the key does not exist.
+/// The condition that `key` was created at `revision`. Revision 0 means that the key does not exist.
 fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: CompareResult::Equal.into(),
@@ -195,7 +195,6 @@ impl Queues {
         }
     }
 
-    /// Deletes keys with the KV service.
     pub(crate) async fn delete(
         &self,
         request: Request<pb::DeleteRangeRequest>,
@@ -220,7 +219,7 @@ impl Queues {
         Ok(self.kv.transact(caller.request(txn)).await?.into_inner())
     }
 
-    /// The caller's lease, or a new one.
+    /// Returns `lease`, or grants a new lease if `lease` is 0.
     pub(crate) async fn lease_or_new(&self, caller: &Caller, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);
@@ -232,8 +231,8 @@ impl Queues {
         Ok(self.lease.grant(caller.request(request)).await?.id)
     }
 
-    /// Creates the caller's key. A separate task does this and finishes even if the caller disconnects, so that the key
-    /// can then be deleted.
+    /// Creates the caller's key. The write runs in a separate task, which deletes the key again if the caller has
+    /// disconnected.
     pub(crate) async fn join(
         &self,
         caller: &Caller,
@@ -263,7 +262,7 @@ impl Queues {
         lease: i64,
         value: Bytes,
     ) -> Result<QueueEntry, Status> {
-        // Checks first whether the caller may watch the other keys. If not, no key is put.
+        // Waiting requires permission to watch the prefix, so that is checked before the key is written.
         let context = Context::of(&caller.request(()), &self.core.handle)?;
         let passed = self.core.may_watch(&context, &below(&prefix)).await;
         passed.map_err(|error| status_of(&error))?;
@@ -375,8 +374,8 @@ impl Queues {
         }
     }
 
-    /// Runs `wait`, but fails at the caller's deadline and when this member stops. If the caller requires a Raft leader,
-    /// also fails when there has been none for some time.
+    /// Runs `wait` until the caller's deadline or until this member stops. If the caller set `require_leader`, also
+    /// fails after some time without a Raft leader.
     pub(crate) async fn within<T>(
         &self,
         caller: &Caller,
@@ -435,8 +434,8 @@ impl Watching {
     }
 }
 
-/// The key of a caller below the prefix of a lock or an election. Dropping a `QueueEntry` deletes the key, except after
-/// [`QueueEntry::keep`].
+/// A caller's key in the wait queue of a lock or election. Dropping the entry deletes the key, unless
+/// [`QueueEntry::keep`] was called.
 pub(crate) struct QueueEntry {
     queues: Queues,
     caller: Caller,
@@ -459,7 +458,7 @@ impl QueueEntry {
     pub(crate) async fn wait_until_first(&self) -> Result<(), Status> {
         let wait = async {
             loop {
-                // At least 1, because 0 means no limit.
+                // At least 1, because a `max_create_revision` of 0 disables the filter.
                 let before = end_of_queue(&self.prefix, Some((self.revision - 1).max(1)));
                 let answer = self.queues.get(&self.caller, before).await.map_err(step_failed)?;
                 let Some(last) = answer.kvs.into_iter().next() else {
@@ -504,7 +503,7 @@ impl QueueEntry {
             .await
     }
 
-    /// Deletes the key. Waits a moment for the deletion, so that the key is usually deleted when the caller gets the
+    /// Deletes the key. Waits up to [`WITHDRAWAL_TIMEOUT`], so that the key is usually gone before the caller gets the
     /// response.
     pub(crate) async fn withdraw(mut self) {
         if let Some(withdrawn) = self.start_withdrawal() {
@@ -530,8 +529,8 @@ impl Drop for QueueEntry {
     }
 }
 
-/// Deletes the key of a caller that no longer waits. Retries while there is no Raft leader: if the client keeps its
-/// lease alive, the key would otherwise remain.
+/// Deletes the key of a caller that has stopped waiting. Retries temporary errors, such as a missing Raft leader,
+/// because the key would otherwise remain as long as its lease.
 async fn withdraw(queues: Queues, caller: Caller, key: Bytes, revision: i64) {
     for _ in 0..WITHDRAWALS_MAX {
         let Err(status) = queues.resign(caller.request((key.clone(), revision))).await else {
@@ -566,8 +565,8 @@ mod tests {
         assert_eq!(below(&prefix_of(b"a")).end, "a0");
     }
 
-    /// The applier runs the transaction of [`standing`] while all other writes wait. So its cost must not depend on the
-    /// number of keys below the prefix, including deleted ones.
+    /// The transaction that [`standing`] builds blocks all other writes. Its cost must therefore not grow with the
+    /// number of live or deleted keys under the prefix.
     #[test]
     fn the_transaction_of_a_new_key_reads_no_range() {
         let txn = standing(&"q/1".into(), 1, Bytes::new());

@@ -1,4 +1,4 @@
-//! etcd's Election service. [`crate::concurrency`] has the code that it shares with the Lock service.
+//! etcd's Election service, built on [`crate::concurrency`].
 //!
 //! Errors have etcd's texts and codes. Most have the code `Unknown`.
 
@@ -128,7 +128,8 @@ async fn wait(place: &QueueEntry, value: bytes::Bytes) -> Result<(), Status> {
     place.wait_until_first().await?;
     match place.still_there().await? {
         (_, true) => Ok(()),
-        // The caller's key was deleted, for example because its lease expired. etcd reports success in this case.
+        // The caller's key was deleted, for example because its lease expired. Unlike etcd, kvorum reports an error
+        // here.
         (_, false) => Err(Status::unknown("election: session is expired")),
     }
 }

@@ -179,7 +179,7 @@ struct Streaming {
     core: Core,
     context: Context,
     request: model::RangeRequest,
-    /// The revision at which all pages are read. If the request has none, this is 0 until the first page is read.
+    /// The revision at which all pages are read. If the request names no revision, 0 until the first page is read.
     revision: i64,
     /// The part of the range that has not been read yet.
     rest: model::KeyRange,
@@ -227,8 +227,7 @@ impl Streaming {
             self.revision = seen.revision;
         }
         let page = seen.answer;
-        // Adapts the number of records for the next chunk: half as many if this chunk reached `bytes_max`, and twice as
-        // many if it stayed below half of `bytes_max`.
+        // Adjusts the record count so that the next chunk stays close to `bytes_max`.
         let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
         if bytes >= bytes_max {
             self.chunk_records = (self.chunk_records / 2).max(1);
@@ -242,7 +241,7 @@ impl Streaming {
         }
         match page.next {
             Some(next) if page_goes_on(self.request.limit, self.sent) => {
-                // The end of the range stays the same. A range without an end is a single key, which has no next page.
+                // Only the start of the range moves. Single-key ranges never get here, because they have no next page.
                 self.rest.key = next;
                 let kvs = kvs.into_iter().map(Into::into).collect();
                 Ok(pb::RangeResponse {
@@ -305,8 +304,7 @@ fn is_serializable(txn: &pb::TxnRequest) -> bool {
         })
 }
 
-/// Converts an unexpected result of a command to a gRPC status. The result is an error of the state machine or, because
-/// of a bug, the reply to another kind of command.
+/// Converts a failed command to a gRPC status. `Ok` means that the reply is of the wrong kind, which is a bug.
 pub(crate) fn unexpected(result: Result<Reply, model::Error>) -> Status {
     match result {
         Err(error) => refused(&error),

@@ -78,7 +78,7 @@ async fn listen(
                 core.metrics.message_in(Method::Watch);
                 forward(&core, &context, request, &requests).await;
             }
-            // The client sends no more requests, but keeps its watchers.
+            // The client has closed its sending side. Its watches stay active.
             std::future::pending::<()>().await;
         };
         tokio::select! {

@@ -28,7 +28,7 @@ const EXPORT_BYTES: usize = 1024 * 1024;
 
 /// Interval at which the replica's published status is checked for an expected change.
 const PUBLISH_POLL: std::time::Duration = std::time::Duration::from_millis(5);
-/// Maximum number of these checks.
+/// Maximum number of status checks while waiting for a change.
 const PUBLISH_POLLS: u32 = 100;
 
 /// The gRPC service `kvorum.v1.Kvorum`.
@@ -146,7 +146,7 @@ impl KvorumService {
             Some(record) => Ok(record.id),
             None => self
                 .unpublished_initial_member(&status, &selector.name)
-                // `name` can also be a hexadecimal ID, with or without leading zeros. etcd's tools print IDs without them.
+                // `name` can also be a hexadecimal ID. Leading zeros are optional, because etcd's tools omit them.
                 .or_else(|| u64::from_str_radix(&selector.name, 16).ok())
                 .filter(|id| status.configuration.contains(*id))
                 .ok_or_else(|| unknown(format!("`{}`", selector.name))),
@@ -167,8 +167,8 @@ impl KvorumService {
         self.0.require_user(&context).await
     }
 
-    /// Finds an initial member by the name that it has in this member's options, and returns its ID. Ignores members
-    /// that have published a name in the cluster.
+    /// Returns the ID of the initial member whose configured name is `name`. Skips members that have already published
+    /// a name in the cluster.
     fn unpublished_initial_member(&self, status: &NodeStatus, name: &str) -> Option<u64> {
         let is_silent = |id: &u64| {
             let record = status.cluster.members.get(id);
@@ -471,7 +471,7 @@ async fn export(
     }
 }
 
-/// The problems of this member that the status reports to operators.
+/// This member's current problems, for the `errors` field of the status response.
 fn errors(status: &NodeStatus) -> Vec<String> {
     let mut errors = Vec::new();
     if !status.connected {
@@ -505,8 +505,7 @@ fn subject(selector: Option<&MemberSelector>) -> Subject<'_> {
     })
 }
 
-/// Creates the record of an initial member from this member's options. It is used if the initial member has not
-/// published its own record.
+/// Builds a record from the local options, for an initial member that has not published its own record yet.
 fn configured_record(initial_member: &InitialMember) -> MemberRecord {
     MemberRecord {
         name: initial_member.name.clone(),

@@ -1,4 +1,4 @@
-//! etcd's Lock service. [`crate::concurrency`] has the code that it shares with the Election service.
+//! etcd's Lock service, built on [`crate::concurrency`].
 //!
 //! Errors have etcd's texts and codes. Most have the code `Unknown`.
 
@@ -57,7 +57,7 @@ impl LockService {
     }
 }
 
-/// Waits for the lock. Then reads the caller's key, to check that it still exists, and returns the header of this read.
+/// Waits for the lock, then verifies that the caller's key still exists. Returns the response header of that last read.
 async fn wait(place: &QueueEntry) -> Result<Option<pb::ResponseHeader>, Status> {
     place.wait_until_first().await?;
     match place.still_there().await? {

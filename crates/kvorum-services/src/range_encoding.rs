@@ -5,7 +5,7 @@ use kvorum_proto::etcdserverpb::RangeResponse;
 use kvorum_proto::mvccpb::KeyValue;
 use prost::Message;
 
-/// A piece ends with the record that brings it to this size, in bytes.
+/// Target size of an encoded piece, in bytes. The last record of a piece may exceed the target.
 const PIECE_BYTES: usize = 128 * 1024;
 
 pub(crate) fn encode(response: RangeResponse) -> Encoded {
@@ -25,7 +25,7 @@ fn fitting(records: &[KeyValue]) -> usize {
     last.map_or(records.len(), |last| last + 1)
 }
 
-/// Each piece is a message with some of the fields. In protobuf, their concatenation is the whole message.
+/// Encodes the response as several partial messages. Protobuf decodes their concatenation as one message.
 fn pieces(mut response: RangeResponse) -> impl Iterator<Item = Vec<u8>> {
     let mut header = response.header.take();
     let mut records = std::mem::take(&mut response.kvs).into_iter();

@@ -183,8 +183,8 @@ async fn still_idle(activity: &Activity) {
     }
 }
 
-/// The service of one connection. Adds the client's address and the user in the client's certificate to each request.
-/// Marks the connection as busy until the last byte of the response body was read.
+/// Wraps the service for one connection. Attaches the client's address and TLS user name to each request, and marks the
+/// connection as busy until the response body ends.
 struct Tracked {
     inner: AnyService,
     activity: Arc<Activity>,
@@ -247,8 +247,8 @@ fn http2_builder(limits: &HttpLimits) -> http2::Builder<TokioExecutor> {
 fn http1_builder(limits: &HttpLimits) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
-        // hyper starts this timeout at the end of the previous request and would close idle connections.
-        // [`Activity::late_header`] replaces it.
+        // Disabled: hyper starts this timer when the previous request ends, which would close idle connections.
+        // [`Activity::late_header`] enforces the timeout instead.
         .header_read_timeout(None::<Duration>)
         .max_header_size(limits.header_bytes_max as usize);
     builder

@@ -11,12 +11,12 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Once this many bytes are collected, they are sent before more are accepted.
+/// Capacity of the write buffer. A full buffer must be sent before it accepts more bytes.
 const BUFFER_BYTES_MAX: usize = 128 * 1024;
 /// Maximum size of the buffer that an idle connection keeps, in bytes.
 const IDLE_BYTES_MAX: usize = 4096;
 
-/// A stream that ignores flushes. All clones are the same stream, and one task uses them.
+/// A stream that buffers writes and ignores flushes. Clones share the stream and are used by a single task.
 pub(super) struct Corked<S>(Arc<Mutex<Buffered<S>>>);
 
 struct Buffered<S> {
@@ -42,8 +42,8 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
         self.0.lock().expect("no holder of the lock panics")
     }
 
-    /// Runs the connection that writes to this stream, and sends its output whenever it waits. Returns when the
-    /// connection has ended or the stream has failed.
+    /// Polls `connection`, which writes to this stream, and sends the buffered output after each poll. Returns when the
+    /// connection ends or the stream fails.
     pub(super) async fn drive(&self, mut connection: Pin<&mut impl Future>) {
         poll_fn(|context| {
             let polled = connection.as_mut().poll(context);

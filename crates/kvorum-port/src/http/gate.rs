@@ -106,7 +106,7 @@ impl Gate {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let gate = self.clone();
         tokio::spawn(async move {
-            // On a timeout, the idle connection has received a new request and is still open.
+            // A timeout means that the evicted connection received a new request and is still open.
             let _ = tokio::time::timeout(LEAVE_TIMEOUT, idlest.closed()).await;
             let waiting = gate.waiting.fetch_sub(1, Ordering::Relaxed) - 1;
             match stream.with_lowest_number() {
@@ -117,7 +117,7 @@ impl Gate {
         });
     }
 
-    /// Whether the limits of connections and file descriptors allow this connection in addition to the `waiting` ones.
+    /// Whether `stream` fits within the connection and file descriptor limits. The `waiting` connections count as open.
     fn has_room(&self, stream: &sockets::Accepted, waiting: usize) -> bool {
         self.connections.len() + waiting < self.capacity.connections && stream.number() < self.capacity.below
     }

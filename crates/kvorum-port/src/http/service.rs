@@ -32,8 +32,7 @@ pub(super) type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, I
 /// A boxed [`Serve`].
 pub(super) struct AnyService(Box<dyn CallAndClone>);
 
-/// The methods of [`Serve`] that [`AnyService`] needs. A trait object of [`Serve`] itself is impossible because of
-/// [`Clone`].
+/// A dyn-compatible version of [`Serve`], which cannot be a trait object because it requires [`Clone`].
 trait CallAndClone: Send {
     fn call(&self, request: Request<Incoming>) -> Answering;
     fn clone(&self) -> AnyService;

@@ -18,10 +18,10 @@ use crate::traffic::Traffic;
 
 /// The connection preface of HTTP/2 (RFC 9113, 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Maximum number of bytes that are read at once until the first request of an HTTP/2 connection is complete.
+/// Size of each read while [`AuthorityRepair`] looks for the first HTTP/2 request.
 const READ_BYTES: usize = 1024;
 
-/// A stream that first returns the bytes that were read for detection.
+/// A stream that first replays the bytes that were read to detect the HTTP version.
 pub(super) struct SniffedStream {
     head: [u8; PREFACE.len()],
     /// Number of bytes in `head`.
@@ -40,9 +40,10 @@ pub(super) struct SniffedStream {
 }
 
 impl SniffedStream {
-    /// Reads until it is clear whether the client uses HTTP/2. Returns the stream, and `true` for HTTP/2. The client
-    /// may wait as long as it wants before its first byte, because connection pools open connections for later use. The
-    /// rest of the HTTP/2 preface must arrive within `at_most`.
+    /// Reads enough bytes to detect the HTTP version. Returns the stream, and `true` for HTTP/2.
+    ///
+    /// The first byte has no timeout, because connection pools open connections in advance. The rest of the HTTP/2
+    /// preface must arrive within `at_most`.
     pub(super) async fn first_bytes(
         stream: Connection,
         at_most: Duration,
