@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-/// Maximum number of different error texts in a report.
+/// Maximum number of distinct error messages in a report.
 const ERROR_TEXTS_MAX: usize = 16;
 
 /// Failed calls and wrong responses.
 #[derive(Default)]
 pub struct Errors {
     pub count: u64,
-    /// The error texts, each with its count.
+    /// The number of occurrences of each error message.
     pub texts: BTreeMap<String, u64>,
 }
 
@@ -27,7 +27,7 @@ impl Errors {
         self.count == 0
     }
 
-    /// The different error texts.
+    /// The distinct error messages.
     pub fn texts(&self) -> impl Iterator<Item = &String> {
         self.texts.keys()
     }

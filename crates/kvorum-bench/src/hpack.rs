@@ -1,22 +1,22 @@
 //! HPACK header compression (RFC 7541), limited to what this gRPC client needs.
 //!
-//! The encoder sends a fixed set of fields. If the server's table is large enough, it sends each field in full only once, and
-//! then its one-byte index. The decoder supports all of HPACK, with one exception: for entries of the static table other than
-//! `:status`, it returns empty names and values, because the client does not need them.
+//! The encoder sends a fixed set of fields. If the server's table is large enough, each field is sent in full once and
+//! as a one-byte index afterwards. The decoder supports all of HPACK, but returns empty names and values for static
+//! table entries other than `:status`: the client does not need them.
 
 use std::collections::VecDeque;
 
 /// Default size of the dynamic tables, in bytes (RFC 9113 §6.5.2).
 const TABLE_BYTES: usize = 4096;
-/// Size of a table entry without its name and value, in bytes (RFC 7541 §4.1).
+/// Bytes that a table entry occupies in addition to its name and value (RFC 7541 §4.1).
 const ENTRY_OVERHEAD: usize = 32;
 /// Maximum length of an encoded string, in bytes.
 const STRING_BYTES_MAX: usize = 64 * 1024;
 /// Number of entries in the static table.
 const STATIC_ENTRIES: usize = 61;
 
-/// Lengths in bits of the Huffman codes of the 256 octets (RFC 7541 appendix B). The code is canonical, so the lengths
-/// determine it. The 257th code, end of string, is 30 ones.
+/// The Huffman code length of each octet, in bits (RFC 7541 appendix B). The codes are canonical, so they can be
+/// derived from their lengths. The end-of-string code (30 one bits) is omitted.
 #[rustfmt::skip]
 const CODE_LENGTHS: [u8; 256] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 28,
@@ -29,16 +29,17 @@ const CODE_LENGTHS: [u8; 256] = [
     20, 24, 20, 21, 22, 21, 21, 23, 22, 22, 25, 25, 24, 24, 26, 23, 26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
 ];
 
-/// A header block that cannot be decoded. The connection must be closed, because the tables of client and server may now differ.
+/// A header block that cannot be decoded. The connection must be closed, because the tables of client and server may
+/// now differ.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Malformed;
 
-/// Decodes Huffman-coded strings. In a canonical code, all codes of one length are consecutive numbers, so the decoder needs
-/// only the first code of each length.
+/// Decodes Huffman-coded strings. In a canonical code, all codes of one length are consecutive numbers, so the decoder
+/// needs only the first code of each length.
 struct Huffman {
     /// Octets in the order of their codes.
     symbols: Vec<u8>,
-    /// For each length in bits: the first code, the number of codes, and the index in `symbols` of the first code's octet.
+    /// Indexed by code length in bits: (first code, code count, index of the first code's octet in `symbols`).
     lengths: [(u32, u32, usize); 31],
 }
 
@@ -219,8 +220,8 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Creates an encoder for requests to these paths of `authority`, with an optional authentication token. `table_bytes` is
-    /// the maximum table size in the server's settings.
+    /// Creates an encoder for requests to `paths` on the host `authority`. `token` is the authentication token.
+    /// `table_bytes` is the maximum table size from the server's settings.
     pub fn new(authority: &str, token: Option<&str>, paths: &[&str], table_bytes: usize) -> Self {
         let mut fields = vec![
             (Name::Static(1), authority.to_owned()),
@@ -245,7 +246,7 @@ impl Encoder {
         }
     }
 
-    /// Appends to `out` the header block of a request for the path with this index.
+    /// Appends a request's header block to `out`. `path` is an index into the paths passed to [`Encoder::new`].
     pub fn request(&mut self, path: usize, out: &mut Vec<u8>) {
         if let Some(size) = self.update.take() {
             push_integer(out, 0x20, 5, size);
@@ -340,8 +341,8 @@ mod tests {
         );
     }
 
-    /// The examples of RFC 7541 appendix C.6: responses with Huffman coding. The decoder returns empty names for fields of the
-    /// static table other than `:status`.
+    /// The examples of RFC 7541 appendix C.6: responses with Huffman coding. The decoder returns empty names for fields
+    /// of the static table other than `:status`.
     #[test]
     fn blocks_share_a_table() {
         let mut decoder = Decoder::new();

@@ -1,9 +1,9 @@
-//! An HTTP/2 connection (RFC 9113) for unary and streaming gRPC calls with little overhead: one `write` sends the frames of
-//! many calls from one buffer, and received frames are parsed in place.
+//! A low-overhead HTTP/2 client connection (RFC 9113) for unary and streaming gRPC calls. A single `write` sends the
+//! frames of many calls, and received frames are parsed in place.
 //!
-//! It implements what a client must support: settings and their acknowledgement, pings, flow control in both directions,
-//! continuations, padding, resets and GOAWAY. Its receive windows have the maximum size that HTTP/2 allows, so that
-//! flow control does not slow the server down. The socket is non-blocking; the caller polls it.
+//! This module implements the features required of a client: settings, pings, flow control in both directions,
+//! continuations, padding, resets and GOAWAY. The receive windows are as large as HTTP/2 allows, so that flow control
+//! does not slow the server down. The socket is non-blocking; the caller polls it.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -45,11 +45,11 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
-/// Handles the responses and the end of calls.
+/// Callbacks for response messages and finished calls. `C` is the caller's per-call state.
 pub trait Handler<C> {
     /// Handles a response message. A streaming call may have several.
     fn message(&mut self, call: &mut C, message: &[u8]);
-    /// Handles the end of a call. If a unary call succeeds, `message` was called exactly once before.
+    /// Handles the end of a call. For a successful unary call, `message` has already been called exactly once.
     fn end(&mut self, call: C, outcome: Result<(), String>);
 }
 
@@ -59,7 +59,7 @@ struct Stream<C> {
     streamed: bool,
     /// Bytes received since the last WINDOW_UPDATE.
     received: u32,
-    /// Data of requests that flow control does not allow to send yet.
+    /// Request data that is blocked by flow control.
     unsent: VecDeque<u8>,
     window: i64,
     /// The received part of an incomplete message.
@@ -84,7 +84,7 @@ impl Socket {
         }
     }
 
-    /// True if encrypted bytes wait to be sent.
+    /// True if encrypted bytes are waiting to be sent.
     fn wants_write(&self) -> bool {
         matches!(self, Socket::Secure(secure) if secure.conn.wants_write())
     }
@@ -140,7 +140,7 @@ pub struct Connection<C> {
     /// IDs of the streams with unsent data.
     blocked: Vec<u32>,
     received: u32,
-    /// An incomplete header block: its stream, its flags, and the bytes received so far.
+    /// An incomplete header block: (stream ID, flags, bytes received so far).
     headers: Option<(u32, u8, Vec<u8>)>,
     going_away: bool,
     /// The buffer of the last response. The next call reuses it.
@@ -162,7 +162,8 @@ fn frame(out: &mut Vec<u8>, length: usize, kind: u8, flags: u8, stream: u32) {
 }
 
 impl<C> Connection<C> {
-    /// Connects and exchanges settings. `paths` are the gRPC methods to call. All calls carry the token, if there is one.
+    /// Connects and exchanges settings. `paths` are the gRPC methods to call. All calls carry the token, if there is
+    /// one.
     pub fn open(
         address: SocketAddr,
         security: Option<Security>,
@@ -215,7 +216,7 @@ impl<C> Connection<C> {
         Ok(connection)
     }
 
-    /// Waits for the server's settings, and then creates the encoder: the settings limit the size of its table.
+    /// Waits for the server's settings, then creates the HPACK encoder with the table size that they allow.
     fn await_settings(&mut self, authority: &str, token: Option<&str>, paths: &[&str]) -> io::Result<()> {
         loop {
             let input = &self.input[..self.end];
@@ -252,7 +253,7 @@ impl<C> Connection<C> {
         self.going_away || self.next_stream > WINDOW_MAX - 2
     }
 
-    /// True if data waits to be sent.
+    /// True if data is waiting to be sent.
     pub fn wants_write(&self) -> bool {
         self.sent < self.out.len() || self.socket.wants_write()
     }
@@ -269,8 +270,8 @@ impl<C> Connection<C> {
         self.message(id, length, write);
     }
 
-    /// Starts a streaming call. `path` is the same index as in [`call`](Connection::call). Returns the ID of the call for
-    /// [`send`](Connection::send).
+    /// Starts a streaming call. `path` is the same index as in [`call`](Connection::call). Returns the ID of the call
+    /// for [`send`](Connection::send).
     pub fn open_stream(&mut self, path: usize, call: C) -> u32 {
         self.start(path, call, true)
     }
@@ -488,7 +489,7 @@ impl<C> Connection<C> {
         if announced > MESSAGE_BYTES_MAX {
             return Err(broken("a response message is too long"));
         }
-        // A message of many frames is copied only once.
+        // Buffer the incomplete message and reserve its full length, so that later frames cause no reallocation.
         match stream.partial.len() {
             0 => stream.partial.extend_from_slice(&data[data.len() - left..]),
             held => drop(stream.partial.drain(..held - left)),
@@ -649,7 +650,7 @@ impl<C> Connection<C> {
         }
     }
 
-    /// Ends all calls in flight with this error.
+    /// Fails all calls in flight with the error `reason`.
     pub fn abandon(self, reason: &str, handler: &mut impl Handler<C>) {
         for stream in self.streams.into_values() {
             handler.end(stream.call, Err(reason.to_owned()));

@@ -1,8 +1,7 @@
-//! `bench`: a load generator for etcd's gRPC API. It needs little CPU time, so that the throughput depends on the
-//! servers.
+//! `bench`: a load generator for etcd's gRPC API. It uses little CPU time, so that the servers are the bottleneck.
 //!
-//! One thread drives all connections with a fixed number of concurrent calls (a closed loop) and checks every response (see
-//! [`load`]). A failed call or a wrong response is reported and makes the run fail.
+//! One thread drives all connections with a fixed number of concurrent calls (a closed loop) and checks every response
+//! (see [`load`]). A failed call or a wrong response is reported and makes the run fail.
 
 // The load generator reads the clock, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]
@@ -38,7 +37,7 @@ use self::message::{KEY_SIZE_MIN, VALUE_HEAD, delimited, header_revision, text_f
 use self::process::usage;
 use self::report::{Measured, Measuring, Report};
 
-/// Time limit for a single call before the run, and for the calls in flight when the measurement ends.
+/// Time limit for draining the calls in flight after the measurement. Also the time limit of each setup call.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a lost connection is opened again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
@@ -158,7 +157,7 @@ pub struct BenchArgs {
     /// Number of times that each key is written before reads are measured
     #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "no_fill", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     versions: u64,
-    /// Number of puts per call while the keys are written before reads are measured
+    /// Number of puts per call when writing the initial keys for a read benchmark
     #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "no_fill", value_parser = clap::value_parser!(u64).range(1..=128))]
     fill_puts: u64,
     /// Report the CPU time and memory of these processes, comma-separated
@@ -400,8 +399,8 @@ fn ask(
     Ok(first.0.expect("a finished call has a response or an error"))
 }
 
-/// Requests a token for the user; `None` without `--user` or if authentication is disabled. The token is requested only once.
-/// If it is a simple token, a server that restarts during the run refuses it.
+/// Requests an authentication token; `None` without `--user` or if authentication is disabled. The token is never
+/// renewed, so a server that uses simple (in-memory) tokens rejects it after a restart.
 fn log_in(args: &BenchArgs, access: &Access) -> Result<Option<String>, Failure> {
     let Some(user) = &args.user else { return Ok(None) };
     let endpoint = args.endpoints[0].trim();
@@ -417,7 +416,7 @@ fn log_in(args: &BenchArgs, access: &Access) -> Result<Option<String>, Failure> 
 
 /// Reads the current revision of the store. This also checks that the server answers reads.
 fn current_revision(endpoint: &str, access: &Access) -> Result<i64, Failure> {
-    // The key need not exist. It has the prefix of the bench's keys, so the user may read it.
+    // The key need not exist. Use `bench/` because `--user` must have access to that prefix anyway.
     let answer = ask(endpoint, access, RANGE, &delimited(1, b"bench/"))?;
     let revision = answer.and_then(|answer| header_revision(&answer));
     revision.map_err(|what| Failure::error(format!("cannot read from {endpoint}: {what}")))
@@ -432,8 +431,8 @@ fn wait(fds: &mut [PollFd<'_>], at_most: Duration) {
     let _ = poll(fds, Some(&timeout));
 }
 
-/// Waits until a connection has data to read or can send waiting data, but not longer than `at_most`. The result is true for
-/// each connection that has data to read.
+/// Waits up to `at_most` until a connection is readable or can send its pending data. Returns one flag per connection:
+/// true if it is readable.
 fn await_answers<'a, C: 'a>(
     connections: impl Iterator<Item = &'a Connection<C>>,
     at_most: Duration,
@@ -521,8 +520,8 @@ impl Driver {
         }
     }
 
-    /// One round of the event loop: starts calls up to the limit of each connection, sends them, waits, and handles responses.
-    /// `issue` starts a call, or returns false if there is none to start.
+    /// One round of the event loop: starts calls up to the limit of each connection, sends them, waits, and handles
+    /// responses. `issue` starts a call, or returns false if there is none to start.
     fn poll_once(
         &mut self,
         at_most: Duration,

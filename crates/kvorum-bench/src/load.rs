@@ -1,10 +1,10 @@
 //! Generates the calls and checks the responses.
 //!
-//! A value starts with the number of its key and a sequence number. Its other bytes are computed from these two numbers, so
-//! a value can be verified without a copy of the written data. The checks:
+//! A value starts with its key's index and a sequence number. The remaining bytes are derived from those two, so a
+//! value can be verified without a copy of the written data. The checks:
 //!
-//! - A put returns a revision that no other put returned, higher than every revision acknowledged before the put was sent.
-//! - A linearizable get returns the newest version of its key that was acknowledged before the get was sent, or a later one.
+//! - A put returns a unique revision, higher than every revision acknowledged before the put was sent.
+//! - A linearizable get reflects every write to its key that was acknowledged before the get was sent.
 //! - A lease has at least the requested TTL when it is granted, and again after each keep-alive.
 
 use std::time::{Duration, Instant};
@@ -36,8 +36,8 @@ const LEASE_KEEP_ALIVE: usize = 4;
 pub const WATCH: usize = 5;
 pub const AUTHENTICATE: usize = 6;
 
-/// Maximum difference between the revision of a put and the revision at the start of the run. A higher revision is
-/// reported as an error, because the bitmap of the revisions in between would need too much memory.
+/// Maximum number of revisions that the store may advance during a run. A put beyond this limit is reported as an
+/// error, because the bitmap `Load::seen` would grow too large.
 const REVISIONS_MAX: u64 = 1 << 36;
 
 /// A kind of call.
@@ -89,7 +89,7 @@ pub struct Plan {
 #[derive(Debug)]
 pub struct Call {
     kind: Kind,
-    /// The number of the first key; for a keep-alive, the ID of the lease.
+    /// The index of the first key or, for a keep-alive, the lease ID.
     key: u64,
     /// Number of keys that the call writes or reads.
     keys: u64,
@@ -103,7 +103,7 @@ pub struct Call {
 pub struct CallMetrics {
     /// Number of calls with a correct response, or of correct events.
     pub done: u64,
-    /// Latencies of these calls or events, in nanoseconds.
+    /// Latencies of the calls or events counted in `done`, in nanoseconds.
     pub latency: Histogram<u64>,
 }
 
@@ -113,7 +113,7 @@ impl CallMetrics {
         CallMetrics { done: 0, latency }
     }
 
-    /// Adds a call or an event with this latency.
+    /// Records one call or event.
     pub fn record(&mut self, latency: Duration) {
         self.done += 1;
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
@@ -126,7 +126,7 @@ pub struct Load {
     plan: Plan,
     random: fastrand::Rng,
     sequence: u64,
-    /// While the store is filled: the number of puts so far. After that, with `sequential`: the key of the last call.
+    /// During the initial fill, counts the puts. Afterwards, in sequential mode, holds the last key index used.
     fill_next: u64,
     /// The current time. The caller updates it before it starts calls, and before it handles responses.
     pub now: Instant,
@@ -196,8 +196,8 @@ impl Load {
         }
     }
 
-    /// Starts a write of the next `puts` keys while the store is filled. Returns false once each key was written
-    /// `versions` times.
+    /// Starts one call of the initial fill, which writes the next `puts` keys. Returns false once every key has been
+    /// written `versions` times.
     pub fn issue_fill(&mut self, connection: &mut Connection<Call>, puts: u64, versions: u64) -> bool {
         if self.fill_next >= versions * self.plan.key_space {
             return false;
@@ -239,7 +239,7 @@ impl Load {
         });
     }
 
-    /// `TxnRequest { success: [RequestOp { request_put }, …] }`
+    /// Sends `TxnRequest { success: [RequestOp { request_put }, …] }`.
     fn txn(&mut self, connection: &mut Connection<Call>, key: u64, puts: u64) {
         let put_length = self.put_length();
         let call = self.begin(Kind::Txn, key, puts, self.acknowledged + 1);
@@ -258,7 +258,7 @@ impl Load {
         });
     }
 
-    /// `RangeRequest` for one key or several consecutive keys.
+    /// Sends a `RangeRequest` for one key or several consecutive keys.
     fn range(&mut self, connection: &mut Connection<Call>, key: u64) {
         let keys = self.plan.keys_read;
         let key = key.min(self.plan.key_space - keys);
@@ -288,7 +288,7 @@ impl Load {
         });
     }
 
-    /// `RangeRequest` for all keys: returns the first page of them, or only their number.
+    /// Sends a `RangeRequest` over all keys that asks for either the first page or only the key count.
     fn list(&mut self, connection: &mut Connection<Call>, kind: Kind) {
         let page = if kind == Kind::Page {
             self.plan.page_keys
@@ -310,7 +310,7 @@ impl Load {
         connection.call(RANGE, call, request.len(), |out| out.extend_from_slice(&request));
     }
 
-    /// `LeaseGrantRequest { TTL }`; the server chooses the ID.
+    /// Sends `LeaseGrantRequest { TTL }`; the server chooses the ID.
     fn lease_grant(&mut self, connection: &mut Connection<Call>) {
         let ttl_s = self.plan.lease_ttl_s;
         let call = self.begin(Kind::LeaseGrant, 0, 0, 0);
@@ -320,7 +320,7 @@ impl Load {
         });
     }
 
-    /// `LeaseKeepAliveRequest { ID }` for a random granted lease, on a new stream.
+    /// Sends `LeaseKeepAliveRequest { ID }` for a random granted lease, on a new stream.
     fn lease_keep_alive(&mut self, connection: &mut Connection<Call>) {
         let lease = self.leases[self.random.usize(..self.leases.len())];
         let call = self.begin(Kind::LeaseKeepAlive, lease, 0, 0);

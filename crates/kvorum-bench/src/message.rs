@@ -1,6 +1,6 @@
 //! Encodes and decodes protobuf messages, and generates the keys and values in them.
 
-/// Size of the head of a value, in bytes. The head has the number of the key and a sequence number.
+/// Size of a value's header (key index and sequence number), in bytes.
 pub const VALUE_HEAD: usize = 16;
 
 fn mix(mut x: u64) -> u64 {
@@ -9,7 +9,7 @@ fn mix(mut x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// The bytes of a value after its head.
+/// Generates the pseudo-random bytes that follow a value's header.
 fn fill(key: u64, sequence: u64) -> impl Iterator<Item = [u8; 8]> {
     let mut state = key.rotate_left(32) ^ sequence;
     std::iter::repeat_with(move || {
@@ -18,7 +18,7 @@ fn fill(key: u64, sequence: u64) -> impl Iterator<Item = [u8; 8]> {
     })
 }
 
-/// Appends the value for this key and sequence number.
+/// Appends a value of `size` bytes, derived from the key index `key` and from `sequence`.
 pub fn push_value(out: &mut Vec<u8>, key: u64, sequence: u64, size: usize) {
     let end = out.len() + size;
     out.extend_from_slice(&key.to_le_bytes());
@@ -30,7 +30,7 @@ pub fn push_value(out: &mut Vec<u8>, key: u64, sequence: u64, size: usize) {
     out.truncate(end);
 }
 
-/// True if [`push_value`] generated this value for this key.
+/// True if `value` matches the output of [`push_value`] for `key` and `size`.
 pub fn is_value(value: &[u8], key: u64, size: usize) -> bool {
     let Some((head, rest)) = value.split_at_checked(VALUE_HEAD) else {
         return false;
@@ -48,7 +48,7 @@ const KEY_PREFIX: &[u8] = b"bench/";
 /// Minimum size of a key, in bytes: the prefix and 14 digits.
 pub const KEY_SIZE_MIN: usize = 20;
 
-/// Appends the key with this number.
+/// Appends a key of `size` bytes: `bench/` followed by the zero-padded index `key`.
 pub fn push_key(out: &mut Vec<u8>, key: u64, size: usize) {
     let start = out.len();
     out.extend_from_slice(KEY_PREFIX);
@@ -82,7 +82,7 @@ pub fn put_length(key_size: usize, value_size: usize) -> usize {
     2 + varint_length(key_size as u64) + varint_length(value_size as u64) + key_size + value_size
 }
 
-/// Appends a `PutRequest` for this key, with the value for this sequence number.
+/// Appends a `PutRequest` whose key and value come from [`push_key`] and [`push_value`].
 pub fn push_put(out: &mut Vec<u8>, key: u64, sequence: u64, key_size: usize, value_size: usize) {
     out.push(0x0a);
     push_varint(out, key_size as u64);
@@ -92,7 +92,7 @@ pub fn push_put(out: &mut Vec<u8>, key: u64, sequence: u64, key_size: usize, val
     push_value(out, key, sequence, value_size);
 }
 
-/// Encodes a length-delimited protobuf field with this number.
+/// Encodes `bytes` as the length-delimited protobuf field `number`.
 pub fn delimited(number: u8, bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
     push_varint(&mut out, bytes.len() as u64);
@@ -110,7 +110,7 @@ pub fn header_revision(message: &[u8]) -> Result<i64, String> {
     Err("a response without a header".to_owned())
 }
 
-/// The string field with this number; empty if missing.
+/// Reads the string with field number `wanted`; empty if the field is missing.
 pub fn text_field(message: &[u8], wanted: u64) -> Result<String, String> {
     for (number, field) in Fields(message) {
         match field? {
@@ -121,7 +121,7 @@ pub fn text_field(message: &[u8], wanted: u64) -> Result<String, String> {
     Ok(String::new())
 }
 
-/// The integer field with this number; 0 if missing.
+/// Reads the integer with field number `wanted`; 0 if the field is missing.
 pub fn varint_field(message: &[u8], wanted: u64) -> Result<i64, String> {
     for (number, field) in Fields(message) {
         match field? {

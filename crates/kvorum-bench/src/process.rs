@@ -34,8 +34,8 @@ pub fn usage(pid: u32) -> Option<Usage> {
     })
 }
 
-/// CPU time of a process: the sum of fields 14 and 15 of proc_pid_stat(5), which are in clock ticks. The process name, field
-/// 2, may contain any character, also `)`.
+/// Parses the CPU time from `/proc/PID/stat`: the sum of fields 14 and 15, in clock ticks (see proc_pid_stat(5)). Field
+/// 2, the process name, may contain any character, including `)`.
 fn cpu(stat: &str) -> Option<Duration> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);

@@ -55,7 +55,7 @@ pub struct Report<'a> {
     pub setting: Value,
     /// Name and metrics of each kind of call or event.
     pub kinds: Vec<(&'a str, &'a CallMetrics)>,
-    /// Name and number of the items in each call, such as 10 `keys`; `None` if a call has only one.
+    /// The items per call, such as `("keys", 10)`; `None` if each call has only one.
     pub in_each: Option<(&'a str, u64)>,
     /// Number of operations, for the CPU time per operation. A transaction or a range counts once for each of its keys.
     pub ops: u64,

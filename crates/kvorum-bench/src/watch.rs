@@ -1,8 +1,8 @@
 //! `bench watch`: measures the delivery of events to many watchers, with puts at a fixed rate.
 //!
-//! This is an open loop: each put has a scheduled time, which does not change if earlier puts are late. The latency of an
-//! event is measured from the scheduled time of its put. Each watcher must receive every put of its key exactly once, in the
-//! order of revisions, with the written value. If an event is missing at the end, the run fails.
+//! This is an open loop: each put has a scheduled time, which does not change if earlier puts are late. The latency of
+//! an event is measured from the scheduled time of its put. Each watcher must receive every put of its key exactly
+//! once, in the order of revisions, with the written value. If an event is missing at the end, the run fails.
 
 use std::time::{Duration, Instant};
 
@@ -24,9 +24,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The purpose of a gRPC call.
 enum Call {
-    /// The watch stream of a connection. Its watchers have the numbers `first`, `first + connections`, and so on.
+    /// A connection's watch stream. It carries the watchers with indexes `first`, `first + connections`, and so on.
     Watchers { first: usize },
-    /// The put with this number.
+    /// A put, identified by its index in `Fan::due`.
     Put(usize),
 }
 
@@ -37,7 +37,7 @@ struct Watcher {
     last_revision: i64,
 }
 
-/// The parameters of the run, and its state.
+/// The parameters and state of a watch benchmark.
 struct Fan {
     connections: usize,
     watchers: Vec<Watcher>,
@@ -49,7 +49,7 @@ struct Fan {
     due: Vec<Instant>,
     /// For each key, the number of acknowledged puts.
     written: Vec<u64>,
-    /// The puts with the numbers `counted_from..counted_end` are part of the measurement.
+    /// Only puts with an index in `counted_from..counted_end` are measured.
     counted_from: usize,
     counted_end: usize,
     puts_under_way: usize,
@@ -68,7 +68,7 @@ impl Fan {
         (self.counted_from..self.counted_end).contains(&put)
     }
 
-    /// Handles a `WatchResponse`. `first` is the number of the first watcher of this stream.
+    /// Handles a `WatchResponse`. `first` is the index of the stream's first watcher.
     fn on_watch(&mut self, first: usize, message: &[u8]) -> Result<(), String> {
         let id =
             usize::try_from(varint_field(message, 2)?).map_err(|_| "a watcher was refused".to_owned())?;
@@ -180,7 +180,7 @@ impl Handler<Call> for Fan {
     }
 }
 
-/// Runs the event loop. `connections` has first the connections of the watchers, then one connection per endpoint for puts.
+/// Runs the event loop. `connections` holds the watchers' connections, followed by one per endpoint for puts.
 struct Driver {
     connections: Vec<Connection<Call>>,
     fan: Fan,
@@ -188,7 +188,7 @@ struct Driver {
 }
 
 impl Driver {
-    /// One round of the event loop: sends requests, waits for data or for `at_most`, and handles responses.
+    /// One round of the event loop: sends requests, waits up to `at_most` for data, and handles responses.
     fn poll_once(&mut self, at_most: Duration) -> Result<(), Failure> {
         let lost = |error: std::io::Error| {
             Failure::error(format!(
@@ -262,7 +262,7 @@ impl Driver {
     }
 }
 
-/// `WatchRequest { create_request }` for `keys` consecutive keys from `key` on.
+/// Encodes `WatchRequest { create_request }` for `keys` consecutive keys, starting at `key`.
 fn watch_request(key: u64, keys: u64, key_size: usize, id: u64) -> Vec<u8> {
     let mut create = Vec::new();
     for (tag, key) in [(0x0a, key), (0x12, key + keys)] {
@@ -350,7 +350,7 @@ pub fn run(args: &BenchArgs, access: &Access) -> Result<(), Failure> {
     .print(args.json)
 }
 
-/// Creates a watcher of all keys. The caller never reads from its connection.
+/// Watches all keys on a new connection. The watcher stalls because the caller never reads from the connection.
 fn stalled_watcher(endpoint: &str, access: &Access, args: &BenchArgs) -> Result<Connection<Call>, Failure> {
     let mut connection = access.open(endpoint)?;
     let stream = connection.open_stream(WATCH, Call::Watchers { first: 0 });
@@ -399,7 +399,7 @@ mod tests {
     #[test]
     fn events_are_those_that_were_written_and_in_order() {
         let mut fan = fan();
-        // The second watcher of the first connection is number 2.
+        // Watch ID 2 on the first connection is `watchers[2]`.
         fan.on_watch(0, &[0x10, 2, 0x18, 1]).unwrap();
         assert!(fan.watchers[2].there);
         fan.on_watch(0, &event(2, 2, 5, 7)).unwrap();

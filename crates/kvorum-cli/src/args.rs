@@ -10,17 +10,17 @@ use crate::failure::Failure;
 use crate::password::{UserArg, parse_user};
 use crate::units::{format_duration, parse_duration};
 
-/// After this time without a response, the command prints why it waits.
+/// Time without a response after which the command prints why it is waiting.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// Output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// Text for people
+    /// Human-readable text
     Text,
     /// JSON; one value per line if there are several
     Json,
-    /// Unchanged bytes, for `get` and `ls` only. A single value is printed without a line end. In lists, a zero byte
-    /// follows each key and each value
+    /// Raw bytes, for `get` and `ls` only. A single value is printed without a newline. In lists, a NUL byte follows
+    /// each key and each value
     Raw,
 }
 
@@ -164,8 +164,7 @@ impl ClientArgs {
     }
 }
 
-/// Once per outage, prints to standard error why the command waits and for how long it retries. Runs until the command
-/// ends.
+/// Once per outage, prints the cause and the retry time limit to standard error. Runs until the command ends.
 async fn tell_why_it_waits(client: Client, timeout: Duration) {
     let mut reported = None;
     loop {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use kvorum_client::Error;
 
-/// The exit code of a failed command. [`HELP`] also lists 6, which only `lock` and `elect` return.
+/// The exit code of a failed command. `lock` and `elect` can also exit with code 6 (see [`HELP`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     /// The request was refused or failed. Nothing changed, except for changes that the command has reported.
@@ -45,7 +45,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// An error that prints nothing, with an exit code that [`Code`] does not have, such as that of a child process.
+    /// A silent error with an arbitrary exit code, such as a child process's.
     pub fn of_command(code: u8) -> Self {
         Failure {
             of_command: Some(code),
@@ -73,7 +73,7 @@ impl Failure {
         }
     }
 
-    /// An error with this exit code.
+    /// An error with the given exit code.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Failure {
             code,
@@ -144,7 +144,7 @@ pub fn os(error: &io::Error) -> String {
 /// The remedy after a write whose outcome is unknown.
 pub const READ_BACK: &str = "check whether the write was applied before you repeat it";
 
-/// The remedy for a server's error. Servers return etcd's error texts, which do not name one.
+/// Looks up advice for a server's error message. Servers use etcd's messages, which do not suggest a fix.
 fn advice_on(words: &str) -> Option<&'static str> {
     const ADVICE: [(&str, &str); 14] = [
         (
@@ -201,7 +201,8 @@ fn advice_on(words: &str) -> Option<&'static str> {
     found.map(|(_, advice)| *advice)
 }
 
-/// Converts a server's error text for users: removes technical prefixes, and names `--user` instead of the API's token.
+/// Rewrites a server's error message for users. Strips technical prefixes, and replaces the advice to send a token with
+/// the advice to use `--user`.
 pub fn user_message(message: &str) -> &str {
     if message.contains("authentication is on; send a token") {
         return "authentication is enabled: use --user NAME";
@@ -251,7 +252,7 @@ impl From<Error> for Failure {
     }
 }
 
-/// Converts an error of standard output. If the reader has closed the pipe, as `head` does, no message is printed.
+/// Converts a failed write to standard output. A closed pipe (as with `| head`) produces no message.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
@@ -261,8 +262,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Converts the result of printing a help text or the version. It is no error if the reader has closed the pipe, as `head`
-/// does.
+/// Converts the result of printing the help or the version. A closed pipe (as with `| head`) is not an error.
 pub fn printed(outcome: io::Result<()>) -> Result<(), Failure> {
     match outcome {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),

@@ -1,16 +1,16 @@
 //! Output to standard error, standard output and log files, and the handling of lines that cannot be written.
 //!
 //! Client commands write directly: a slow reader slows them down, and after a failed write they end with an error
-//! ([`printed`]). A server must neither block on its output nor stop because of it. After [`in_background`], each output
-//! has a queue with a limit in bytes, and a thread that writes the queued lines:
+//! ([`printed`]). A server must neither block on its output nor stop because of it. After [`in_background`], each
+//! output has a queue with a limit in bytes, and a thread that writes the queued lines:
 //!
 //! - [`Queue::push`] never blocks and never fails, and one slow output does not delay the others;
 //! - lines keep their order, and each line is one write;
 //! - lost lines are counted, and a notice in their place reports them once the output works again;
 //! - [`finish`] waits a limited time for the last lines.
 //!
-//! The macros `println!`, `eprint!` and `eprintln!` of this file replace those of the standard library, which panic if a
-//! write fails.
+//! The macros `println!`, `eprint!` and `eprintln!` of this file replace those of the standard library, which panic if
+//! a write fails.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -74,7 +74,7 @@ pub fn print(stream: Stream, text: fmt::Arguments<'_>) {
     match stream {
         Stream::Stdout => {
             if let Err(error) = io::stdout().lock().write_fmt(text) {
-                // Keep the first error: later ones are only its consequences.
+                // Keep the first error, which is the cause of any later ones.
                 let _ = FAILED.set(error);
             }
         }
@@ -149,7 +149,7 @@ pub fn finish() {
     queue::wait_for_all(Instant::now() + END_TIMEOUT);
 }
 
-/// Calls [`finish`] and ends the process with this exit code.
+/// Calls [`finish`], then exits the process with `code`.
 pub fn exit(code: i32) -> ! {
     finish();
     std::process::exit(code)

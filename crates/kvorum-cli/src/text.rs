@@ -1,8 +1,8 @@
 //! Decoder for text files that users edit: configuration files and `.env` files.
 //!
 //! Editors and shells save text as UTF-8 with or without a byte order mark, or as UTF-16 with one, and end lines with
-//! LF, CR LF or CR. This module accepts all of these. It refuses other encodings with an error, because a misread setting
-//! can do harm: for example, a member could start with another data directory.
+//! LF, CR LF or CR. This module accepts all of these. It refuses other encodings with an error, because a misread
+//! setting can do harm: for example, a member could start with another data directory.
 
 use std::fs::File;
 use std::io::Read;
@@ -14,7 +14,7 @@ use crate::units::format_size;
 /// Maximum size of a file, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Reads a file and converts its line ends to LF. `option` is the flag that gave the path; error messages name it.
+/// Reads a file and converts its line endings to LF. `option` is the flag that set `path`, for error messages.
 ///
 /// # Errors
 /// One line that names the file, the cause and the remedy.
@@ -38,7 +38,7 @@ pub fn read(path: &Path, option: &str) -> Result<String, String> {
 /// Decodes text and removes its byte order mark. Line ends stay unchanged.
 ///
 /// # Errors
-/// The cause and the remedy.
+/// The bytes are not valid text. The message gives the cause and the remedy.
 pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let text = match bytes.as_slice() {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest.to_vec())?,
@@ -105,8 +105,8 @@ pub fn code(c: char) -> String {
     format!("U+{:04X}", u32::from(c))
 }
 
-/// A suffix for the error about a malformed file: names the first invisible character, which may be the cause. Empty if the
-/// file has none.
+/// A hint to append to a parse error. It names the first invisible character in `text`, which may be the cause. Empty
+/// if there is no such character.
 pub fn invisible_character_hint(text: &str) -> String {
     // Ignore tabs: they are normal indentation, and the parsers report misplaced ones.
     let lines = text.lines().map(|line| line.replace('\t', " ")).enumerate();
@@ -124,16 +124,16 @@ pub fn suspicion(text: &str) -> String {
     invisible_character_hint(text)
 }
 
-/// If `word` has an invisible or non-ASCII character: the known name that it looks like, and the character. `None` if it has
-/// no such character or looks like no known name.
+/// Finds the name in `known` that `word` resembles, apart from invisible or non-ASCII characters. Returns the name and
+/// the first such character; `None` if `word` has no such character or resembles no name.
 pub fn mistaken<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<(&'a str, char)> {
     let foreign = word.chars().find(|c| !c.is_ascii_graphic())?;
     let name = known.into_iter().find(|name| looks_like(word, name))?;
     Some((name, foreign))
 }
 
-/// True if `word` looks like `name`. Case is ignored. Each invisible or non-ASCII character of `word` matches any one
-/// character of `name`, or none. `word` must have at least half as many visible ASCII characters as `name`.
+/// True if `word` looks like `name`, ignoring case. Each invisible or non-ASCII character in `word` is a wildcard for
+/// zero or one character. `word` must have at least half as many visible ASCII characters as `name`.
 fn looks_like(word: &str, name: &str) -> bool {
     let name = name.as_bytes();
     if 2 * word.chars().filter(char::is_ascii_graphic).count() < name.len() {

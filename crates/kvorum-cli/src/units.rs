@@ -65,8 +65,8 @@ pub fn format_size(bytes: u64) -> String {
     format!("{}{unit}", bytes / size)
 }
 
-/// Parses a number with a unit, such as `90m`. If `compound` is true, the text may have several of them, as in `1h30m`.
-/// `None` if the text is malformed, or the result is not an integer or exceeds `u64`.
+/// Parses a number with a unit, such as `90m`. With `compound`, also accepts a sequence such as `1h30m`. Returns `None`
+/// if the text is malformed or the result is not an integer that fits in `u64`.
 fn parse(text: &str, units: &[(&str, u64)], compound: bool) -> Option<u64> {
     if text == "0" {
         return Some(0);

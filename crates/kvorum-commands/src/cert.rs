@@ -1,5 +1,5 @@
-//! `cert`: creates a certificate authority, and certificates for members and clients. It is for users without a public key
-//! infrastructure. Members and clients also work with certificates of other authorities.
+//! `cert`: creates a certificate authority, and certificates for members and clients. It is for users without a public
+//! key infrastructure. Members and clients also work with certificates of other authorities.
 
 use std::fs::{self, Permissions};
 use std::io::Write;
@@ -23,7 +23,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const OLD_KEYS: [&str; 2] = ["BEGIN RSA PRIVATE KEY", "BEGIN EC PRIVATE KEY"];
 /// Validity of a certificate authority, in days.
 const AUTHORITY_DAYS: u32 = 3650;
-/// The validity of a certificate starts this long before its creation, because the clocks of machines differ.
+/// Certificates are backdated by this much, to allow for clock skew between machines.
 const DRIFT: Duration = Duration::from_secs(3600);
 /// Host names and addresses in the certificate of every member, for connections from the same machine.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -99,7 +99,8 @@ pub fn run(args: &CertArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Creates one certificate for all members on this machine: `dir/name.crt`. Also creates an authority if `dir` has none.
+/// Creates one certificate for all members on this machine: `dir/name.crt`. Also creates an authority if `dir` has
+/// none.
 ///
 /// # Errors
 /// The files cannot be written.
@@ -163,12 +164,12 @@ fn create(files: &Files, name: &str, params: CertificateParams) -> Result<Vec<Pa
     Ok(made)
 }
 
-/// Reads the authority in `dir`. If there is none, creates it and adds its files to `made`.
+/// Loads the certificate authority from `dir`. If there is none, creates one and adds the new paths to `made`.
 fn authority(dir: &Path, made: &mut Vec<PathBuf>) -> Result<Issuer<'static, KeyPair>, Failure> {
     let (certificate, key) = (dir.join("ca.crt"), dir.join("ca.key"));
     if !certificate.exists() && !key.exists() {
         fs::create_dir_all(dir).map_err(|error| cannot("create", dir, &error))?;
-        // Each authority needs a unique name: programs identify it by name.
+        // The name must be unique, because TLS libraries look up a certificate's issuer by name.
         let name = format!("kvorum CA {:08x}", fastrand::u32(..));
         let mut params = valid_for(AUTHORITY_DAYS, CertificateParams::default(), &name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -192,7 +193,7 @@ fn authority(dir: &Path, made: &mut Vec<PathBuf>) -> Result<Issuer<'static, KeyP
             false => failure,
         }
     })?;
-    // rcgen does not check that the key belongs to the authority's certificate. With a wrong key, new certificates are invalid.
+    // rcgen does not check that the key matches the CA certificate. A wrong key would produce invalid certificates.
     let own = pair.public_key_raw().to_vec();
     let der = CertificateDer::from_pem_slice(signed.as_bytes());
     let is_pair = der.is_ok_and(|der| der.windows(own.len()).any(|part| part == own));

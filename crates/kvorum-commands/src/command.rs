@@ -113,8 +113,8 @@ fn client(args: ClientArgs, command: impl Future<Output = Result<(), Failure>>) 
     block_on(crate::diagnosis::run_with_diagnosis(args, Box::pin(command)))
 }
 
-/// Runs a command that acts as a server, such as `ui`. A background thread writes its output, so that a slow reader of the
-/// output cannot block the server.
+/// Runs a command that acts as a server, such as `ui`. Output is written by a background thread, so that a slow reader
+/// cannot block the server.
 pub fn in_background(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let notice = |lines: u64, reason: &str| format!("lost {lines} lines of output: {reason}\n");
     output::in_background(notice).map_err(cannot_start)?;

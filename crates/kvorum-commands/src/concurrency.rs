@@ -1,10 +1,10 @@
 //! `lock` and `elect`: acquire a lock or win an election. `lock` can run a command while it holds the lock.
 //!
-//! Lock and leadership depend on a lease, which is renewed three times per TTL and revoked at the end. If this process is
-//! killed, the lease expires. If the lease cannot be renewed for a whole TTL, the lock or the leadership is lost: this
-//! process ends with an error, and `lock` first stops the command that it runs.
+//! The lock or leadership is tied to a lease, which is renewed three times per TTL and revoked on exit. If this process
+//! is killed, the lease expires. If renewals fail for a whole TTL, the lock or leadership is lost and this process
+//! exits with an error. `lock` stops its child command first.
 //!
-//! `--timeout` limits the wait for the lock or the leadership. After that, it limits each request.
+//! `--timeout` limits the wait for the lock or leadership, and also each later request.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -34,7 +34,7 @@ const NOT_ACQUIRED: u8 = 6;
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between attempts to revoke a lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Time after SIGTERM until a command is killed.
+/// Grace period between SIGTERM and SIGKILL for the child command.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `lock`.
@@ -92,7 +92,7 @@ impl Lease {
     async fn grant(client: &Client, ttl_s: i64) -> Result<Lease, Failure> {
         let renewed = Instant::now();
         let granted = match client.lease_grant(ttl_s, 0).await {
-            // The server may have granted the lease. Still report that nothing changed: the lease has no keys and expires.
+            // Report that nothing changed. Even if the lease was granted, it has no keys and will expire.
             Err(Error::Unknown { message }) => Err(Error::Unavailable { message }),
             result => result,
         }?;
@@ -131,11 +131,11 @@ impl Lease {
         }
     }
 
-    /// Revokes the lease, which releases the lock or the leadership. Returns `result` if it is an error, otherwise the result
-    /// of the revocation.
+    /// Revokes the lease, which releases the lock or the leadership. Returns `result` if it is an error, otherwise the
+    /// result of the revocation.
     async fn end(self, result: Result<(), Failure>) -> Result<(), Failure> {
-        // Others may wait for the lock, so retry for `TIMEOUT`, even if `--timeout` is shorter. If the command failed because
-        // no server responded, try only once.
+        // Others may wait for the lock, so retry for `TIMEOUT`, even if `--timeout` is shorter. If the command failed
+        // because no server responded, try only once.
         let retry_for = match &result {
             Err(failure) if failure.is_timeout() => Duration::ZERO,
             _ => TIMEOUT,
@@ -158,8 +158,8 @@ impl Lease {
     }
 }
 
-/// Listens for SIGINT and SIGTERM, which then no longer end the process. Create this value before the lease: otherwise a
-/// signal could end the process before it revokes the lease.
+/// Catches SIGINT and SIGTERM. Start listening before granting the lease; otherwise a signal could kill the process and
+/// leave the lease unrevoked.
 struct Interruption([SignalStream; 2]);
 
 impl Interruption {
@@ -198,8 +198,8 @@ impl AcquireTimeout {
         }
     }
 
-    /// Waits until the time limit, then returns the error. `wait` is `["lock", "acquired"]` or `["election", "won"]`, for the
-    /// error message. `name` is the name of the lock or election, and `lease` is the ID of this process's lease.
+    /// Sleeps until the time limit, then returns the timeout error for the lock or election `name`. `wait` supplies
+    /// words for the message: `["lock", "acquired"]` or `["election", "won"]`. `lease` is this process's lease ID.
     async fn end(&self, client: &Client, wait: [&str; 2], name: &[u8], lease: i64) -> Failure {
         let Some(at_most) = self.at_most else {
             return std::future::pending().await;
@@ -212,8 +212,8 @@ impl AcquireTimeout {
         let holder = match timeout(LOOKUP_TIMEOUT, holder(client, name)).await {
             Ok(Ok(Some(key))) if key != own => format!("key `{}` holds it", String::from_utf8_lossy(&key)),
             Ok(Ok(None) | Err(Error::Rejected { .. })) => "others held it".to_owned(),
-            // It is not certain that another process holds the lock. Either the request failed, or this process has the lock, but
-            // the server's confirmation is late.
+            // Either the lookup failed, or this process holds the lock and the confirmation is late. Neither case shows
+            // that another process holds the lock.
             Ok(Ok(Some(_)) | Err(_)) | Err(_) => {
                 let why = client.trouble().map(|trouble| trouble.message);
                 let why = why.unwrap_or("the servers did not answer in time".to_owned());
@@ -226,7 +226,7 @@ impl AcquireTimeout {
     }
 }
 
-/// The key of the current holder. Of all keys that start with `name/`, it has the lowest create revision.
+/// Finds the current holder: the key under `name/` with the lowest create revision.
 async fn holder(client: &Client, name: &[u8]) -> Result<Option<bytes::Bytes>, Error> {
     let (key, range_end) = prefix_range(&[name, b"/"].concat());
     let request = RangeRequest {
@@ -323,7 +323,7 @@ async fn run(
     let mut command = Command::new(program);
     let (key, revision) = (std::ffi::OsStr::from_bytes(key), revision.to_string());
     command.args(&words[1..]);
-    // The variables with the prefix `ETCD` are those of etcdctl.
+    // The `ETCD_` variables are for compatibility with etcdctl.
     for (prefix, of_revision) in [("KVORUM", "REVISION"), ("ETCD", "REV")] {
         command.env(format!("{prefix}_LOCK_KEY"), key);
         command.env(format!("{prefix}_LOCK_{of_revision}"), &revision);
@@ -341,7 +341,8 @@ async fn run(
             status = child.wait() => return status,
             () = interruption.wait() => {}
         }
-        // Ctrl-C in a terminal also reaches the command. A signal sent only to this process does not, so send SIGTERM.
+        // Send SIGTERM to the child: unlike Ctrl-C in a terminal, a signal sent to this process does not reach the
+        // child.
         send_signal(pid, Signal::TERM);
         child.wait().await
     };
@@ -361,7 +362,7 @@ async fn run(
     }
 }
 
-/// The exit code as in shells: 128 plus the number of the signal if a signal ended the command.
+/// The command's exit code. If a signal killed the command, returns 128 plus the signal number, as shells do.
 fn exit_code(status: ExitStatus) -> u8 {
     let code = status
         .code()

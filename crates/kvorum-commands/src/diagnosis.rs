@@ -14,8 +14,8 @@ const DIAGNOSIS_TIMEOUT: Duration = Duration::from_millis(500);
 /// The future of a running command.
 pub type CommandFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
-/// Runs a client command. After a timeout, requests the status of all endpoints and adds the cause to the error. This works
-/// because a member reports its status even without a leader.
+/// Runs a client command. After a timeout, queries the status of all endpoints and adds the cause to the error. Members
+/// answer status requests even without a leader.
 pub async fn run_with_diagnosis(client: ClientArgs, command: CommandFuture<'_>) -> Result<(), Failure> {
     let Err(failure) = command.await else {
         return Ok(());

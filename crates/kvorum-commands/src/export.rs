@@ -53,7 +53,7 @@ pub async fn run(args: ExportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes the records. Returns their number and revision.
+/// Writes the records. Returns the record count and the revision at which they were read.
 async fn write(
     client: &Client,
     range: (Bytes, Bytes),

@@ -42,7 +42,7 @@ pub async fn run(args: HistoryArgs) -> Result<(), Failure> {
         }
         Ok::<_, Failure>(())
     };
-    // If the server has compacted revisions that are not yet read, start again at the compacted revision.
+    // If a compaction discards revisions that have not been read yet, restart at the new compaction revision.
     let mut compacted = 0;
     while let Err(error) = events(&client, &read, compacted, now, &mut print).await? {
         compacted = error;
@@ -61,8 +61,7 @@ pub async fn run(args: HistoryArgs) -> Result<(), Failure> {
 struct Printed(i64);
 
 impl Printed {
-    /// True if the event is newer than all printed events. When the history is read again after a compaction, its first event
-    /// may already be printed.
+    /// True if the event is newer than all printed events. A restart after a compaction may deliver an event twice.
     fn is_next(&mut self, event: &Event) -> bool {
         let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let is_next = revision > self.0;
@@ -71,8 +70,8 @@ impl Printed {
     }
 }
 
-/// Prints the record as of revision `compacted`, then the changes after it up to revision `now`. If a later revision is compacted
-/// before all of them are read, returns that revision as the inner error.
+/// Prints the record as of revision `compacted`, then its changes up to revision `now`. Returns `Ok(Err(revision))` if
+/// a compaction at a later `revision` interrupts the read.
 async fn events(
     client: &Client,
     read: &RangeRequest,
@@ -89,7 +88,7 @@ async fn events(
             };
             match client.range(read).await {
                 Ok(found) => found.kvs.into_iter().next(),
-                // A later revision is compacted. The watcher is refused for the same reason, and learns which one.
+                // The store was compacted further. The watch below fails too, and reports the new compaction revision.
                 Err(Error::Rejected { message, .. }) if message.contains("compacted") => None,
                 Err(error) => return Err(error.into()),
             }

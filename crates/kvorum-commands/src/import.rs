@@ -1,8 +1,8 @@
 //! `import`: reads records from a file of JSON lines and writes them to the cluster.
 //!
-//! Each batch of lines is one transaction, and several transactions are in flight at a time. **Two transactions in flight
-//! never write the same key**, so if two lines have the same key, the later line wins. To complete a failed import, run it
-//! again.
+//! Each batch of lines is one transaction, and several transactions are in flight at a time. **Two transactions in
+//! flight never write the same key**, so if two lines have the same key, the later line wins. To complete a failed
+//! import, run it again.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -28,7 +28,7 @@ use crate::{ClientArgs, LONG_TIMEOUT, is_dash};
 const LINE_BYTES_MAX: u64 = 16 << 20;
 /// The UTF-8 byte order mark.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// Total size of keys and values at which a batch is full, in bytes. It is well below the limit of a request.
+/// A batch is full once its keys and values reach this many bytes, which is well below the request size limit.
 const BATCH_BYTES: usize = 256 * 1024;
 /// Minimum size of a file for which a progress bar is shown, in bytes.
 const PROGRESS_BYTES: u64 = 1 << 20;
@@ -36,8 +36,8 @@ const PROGRESS_BYTES: u64 = 1 << 20;
 /// Arguments of `import`.
 #[derive(Args)]
 pub struct ImportArgs {
-    /// File with one JSON object per line, with the fields `key` and `value`, or `key_b64` and `value_b64` for bytes in
-    /// base64; `-` for standard input
+    /// File with one JSON object per line, or `-` for standard input. The fields are `key` and `value`; use `key_b64`
+    /// and `value_b64` for base64-encoded data
     file: OsString,
     /// Number of concurrent transactions
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
@@ -138,7 +138,7 @@ fn progress(length: Option<u64>) -> ProgressBar {
     }
 }
 
-/// The error of a batch, and the number of its records that were written before the error.
+/// A failed batch: the error, and how many records were written before it occurred.
 struct Stopped {
     failure: Failure,
     written: u64,
@@ -231,7 +231,7 @@ impl Import {
     }
 }
 
-/// Writes a batch. If the server refuses it, writes its lines one by one, so that the error can name the line.
+/// Writes a batch. If the server rejects the batch, retries record by record, so that the error can name the line.
 async fn write(client: &Client, batch: &Batch) -> Result<(), Stopped> {
     let at = |written: usize, number: u64, error: Error| {
         let is_input =

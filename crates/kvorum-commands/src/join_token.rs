@@ -13,15 +13,15 @@ use crate::member_text::{id as hex, is_secure, tls_flags};
 use crate::table::aligned;
 use crate::{ClientArgs, LONG_TIMEOUT, Output};
 
-/// Maximum number of members in `--join-through` of the printed command.
+/// Maximum number of `--join-through` addresses in the suggested `kvorum serve` command.
 const THROUGH_MAX: usize = 3;
 
 #[derive(Subcommand)]
 pub enum TokenCommand {
     /// Create a token with which one new member can join
     ///
-    /// Use it if the name or address of the new member is not known yet. If both are known, use `member add`, which needs
-    /// no secret. Unlike a token of `kubeadm token create`, this one works only once.
+    /// Use a token if the new member's name or address is not known yet. Otherwise use `member add`, which needs no
+    /// secret. Unlike with `kubeadm token create`, each token works only once.
     Create {
         /// Time for which the token is valid, at most 30 days
         #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1h")]
@@ -99,7 +99,8 @@ fn joining(token: &str, members: &[v1::Member]) -> String {
     let peer = members
         .iter()
         .find_map(|member| member.peer_addresses.first().and_then(address));
-    // Members on different machines can use the same ports. On one machine (loopback addresses), the user must choose new ones.
+    // On another machine, the new member can use the same ports as the others. On loopback, the user must pick new
+    // ports.
     let own = match (running.first(), peer) {
         (Some(client), Some(peer)) if !client.is_loopback() => format!(
             "--listen-client HOST:{} --listen-peer HOST:{}{}",
@@ -122,7 +123,8 @@ fn joining(token: &str, members: &[v1::Member]) -> String {
     format!("kvorum serve --name NAME {own} --join-through {through} --join-token {token}{tls}")
 }
 
-/// The name of the member that joined with the token, or its ID if it was removed; `None` if the token is unused.
+/// The name of the member that joined with the token; `None` if the token is unused. Falls back to the member ID if the
+/// member has been removed.
 fn used_by(token: &v1::JoinToken) -> Option<String> {
     (token.member_id != 0).then(|| match token.member.is_empty() {
         true => hex(token.member_id),

@@ -57,7 +57,8 @@ impl RangeArgs {
         self.prefix || self.from_key || self.range_end.is_some()
     }
 
-    /// Returns `key` and `range_end` for a request. `argument` is KEY; it may be empty only with `--prefix` or `--from-key`.
+    /// Returns `key` and `range_end` for a request. `argument` is KEY; it may be empty only with `--prefix` or
+    /// `--from-key`.
     pub fn resolve(&self, argument: OsString) -> Result<(Bytes, Bytes), Failure> {
         const ZERO: Bytes = Bytes::from_static(&[0]);
         if self.prefix {
@@ -273,7 +274,7 @@ pub async fn ls(args: LsArgs) -> Result<(), Failure> {
 
 /// A page of a range.
 pub(super) struct Page<'a> {
-    /// In the first page only: the revision at which all pages are read, and the number of records in the range.
+    /// The revision of the read and the total record count of the range. Set on the first page only.
     pub(super) first_of: Option<(i64, i64)>,
     pub(super) kvs: &'a [KeyValue],
 }

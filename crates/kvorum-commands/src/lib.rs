@@ -2,8 +2,7 @@
 
 // Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]
-// Public items need no docs, because only the program `kvorum` uses this crate. On an argument, a doc comment is also its help
-// text.
+// Only the `kvorum` program uses this crate, so docs are optional. Doc comments on clap arguments become help texts.
 #![allow(missing_docs)]
 
 #[macro_use(println, eprintln)]
@@ -49,7 +48,8 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
 use kvorum_client::{Client, Error};
 
-/// Converts the error of a read or compaction at `revision`. If the revision is out of range, the message gives the valid range.
+/// Converts the error of a read or compaction at `revision`. If the revision is out of range, the message gives the
+/// valid range.
 pub async fn revision_failure(client: &Client, revision: i64, error: Error) -> Failure {
     let out_of_range = matches!(
         &error,
@@ -76,7 +76,7 @@ pub async fn revision_failure(client: &Client, revision: i64, error: Error) -> F
 
 /// Default timeout of an operation.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// Default timeout of an operation in commands that can take long, such as `import`. An election should not make them fail.
+/// Default timeout per operation in long-running commands such as `import`. Long enough to outlast a leader election.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The bytes of an argument, which need not be UTF-8.

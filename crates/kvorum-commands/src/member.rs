@@ -67,7 +67,7 @@ enum MemberCommand {
         /// Peer address of the new member [default: that of the lost member]
         #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
         peer: Vec<String>,
-        /// Replace the member even if it runs
+        /// Replace the member even if it is still running
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -108,7 +108,7 @@ impl MemberArgs {
     }
 }
 
-/// Client port of the new member in the printed command, if no other member's client port is known.
+/// Client port to suggest for a new member if no other member's client port is known.
 const DEFAULT_CLIENT_PORT: u16 = 2379;
 
 /// Parses a member's name, or its ID as `member list` prints it: 16 hexadecimal digits.
@@ -234,8 +234,8 @@ fn say_how_to_start(client: &ClientArgs, member: Option<&v1::Member>, members: &
 fn starting(member: &v1::Member, members: &[v1::Member]) -> String {
     let at = member.peer_addresses.first().map_or("HOST:PORT", String::as_str);
     let is_open = at.parse::<Address>().is_ok_and(|address| !address.is_loopback());
-    // On another machine, the new member can use the client port of the others. On one machine (loopback addresses), the user
-    // must choose a port.
+    // On another machine, the new member can use the same client port as the others. On loopback, the user must pick a
+    // new port.
     let clients = match at.parse::<Address>() {
         Ok(address) if is_open => {
             let port = members.iter().find_map(|other| {

@@ -2,7 +2,8 @@
 
 use kvorum_client::proto::v1;
 
-/// Formats an ID in hexadecimal. JSON output has this string, too, because many JSON parsers cannot represent 64-bit numbers.
+/// Formats an ID in hexadecimal. JSON output also uses this form, because many parsers cannot represent 64-bit
+/// integers.
 pub fn id(id: u64) -> String {
     format!("{id:016x}")
 }
@@ -13,8 +14,8 @@ pub fn is_secure(members: &[v1::Member]) -> bool {
     members.iter().any(|member| member.client_urls.iter().any(is_url))
 }
 
-/// The certificate flags for the command that starts a new member, with a leading space; empty if the members do not use TLS.
-/// If they do, the new member needs a certificate, too: clients refuse it otherwise.
+/// The certificate flags for starting a new member, with a leading space; empty if the cluster does not use TLS.
+/// Clients of a TLS cluster would reject a member without a certificate.
 pub fn tls_flags(name: &str, members: &[v1::Member]) -> String {
     match is_secure(members) {
         true => format!(

@@ -9,7 +9,7 @@ use tempfile::NamedTempFile;
 
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// A file that appears only when it is complete. If this value is dropped before [`commit`](NewFile::commit), nothing remains.
+/// A file that appears only when it is complete. Dropping it before [`commit`](NewFile::commit) leaves nothing on disk.
 pub struct NewFile {
     path: PathBuf,
     partial: BufWriter<NamedTempFile>,

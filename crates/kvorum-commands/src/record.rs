@@ -58,7 +58,7 @@ struct ImportLine<'a> {
 /// Parses a line of an export file.
 ///
 /// # Errors
-/// The cause, without the number of the line.
+/// The line is malformed. The message does not include the line number.
 pub fn parse_line(line: &[u8]) -> Result<(Bytes, Bytes), String> {
     let line: ImportLine<'_> = serde_json::from_slice(line).map_err(|error| {
         let text = error.to_string();

@@ -35,7 +35,7 @@ pub struct SendArgs {
 
 /// Writes `args.pairs` random key-value pairs.
 pub async fn run(args: SendArgs) -> Result<(), Failure> {
-    // Any member accepts writes, but the leader need not forward them.
+    // Any member accepts writes, but sending them to the leader saves a forwarding hop.
     let answers = status::ask(
         args.client.endpoints.clone(),
         &args.client.identity()?,
@@ -88,7 +88,7 @@ async fn write_one(client: Client) -> Result<(), Error> {
     client.put(random(), random()).await.map(drop)
 }
 
-/// The endpoints, with that of the leader first.
+/// Reorders `endpoints` so that the leader comes first.
 fn leader_first(answers: &[Answer], endpoints: &[String]) -> Vec<String> {
     let leads = |answer: &&Answer| {
         let status = answer.status.as_ref();

@@ -69,7 +69,8 @@ pub struct RestoreArgs {
     /// Token of the new cluster; see --cluster-token of `serve`
     #[arg(long, default_value = "kvorum")]
     cluster_token: String,
-    /// Log entries to skip because they cannot be applied; a member that stops at such an entry logs the value to set here
+    /// Log entries to skip because they cannot be applied. Copy the value from the output of the member that stopped at
+    /// the entry
     #[arg(
         long,
         env = "KVORUM_SKIP_ENTRY",

@@ -38,7 +38,7 @@ pub struct Answer {
     pub status: Result<v1::StatusResponse, Error>,
 }
 
-/// Requests the status of several servers concurrently. The result has the order of `endpoints`.
+/// Requests the status of several servers concurrently. Results are in the same order as `endpoints`.
 pub async fn ask(
     endpoints: Vec<String>,
     identity: &Identity,
@@ -108,7 +108,7 @@ pub async fn run(args: StatusArgs) -> Result<(), Failure> {
     }
 }
 
-/// The reason why the cluster makes no progress, if the members that responded know it.
+/// Explains why the cluster is not making progress; `None` if the responses show no cause.
 pub fn diagnosis(answers: &[Answer]) -> Option<String> {
     let answered: Vec<(&str, &v1::StatusResponse)> = answers
         .iter()
@@ -135,7 +135,8 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
     })
 }
 
-/// Adds the status of the members that are missing from `answers`. Takes their addresses from the most up-to-date status.
+/// Adds the status of the members that are missing from `answers`. Takes their addresses from the most up-to-date
+/// status.
 async fn discover(answers: &mut Vec<Answer>, identity: &Identity, timeout: Duration) -> Result<(), Failure> {
     let answered: Vec<&v1::StatusResponse> = answers.iter().filter_map(|a| a.status.as_ref().ok()).collect();
     let Some(best) = answered.iter().max_by_key(|status| status.applied_index) else {
@@ -173,7 +174,7 @@ pub fn notes(status: &v1::StatusResponse) -> Vec<String> {
     } else if status.leader_id == 0 {
         notes.push("no leader known".to_owned());
     }
-    // A server that is cut off also reports that in its errors. Show it only once.
+    // Skip the server's own "cut off" error, which would repeat the note above.
     let is_shown = |error: &&String| status.majority_contact || !error.starts_with("cut off");
     notes.extend(status.errors.iter().filter(is_shown).cloned());
     notes
@@ -236,7 +237,8 @@ pub fn table(answers: &[Answer]) -> String {
                 let name = name.unwrap_or("-").to_owned();
                 let state = match error {
                     Error::Rejected { .. } => "refuses",
-                    // The server did not respond, or responded that it is not ready. The remark below the table gives the reason.
+                    // The server did not respond, or responded that it is not ready. The remark below the table gives
+                    // the reason.
                     _ => "unavailable",
                 };
                 rows.push(vec![name, answer.endpoint.clone(), state.to_owned()]);
@@ -246,7 +248,7 @@ pub fn table(answers: &[Answer]) -> String {
     aligned(&rows) + &remarks
 }
 
-/// Formats a size with few digits.
+/// Formats a size, rounded down to whole GiB, MiB or KiB. Uses the largest unit that leaves at least two digits.
 fn rounded_size(bytes: u64) -> String {
     let unit = [1u64 << 30, 1 << 20, 1 << 10]
         .into_iter()

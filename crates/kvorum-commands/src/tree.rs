@@ -1,7 +1,7 @@
 //! `tree`: shows keys as a tree, with slashes between the levels.
 //!
-//! Keys are read in order, and only the path of the last key is kept, so any number of keys needs little memory. A key and
-//! the directory of the same name (`a` and `a/…`) are printed on two lines.
+//! Keys are read in order and only the last key's path is kept, so memory use does not grow with the key count. A key
+//! and a directory with the same name (`a` and `a/…`) are printed on separate lines.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -116,7 +116,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Prints a name. In JSON, this is the start of an object, which the caller must close.
+    /// Prints a name. In JSON mode, opens an object that the caller must close.
     fn entry(&mut self, out: &mut impl Write, name: &[u8]) -> Result<(), Failure> {
         let depth = self.directories.len();
         if !self.json {

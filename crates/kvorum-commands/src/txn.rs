@@ -1,8 +1,8 @@
 //! `txn`: runs a transaction from standard input, with conditions and two lists of operations.
 //!
-//! The input has three sections: compares, success and failure. As in etcdctl, blank lines separate them. Alternatively, each
-//! section starts with its name and a colon (`compares:` or `if:`, `success:` or `then:`, `failure:` or `else:`). In this case,
-//! blank lines are ignored. `#` starts a comment line.
+//! The input has three sections: compares, success and failure. As in etcdctl, blank lines separate them.
+//! Alternatively, each section starts with its name and a colon (`compares:` or `if:`, `success:` or `then:`,
+//! `failure:` or `else:`). In this case, blank lines are ignored. `#` starts a comment line.
 //!
 //! ```text
 //! if:
@@ -27,7 +27,7 @@ use serde_json::json;
 use crate::record::{Answer, revision};
 use crate::{ClientArgs, Output, TIMEOUT};
 
-/// Maximum size of the text, in bytes. Servers accept far smaller transactions by default.
+/// Maximum size of the input, in bytes. The servers' default request limit is far lower.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 const SYNTAX: &str = r#"Sections, separated by blank lines or headed by their names:
@@ -81,7 +81,7 @@ pub async fn run(args: TxnArgs) -> Result<(), Failure> {
     out.end()
 }
 
-/// Decodes the text. The error says how to write binary data.
+/// Decodes the input as text. On failure, the message explains how to escape binary data.
 fn decoded(bytes: Vec<u8>) -> Result<String, String> {
     text::decode(bytes)
         .map_err(|why| format!("{why}, and write binary data with escapes in quotes, for example \"\\xff\""))
@@ -109,7 +109,7 @@ enum Section {
 /// Parses the text of a transaction.
 ///
 /// # Errors
-/// The cause, with the number of the line.
+/// The transaction is malformed. If one line is at fault, the message includes its line number.
 fn parse(text: &str) -> Result<etcd::TxnRequest, String> {
     let mut request = etcd::TxnRequest::default();
     let headed = text.lines().any(|line| header(line).is_some());
@@ -147,13 +147,13 @@ fn parse(text: &str) -> Result<etcd::TxnRequest, String> {
     Ok(request)
 }
 
-/// The puts and deletes of one section, to find a key that is put twice, or put and deleted. The server refuses such a
-/// transaction, but its error does not name the key.
+/// Tracks the writes of one section to detect a key that is put twice, or both put and deleted. The server also rejects
+/// such a transaction, but does not name the key.
 #[derive(Default)]
 struct Written {
-    /// Line number and key.
+    /// The line number and key of each put.
     puts: Vec<(usize, Bytes)>,
-    /// Line number, and start and end of the range in etcd's convention.
+    /// The line number, `key` and `range_end` of each delete.
     deletes: Vec<(usize, Bytes, Bytes)>,
 }
 
@@ -194,7 +194,7 @@ impl Written {
     }
 }
 
-/// True if a range in etcd's convention contains a key.
+/// True if the range contains `key`. As in etcd, an empty `end` selects only `start`, and `\0` means no upper bound.
 fn contains(start: &Bytes, end: &Bytes, key: &Bytes) -> bool {
     match end.as_ref() {
         b"" => key == start,
@@ -336,8 +336,8 @@ fn check_key(key: &Bytes) -> Result<(), String> {
     }
 }
 
-/// Splits off the next word. In double quotes, it may have escapes. In single quotes, it has none. Without quotes, it ends at
-/// white space or `stop`.
+/// Splits off the next word, which may be in single or double quotes. Escapes work only in double quotes. An unquoted
+/// word ends at whitespace or `stop`.
 fn take_word(text: &str, stop: Option<char>) -> Result<Option<(Bytes, &str)>, String> {
     match text.chars().next() {
         None => Ok(None),

@@ -1,4 +1,4 @@
-//! A queue of lines with a limit in bytes, and the thread that writes them to one output.
+//! A size-limited queue of lines, and the thread that writes them to one output.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -12,10 +12,10 @@ use rustix::io::{Errno, retry_on_intr};
 
 use crate::failure;
 
-/// Maximum size of the lines that wait for one output, in bytes.
+/// Maximum total size of the lines queued for one output, in bytes.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// The limit for urgent lines, in bytes. It is higher, so that an urgent line, such as the last error message, still fits
-/// into a queue that is full of other lines.
+/// Queue size limit for urgent lines, in bytes. It exceeds [`WAITING_BYTES_MAX`] so that an urgent line, such as the
+/// final error message, still fits when ordinary lines have filled the queue.
 const URGENT_BYTES_MAX: usize = 2 * WAITING_BYTES_MAX;
 /// Memory that a waiting line needs in addition to its text, in bytes.
 const LINE_OVERHEAD_BYTES: usize = 64;
@@ -56,7 +56,7 @@ impl AsFd for Target {
     }
 }
 
-/// The lines that wait for one output. Clones refer to the same queue.
+/// The lines waiting to be written to one output. Clones share the queue.
 #[derive(Clone, Debug)]
 pub struct Queue(Arc<Shared>);
 
@@ -72,7 +72,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Waiting {
     items: VecDeque<Item>,
-    /// Memory of the lines in `items`, in bytes.
+    /// Memory used by the lines in `items`, in bytes.
     bytes: usize,
     /// Number of lines lost since the last item was queued. While it is not 0, only urgent lines are queued.
     refused: u64,
@@ -83,7 +83,7 @@ struct Waiting {
 #[derive(Debug)]
 enum Item {
     Line(Arc<[u8]>),
-    /// This many lines were lost at this position.
+    /// A gap in the output, with the count of lost lines.
     Lost(u64),
 }
 
@@ -201,7 +201,7 @@ struct Writer {
     notice: Notice,
     /// Number of lines lost since the last written line.
     lost: u64,
-    /// The reason why they were lost.
+    /// The reason why the lines counted in `lost` were not written.
     reason: String,
     /// True if the last line was written only in part.
     is_torn: bool,

@@ -20,7 +20,7 @@ use super::print::{Format, Health, Printer, member as member_json};
 use super::{Failed, Global, go};
 use crate::new_file::NewFile;
 
-/// The endpoints that a command calls one by one: those of `--endpoints`, or with `--cluster` those of all members.
+/// The endpoints to call one by one: `--endpoints`, or the client URLs of all members if `--cluster` is set.
 async fn endpoints(global: &Global, matches: &ArgMatches) -> Result<Vec<String>, Failed> {
     if !matches.get_flag("cluster") {
         return Ok(global.endpoints.clone());
@@ -154,7 +154,7 @@ pub async fn defrag(global: &Global, matches: &ArgMatches) -> Result<(), Failed>
     }
 }
 
-/// The member ID in the arguments.
+/// Parses the hexadecimal member ID argument.
 fn id(matches: &ArgMatches) -> Result<u64, Failed> {
     let words = given(matches);
     let [word] = words.as_slice() else {

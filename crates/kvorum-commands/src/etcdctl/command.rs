@@ -80,7 +80,7 @@ fn command(path: &'static str, names: &'static str, about: &'static str) -> Comm
         .arg(words(names))
 }
 
-/// A flag of every command, with its environment variable.
+/// Makes `arg` a global flag that can also be set through the environment variable `variable`.
 fn global(arg: Arg, variable: &'static str) -> Arg {
     arg.global(true)
         .env(variable)
@@ -95,8 +95,7 @@ fn duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("`{text}` is not a duration; write for example 5s"))
 }
 
-/// Adds the flags that every command has. Those in `IGNORED` have no effect. They are accepted so that scripts for etcd's
-/// `etcdctl` work.
+/// Adds the global flags. The flags in `IGNORED` have no effect; they exist so that scripts for etcd keep working.
 fn with_globals(root: Command) -> Command {
     const IGNORED: [(&str, &str); 9] = [
         ("dial-timeout", "ETCDCTL_DIAL_TIMEOUT"),

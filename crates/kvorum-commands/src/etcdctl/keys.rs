@@ -94,7 +94,7 @@ pub async fn get(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
             return Err(Failed::feature(format!("bad sort target {target}")));
         }
     };
-    // The server returns keys in ascending order anyway. As in etcd, a sort by anything but the key is ascending by default.
+    // Ascending key order is the server's default and needs no sort. Other targets default to ascending, as in etcd.
     let order = match (target, order) {
         (SortTarget::Key, SortOrder::Ascend) => SortOrder::None,
         (SortTarget::Key, order) => order,

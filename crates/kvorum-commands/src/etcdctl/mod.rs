@@ -1,7 +1,8 @@
-//! The commands of `etcdctl`. They run as `kvorum etcdctl`, or if the program is started under the name `etcdctl`.
+//! The commands of `etcdctl`. Run them with `kvorum etcdctl`, or by starting the program under the name `etcdctl`.
 //!
-//! Probes, backup jobs and administrators run `etcdctl` inside a member's container. This module has the commands that they
-//! use, with etcd's flags, variables, output and exit codes. For other commands, the error names the replacement in `kvorum`.
+//! Probes, backup jobs and administrators run `etcdctl` inside a member's container. This module has the commands that
+//! they use, with etcd's flags, variables, output and exit codes. For other commands, the error names the replacement
+//! in `kvorum`.
 //!
 //! [`command`] defines the command line, [`keys`] and [`cluster`] run the commands, and [`print`] prints the responses.
 
@@ -36,7 +37,8 @@ pub struct EtcdctlArgs {
     arguments: Vec<OsString>,
 }
 
-/// The error of a command: etcdctl's exit code, and the message after `Error:`. If the message is empty, nothing is printed.
+/// The error of a command: etcdctl's exit code, and the message after `Error:`. If the message is empty, nothing is
+/// printed.
 #[derive(Debug)]
 pub struct Failed {
     code: u8,
@@ -44,13 +46,13 @@ pub struct Failed {
 }
 
 impl Failed {
-    /// An error of the server or the operating system, or any other error without its own exit code.
+    /// A general error, for example from the server or the operating system.
     fn error(message: impl Into<String>) -> Self {
         let message = message.into();
         Failed { code: 1, message }
     }
 
-    /// An error for a flag, or a value of a flag, that is not supported.
+    /// An error for an unsupported flag or flag value.
     fn feature(message: impl Into<String>) -> Self {
         let message = message.into();
         Failed { code: 4, message }
@@ -88,7 +90,7 @@ impl From<io::Error> for Failed {
     }
 }
 
-/// The values of the flags that every command has.
+/// The values of the global flags.
 struct Global {
     endpoints: Vec<String>,
     timeout: Duration,
@@ -140,7 +142,6 @@ impl Global {
         self.client_of(self.endpoints.clone())
     }
 
-    /// Creates a client for these endpoints.
     fn client_of(&self, endpoints: Vec<String>) -> Result<Client, Failed> {
         Ok(self.identity.client(endpoints, self.timeout)?)
     }
@@ -180,7 +181,8 @@ pub async fn run(args: EtcdctlArgs) -> Result<(), Failure> {
 
 async fn carry_out(matches: &ArgMatches) -> Result<(), Failed> {
     let (name, command) = matches.subcommand().expect("a command is required");
-    // Global flags may come before or after a subcommand. clap adds all of them to the matches of the innermost subcommand.
+    // Global flags may come before or after a subcommand. clap adds all of them to the matches of the innermost
+    // subcommand.
     let innermost = command.subcommand().map_or(command, |(_, matches)| matches);
     if !command::is_known(name) {
         return Err(command::not_here(name));
