@@ -1,4 +1,4 @@
-//! Responses in JSON, and the codes and bodies of errors.
+//! Builds JSON responses, and maps errors to status codes and response bodies.
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
@@ -71,8 +71,8 @@ impl ErrorBody<'_> {
     }
 }
 
-/// The response for an error: a JSON object with `code`, `message` and `details`, and the HTTP status for the gRPC
-/// code.
+/// Builds a JSON error response with `code`, `message` and `details`. The HTTP status follows from the gRPC code,
+/// except that an oversized body gets 413.
 pub(crate) fn error_response(failed: Failed) -> Response<Body> {
     let (status, http) = match failed {
         Failed::Status(status) => {

@@ -1,4 +1,4 @@
-//! Reads the bodies of requests, within a size limit and a deadline, and decodes the keys in their paths.
+//! Reads request bodies within a size limit and a deadline, and decodes keys in URL paths.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl From<Status> for Failed {
 }
 
 impl Failed {
-    /// Adds the outcome of the write to the error.
+    /// Records in the error whether the write was applied.
     pub(crate) fn mark(self, outcome: Outcome) -> Self {
         match self {
             Failed::Status(status) => Failed::Status(outcome.mark(status)),

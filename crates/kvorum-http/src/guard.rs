@@ -1,9 +1,9 @@
 //! Checks HTTP requests before they reach the REST API, as etcd does. Rejects requests with an unknown host name, and
 //! requests to the JSON gateway if it is disabled.
 //!
-//! With DNS rebinding (CVE-2018-5702), a foreign web page lets its own host name point to this server. The browser then
-//! treats the server as the page's own origin. If allowed host names are configured, requests with other names are
-//! rejected.
+//! The host check prevents DNS rebinding (CVE-2018-5702). In that attack, a malicious page's host name is pointed at
+//! this server, so that the browser treats the page's requests as same-origin. The check applies only if allowed host
+//! names are configured.
 
 use http::Request;
 use http::header::HOST;
@@ -43,7 +43,7 @@ impl<R: Rest> Rest for Guard<R> {
         let header = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let host = header.or(request.uri().authority().map(|authority| authority.as_str()));
         let host = without_port(host.unwrap_or_default());
-        // With TLS, this check is not needed, because the browser compares the host name with the certificate.
+        // TLS connections skip the host check, because the browser verifies the host name against the certificate.
         let is_secured = request.extensions().get::<Secured>().is_some();
         if !is_secured && !self.is_listed(host) {
             let text = misdirected(host);
@@ -68,7 +68,7 @@ fn without_port(host: &str) -> &str {
     bare.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// The text of the rejection, as in etcd.
+/// etcd's response text for a host name that is not allowed.
 fn misdirected(host: &str) -> String {
     format!(
         "\netcd received your request, but the Host header was unrecognized.\n\n\

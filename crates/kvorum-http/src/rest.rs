@@ -1,6 +1,6 @@
-//! The REST API. It has the routes of the replaced systems (see [`crate::compat`]), and `/livez`, `/readyz` and
-//! `/version` as in etcd. The response of `/health` has the fields of etcd and those of a replaced system. There are
-//! also `/metrics` and an OpenAPI description of all routes.
+//! The REST API. It serves the routes of the replaced systems (see [`crate::compat`]), `/metrics`, and an OpenAPI
+//! description of all routes. `/livez`, `/readyz` and `/version` work as in etcd. `/health` returns the fields of both
+//! etcd and raft-kv-store.
 //!
 //! [`table`] lists all routes. The response to a failed write has the header `kvorum-outcome`, which says whether the
 //! write was applied.
@@ -148,13 +148,13 @@ fn is_plain(headers: &HeaderMap) -> bool {
     encodings.all(|encoding| encoding.as_bytes().eq_ignore_ascii_case(b"identity"))
 }
 
-/// The host that the client used for this server.
+/// The request's `Host` header, or else the authority of the URI.
 fn host(request: &Request<Incoming>) -> Option<&str> {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     host.or_else(|| request.uri().authority().map(|authority| authority.as_str()))
 }
 
-/// The response for a path that is no API route: the console, or "not found".
+/// Handles a path outside the API: serves the console, or returns "not found".
 fn page(core: &Core, request: &Request<Incoming>, path: &str) -> Response<Body> {
     console::answer(&core.handle, request.method(), path, host(request)).unwrap_or_else(|| {
         match core.surfaces.errors_as_text {
@@ -219,7 +219,7 @@ fn version(core: &Core) -> serde_json::Value {
     })
 }
 
-/// The part of Go's `/debug/vars` that describes the member: etcd's `raft.status`.
+/// The response of `/debug/vars`. Of etcd's variables, it contains only `cmdline` and `raft.status`.
 fn debug_vars(core: &Core) -> serde_json::Value {
     let status = core.handle.status();
     let hex = |id: u64| format!("{id:x}");
@@ -243,7 +243,7 @@ fn debug_vars(core: &Core) -> serde_json::Value {
     })
 }
 
-/// Renders the metrics on a thread that may block, because this reads files of `/proc`.
+/// Renders the metrics on a blocking thread, because rendering reads files in `/proc`.
 async fn metrics(core: &Core) -> Response<Body> {
     let shared = core.clone();
     let render = move || shared.metrics.render(&shared.handle, shared.etcd_version);

@@ -1,5 +1,5 @@
-//! Unparsed values of settings and their sources. The translations of other systems produce them, and the configuration
-//! merges them.
+//! Unparsed setting values, each with its source. [`crate::start`] produces such values from the flags and variables of
+//! replaced systems, and [`crate::config`] merges the values from all sources.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,7 +9,8 @@ use std::path::PathBuf;
 pub enum Origin {
     /// kvorum's default.
     Default,
-    /// The default of a replaced system, or a default derived from the host name. The text names the source in messages.
+    /// The default of a replaced system, or a default derived from the host name. The text names the source in
+    /// messages.
     Family(&'static str),
     /// The default for a machine with this much memory, in bytes.
     Memory(u64),
@@ -17,14 +18,14 @@ pub enum Origin {
     Budget(u64),
     /// The configuration file.
     File {
-        /// Its path.
+        /// The path of the file.
         path: PathBuf,
         /// The line, counted from 1.
         line: usize,
     },
     /// A file of variables (`.env`).
     EnvFile {
-        /// Its path.
+        /// The path of the file.
         path: PathBuf,
         /// The line, counted from 1.
         line: usize,

@@ -7,9 +7,9 @@
 //!
 //! Every effective value is stored with its origin.
 //!
-//! One table, [`settings::TABLE`], has all settings. A setting has the same name as a flag and as a key of the file
-//! (`data-dir`); its variable is `KVORUM_` and the name in upper snake case (`KVORUM_DATA_DIR`). An unknown flag or key is
-//! an error. An unknown variable `KVORUM_*` is only a warning, because other programs may have set it.
+//! [`settings::TABLE`] lists all settings. The setting `data-dir`, for example, has the flag `--data-dir`, the TOML key
+//! `data-dir` and the variable `KVORUM_DATA_DIR`. An unknown flag or key is an error. An unknown `KVORUM_*` variable
+//! causes only a warning, because another program may have set it.
 
 pub mod auth_token;
 mod env;
@@ -47,7 +47,7 @@ pub struct Settings {
 pub struct Sources<'a> {
     /// The TOML file, if one is given.
     pub file: Option<&'a Path>,
-    /// The variables of the environment, and those of a `.env` file, which have lower precedence.
+    /// Variables from the environment and from a `.env` file. The environment takes precedence.
     pub variables: &'a Variables,
     /// kvorum's own flags.
     pub flags: &'a Flags,
@@ -64,18 +64,18 @@ pub struct Config {
     pub settings: Settings,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
-    /// Messages for the log at start, one line each.
+    /// Messages to log at startup, one line each.
     pub notes: Vec<String>,
-    /// The flags and variables with which the user set the settings.
+    /// The flag or variable that each setting came from, for error messages.
     pub words: GivenNames,
 }
 
-/// The flags and variables with which the user set the settings. Error messages name these: `--port` of raft-kv-store instead
-/// of kvorum's `listen-peer`.
+/// The flag or variable that each setting came from. With these, error messages can use the name that the user typed,
+/// such as raft-kv-store's `--port` instead of kvorum's `listen-peer`.
 #[derive(Clone, Debug, Default)]
 pub struct GivenNames {
     origins: BTreeMap<&'static str, Origin>,
-    /// For each address in a setting that several flags set: the setting, the address, and the flag that set the address.
+    /// The flag that supplied each address, as `(setting, address, flag)`, for settings that combine several flags.
     called: Vec<(&'static str, String, &'static str)>,
 }
 
@@ -84,8 +84,8 @@ pub struct GivenNames {
 pub type UsersWords = GivenNames;
 
 impl GivenNames {
-    /// If a setting comes from a flag or variable of a replaced system, replaces the setting's name in an error message with the
-    /// name of that flag or variable.
+    /// Rewrites the setting names in an error message to the flags or variables that the user typed. This affects only
+    /// settings that were translated from a replaced system.
     pub fn substitute(&self, text: &str) -> String {
         let mut keys: Vec<&'static str> = TABLE.iter().map(|setting| setting.key).collect();
         // Replace longer keys first: a shorter key may be the beginning of a longer one.
@@ -116,15 +116,15 @@ impl GivenNames {
             Origin::Environment(name) | Origin::EnvFile { name, .. } if !name.starts_with("KVORUM_") => {
                 Some(name.clone())
             }
-            // raft-kv-store's `--id` sets data-dir, too, but users know the directory as `--data-dir`.
+            // raft-kv-store's `--id` also sets `data-dir`, but errors about the directory should not name `--id`.
             Origin::Flag(flag) if *flag != key && key != "data-dir" => Some(format!("--{flag}")),
             _ => None,
         }
     }
 }
 
-/// Replaces `key` and `--key` with `word` where they are whole words. A key without a hyphen may be an ordinary English
-/// word, so it is replaced only at the start of the text: a message about a setting begins with its name.
+/// Replaces whole-word occurrences of `key` and `--key` with `word`. A key without a hyphen, such as `name`, may be
+/// ordinary English. Such a key is replaced only at the start of `text`, where messages name the setting.
 fn replaced(text: &str, key: &str, word: &str) -> String {
     let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/' | '`');
     let (mut out, mut rest) = (String::new(), text);
@@ -259,7 +259,7 @@ impl Config {
     }
 }
 
-/// Formats a TOML basic string, with quotes. `serde_json` writes only escapes that TOML has, too.
+/// Quotes `text` as a TOML basic string. Every escape sequence that `serde_json` writes is also valid in TOML.
 fn toml_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
@@ -480,8 +480,8 @@ mod tests {
         );
     }
 
-    /// Users copy URLs from `member list`, so they may write addresses of other members as URLs. A listen address may not be a
-    /// URL: with `https://` but without a certificate, the port would use plaintext in spite of the URL.
+    /// Addresses of other members may be URLs, because users copy them from `member list`. Listen addresses must not be
+    /// URLs: without a certificate, even an `https://` address would serve plaintext.
     #[test]
     fn urls_are_taken_for_other_members_and_not_to_listen() {
         let through = ["--join-through", "https://10.0.0.1:2379"];

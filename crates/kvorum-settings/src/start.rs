@@ -1,8 +1,8 @@
 //! Compatibility with the three systems that kvorum replaces: raft-kv, raft-kv-store and dist-kv-store. A member can be
 //! started with their program names, flags, variables and `.env` files.
 //!
-//! This module translates the flags and variables of a replaced system into kvorum's own settings ([`crate::config`]), each with
-//! its origin. One start can use the flags and variables of only one replaced system.
+//! This module translates their flags and variables into kvorum's settings ([`crate::config`]) and records the origin
+//! of each value. Flags and variables of different replaced systems cannot be mixed.
 
 mod dist_kv;
 mod dist_kv_names;
@@ -24,25 +24,24 @@ use crate::assignment::{Assignment, Flags, Origin};
 /// Program names under which kvorum acts as a replaced system.
 pub const REPLACED: [&str; 2] = ["raft-kv-store", "raft-kv"];
 
-/// The settings into which the flags and variables of a replaced system are translated. Each list has its own precedence.
+/// The configuration of a replaced system, translated into kvorum's settings and grouped by precedence.
 #[derive(Debug, Default)]
 pub struct Translation {
     /// The defaults of the replaced system, where they differ from kvorum's. They override only kvorum's defaults.
     pub defaults: Vec<Assignment>,
-    /// Settings from the variables of the replaced system. They override the configuration file. The variables `KVORUM_*`
-    /// override them.
+    /// Settings from the variables of the replaced system. They override the configuration file, but not `KVORUM_*`.
     pub variables: Vec<Assignment>,
     /// Settings from the flags of the replaced system. Only kvorum's own flags override them.
     pub flags: Vec<Assignment>,
-    /// Flags that kvorum has, too, but with another meaning, such as `--data-dir` of raft-kv-store. `flags` has their translated
-    /// values; their original values are ignored.
+    /// Names of kvorum flags that mean something else in the replaced system, such as `--data-dir` in raft-kv-store.
+    /// Their original values are ignored in favor of the translated values in `flags`.
     pub consumed: Vec<&'static str>,
-    /// For each address in a setting that several flags set, such as `listen-client`: the setting, the address, and the flag that
-    /// set the address.
+    /// The flag that supplied each address, as `(setting, address, flag)`. Error messages need this for settings that
+    /// combine several flags, such as `listen-client`.
     pub called: Vec<(&'static str, String, &'static str)>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
-    /// Messages for the log at start, one line each.
+    /// Messages to log at startup, one line each.
     pub notes: Vec<String>,
 }
 
@@ -76,8 +75,8 @@ impl Translation {
     }
 }
 
-/// Translates the flags and variables of a replaced system. If none is set, but kvorum was started under the name of a replaced
-/// program (`started_as`), the defaults of raft-kv-store apply.
+/// Translates the flags and variables of a replaced system. If none is set, but kvorum was started under the name of a
+/// replaced program (`started_as`), the defaults of raft-kv-store apply.
 ///
 /// # Errors
 /// Flags or variables of two replaced systems are set, or a value is malformed. The exit code is 2.
@@ -113,7 +112,7 @@ pub fn translate(
         None if started_as.is_none() => Ok(Translation::default()),
         _ => {
             let mut translation = raft_kv_store::translate(flags, native, &Host::of_this_machine())?;
-            // No known variable of raft-kv is set here. So any variable with one of its prefixes is probably misspelled.
+            // No known raft-kv variable is set, so any `RAFT_*` or `BADGER_*` variable is probably misspelled.
             translation
                 .warnings
                 .extend(variables.unknown(&["RAFT_", "BADGER_"], &raft_kv::VARIABLES));
@@ -128,7 +127,7 @@ pub fn is_set(name: &str) -> bool {
     variables.is_ok_and(|variables| variables.get(name).is_some())
 }
 
-/// True if a variable with this name belongs to kvorum or to a replaced system, judged by its prefix.
+/// True if the variable name has a prefix used by kvorum or by a replaced system.
 pub fn is_ours(name: &str) -> bool {
     ["KVORUM_", "RAFT_", "BADGER_"]
         .iter()

@@ -70,7 +70,7 @@ impl Failure {
     }
 }
 
-/// The response to a path that does not exist, as from Go's HTTP server.
+/// The response for an unknown path, with the same text as in Go's HTTP server.
 pub(crate) fn no_such_page() -> Response<Body> {
     failure(404, "404 page not found").into_response()
 }
@@ -100,7 +100,7 @@ impl From<Failed> for Failure {
     }
 }
 
-/// Converts an error of the validation or of the state machine to the response of "dist-kv-store".
+/// Converts a validation or state machine error to the response that dist-kv-store would send.
 fn refused(error: &Error) -> Failure {
     let known = match error {
         Error::KeyTooLarge { .. } => failure(400, KEY_TOO_LONG),
@@ -151,7 +151,7 @@ pub(crate) async fn create(core: &Core, request: Request<Incoming>) -> Answer {
 async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Context, PutRequest), Failure> {
     let (parts, body) = request.into_parts();
     let context = Context::of_http(&parts.headers, &parts.extensions, &core.handle)?;
-    // The key is not known yet, because the body is read only after this check. So the audit record has no key.
+    // The audit record names no key, because the body is read only after this check.
     core.require_token(&context, Subject::Nothing)?;
     let body = whole_body(core, body, &context).await?;
     let [key, value] =
@@ -173,8 +173,8 @@ async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Cont
     Ok((context, put))
 }
 
-/// A transaction that writes the key if it does not exist and the store has fewer than `keys_max` keys. The existence
-/// is checked first, and separately, so that [`created`] can tell which of the two conditions failed.
+/// Builds a transaction that writes the key if it is new and the store has fewer than `keys_max` keys. The second
+/// condition is in a nested transaction, so that [`created`] can tell which condition failed.
 fn create_txn(put: PutRequest, keys_max: i64) -> TxnRequest {
     let is_new = Compare {
         range: KeyRange::point(put.key.clone()),
@@ -253,7 +253,7 @@ pub(crate) async fn delete(core: &Core, request: &Request<Incoming>, id: &str) -
     let named = core.require_token(&context, Subject::Key(key.as_deref().unwrap_or(id)));
     let key = named.and(key);
     let key = key.map_err(|status| Failure::from(status).not_applied())?;
-    // Such a key cannot exist.
+    // An empty or oversized key cannot be in the store.
     if key.is_empty() || key.len() > core.handle.limits().key_bytes_max {
         return Err(not_found().not_applied());
     }
@@ -273,8 +273,9 @@ pub(crate) fn hello() -> Response<Body> {
     plain(200, "world!")
 }
 
-/// `POST /register-follower`: adds a member as a learner, which is promoted to a voter when it is in sync. A member
-/// with a known name is left unchanged, or replaced if a new `incarnation` shows that it has lost its data.
+/// `POST /register-follower`: adds a learner, which is promoted to a voter once it has caught up. If a member with that
+/// name exists, nothing changes unless `incarnation` differs. A new incarnation means that the member has lost its
+/// data, so the member is replaced.
 ///
 /// kvorum's own members join with `kvorum.v1.Kvorum/Join` instead, which also returns the member list.
 pub(crate) async fn register(core: &Core, request: Request<Incoming>) -> Answer {
@@ -322,7 +323,7 @@ fn not_found() -> Failure {
     failure(404, "key not found")
 }
 
-/// The error if the state machine returned the reply to another kind of command, which is a bug in kvorum.
+/// The error for a state machine reply that does not match the command. Such a reply is a bug in kvorum.
 fn unfit() -> Failure {
     Failure {
         outcome: Some(Outcome::Unknown),

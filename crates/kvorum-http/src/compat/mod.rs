@@ -18,7 +18,7 @@ use tonic::Status;
 pub use raft_kv::RaftKv;
 pub use raft_kv_store::RaftKvStore;
 
-/// The error if an API returns values as strings, and a value is not UTF-8.
+/// The error for a value that is not UTF-8, in APIs that return values as strings.
 const NOT_UTF8: &str = "the value is not UTF-8; read it through kv.KVStore or etcd's API";
 
 /// Adds the gRPC services of the replaced systems to the services of a listener.
@@ -43,8 +43,8 @@ pub fn add(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
         .service(info.message_bytes_max(bytes_max))
 }
 
-/// Checks the length of a single key. The validation of ranges is not enough here, because it allows one byte more: a
-/// range may begin directly after the longest key.
+/// Checks the length of a single key. Range validation is not enough: it allows one extra byte, so that a range can
+/// begin just after a key of maximum length.
 fn check_key(core: &Core, key: &str) -> Result<(), Status> {
     let max = core.handle.limits().key_bytes_max as u64;
     match key.len() as u64 {

@@ -1,5 +1,4 @@
-//! The gRPC service `kv.KVStore` of the "Raft-Backed Distributed Key-Value Store", and its REST routes `/status` and
-//! `/batch`.
+//! The API of raft-kv-store: the gRPC service `kv.KVStore` and the REST routes `/status` and `/batch`.
 //!
 //! If the store refuses a valid write, for example because it is full, the reason is in the response's field `error`.
 //! Other failures, such as invalid arguments or a missing quorum, are returned as a gRPC status. Reads are
@@ -36,7 +35,7 @@ use crate::bodies::{Failed, body_within};
 #[derive(Clone, Debug)]
 pub struct RaftKvStore(Core);
 
-/// The result of a write for the response: the log index, or the reason why the store refused the write.
+/// The log index of a successful write, or the reason why the store refused the write.
 type Written = Result<u64, Error>;
 
 impl RaftKvStore {
@@ -59,8 +58,8 @@ impl RaftKvStore {
         }
     }
 
-    /// Decides how to return an error of the store: mistakes of the caller as a gRPC status (`Err`), other errors in
-    /// the response (`Ok`).
+    /// Decides how to report a store error. A client's mistake becomes a gRPC status (`Err`). Any other error goes into
+    /// the response's `error` field (`Ok`).
     fn by_kind(&self, error: Error) -> Result<Written, Status> {
         match error.kind() {
             ErrorKind::Invalid
@@ -219,8 +218,8 @@ impl BatchOperation {
     }
 }
 
-/// Parses a batch. Returns the number of its operations, and those to execute. If several operations have the same key,
-/// only the last one is executed, because a transaction must not write a key twice.
+/// Parses a batch. Returns the original operation count and the operations to execute. Only the last operation on each
+/// key is kept, because a transaction must not write a key twice.
 fn folded(body: &[u8]) -> Result<(usize, Vec<RequestOp>), Status> {
     let invalid = |text: String| Status::invalid_argument(text);
     let body: BatchBody = serde_json::from_slice(body)
@@ -254,7 +253,7 @@ pub(crate) async fn rest_batch(
             txn_ops_max: Some(BATCH_OPERATIONS_MAX),
             ..Context::of_http(&parts.headers, &parts.extensions, &core.handle)?
         };
-        // The keys are not known yet, because the body is read only after this check. So the audit record has no keys.
+        // The audit record names no keys, because the body is read only after this check.
         core.require_token(&context, Subject::Nothing)?;
         // Base64 makes the values longer by a third. The factor 2 leaves enough space for that.
         let bytes_max = 2 * core.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;

@@ -58,8 +58,8 @@ pub struct Shown {
     pub name: String,
     /// `host:port`, for display.
     pub address: String,
-    /// The console puts this in front of the path of each request to the member. Empty for the member that serves the
-    /// console, the client URL for other members, and `/via/host:port` in `kvorum ui`.
+    /// The URL prefix for the console's requests to this member, normally the member's client URL. It is empty if this
+    /// member serves the console, and `/via/host:port` in `kvorum ui`.
     pub base: String,
 }
 
@@ -96,8 +96,8 @@ pub fn config(members: &[Shown]) -> Response<Body> {
     response
 }
 
-/// The response of a member to a request under [`PATH`]. `None` if the path does not belong to the console. `host` is
-/// the host that the browser used for this member.
+/// Serves a request under [`PATH`]; `None` if the path does not belong to the console. `host` is the request's `Host`
+/// header.
 pub(crate) fn answer(
     handle: &ReplicaHandle,
     method: &Method,
@@ -133,11 +133,11 @@ pub(crate) fn answer(
             ))
         }
         Some(path) => file(path)
-            .unwrap_or_else(|| plain(StatusCode::NOT_FOUND.as_u16(), "no such file of the console\n")),
+            .unwrap_or_else(|| plain(StatusCode::NOT_FOUND.as_u16(), "no such file in the console\n")),
     })
 }
 
-/// The members that the console can call, sorted by name. This member has the address that the browser used for it.
+/// The members that the console can call, sorted by name. The local member is shown with the address `host`.
 fn members(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, host: &str) -> Vec<Shown> {
     let shown = |id: u64| {
         let url = status
@@ -189,8 +189,8 @@ mod tests {
         assert_eq!(embedded, found);
     }
 
-    /// The page authenticates with a token that it adds to each request. A cookie would be unsafe, because a browser
-    /// also adds it to requests from foreign pages.
+    /// The page sends a token with each request. A cookie would be unsafe, because browsers also attach cookies to
+    /// requests from foreign pages.
     #[test]
     fn the_page_runs_and_loads_only_what_is_embedded_and_has_no_cookies() {
         for (path, ..) in FILES {

@@ -1,9 +1,8 @@
 //! The server of `kvorum ui`. It serves the console at the root of its own port and forwards the page's requests to the
 //! members. So the members need not allow requests from other origins.
 //!
-//! The server forwards requests only to members: those in its options, and those that these members list. It rejects
-//! requests from foreign pages, so such a page in a browser on this machine can neither read nor write through the
-//! server.
+//! Requests are forwarded only to the configured endpoints and to the members discovered through them. Requests from
+//! other origins are rejected, so a foreign page in a local browser cannot read or write through this server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -49,13 +48,13 @@ pub struct Ui(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    /// `host:port` of the members in the options.
+    /// The configured member addresses, as `host:port`.
     endpoints: Vec<String>,
-    /// The addresses to which requests may be forwarded: the endpoints, and the members that the endpoints have listed.
+    /// The addresses that requests may be forwarded to: the endpoints and all discovered members.
     known: Mutex<BTreeSet<String>>,
     /// Member name by endpoint, for endpoints whose address is not in the member list.
     names: Mutex<BTreeMap<String, String>>,
-    /// Whether to also show the members that the endpoints list.
+    /// Whether to fetch the member list from an endpoint and show those members, too.
     discover: bool,
     calls: Calls,
 }
@@ -63,13 +62,13 @@ struct Shared {
 /// The client for requests to members.
 #[derive(Clone, Debug, Default)]
 struct Calls {
-    /// `None`: plaintext.
+    /// The TLS configuration; `None` for plaintext.
     tls: Option<Arc<ClientConfig>>,
 }
 
 impl Ui {
-    /// Creates a server for the members at `endpoints` (`host:port`). With `discover`, the console also shows the
-    /// members that the endpoints list.
+    /// Creates a server for the members at `endpoints` (`host:port`). With `discover`, the server fetches the member
+    /// list from an endpoint and shows those members, too.
     pub fn new(endpoints: Vec<String>, discover: bool) -> Self {
         let known = Mutex::new(endpoints.iter().cloned().collect());
         Ui(Arc::new(Shared {
@@ -134,11 +133,12 @@ impl Shared {
         }
         match path.strip_prefix('/').unwrap_or_default() {
             CONFIG => config(&self.members().await),
-            path => file(path).unwrap_or_else(|| plain(404, "no such file of the console\n")),
+            path => file(path).unwrap_or_else(|| plain(404, "no such file in the console\n")),
         }
     }
 
-    /// The members to show: the endpoints and, with `discover`, the members that the first responding endpoint lists.
+    /// The members to show. These are the endpoints, plus the cluster's member list if `discover` is set. The list
+    /// comes from the first endpoint that responds.
     async fn members(&self) -> Vec<Shown> {
         let mut members = Vec::new();
         for endpoint in self.endpoints.iter().filter(|_| self.discover) {
@@ -163,7 +163,7 @@ impl Shared {
         members
     }
 
-    /// Requests the member name of each endpoint that is not in the member list, unless the name is known.
+    /// Fetches and caches the member name of each endpoint whose address is not in `members`.
     async fn learn_names(&self, members: &[Shown]) {
         let unknown = {
             let names = self.names.lock().expect("no panic while held");
@@ -207,7 +207,6 @@ impl Shared {
             );
         };
         let mut call = Request::builder().method(parts.method).uri(path);
-        // Only the content type and the token are forwarded.
         for name in [CONTENT_TYPE, AUTHORIZATION] {
             if let Some(value) = parts.headers.get(&name) {
                 call = call.header(name, value);
@@ -252,8 +251,8 @@ fn is_own_page(headers: &HeaderMap) -> Result<(), &'static str> {
     }
 }
 
-/// Adds the endpoints to the listed members. If a member's address in the list differs from its endpoint, the endpoint
-/// replaces the address, because the member has answered there.
+/// Adds `endpoints` to `members`. If an endpoint belongs to a member listed under another address, the endpoint
+/// replaces that address, because the endpoint is known to be reachable.
 fn merge(members: &mut Vec<Shown>, endpoints: &[String], names: &BTreeMap<String, String>) {
     let mut placed = BTreeSet::new();
     for endpoint in endpoints {
@@ -364,8 +363,7 @@ async fn exchange(
     tokio::select! {
         answer = &mut exchange => answer,
         ended = &mut connection => match ended {
-            // The member may close the connection directly after the response. This is no error if the response is
-            // complete.
+            // The member may close the connection right after responding, which is fine if the response is complete.
             Ok(()) => exchange.await,
             Err(error) => Err(error.to_string()),
         },
@@ -377,7 +375,7 @@ async fn exchange(
 mod tests {
     use super::*;
 
-    /// A member must not be listed twice if its HTTP port is in the options and its gRPC port in the member list.
+    /// A member is shown once, even if `--endpoints` has its HTTP port and the member list has its gRPC port.
     #[test]
     fn a_member_is_shown_once_under_whatever_address_it_was_given() {
         let listed = |number: u16| Shown {

@@ -1,4 +1,4 @@
-//! A gRPC client for the member's own services, without a connection. It encodes messages by their descriptors.
+//! An in-process gRPC client for the member's own services. It encodes messages using their protobuf descriptors.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};

@@ -1,9 +1,8 @@
-//! Messages in protobuf's JSON format, as in etcd's gateway. Output uses the field names of the `.proto` files, omits
-//! default values, and writes 64-bit numbers as strings, bytes as base64, and enums by name. Input may also use the
-//! camel case names. Unknown fields are ignored.
+//! Messages in protobuf's JSON format, as in etcd's gateway. Output uses the field names of the `.proto` files and
+//! omits default values. It has 64-bit numbers as strings, bytes as base64, and enums by name. Input may also use camel
+//! case field names. Unknown fields are ignored.
 //!
-//! A duplicate field is rejected, because it would be unclear which value counts. This includes a field that appears
-//! once with each of its two names.
+//! A duplicate field is rejected as ambiguous, even if it is spelled in two ways, such as `prev_kv` and `prevKv`.
 //!
 //! serde_json limits nesting to 128 levels. Unknown fields have no such limit, because they are skipped without
 //! recursion.
@@ -87,7 +86,7 @@ impl<'de> Visitor<'de> for OnlyOnce {
     }
 }
 
-/// Converts a message to JSON, with the text `before` in front of it and the text `after` behind it.
+/// Converts a message to JSON, with the prefix `before` and the suffix `after`.
 pub(super) fn write(message: &DynamicMessage, before: &str, after: &str) -> Bytes {
     let options = SerializeOptions::new()
         .stringify_64_bit_integers(true)
@@ -240,7 +239,7 @@ mod tests {
                 r#"{"sort_order":"DESCEND"}"#,
             );
         }
-        // A number without a name in the enum is kept. An unknown name is ignored.
+        // An unknown enum number is kept. An unknown enum name is ignored.
         check(range, r#"{"sort_order":9}"#, r#"{"sort_order":9}"#);
         check(range, r#"{"sort_order":"SIDEWAYS"}"#, "{}");
         check(

@@ -4,9 +4,9 @@
 //! response is converted back to JSON. So all checks of the services apply. The conversion uses the protobuf
 //! descriptors of the messages, so a new method needs only an entry in [`table`].
 //!
-//! The format is that of etcd 3.6 (grpc-gateway 2); see [`json`] for messages. The responses of a stream are lines of
-//! `{"result":…}`, followed by `{"error":…}` if it fails. The requests of a stream are consecutive JSON objects in a
-//! body, or the messages of a websocket.
+//! The format is that of etcd 3.6 (grpc-gateway 2); see [`json`] for messages. Each streamed response is a line
+//! `{"result":…}`, and a failed stream ends with a line `{"error":…}`. Streamed requests arrive as consecutive JSON
+//! objects in the body, or as websocket messages.
 //!
 //! The gateway rejects bodies that are not JSON, too large, too deeply nested, or incomplete. If a client disconnects,
 //! its call is cancelled.
@@ -186,7 +186,7 @@ impl Gateway {
             let requests = stream::Source::One(message);
             return Ok(stream::respond(self.stream(method, caller, requests).await));
         }
-        // The body can be as large as the message that was parsed from it, so its memory is freed before the call.
+        // Free the body before the call, so that a large request is not held in memory twice.
         drop(body);
         let mut answer = self.unary(method, caller, message).await?;
         let held = answer.extensions_mut().remove::<Held>();
@@ -225,8 +225,8 @@ impl Gateway {
 /// Size of the pieces in which a body is passed to the connection, in bytes.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// A response body that is sent in pieces, so that the memory budget of a large response stays reserved until the
-/// client has received most of it.
+/// A response body that is sent in pieces. This keeps a large response counted against the memory budget until the
+/// client has received most of the body.
 struct Pieces(bytes::Bytes);
 
 impl http_body::Body for Pieces {
@@ -251,8 +251,8 @@ impl http_body::Body for Pieces {
     }
 }
 
-/// Converts the headers of an HTTP request to gRPC metadata. The token in `Authorization` is passed without the word
-/// `Bearer`, and a header `Grpc-Metadata-NAME` as `NAME`. Of the other headers, only those in `HANDED_ON` are passed.
+/// Converts HTTP request headers to gRPC metadata. `Authorization` loses its `Bearer` prefix, and `Grpc-Metadata-NAME`
+/// becomes `NAME`. Other headers are dropped unless `HANDED_ON` lists them.
 fn metadata_of(headers: &HeaderMap) -> Result<MetadataMap, Status> {
     const HANDED_ON: [&str; 4] = [
         "grpc-timeout",

@@ -20,7 +20,7 @@ use super::codec::ByDescriptor;
 use super::json::{self, Objects};
 use super::{Caller, Gateway, Method, error_body, gateway_status, in_json, note_status};
 
-/// Buffer size of one stream, in requests.
+/// Maximum number of buffered requests per stream.
 const REQUESTS_WAITING_MAX: usize = 4;
 
 /// The source of a stream's requests.
@@ -53,7 +53,7 @@ impl Stream for Lines {
             Some(Poll::Ready(Ok(status))) => Some(Err(status)),
             failed => {
                 if failed.is_some_and(|failed| failed.is_ready()) {
-                    // All requests were valid and there are no more. The responses continue.
+                    // The requests ended without an error. More responses may still arrive.
                     self.failed = None;
                 }
                 match Pin::new(&mut self.answers).poll_next(context) {

@@ -60,7 +60,7 @@ impl Upgrade {
         }))
     }
 
-    /// Accepts the websocket and serves it in its own task.
+    /// Accepts the websocket and spawns a task to serve it.
     pub(super) fn answer(self, gateway: Gateway, method: Method, mut caller: Caller) -> Response<Body> {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -116,7 +116,7 @@ fn token_of(protocols: &HeaderValue) -> Option<HeaderValue> {
 
 type Socket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
 
-/// Serves a websocket. If the client closes it, the gRPC call ends. If the call ends, the websocket is closed.
+/// Runs one gRPC call over a websocket. Closing the websocket ends the call, and vice versa.
 async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, socket: Socket) {
     let (to_client, mut from_client) = socket.split();
     let (pieces, source) = mpsc::channel(1);
@@ -130,7 +130,7 @@ async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, soc
                 Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => continue,
             };
             if pieces.send(piece).await.is_err() {
-                // The call needs no more requests, but its responses continue.
+                // The call accepts no more requests. Keep the websocket open for the remaining responses.
                 std::future::pending::<()>().await;
             }
         }

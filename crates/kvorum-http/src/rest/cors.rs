@@ -1,13 +1,12 @@
-//! Cross-origin requests from web pages (CORS in the Fetch standard). The console and the page of "raft-kv" call all
-//! members, not only the member that served the page. So pages of all members are allowed. Pages of other origins are
-//! allowed only if `--cors` lists them.
+//! Cross-origin requests from web pages (CORS in the Fetch standard). A page served by any member is allowed, because
+//! the console and raft-kv's web UI call all members. Other origins are allowed only if `--cors` lists them.
 //!
 //! A browser sends some writes without a preflight request. So every route rejects writes from pages that are not
 //! allowed.
 //!
-//! With DNS rebinding, an attacker lets the host name of a page point to this server, so that the browser treats the
-//! page's requests as same-origin. So this server accepts only IP addresses, `localhost` and the host names in the
-//! members' client URLs as its own.
+//! In a DNS rebinding attack, the attacker points a page's host name at this server, so that the browser treats the
+//! page's requests as same-origin. This server therefore counts a request as same-origin only if the host is an IP
+//! address, is `localhost`, or appears in a member's client URL.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -35,8 +34,8 @@ pub(super) enum Caller {
     Foreign,
 }
 
-/// Determines which kind of page sent a request. `host` is the host that the client used for this server. `allowed`
-/// contains the origins of the option `--cors`, and `members` the client URLs of all members.
+/// Determines which kind of page sent a request. `host` is the request's `Host` header, `allowed` lists the origins
+/// from `--cors`, and `members` yields the client URLs of all members.
 pub(super) fn caller<'a>(
     headers: &HeaderMap,
     host: Option<&str>,
@@ -75,7 +74,7 @@ fn host_of_url(url: &str) -> &str {
     host_name(authority.split('/').next().unwrap_or_default())
 }
 
-/// Normalizes an origin, so that all loopback names are equal.
+/// Normalizes an origin for comparison: lower case, with `127.0.0.1` in place of `localhost` or `[::1]`.
 fn one_spelling(origin: &str) -> String {
     let origin = origin.to_ascii_lowercase();
     for name in ["localhost", "[::1]"] {
@@ -86,7 +85,6 @@ fn one_spelling(origin: &str) -> String {
     origin
 }
 
-/// Whether this is a preflight request.
 pub(super) fn is_preflight<B>(request: &Request<B>) -> bool {
     request.method() == Method::OPTIONS && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD)
 }
@@ -103,7 +101,7 @@ pub(super) fn preflight(path: &str) -> Response<Body> {
     response
 }
 
-/// Allows pages of this origin to read the response, including the outcome of a failed write.
+/// Allows pages from `origin` to read the response, including the `kvorum-outcome` header of a failed write.
 pub(super) fn allow(response: &mut Response<Body>, origin: HeaderValue) {
     let headers = response.headers_mut();
     if origin != "*" {

@@ -20,7 +20,7 @@ use crate::compat::dist_kv;
 /// How long `/readyz` and `/health` wait for a linearizable read.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The response of `/health`: the fields of the "Raft-Backed Distributed Key-Value Store", and those of etcd.
+/// The response of `/health`. It combines the fields that clients of raft-kv-store and of etcd expect.
 #[derive(Serialize)]
 struct HealthBody {
     status: &'static str,
@@ -120,8 +120,8 @@ impl Probe {
         }
     }
 
-    /// Returns `ok`, or 503 with a line for each check. With `?verbose`, a successful response has these lines, too.
-    /// `?exclude=NAME` skips a check. `only` selects a single check; if it is empty, all run.
+    /// Runs the check named `only`, or all checks if `only` is empty. Returns `ok`, or 503 with one line per check.
+    /// `?verbose` adds these lines to a successful response, and `?exclude=NAME` skips a check.
     pub(super) async fn answer(self, core: &Core, only: &str, query: &str) -> Response<Body> {
         if !only.is_empty() && !self.checks().contains(&only) {
             return dist_kv::no_such_page();

@@ -38,8 +38,8 @@ impl Endpoint {
         matches!(self, Health | Livez | Readyz | Version | Metrics | DebugVars)
     }
 
-    /// Whether the endpoint needs the replicated state. If so, requests wait until this member has caught up after its
-    /// start. The services behind the JSON gateway wait by themselves.
+    /// Whether requests must wait until this member has caught up after startup, because they need the replicated
+    /// state. False for the JSON gateway, whose gRPC services do their own waiting.
     pub(super) fn needs_state(self) -> bool {
         use Endpoint::*;
         matches!(
@@ -57,7 +57,7 @@ impl Endpoint {
         )
     }
 
-    /// Whether pages of other origins may call the endpoint. The console and the page of "raft-kv" do.
+    /// Whether the endpoint supports cross-origin requests, which the console and raft-kv's web UI need.
     pub(super) fn is_for_pages(self) -> bool {
         use Endpoint::*;
         matches!(self, KvGet | KvSet | KvDelete | RaftInfo | Status | Gateway)

@@ -6,9 +6,8 @@ use super::Assignment;
 use super::settings::TABLE;
 use crate::start::Variables;
 
-/// Prefix of kvorum's variables.
 const PREFIX: &str = "KVORUM_";
-/// Variables `KVORUM_*` that are not settings of a member: the path of the configuration file, and options of the client
+/// The `KVORUM_*` variables that are not member settings. They name the configuration file or configure the client
 /// commands.
 const ELSEWHERE: [&str; 7] = [
     "KVORUM_CONFIG",

@@ -1,4 +1,5 @@
-//! The TOML file with settings. It has no sections, and its keys are the names of the flags. Parse errors name the line.
+//! The TOML file with settings. It has no sections, and its keys are the names of the flags. Parse errors name the
+//! line.
 
 use std::path::Path;
 

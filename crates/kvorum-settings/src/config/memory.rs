@@ -1,8 +1,8 @@
 //! Default sizes of caches and buffers, derived from the memory budget.
 //!
-//! The budget is `--memory-budget`, or half of the memory available to this process. With a budget of 2 GiB or more, the full
-//! defaults apply. A smaller budget reduces each default in proportion, down to a minimum. With 128 MiB or more, caches, buffers
-//! and the index of keys together stay within the budget, even if the store has the maximum of five memtables.
+//! The budget is `--memory-budget`, or half of the memory available to this process. The full defaults apply from a
+//! budget of 2 GiB. A smaller budget scales each default down, but not below a minimum. A budget of at least 128 MiB
+//! covers all caches, buffers and the key index, even with the maximum of five memtables.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use kvorum_cli::units::{format_size, parse_size};
 pub use crate::assignment::format_memory as format;
 use crate::assignment::{Assignment, Origin};
 
-/// The settings whose defaults scale with the memory budget, as `(name, default, minimum)`. Sizes are in bytes. The default
-/// applies when the budget is [`MEMORY_BUDGET`].
+/// The settings whose defaults scale with the memory budget, as `(name, default, minimum)`. Sizes are in bytes. The
+/// default applies when the budget is [`MEMORY_BUDGET`].
 const SHARES: [(&str, u64, u64); 5] = [
     ("memtable-bytes", 32 << 20, 4 << 20),
     ("cache-bytes", 32 << 20, 8 << 20),
@@ -23,12 +23,12 @@ const SHARES: [(&str, u64, u64); 5] = [
     ("range-bytes-max", 512 << 20, 32 << 20),
     ("watch-ring-bytes", 4 << 20, 1 << 20),
 ];
-/// The settings whose defaults grow further if the user sets a budget above [`MEMORY_BUDGET`]. More memory would not improve
-/// the others.
+/// The settings whose defaults keep growing if the user sets a budget above [`MEMORY_BUDGET`]. The other settings do
+/// not benefit from more memory.
 const GROWING: [&str; 2] = ["cache-bytes", "range-bytes-max"];
 
-/// The memory available to this process, in bytes: the machine's memory, or a lower limit of the process' cgroups. `None` if
-/// neither can be read.
+/// The memory available to this process, in bytes: the machine's memory or the cgroup limit, whichever is lower. `None`
+/// if neither can be read.
 pub fn available() -> Option<u64> {
     let information = rustix::system::sysinfo();
     let machine = information.totalram as u64 * u64::from(information.mem_unit);
@@ -53,8 +53,8 @@ fn cgroup_limit(own: &str, root: &Path) -> Option<u64> {
             }
             _ => return Vec::new(),
         };
-        // In a container, `path` may exist only on the host. Then the container's limit is in the top directory of the cgroup
-        // file system, which is among the ancestors.
+        // In a container, `path` may exist only on the host. The container's limit is then in `base`, the last
+        // directory searched.
         let own: PathBuf = base.join(path.trim_start_matches('/'));
         let parents = own.ancestors().take_while(|dir| dir.starts_with(&base));
         parents.map(|dir| dir.join(file)).collect()
@@ -64,16 +64,16 @@ fn cgroup_limit(own: &str, root: &Path) -> Option<u64> {
         .min()
 }
 
-/// The memory budget that the user set; `None` if it is unset or invalid. The last layer that sets it takes precedence. An
-/// invalid value is reported later, when the layers are applied.
+/// The value of `memory-budget` in the last layer that sets it; `None` if unset or invalid. An invalid value is
+/// reported later, when the layers are applied.
 pub(super) fn budget(layers: &[Vec<Assignment>]) -> Option<u64> {
     let mut values = layers.iter().flatten().rev();
     let chosen = values.find(|assignment| assignment.key == "memory-budget")?;
     parse_size(&chosen.value).ok()
 }
 
-/// The defaults that differ from the full ones. They follow from the budget that the user set, or else from the available
-/// memory.
+/// Scales the default sizes to `budget`, or else to half of the `available` memory. Returns only the settings whose
+/// default changes.
 pub(super) fn defaults(budget: Option<u64>, available: Option<u64>) -> Vec<Assignment> {
     let (budget, origin, may_grow) = match (budget, available) {
         (Some(budget), _) => (budget, Origin::Budget(budget), true),
@@ -82,7 +82,7 @@ pub(super) fn defaults(budget: Option<u64>, available: Option<u64>) -> Vec<Assig
     };
     let shares = SHARES.iter().map(|(key, full, least)| {
         let share = u128::from(*full) * u128::from(budget) / MEMORY_BUDGET as u128;
-        // Round down to whole MiB, so that users can read the value easily.
+        // Round down to whole MiB for readability.
         let share = (share >> 20 << 20) as u64;
         match may_grow && GROWING.contains(key) {
             true => (*key, *full, share.max(*least)),

@@ -80,7 +80,8 @@ fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error: T::Err| error.to_string())
 }
 
-/// Parses an address to listen on. A URL is refused: the certificate, not a scheme, decides whether the port uses TLS.
+/// Parses an address to listen on. URLs are refused because the scheme could mislead: a port uses TLS only if a
+/// certificate is configured.
 fn own_address(text: &str) -> Result<Address, String> {
     match text.split_once("://") {
         Some((_, rest)) => Err(format!(
@@ -705,8 +706,8 @@ pub(super) static TABLE: &[Setting] = &[
     list!(
         "cipher-suites",
         "SUITE,...",
-        "Allowed cipher suites, by their standard names; if the list has none of TLS 1.3, all of TLS 1.3 are allowed \
-         [default: all safe ones]",
+        "Allowed cipher suites, by their standard names; if no TLS 1.3 suite is listed, all TLS 1.3 suites are \
+         allowed [default: all safe ones]",
         serve.tls.cipher_suites
     ),
     duration!(
@@ -752,7 +753,7 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     duration!(
         "history",
-        "Age up to which automatic compaction keeps old revisions; 0: keep all; the value of the cluster's first leader \
+        "How long automatic compaction keeps old revisions; 0: keep all; the value of the cluster's first leader \
          applies to all members",
         serve.history
     ),

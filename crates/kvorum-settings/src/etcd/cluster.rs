@@ -36,8 +36,7 @@ fn check_schemes(name: &str, urls: &[Url]) -> Result<(), String> {
     }
 }
 
-/// Converts peer URLs to addresses with the function `of`. Returns an error for a Unix domain socket. `name` is the flag that
-/// has the URLs.
+/// Converts the peer URLs of the flag `name` to addresses, using the function `of`. Unix domain sockets are an error.
 fn peer_addresses(
     name: &str,
     urls: &[Url],
@@ -137,8 +136,8 @@ fn peers_speak(listen: &[Url], serve: &mut ServeOptions, notes: &mut Vec<String>
     }
 }
 
-/// The advertised URLs: as given, or the default. If the default is in use and this member listens on `0.0.0.0`, the
-/// address of the network interface with the default route replaces `localhost`.
+/// The URLs to advertise, from the flag `name`. If the flag has its default value and this member listens on `0.0.0.0`,
+/// the address from [`default_host`] replaces `localhost`.
 fn advertised(values: &Values, name: &str, listen: &Url) -> Result<Vec<Url>, String> {
     let is_explicit = matches!(
         values.place("listen-client-urls"),
@@ -179,8 +178,8 @@ fn advertised(values: &Values, name: &str, listen: &Url) -> Result<Vec<Url>, Str
 
 /// The address of the network interface with the default route.
 fn default_host() -> Option<IpAddr> {
-    // `connect` on a UDP socket selects the interface, but sends no packet. 192.0.2.1 is reserved for documentation (RFC
-    // 5737), so only the default route leads to it.
+    // `connect` on a UDP socket selects the interface, but sends no packet. 192.0.2.1 is reserved for documentation
+    // (RFC 5737), so only the default route leads to it.
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
     socket.connect("192.0.2.1:9").ok()?;
     let ip = socket.local_addr().ok()?.ip();

@@ -1,7 +1,7 @@
 //! Parses etcd's flags from the command line, in the syntax of Go's `flag` package, and from the environment.
 //!
-//! `-f` is the same as `--f`. A value is the next argument or follows `=`. A boolean flag without a value is true, and takes
-//! a value only after `=`. If a flag is given twice, the last value wins.
+//! `-f` is the same as `--f`. A value is the next argument or follows `=`. A boolean flag without a value is true, and
+//! takes a value only after `=`. If a flag is given twice, the last value wins.
 
 use std::ffi::{OsStr, OsString};
 
@@ -26,7 +26,7 @@ pub enum UsageError {
     Meaning(String),
 }
 
-/// Variables `ETCD_*` that do not belong to a flag.
+/// The `ETCD_*` variables that have no corresponding flag.
 const NO_FLAGS: [&str; 1] = ["ETCD_UNSUPPORTED_ARCH"];
 
 /// Parses the arguments, without the program's name.
@@ -114,7 +114,7 @@ pub fn variable(name: &str) -> String {
 /// Adds the values of environment variables.
 ///
 /// # Errors
-/// A value cannot be parsed, or a flag and its variable are both set. etcd refuses this, too.
+/// A value cannot be parsed, or both a flag and its variable are set (also an error in etcd).
 pub fn read_environment(
     values: &mut Values,
     environment: impl IntoIterator<Item = (OsString, OsString)>,

@@ -1,7 +1,7 @@
 //! The YAML file of `--config-file`. As in etcd, it replaces all other flags and the environment.
 //!
-//! Its keys are the names of the flags, except for two sections with TLS options and the section `discovery-config`. A
-//! duration is a number of nanoseconds, as in etcd, or a string with a unit, which etcd does not accept.
+//! The keys are the flag names, except in the two TLS sections and in `discovery-config`. As in etcd, a duration is a
+//! number of nanoseconds. Unlike etcd, kvorum also accepts a string with a unit, such as `10s`.
 
 use std::path::Path;
 
@@ -95,8 +95,8 @@ fn parse(text: &str) -> Result<Values, String> {
     Ok(values)
 }
 
-/// Adds a warning about an unknown key, as etcd does. Returns an error if the key looks like a known one, but has an invisible
-/// or non-ASCII character, which the user would not notice.
+/// Warns about an unknown key, as etcd does. Fails instead if the key differs from a known key only by an invisible or
+/// non-ASCII character, because such a typo is hard to spot.
 fn ignore(
     values: &mut Values,
     section: &str,
@@ -115,7 +115,7 @@ fn ignore(
     Ok(())
 }
 
-/// Compares two keys. As in Go's JSON decoder, upper and lower case are equal.
+/// Compares two keys, ignoring case as Go's JSON decoder does.
 fn is_key(own: &str, key: &str) -> bool {
     own.eq_ignore_ascii_case(key)
 }
@@ -152,8 +152,8 @@ fn read_section(
     Ok(())
 }
 
-/// Handles the section `discovery-config`. kvorum has no discovery. So any content of the section sets the flag
-/// `discovery-endpoints`, which [`super::plan`] refuses.
+/// kvorum does not support discovery. If the section `discovery-config` is not empty, this function sets the flag
+/// `discovery-endpoints`, so that [`super::plan`] refuses the configuration.
 fn refuse_discovery(values: &mut Values, value: &Yaml) -> Result<(), String> {
     let flag = flag_of("discovery-endpoints").expect("a flag of the table");
     match value {
@@ -191,8 +191,7 @@ fn set(values: &mut Values, flag: &'static Flag, key: &str, value: &Yaml) -> Res
         .map_err(|Malformed(why)| format!("{key}: invalid value {text:?}: {why}"))
 }
 
-/// Converts values that etcd accepts because it reads YAML 1.1: `yes`, `off` and similar words for booleans, and
-/// underscores in numbers.
+/// Normalizes the YAML 1.1 syntax that etcd accepts: booleans such as `yes` or `off`, and numbers such as `10_000`.
 fn as_in_go(kind: Kind, text: String) -> String {
     match (kind, text.as_str()) {
         (Kind::Bool, "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON") => "true".to_owned(),
@@ -305,7 +304,8 @@ grpc-keepalive-interval: 10s
         assert!(discovery.given("discovery-endpoints").is_some());
     }
 
-    /// If a byte order mark made `data-dir` an unknown key, the member would serve an empty store from the working directory.
+    /// A byte order mark must not turn `data-dir` into an unknown key. The member would ignore the key and serve an
+    /// empty store from the working directory.
     #[test]
     fn no_key_is_lost_to_an_invisible_character() {
         let file = tempfile::NamedTempFile::new().unwrap();

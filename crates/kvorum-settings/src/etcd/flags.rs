@@ -1,8 +1,8 @@
 //! All flags of etcd 3.6, and how kvorum handles each.
 //!
-//! The table [`FLAGS`] defines the flags, the variables, the keys of the configuration file, and the help. Most flags that
-//! kvorum does not support are accepted with a warning. The flags for discovery are refused: without discovery, the member
-//! would start a cluster of its own.
+//! The table [`FLAGS`] defines the flags, the variables, the keys of the configuration file, and the help. Most flags
+//! that kvorum does not support are accepted with a warning. The flags for discovery are refused: without discovery,
+//! the member would start a cluster of its own.
 
 use Group::{Auth, Clustering, Experimental, Kvorum, Logging, Member, Profiling, Security, Tracing, Unsafe};
 use Kind::{Bool, Duration, Int, Text, Texts, Uint, Urls};
@@ -66,7 +66,7 @@ pub enum Support {
     Gate(&'static str),
     /// Accepted, but without effect. The text is the reason.
     Ignored(&'static str),
-    /// The member starts only if the flag has its default value. The text is the advice in the error.
+    /// Any value but the default is an error. The text tells the user what to do instead.
     Refused(&'static str),
     /// A flag that only kvorum has.
     Ours,

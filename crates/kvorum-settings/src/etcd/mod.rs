@@ -1,8 +1,8 @@
 //! The settings of a member that replaces an etcd server.
 //!
-//! This module reads etcd's command line, environment and configuration file ([`flags`], [`command_line`], [`config_file`])
-//! and translates them into kvorum's own settings ([`plan`], [`cluster`]). Settings for which etcd has no flag come from
-//! the variables `KVORUM_*` of `kvorum serve`. etcd's flags override these variables.
+//! This module reads etcd's command line, environment and configuration file ([`flags`], [`command_line`],
+//! [`config_file`]) and translates them into kvorum's own settings ([`plan`], [`cluster`]). Settings for which etcd has
+//! no flag come from the variables `KVORUM_*` of `kvorum serve`. etcd's flags override these variables.
 //!
 //! Exit codes are etcd's: 2 for flags that cannot be parsed, 1 for all other errors.
 
@@ -29,10 +29,10 @@ use values::Values;
 use crate::config::{self, Flags, Settings, Sources};
 use crate::start::{EnvFile, StoreFlags, Variables};
 
-/// Flags of etcd: name and given value.
+/// The etcd flags that the user set, as `(name, value)`.
 pub type Given = Vec<(&'static str, String)>;
 
-/// Returns true if a directory has the data of a member.
+/// A function that returns true if a directory contains a member's data.
 pub type IsInitialized = fn(&Path) -> bool;
 
 /// The program name under which kvorum acts as etcd.
@@ -49,8 +49,8 @@ pub enum Start {
 /// Reads etcd's flags, variables and configuration file.
 ///
 /// # Errors
-/// A flag, a variable or the configuration file is invalid. If the flags cannot be parsed, the exit code is 2 and the usage
-/// follows the error.
+/// A flag, a variable or the configuration file is invalid. If the flags cannot be parsed, the exit code is 2 and the
+/// usage follows the error.
 pub fn read(arguments: &[OsString], is_initialized: IsInitialized) -> Result<Start, Failure> {
     match command_line::read(arguments).map_err(usage_failure)? {
         Invocation::Help => Ok(Start::Text(Some(help::USAGE), help::flags())),
@@ -62,7 +62,7 @@ pub fn read(arguments: &[OsString], is_initialized: IsInitialized) -> Result<Sta
     }
 }
 
-/// Reads a configuration file of etcd as [`read`] does. Returns the flags that it sets, and the resulting plan.
+/// Reads an etcd configuration file as [`read`] does. Returns the flags set in the file, and the resulting plan.
 ///
 /// # Errors
 /// The file cannot be read, or a value in it is invalid.
@@ -109,8 +109,7 @@ fn with_file_or_environment(mut values: Values) -> Result<Values, Failure> {
         "loaded server configuration, other configuration command line flags and environment variables will be \
          ignored if provided: {path}"
     ));
-    // This flag ends the process together with its parent. It is not a setting of the member, so the file does not replace
-    // it.
+    // The file replaces all flags except this one, which only makes the process exit together with its parent.
     if let Some(value) = values.take("until-stdin-closes") {
         read.put("until-stdin-closes", value);
     }

@@ -30,14 +30,14 @@ const DEPRECATED: &str = "is deprecated in v3.6 and will be decommissioned in v3
 /// The valid bcrypt costs.
 const BCRYPT_COSTS: std::ops::RangeInclusive<u64> = BCRYPT_COST_MIN as u64..=BCRYPT_COST_MAX as u64;
 
-/// A member to run.
+/// The result of translating etcd's flags: everything needed to start a member.
 #[derive(Debug)]
 pub struct Plan {
     /// The member's settings.
     pub settings: Settings,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
-    /// Messages for the log at start, one line each.
+    /// Messages to log at startup, one line each.
     pub notes: Vec<String>,
     /// Stop the member when its standard input is closed.
     pub until_stdin_closes: bool,
@@ -124,7 +124,8 @@ fn rename(values: &mut Values, warnings: &mut Vec<String>) -> Result<(), String>
     Ok(())
 }
 
-/// Refuses unsupported flags, and warns of flags without effect. A flag that is empty or has its default value is accepted.
+/// Refuses unsupported flags, and warns of flags without effect. A flag that is empty or has its default value is
+/// accepted.
 fn refuse(values: &Values, warnings: &mut Vec<String>) -> Result<(), String> {
     for (flag, text) in values.all() {
         if is_same(flag.kind, text, flag.default) || text.is_empty() {

@@ -52,7 +52,8 @@ const OF_OLDER_ETCDS: &str = "debug enable-v2 experimental-max-learners experime
     log-package-levels proxy proxy-dial-timeout proxy-failure-wait proxy-read-timeout proxy-refresh-interval \
     proxy-write-timeout";
 
-/// Flags that are refused until kvorum supports them. If they were ignored, the member would start a cluster of its own.
+/// Flags that are refused until kvorum supports them. If they were ignored, the member would start a cluster of its
+/// own.
 const REFUSED: &str = "discovery discovery-endpoints discovery-srv";
 
 fn words(text: &str) -> BTreeSet<&str> {
@@ -610,7 +611,7 @@ fn members_are_initial_or_join() {
         "--initial-cluster=default=localhost:2380",
         "error setting up initial cluster: URL scheme must be",
     );
-    // Both flags have the same URL, which differs from the default.
+    // The default member may use a non-default peer URL if both flags agree.
     served(
         "--initial-cluster=default=http://127.0.0.1:2380 --initial-advertise-peer-urls=http://127.0.0.1:2380",
     );

@@ -1,4 +1,4 @@
-//! The values that are given for etcd's flags, and parsers that accept the same values as Go's.
+//! Stores the values of etcd's flags, and parses them as Go does.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,18 +17,18 @@ pub enum ValueSource {
     File,
 }
 
-// Not a type alias, because variants cannot be imported through one.
+// A re-export, because enum variants cannot be imported through a type alias.
 /// The former name of [`ValueSource`].
 #[deprecated = "use `ValueSource`"]
 pub use ValueSource as Place;
 
-/// The given values by flag name.
+/// The values that the user set, by flag name.
 #[derive(Debug, Default)]
 pub struct Values {
     given: BTreeMap<&'static str, (String, ValueSource)>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
-    /// Messages for the log at start, one line each.
+    /// Messages to log at startup, one line each.
     pub notes: Vec<String>,
 }
 
@@ -43,7 +43,7 @@ impl fmt::Display for Malformed {
 }
 
 impl Values {
-    /// Stores a value, and replaces an earlier value of the flag.
+    /// Sets the value of a flag, replacing any earlier one.
     ///
     /// # Errors
     /// The text cannot be parsed as the type of the flag.
@@ -53,12 +53,12 @@ impl Values {
         Ok(())
     }
 
-    /// The given value, if any.
+    /// The value that the user set for a flag, if any.
     pub fn given(&self, name: &str) -> Option<&str> {
         self.given.get(name).map(|(text, _)| text.as_str())
     }
 
-    /// The source of the given value.
+    /// The source of a flag's value; `None` if the user did not set the flag.
     pub fn place(&self, name: &str) -> Option<ValueSource> {
         self.given.get(name).map(|(_, place)| *place)
     }
@@ -114,7 +114,7 @@ impl Values {
     }
 }
 
-/// True if two texts are the same value of this type.
+/// True if both texts parse to the same value of type `kind`.
 pub fn is_same(kind: Kind, one: &str, other: &str) -> bool {
     match kind {
         Kind::Bool => boolean(one).is_some_and(|value| Some(value) == boolean(other)),
@@ -152,8 +152,8 @@ pub fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Parses a number as Go's `strconv.ParseUint` does with base 0, but without underscores. The prefix `0x` means hexadecimal,
-/// `0o` or `0` octal, and `0b` binary.
+/// Parses a number as Go's `strconv.ParseUint` does with base 0, but without underscores. The prefix `0x` means
+/// hexadecimal, `0o` or `0` octal, and `0b` binary.
 fn unsigned(text: &str) -> Option<u64> {
     let radix = |prefix: char| match prefix.to_ascii_lowercase() {
         'x' => Some(16),

@@ -9,7 +9,7 @@ use yaml_rust2::{ScanError, Yaml};
 
 /// Maximum depth of nesting. etcd's configuration file has two levels.
 const DEPTH_MAX: usize = 64;
-/// Maximum number of values to which all aliases of a document expand. Nested aliases could expand exponentially.
+/// Maximum total number of values that a document's aliases may expand to. Nested aliases can expand exponentially.
 const ALIASED_MAX: usize = 10_000;
 
 /// Parses the first document of a text. An empty document is `Yaml::Null`.

@@ -23,9 +23,9 @@ const PLAIN: [(&str, &str, &str); 6] = [
     ("SERVICE_RAFT_TIMEOUT", "join-timeout", "20s"),
 ];
 
-/// Value of `listen-before-founding` for the first member. If this member has lost its data, the other members may still run.
-/// The variables do not contain their addresses, so this member waits for them to connect. They try at least every three
-/// seconds.
+/// How long the first member waits before it starts a new cluster. It may have lost its data while its old cluster
+/// still runs. The variables do not list the other members, so it can only wait for one to connect. Members retry
+/// connections at least every three seconds.
 const LISTEN_BEFORE_FOUNDING: &str = "3s";
 
 /// Translates the variables into settings.

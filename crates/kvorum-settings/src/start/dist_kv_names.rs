@@ -1,6 +1,6 @@
-//! The names of dist-kv-store's variables. Both the reader of `.env` files and the translation need them.
+//! The names of dist-kv-store's variables, shared by the modules `variables` and `dist_kv`.
 
-/// If one of these variables is set, they and [`COMMON`] configure the member.
+/// Setting any of these variables selects the configuration of dist-kv-store.
 pub const VARIABLES: [&str; 11] = [
     "SERVICE_RAFT_NODE_ID",
     "SERVICE_RAFT_LEADER",
@@ -15,7 +15,7 @@ pub const VARIABLES: [&str; 11] = [
     "ROUTER_REQUEST_TIMEOUT",
 ];
 
-/// Variables of dist-kv-store that other programs use, too. Without one of [`VARIABLES`], they have no effect.
+/// Variables of dist-kv-store that other programs also use. They are ignored unless one of [`VARIABLES`] is set.
 pub const COMMON: [&str; 2] = ["SERVER_ADDRESS", "SERVER_SHUTDOWN_TIMEOUT"];
 
 pub const PREFIXES: [&str; 3] = ["SERVER_", "ROUTER_", "SERVICE_"];

@@ -1,12 +1,12 @@
-//! Parser for `.env` files: lines of `NAME=value` or `NAME: value`, with `export`, quotes, comments and references to other
-//! variables, as in shells and common dotenv libraries.
+//! Parser for `.env` files, whose lines are `NAME=value` or `NAME: value`. Like shells and common dotenv libraries, it
+//! supports `export`, quotes, comments and references to other variables.
 
 use std::cell::Cell;
 use std::collections::HashMap;
 
 /// Maximum number of lines in one quoted value.
 const VALUE_LINES_MAX: usize = 200;
-/// Maximum total size of the values that replace the references (`$NAME`) in one file, in bytes. Nested references could expand
+/// Maximum total size that the `$NAME` references in one file may expand to, in bytes. Nested references can expand
 /// exponentially.
 const REFERENCED_BYTES_MAX: usize = 1 << 20;
 
@@ -15,13 +15,13 @@ const REFERENCED_BYTES_MAX: usize = 1 << 20;
 pub struct Parsed {
     /// Name, value and line number of each variable.
     pub variables: Vec<(String, String, usize)>,
-    /// The malformed lines: the line number, and the text before `=` or `:`, which need not be a valid variable name.
+    /// The line number and name of each malformed line. The name is whatever precedes `=` or `:`, and may be invalid.
     pub malformed: Vec<(usize, String)>,
 }
 
-/// Parses the text of a file. A name that occurs twice is also returned twice; the caller must use the last value. `$NAME`
-/// and `${NAME}` refer to a variable that is defined earlier in the file, or else to one that `outside` returns. Any other
-/// `$` is literal.
+/// Parses the text of a file. A variable that is defined twice is returned twice; the caller must use the last value.
+///
+/// `$NAME` and `${NAME}` are looked up in the preceding lines, then with `outside`. Any other `$` is literal.
 pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
     let mut parsed = Parsed::default();
     let mut values: HashMap<String, String> = HashMap::new();
@@ -73,7 +73,7 @@ fn over_lines<'a>(
         .next()
         .filter(|c| matches!(c, '"' | '\''))?;
     let begin = text.find(quote)? + 1;
-    // The value ends with the first line that ends with the quote.
+    // The value extends to the first line that ends in the closing quote.
     let mut end = begin;
     for line in text[begin..].split_inclusive('\n').take(VALUE_LINES_MAX) {
         end += line.len();
@@ -162,8 +162,9 @@ fn expand(text: &str, known: &dyn Fn(&str) -> Option<String>) -> String {
     value + rest
 }
 
-/// Resolves a reference; `text` begins after its `$`. Returns the value of the variable and the text after the reference,
-/// or `None` if there is no such variable. As in common dotenv libraries, only names in upper case are references.
+/// Resolves a reference; `text` begins after its `$`. Returns the value of the variable and the text after the
+/// reference, or `None` if there is no such variable. As in common dotenv libraries, only names in upper case are
+/// references.
 fn reference<'a>(text: &'a str, known: &dyn Fn(&str) -> Option<String>) -> Option<(String, &'a str)> {
     let inner = text.strip_prefix('{').unwrap_or(text);
     let legal = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
@@ -174,7 +175,7 @@ fn reference<'a>(text: &'a str, known: &dyn Fn(&str) -> Option<String>) -> Optio
     Some((known(name).filter(|_| !name.is_empty())?, rest))
 }
 
-/// Removes a trailing comment. It begins with a `#` after a space or tab.
+/// Removes a trailing comment: a `#` at the start of the text or after a space or tab, and everything that follows.
 fn without_comment(text: &str) -> &str {
     if text.starts_with('#') {
         return "";

@@ -5,8 +5,8 @@
 pub struct Host {
     /// The host name without its domain; empty if unknown.
     pub name: String,
-    /// The host name with its domain, if the system's host name or `/etc/hosts` has the domain. Kubernetes writes it to
-    /// `/etc/hosts` for pods of a StatefulSet.
+    /// The fully qualified host name, if `uname` or `/etc/hosts` provides one. Kubernetes writes this name to
+    /// `/etc/hosts` in the pods of a StatefulSet.
     pub full: Option<String>,
 }
 

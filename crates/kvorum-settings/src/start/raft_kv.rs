@@ -152,8 +152,8 @@ fn timing(translation: &mut Translation, variables: &Variables) -> Result<(), Fa
     peers(translation, variables)
 }
 
-/// Sets the time without a majority after which a leader steps down. It is at least two heartbeats, so that responses can
-/// arrive in time.
+/// Sets how long a leader waits for responses from a majority before stepping down. The minimum is two heartbeat
+/// intervals, so that responses can arrive in time.
 fn stale_period(
     translation: &mut Translation,
     variables: &Variables,
@@ -206,8 +206,8 @@ fn milliseconds<'a>(
     }
 }
 
-/// Sets the directories. `BADGER_STATE_PATH`, where raft-kv stores its vote, becomes the data directory: there kvorum
-/// stores the member's identity and a copy of its vote.
+/// Sets the directories. raft-kv stores its vote in `BADGER_STATE_PATH`. That path becomes `data-dir`, where kvorum
+/// stores the member's identity and a copy of the vote.
 fn directories(translation: &mut Translation, variables: &Variables) -> Result<(), Failure> {
     let paths = [
         ("BADGER_STATE_PATH", "data-dir", "/data/state"),

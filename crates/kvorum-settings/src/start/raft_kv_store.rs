@@ -1,8 +1,8 @@
 //! The flags of raft-kv-store: `--id --port --http-port --data-dir --peers --metrics-port`.
 //!
-//! In raft-kv-store, `--port` serves gRPC for clients and peers, and `--http-port` serves HTTP. In kvorum, clients can use gRPC
-//! and HTTP on both ports. The data of a member is in `<data-dir>/<id>`, because users of raft-kv-store give all members on a
-//! machine the same `--data-dir`.
+//! In raft-kv-store, `--port` serves gRPC for clients and peers, and `--http-port` serves HTTP. In kvorum, clients can
+//! use gRPC and HTTP on both ports. The data of a member is in `<data-dir>/<id>`, because users of raft-kv-store give
+//! all members on a machine the same `--data-dir`.
 
 use std::path::Path;
 
@@ -38,7 +38,8 @@ pub struct StoreFlags {
     /// HTTP port, on all interfaces [default: 9090]
     #[arg(long, hide_short_help = true, value_parser = clap::value_parser!(u16).range(1..))]
     http_port: Option<u16>,
-    /// The other members, comma-separated; each is written as ID=HOST:PORT, as HOST:PORT, or as an ID that is also a host name
+    /// The other members, comma-separated; each is written as ID=HOST:PORT, as HOST:PORT, or as an ID that is also a
+    /// host name
     #[arg(long, hide_short_help = true, value_name = "MEMBERS")]
     peers: Option<String>,
     /// Additional port for metrics [default: 9091, if it is free]
@@ -123,7 +124,7 @@ pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Tran
     Ok(translation)
 }
 
-/// Returns an error if two flags have the same port number, which can be bound only once.
+/// Returns an error if two flags specify the same port, because a port can be bound only once.
 fn distinct_ports(port: u16, http: u16, metrics: Option<u16>) -> Result<(), Failure> {
     let twice = |one: &str, other: &str, port: u16| {
         Err(Failure::usage(format!(
@@ -139,7 +140,7 @@ fn distinct_ports(port: u16, http: u16, metrics: Option<u16>) -> Result<(), Fail
     }
 }
 
-/// Sets the data directory: a subdirectory of `--data-dir` with the member's ID as its name.
+/// Sets the data directory to `<data-dir>/<id>`.
 fn directory(translation: &mut Translation, flags: &StoreFlags, native: &Flags, id: &str) {
     let given = native.get("data-dir");
     let path = Path::new(given.unwrap_or(DATA_DIR))
@@ -236,8 +237,8 @@ fn read_peers(list: &str, id: &str, port: u16) -> Result<Peers, Failure> {
     Ok(peers)
 }
 
-/// Derives this member's address if `--peers` does not identify it. When the member starts, it asks the members at the unnamed
-/// addresses for their names. If one of these addresses is its own, it uses that one instead.
+/// Guesses this member's address when `--peers` does not identify it. At startup, the member asks each `unnamed`
+/// address for a member name. If the member reaches itself that way, that address replaces the guess.
 fn own_address(others: &[InitialMember], unnamed: &[Address], id: &str, port: u16, host: &Host) -> Address {
     let mut addresses = others
         .iter()
@@ -249,8 +250,8 @@ fn own_address(others: &[InitialMember], unnamed: &[Address], id: &str, port: u1
     let names = [host.full.as_deref(), Some(host.name.as_str())];
     let usable = |name: &str| format!("{name}:{port}").parse::<Address>().ok();
     let own_name = names.into_iter().flatten().find_map(usable);
-    // If the ID of another member is also its host name, assume the same for this member. But if this machine's full host name
-    // is `ID.domain`, use the full name.
+    // If the ID of another member is also its host name, assume the same for this member. But if this machine's full
+    // host name is `ID.domain`, use the full name.
     let by_name = others
         .iter()
         .any(|initial_member| initial_member.address.host == initial_member.name);

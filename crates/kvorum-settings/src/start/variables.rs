@@ -1,4 +1,4 @@
-//! The variables that configure a member: those of the environment, and those of a `.env` file, which have lower precedence.
+//! Reads variables from the environment and from a `.env` file. The environment takes precedence.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -10,14 +10,13 @@ use kvorum_cli::text;
 use super::{dist_kv_names, env_file};
 use crate::assignment::Origin;
 
-/// The file that is read by default.
 const DEFAULT_FILE: &str = ".env";
 
 /// The `.env` file to read.
 #[derive(Clone, Copy, Debug)]
 pub enum EnvFile<'a> {
-    /// `.env` in the working directory, if it exists. Only variables of dist-kv-store are read from it, because the file may
-    /// belong to another program.
+    /// `.env` in the working directory, if it exists. Only variables of dist-kv-store are read from it, because the
+    /// file may belong to another program.
     Default,
     /// No file.
     None,
@@ -54,12 +53,12 @@ impl Variable {
         text.ok_or_else(|| Failure::usage(format!("{}: the value is not UTF-8", self.origin)))
     }
 
-    /// The value, which may not be UTF-8.
+    /// The raw value, which is not necessarily UTF-8.
     pub fn raw(&self) -> &OsStr {
         &self.value
     }
 
-    /// An error about the value, with its origin.
+    /// Creates an error that says where the variable was set and `why` its value is invalid.
     pub fn malformed(&self, why: impl std::fmt::Display) -> Failure {
         Failure::usage(format!("{}: {why}", self.origin))
     }
@@ -76,13 +75,13 @@ pub struct Variables {
 }
 
 impl Variables {
-    /// Reads the variables of the file and of the environment. Those of the environment override those of the file. The default
-    /// file is read from `directory`.
+    /// Reads variables from `environment` and `file`; the environment takes precedence. The default `.env` is looked up
+    /// in `directory`.
     ///
     /// # Errors
     /// - The file of `--env-file` cannot be read or has a malformed line.
-    /// - In that file or in the default file, a name looks like a variable of dist-kv-store, but has an invisible or non-ASCII
-    ///   character.
+    /// - In that file or in the default file, a name looks like a variable of dist-kv-store, but has an invisible or
+    ///   non-ASCII character.
     pub fn read(
         environment: impl IntoIterator<Item = (OsString, OsString)>,
         file: EnvFile<'_>,
@@ -121,7 +120,7 @@ impl Variables {
         Ok(variables)
     }
 
-    /// Reads the default file. If it cannot be read, this causes only a warning.
+    /// Reads the default `.env`, if it exists. An unreadable file causes only a warning.
     fn read_default(&mut self, path: &Path, outside: &dyn Fn(&str) -> Option<String>) -> Result<(), Failure> {
         if !path.exists() {
             return Ok(());
@@ -145,8 +144,8 @@ impl Variables {
         let parsed = env_file::parse(text, outside);
         for (line, name) in &parsed.malformed {
             let place = format!("{}, line {line}", path.display());
-            // A misspelled variable of dist-kv-store is an error in any file. Other malformed lines of the default file cause
-            // only a warning, because the file may belong to another program.
+            // A lookalike of a dist-kv-store variable is always an error. In the default `.env`, other malformed lines
+            // cause only a warning, because the file may belong to another program.
             if let Some((known, c)) = text::mistaken(name, dist_kv_names::VARIABLES) {
                 return Err(Failure::usage(format!(
                     "{place}: the name {name:?} looks like {known}, but has the character {}; type the name again",
@@ -197,8 +196,8 @@ impl Variables {
         self.all.values().filter(move |variable| begins(&variable.name))
     }
 
-    /// Returns a warning for each variable that has one of these prefixes but is not in `known`. Variables that Kubernetes
-    /// sets for services are skipped.
+    /// Returns a warning for each variable that has one of these prefixes but is not in `known`. Variables that
+    /// Kubernetes sets for services are skipped.
     pub fn unknown(&self, prefixes: &'static [&'static str], known: &[&str]) -> Vec<String> {
         self.beginning(prefixes)
             .filter(|variable| !known.contains(&variable.name.as_str()))
