@@ -154,6 +154,8 @@ struct Writer {
     active: Arc<Memtable>,
     /// Deletions in it.
     deletions: u64,
+    /// Bytes written since the last call of `maintain`.
+    unthrottled_bytes: u64,
     mark: u64,
     /// The size at which the active one is sealed.
     seal_bytes: u64,
@@ -241,6 +243,7 @@ impl LsmStore {
             writer: Mutex::new(Writer {
                 active,
                 deletions: 0,
+                unthrottled_bytes: 0,
                 mark,
                 seal_bytes: options.seal_bytes(mark),
             }),
@@ -415,7 +418,9 @@ impl Store for LsmStore {
         let number = shared.numbers.next();
         let mark = Bytes::copy_from_slice(&batch.mark.to_le_bytes());
         batch.writes.push((Bytes::from_static(MARK_KEY), Some(mark)));
+        let before = writer.active.size();
         writer.active.write(&batch.writes, number);
+        writer.unthrottled_bytes += writer.active.size() - before;
         writer.mark = batch.mark;
         shared.published.advance(number + 1);
         Ok(())
@@ -430,6 +435,7 @@ impl Store for LsmStore {
         shared.check()?;
         shared.published.end_old(shared.options.view_age_max);
         let mut writer = lock(&shared.writer);
+        shared.throttle(std::mem::take(&mut writer.unthrottled_bytes));
         if writer.active.size() >= writer.seal_bytes {
             shared.make_room(&mut writer)?;
         }

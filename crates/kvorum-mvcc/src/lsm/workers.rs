@@ -47,6 +47,13 @@ const RECLAIM_BYTES_PER_SECOND_MEAN: u64 = 2 << 20;
 /// Level-0 runs at which such a merge gives up, long before writes would wait for the compaction.
 const CROWDED_L0_RUNS: usize = L0_RUNS_MAX / 2;
 
+/// The delay for a write of `bytes`. It limits writes to 250 MB/s at the first run above [`CROWDED_L0_RUNS`], and to 3 MB/s at
+/// the last one below [`L0_RUNS_MAX`].
+pub(super) fn write_delay(l0_runs: usize, bytes: u64) -> Duration {
+    let excess = l0_runs.saturating_sub(CROWDED_L0_RUNS) as u64;
+    Duration::from_nanos(4 * excess * excess * bytes)
+}
+
 /// The memtables and tables that new views read.
 pub(super) struct Structure {
     active: Arc<Memtable>,
@@ -571,6 +578,19 @@ impl Shared {
     pub(super) fn sealed_one(&self) {
         lock(&self.control).unflushed += 1;
         self.work.notify_all();
+    }
+
+    /// Delays the applier after a write of `bytes` while level 0 is crowded. The compaction catches up meanwhile. Without
+    /// that, writes would run into [`L0_RUNS_MAX`] and stop for a whole merge, which takes longer than a request may.
+    pub(super) fn throttle(&self, bytes: u64) {
+        let control = lock(&self.control);
+        let delay = write_delay(control.l0_runs, bytes);
+        let is_behind = |control: &mut Control| {
+            control.l0_runs > CROWDED_L0_RUNS && !control.no_space && !control.ended()
+        };
+        if !delay.is_zero() {
+            drop(self.progress.wait_timeout_while(control, delay, is_behind));
+        }
     }
 
     /// Waits until another memtable may be sealed.

@@ -14,6 +14,8 @@ use crate::store::{StoreError, View};
 
 /// Records that one step walks over: well below a millisecond.
 const STEP_RECORDS: usize = 256;
+/// Further records for each key created since the last step, so that the walk ends even under a steady load.
+const RECORDS_PER_NEW_KEY: usize = 4;
 /// The room for hints is checked each time the store has this many more keys.
 const HINTED_KEYS_STEP: usize = 4096;
 
@@ -27,6 +29,10 @@ pub(super) struct Warmup {
     is_too_large: bool,
     /// The number of keys for whose hints the cache has room.
     hinted_keys: usize,
+    /// The number of live keys at the last step.
+    live_keys: Option<u64>,
+    /// The number of keys, live or deleted, that the last walk found.
+    stored_keys: usize,
 }
 
 impl Warmup {
@@ -48,28 +54,29 @@ impl Warmup {
     ) -> Result<(), StoreError> {
         self.check_memory(core, key_index_bytes);
         self.grow_hints(core);
+        let before = self.live_keys.replace(core.state.live_keys);
+        let new_keys = before.map_or(0, |before| core.state.live_keys.saturating_sub(before)) as usize;
         if !self.is_pending(core) {
             return Ok(());
         }
         if self.from.is_empty() {
             self.from = vec![DATA];
-            core.next_filter = needs_filter(core).then(|| {
-                let known = core.filter.as_ref().map_or(0, |filter| filter.added());
-                KeyFilter::new(2 * known.max(core.state.live_keys as usize))
-            });
+            core.next_filter = needs_filter(core)
+                .then(|| KeyFilter::new(3 * self.stored_keys.max(core.state.live_keys as usize)));
             core.gathering = self.needs_keys(core).then(Gathering::default);
             if core.gathering.is_some() {
                 // Changes that found a reader in the way. The walk sees their result.
                 core.life_changes.clear();
             }
         }
-        let is_done = self.walk(core, view)?;
+        let is_done = self.walk(core, view, STEP_RECORDS + RECORDS_PER_NEW_KEY * new_keys)?;
         if let Some(gathering) = &mut core.gathering {
             gathering.end.clone_from(&self.from);
         }
         if is_done {
             self.from.clear();
             if let Some(filter) = core.next_filter.take() {
+                self.stored_keys = filter.added();
                 core.filter = Some(Arc::new(filter));
             }
             if let Some(gathering) = core.gathering.take() {
@@ -102,11 +109,16 @@ impl Warmup {
     }
 
     /// Walks on. Returns true at the end.
-    fn walk<V: View>(&mut self, core: &mut Core<V>, view: &V) -> Result<bool, StoreError> {
+    fn walk<V: View>(
+        &mut self,
+        core: &mut Core<V>,
+        view: &V,
+        records_max: usize,
+    ) -> Result<bool, StoreError> {
         let end = Bound::Excluded(vec![DATA + 1].into());
         let from = Bound::Included(self.from.clone().into());
         for (records, item) in view.range(from, end).enumerate() {
-            if records == STEP_RECORDS {
+            if records == records_max {
                 return Ok(false);
             }
             let (stored, record) = item?;

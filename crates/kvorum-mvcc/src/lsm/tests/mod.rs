@@ -457,3 +457,14 @@ fn a_merge_for_the_sake_of_deletions_gives_way() {
     assert!(matches!(store.shared.rewrite_step(), Err(Fault::Stopped)));
     assert_eq!(all(&store).unwrap(), before);
 }
+
+/// A merge in a large store takes tens of seconds. Writes must go on meanwhile, each delayed by much less than its timeout.
+#[test]
+fn writes_slow_down_before_level_0_is_full() {
+    use super::workers::write_delay;
+    let memtable = Options::default().memtable_bytes;
+    let until_full: Duration = (0..L0_RUNS_MAX).map(|runs| write_delay(runs, memtable)).sum();
+    assert!(until_full > Duration::from_secs(30));
+    assert!(write_delay(L0_RUNS_MAX, 1 << 20) < Duration::from_secs(1));
+    assert_eq!(write_delay(L0_RUNS_MAX / 2, memtable), Duration::ZERO);
+}

@@ -283,6 +283,20 @@ fn keys_written_after_the_warm_up_are_found() {
     }
 }
 
+#[test]
+fn the_warm_up_overtakes_a_load_of_ascending_keys() {
+    let mut machine = open(MemStore::new());
+    for n in 1..=4_000 {
+        machine
+            .apply(&[entry(n, super::put(&format!("{n:04}"), "1"))])
+            .unwrap();
+        if n % 1_000 == 0 {
+            machine.maintenance(0).unwrap();
+            assert_eq!(machine.is_warming_up(), n == 1_000);
+        }
+    }
+}
+
 /// A reader is in the way when a key is created, and then the keys are gathered: the index gets the key once.
 #[test]
 fn a_key_created_before_the_warm_up_is_indexed_once() {
