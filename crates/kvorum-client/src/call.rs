@@ -17,10 +17,9 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::endpoint::Unreachable;
-use crate::error::{Error, Verdict, describe, is_want_of_members, judge, rejected};
+use crate::error::{Error, Verdict, describe, is_want_of_members, judge, rejected, restored};
 use crate::login::Relogin;
 use crate::proto::v1;
-use crate::queue::restored;
 use crate::session::{Admission, Permit};
 use crate::{Client, MESSAGE_BYTES_MAX};
 

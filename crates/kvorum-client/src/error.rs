@@ -161,6 +161,28 @@ fn wants_tls(status: &Status) -> bool {
     broken_by(status).is_some_and(|cause| cause.contains("this port speaks TLS"))
 }
 
+/// The services of locks and elections report every failed step as `Unknown`. This restores the code from the message.
+pub(crate) fn restored(status: Status) -> Status {
+    // A broken connection has this code, too, but also a cause.
+    if status.code() != Code::Unknown || std::error::Error::source(&status).is_some() {
+        return status;
+    }
+    const PASSING: [&str; 5] = [
+        "etcdserver: request timed out",
+        "etcdserver: no leader",
+        "etcdserver: leader changed",
+        "etcdserver: server stopped",
+        "etcdserver: too many requests",
+    ];
+    let passes = PASSING.iter().any(|text| status.message().starts_with(text));
+    let code = if passes {
+        Code::Unavailable
+    } else {
+        Code::FailedPrecondition
+    };
+    Status::with_metadata(code, status.message(), status.metadata().clone())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::call::{Backoff, Call, LOGINS_MAX, answer};
 use crate::claim::Progress;
-use crate::error::{Verdict, describe, judge, rejected};
+use crate::error::{Verdict, describe, judge, rejected, restored};
 use crate::proto::election::election_client::ElectionClient;
 use crate::proto::{election, lock};
 use crate::shared::{Source, Steps, to_the_end};
@@ -17,28 +17,6 @@ use crate::{Client, Error};
 
 /// The message of etcd's servers if the key no longer exists when the lock becomes free.
 const EXPIRED: &str = "session is expired";
-
-/// These services report every failed step as `Unknown`. This restores the code from the message.
-pub(crate) fn restored(status: Status) -> Status {
-    // A broken connection has this code, too, but also a cause.
-    if status.code() != Code::Unknown || std::error::Error::source(&status).is_some() {
-        return status;
-    }
-    const PASSING: [&str; 5] = [
-        "etcdserver: request timed out",
-        "etcdserver: no leader",
-        "etcdserver: leader changed",
-        "etcdserver: server stopped",
-        "etcdserver: too many requests",
-    ];
-    let passes = PASSING.iter().any(|text| status.message().starts_with(text));
-    let code = if passes {
-        Code::Unavailable
-    } else {
-        Code::FailedPrecondition
-    };
-    Status::with_metadata(code, status.message(), status.metadata().clone())
-}
 
 impl Client {
     /// Waits until the lease holds the lock `name`, without a deadline. With `lease` 0, the call creates a lease of 60

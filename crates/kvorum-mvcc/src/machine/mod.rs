@@ -35,7 +35,6 @@ use crate::leases::{LeaseChange, LeaseRecord, Leases};
 use crate::read::{Published, Reader, Shared};
 use crate::samples::Samples;
 use crate::sessions::Sessions;
-use crate::snapshot::SnapshotReader;
 use crate::state::{
     CONFIGURATION_KEY, ClusterState, FORMAT, SAMPLES_KEY, STATE_KEY, State, StateError, TERMS_KEY,
 };
@@ -416,11 +415,6 @@ impl<S: Store> StateMachine<S> {
         }
         let target = self.core.samples.at(time_ms.checked_sub(keep_ms)?)?;
         (target > self.core.state.compacted).then_some(target)
-    }
-
-    /// A snapshot of the state as applied; to be read on any thread while entries are applied here.
-    pub fn snapshot(&self) -> SnapshotReader<S::View> {
-        SnapshotReader::new(&self.shared.published())
     }
 
     /// Puts the state that was opened from an installed snapshot in the place of this one. Readers keep their

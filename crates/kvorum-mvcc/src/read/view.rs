@@ -18,7 +18,6 @@ use crate::cache::{HeadCache, KeyFilter, Known, detached, hash_of};
 use crate::keys::{LifeChange, LiveKeys};
 use crate::layout::{Change, data_key, history_key, read_change, read_record, record_sub};
 use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
-use crate::snapshot::SnapshotReader;
 use crate::state::{ClusterState, State};
 use crate::store::{Store, StoreError, View};
 
@@ -352,17 +351,12 @@ impl<S: Store> ReadView<S> {
         Ok(kv)
     }
 
-    pub(super) fn shared(&self) -> (&Published<S::View>, &Shared<S::View>) {
+    pub(crate) fn shared(&self) -> (&Published<S::View>, &Shared<S::View>) {
         (&self.published, &self.shared)
     }
 
     pub(super) fn store_view(&self) -> &S::View {
         &self.published.view
-    }
-
-    /// A snapshot of this state, to be read on any thread.
-    pub fn snapshot(&self) -> SnapshotReader<S::View> {
-        SnapshotReader::new(&self.published)
     }
 
     /// The changes from revision `from` on, for as long as at most `changes_max` are looked at (whole revisions; at

@@ -6,8 +6,9 @@ use bytes::Bytes;
 
 use super::SnapshotHeader;
 use super::format::{ChunkWriter, Hash, end_frame};
-use crate::read::Published;
-use crate::store::{StoreError, View};
+use crate::machine::StateMachine;
+use crate::read::{Published, ReadView};
+use crate::store::{Store, StoreError, View};
 
 /// Yields the frames of a snapshot, one a call; on any thread, while entries are applied elsewhere.
 ///
@@ -41,8 +42,22 @@ impl<V: View> std::fmt::Debug for SnapshotReader<V> {
     }
 }
 
+impl<S: Store> ReadView<S> {
+    /// A snapshot of this state, to be read on any thread.
+    pub fn snapshot(&self) -> SnapshotReader<S::View> {
+        SnapshotReader::new(self.shared().0)
+    }
+}
+
+impl<S: Store> StateMachine<S> {
+    /// A snapshot of the state as applied; to be read on any thread while entries are applied here.
+    pub fn snapshot(&self) -> SnapshotReader<S::View> {
+        self.reader().view().snapshot()
+    }
+}
+
 impl<V: View> SnapshotReader<V> {
-    pub(crate) fn new(published: &Published<V>) -> Self {
+    fn new(published: &Published<V>) -> Self {
         let state = &published.state;
         SnapshotReader {
             view: published.view.clone(),
