@@ -79,8 +79,8 @@ pub struct HttpLimits {
     ///
     /// This value also limits the number of small unread messages. The HTTP/2 library charges `256 - length` bytes for
     /// each unread DATA frame under 256 bytes. If the total exceeds half of this value, the library closes the
-    /// connection (`too_many_data_frames`). The default allows a full stream window of 15-byte lease renewals, the
-    /// smallest possible.
+    /// connection (`too_many_data_frames`). The default lets a client fill one stream's window with lease renewals,
+    /// which can be as small as 15 bytes.
     pub connection_window_bytes: u32,
     /// Whether each request gets the [`ClientAddress`] as an extension.
     pub names_clients: bool,

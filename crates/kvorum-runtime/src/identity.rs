@@ -35,7 +35,7 @@ pub struct Identity {
     pub incarnation: u128,
     /// The IDs of the initial members. Empty for a member that joined later.
     pub initial_members: Vec<u64>,
-    /// Whether the log was created. If it is set and the log is missing, the member has lost its data.
+    /// True once the log has been created. From then on, a missing log means that the member has lost its data.
     pub started: bool,
 }
 

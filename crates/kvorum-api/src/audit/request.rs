@@ -71,7 +71,7 @@ struct Refusal {
     error: String,
 }
 
-/// One access to the state while a request is handled.
+/// One read, write or administrative action that a request attempts. A request may have several.
 struct Step<'a> {
     subject: Subject<'a>,
     is_change: bool,

@@ -87,7 +87,7 @@ pub fn sockets(values: &Values, serve: &mut ServeOptions, notes: &mut Vec<String
             };
             if has_certificate && url.scheme == Scheme::Http && name == "listen-client-urls" {
                 notes.push(format!(
-                    "The scheme of client url is HTTP while key/cert files are presented: {url} is not encrypted"
+                    "{url} is not encrypted: --cert-file and --key-file do not apply to http:// URLs"
                 ));
             }
             match (at, serves) {
@@ -127,7 +127,7 @@ fn peers_speak(listen: &[Url], serve: &mut ServeOptions, notes: &mut Vec<String>
         )),
         (None, Some(url)) if has_certificate => {
             notes.push(format!(
-                "The scheme of peer url {url} is HTTP while peer key/cert files are presented. Ignored peer key/cert files."
+                "{url} is not encrypted: --peer-cert-file and --peer-key-file do not apply to http:// URLs"
             ));
             serve.peer_tls = kvorum_tls::PeerOptions::default();
             Ok(())
