@@ -708,7 +708,7 @@ impl ServeOptions {
             || {
                 format!(
                     "heartbeat-interval must be greater than 0 and at most a fifth of election-timeout \
-                 ({:?}); it is {heartbeat:?}",
+                 (so at most {:?}); it is {heartbeat:?}",
                     election / HEARTBEATS_PER_ELECTION_MIN
                 )
             },

@@ -48,7 +48,7 @@ pub struct Core {
     pub etcd_version: &'static str,
     /// When this member started.
     pub started: std::time::Instant,
-    /// Options of the APIs of other key-value stores that kvorum replaces.
+    /// Options for the APIs of the replaced systems.
     pub surfaces: Arc<CompatOptions>,
     /// Forwards a join request to the leader if another member leads.
     pub forward_join: ForwardJoin,

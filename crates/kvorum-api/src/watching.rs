@@ -49,7 +49,7 @@ enum Request {
 struct FlowControl {
     /// Whether the thread has answers for the stream, but the stream's channel is full.
     wants_ready: AtomicBool,
-    /// Permits for further requests of the stream.
+    /// Limits the stream to [`STREAM_REQUESTS_MAX`] unhandled requests.
     requests: Semaphore,
 }
 
@@ -330,7 +330,7 @@ impl<S: Store> WatchDriver<S> {
             }
             self.grant_permits();
             self.count();
-            // Check after sending, which frees buffer space for more events.
+            // Sending frees buffer space, so check only now whether watchers can catch up further.
             goes_on = self.hub.can_catch_up();
         }
     }

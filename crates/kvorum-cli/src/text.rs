@@ -124,8 +124,8 @@ pub fn suspicion(text: &str) -> String {
     invisible_character_hint(text)
 }
 
-/// Finds the name in `known` that `word` resembles, apart from invisible or non-ASCII characters. Returns the name and
-/// the first such character; `None` if `word` has no such character or resembles no name.
+/// Detects a `known` name that was mistyped with invisible or non-ASCII characters. Returns the intended name and the
+/// first such character in `word`.
 pub fn mistaken<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<(&'a str, char)> {
     let foreign = word.chars().find(|c| !c.is_ascii_graphic())?;
     let name = known.into_iter().find(|name| looks_like(word, name))?;

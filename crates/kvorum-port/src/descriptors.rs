@@ -10,7 +10,7 @@ use rustix::process::{Resource, getrlimit};
 const FILES_MAX: u64 = 1024;
 /// Maximum number of connections from peers. A member opens only a few connections to each other member.
 const PEERS_MAX: u64 = 256;
-/// Lower bound for the limit on peer connections. Peers still never get more than a quarter of the free descriptors.
+/// Peers get at least this many descriptors, or a quarter of the free ones if that is less.
 const PEERS_MIN: u64 = 16;
 
 /// Selects a server's share of the file descriptors, by the kind of caller that it serves.

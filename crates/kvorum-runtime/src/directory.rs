@@ -321,8 +321,8 @@ fn replace_it(name: &str) -> String {
 /// Sets the directory's mode to 0700 if it grants any access to "others". A mode such as 0750 is assumed to be
 /// deliberate and is kept.
 ///
-/// Only warns if the directory is shared by all users (`/tmp`) or has another owner (a root-owned Kubernetes volume
-/// with `fsGroup`).
+/// Keeps the mode and logs a warning if the directory is shared by all users (`/tmp`) or has another owner (a root-
+/// owned Kubernetes volume with `fsGroup`).
 fn restrict(path: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     let metadata = std::fs::metadata(path)?;

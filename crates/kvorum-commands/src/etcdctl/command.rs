@@ -245,10 +245,7 @@ pub fn definition() -> Command {
             command("del", "KEY [RANGE_END]", "Delete a key or a range of keys")
                 .args(range)
                 .arg(prev_kv("Print the deleted records, too"))
-                .arg(switch(
-                    "range",
-                    "Delete the range at once, without 2 seconds to cancel",
-                )),
+                .arg(switch("range", "Skip the 2-second wait before deleting a range")),
         )
         .subcommand(
             command("compaction", "REVISION", "Discard the history before a revision").arg(switch(

@@ -138,8 +138,8 @@ impl Gate {
         self.note_refusal("refused a connection: the limit is reached, and no open connection is idle");
     }
 
-    /// Counts a connection that was refused or accepted only for a health check. Logs the count and the reason `why`,
-    /// at most once per [`REFUSALS_LOGGED_EVERY`].
+    /// Counts a refused connection, a failed `accept`, or a connection that is limited to health checks. Logs the count
+    /// and the reason `why`, at most once per [`REFUSALS_LOGGED_EVERY`].
     fn note_refusal(&self, why: &str) {
         let mut refusals = self.refusals.lock().expect("no holder of the lock panics");
         let (logged, count) = &mut *refusals;

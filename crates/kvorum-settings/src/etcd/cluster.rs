@@ -127,7 +127,7 @@ fn peers_speak(listen: &[Url], serve: &mut ServeOptions, notes: &mut Vec<String>
         )),
         (None, Some(url)) if has_certificate => {
             notes.push(format!(
-                "{url} is not encrypted: --peer-cert-file and --peer-key-file do not apply to http:// URLs"
+                "The scheme of peer url {url} is HTTP while peer key/cert files are presented. Ignored peer key/cert files."
             ));
             serve.peer_tls = kvorum_tls::PeerOptions::default();
             Ok(())

@@ -58,7 +58,7 @@ fn described(flag: &Flag) -> Option<String> {
         Support::Ours if help.is_empty() => return None,
         Support::Ours => help.to_owned(),
         Support::Ignored(why) => format!("{help} No effect in kvorum: {why}."),
-        Support::Refused(instead) => format!("{help} Not yet supported: {instead}."),
+        Support::Refused(instead) => format!("{help} Not yet supported ({instead})."),
         Support::Renamed(name) => format!("Deprecated. Use '--{name}' instead."),
         Support::Gate(gate) => format!("Deprecated. Use '--feature-gates={gate}=...' instead."),
     })
