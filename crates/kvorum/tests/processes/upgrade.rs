@@ -78,7 +78,7 @@ async fn a_released_cluster_is_upgraded_one_member_at_a_time() {
     member.start();
     member.wait_for_status().await;
 
-    // A member that joins with it stops at the entry that raised the level, and goes on once it is upgraded.
+    // A member that joins with it is refused by its peers, and goes on once it is upgraded.
     cluster.members[2].kill().await;
     std::fs::remove_dir_all(&cluster.members[2].data_dir).unwrap();
     let endpoints = cluster.endpoints(0)[..2].join(",");
@@ -86,7 +86,9 @@ async fn a_released_cluster_is_upgraded_one_member_at_a_time() {
     let member = &mut cluster.members[2];
     let command = member.command(&["--join"]);
     let old = released(&command);
-    stops(member, old).await;
+    member.start_as(old);
+    member.wait_for_log("(n3) runs levels up to 1: upgrade it").await;
+    member.kill().await;
     member.start_as(command);
     member.wait_for_status().await;
     eventually("the successor votes", PATIENCE, async || {
