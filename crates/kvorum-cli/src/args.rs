@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::password::{UserArg, parse_user};
 use crate::units::{format_duration, parse_duration};
 
-/// Time without a response after which the command prints why it is waiting.
+/// How long a command waits for a response before it prints the reason for the delay.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// Output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -56,7 +56,7 @@ pub struct ClientArgs {
         value_parser = parse_user
     )]
     pub user: Option<UserArg>,
-    // The options in `TlsArgs` have their own help texts, so this field has no doc comment.
+    // No doc comment is needed: each option in `TlsArgs` has its own help text.
     #[allow(missing_docs)]
     #[command(flatten)]
     pub tls: TlsArgs,
@@ -88,7 +88,7 @@ pub struct TlsArgs {
 pub struct Identity {
     /// User name and password.
     pub credentials: Option<Credentials>,
-    /// The client certificate, and the CA certificates for servers.
+    /// The client certificate, and the CA certificates that verify servers.
     pub tls: TlsOptions,
 }
 
@@ -117,7 +117,7 @@ impl From<&TlsArgs> for TlsOptions {
 }
 
 impl ClientArgs {
-    /// Creates a client for a command that does not support [`Format::Raw`]. `timeout` is the default of `--timeout`.
+    /// Creates a client, with `timeout` as the default for `--timeout`. Fails if the output format is [`Format::Raw`].
     pub fn client(&self, timeout: Duration) -> Result<Client, Failure> {
         if self.raw() {
             return Err(raw_refused());
@@ -125,7 +125,7 @@ impl ClientArgs {
         self.any_client(timeout)
     }
 
-    /// Like [`ClientArgs::client`], for a command that supports every output format.
+    /// Like [`ClientArgs::client`], but also accepts [`Format::Raw`].
     pub fn any_client(&self, timeout: Duration) -> Result<Client, Failure> {
         let timeout = self.timeout.unwrap_or(timeout);
         if timeout < Duration::from_millis(1) {
@@ -164,7 +164,8 @@ impl ClientArgs {
     }
 }
 
-/// Once per outage, prints the cause and the retry time limit to standard error. Runs until the command ends.
+/// Tells the user on standard error why requests get no response, and how long they are retried. Prints one line per
+/// outage. Runs until the command ends.
 async fn tell_why_it_waits(client: Client, timeout: Duration) {
     let mut reported = None;
     loop {

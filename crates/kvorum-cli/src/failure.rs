@@ -9,7 +9,7 @@ use kvorum_client::Error;
 /// The exit code of a failed command. `lock` and `elect` can also exit with code 6 (see [`HELP`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
-    /// The request was refused or failed. Nothing changed, except for changes that the command has reported.
+    /// The request was refused or failed. If the command changed anything before the error, its output says so.
     Error = 1,
     /// Arguments, configuration or input are malformed.
     Usage = 2,
@@ -40,7 +40,7 @@ pub struct Failure {
     message: String,
     /// The remedy, printed after the message.
     advice: Option<String>,
-    /// An exit code that replaces `code`, such as that of a child process.
+    /// If set, the process exits with this code instead of `code`. Example: the exit code of a child process.
     of_command: Option<u8>,
 }
 
@@ -165,11 +165,11 @@ fn advice_on(words: &str) -> Option<&'static str> {
         ),
         (
             "received message larger than max",
-            "the limit is 512KiB above the members' --request-bytes-max, which is 1.5MiB by default",
+            "the limit is the members' --request-bytes-max (1.5MiB by default) plus 512KiB",
         ),
         (
             "too many operations in txn",
-            "the limit for each list of a transaction is the members' --max-txn-ops, 128 by default",
+            "the compare, success and failure lists are each limited by the members' --max-txn-ops, 128 by default",
         ),
         (
             "database space exceeded",
@@ -188,7 +188,7 @@ fn advice_on(words: &str) -> Option<&'static str> {
         ),
         (
             "invalid auth management",
-            "either the key range of a permission is empty, or the command would remove the user root or the role root while \
+            "a permission needs a non-empty key range; the user root and its role root cannot be removed while \
              authentication is enabled",
         ),
         ("root user does not exist", "create it: `kvorum user add root`"),
@@ -201,8 +201,8 @@ fn advice_on(words: &str) -> Option<&'static str> {
     found.map(|(_, advice)| *advice)
 }
 
-/// Rewrites a server's error message for users. Strips technical prefixes, and replaces the advice to send a token with
-/// the advice to use `--user`.
+/// Adapts a server's error message to the command line. Strips the prefixes `rpc error: …` and `kvorum:`. If the server
+/// asks for an auth token, suggests `--user` instead.
 pub fn user_message(message: &str) -> &str {
     if message.contains("authentication is on; send a token") {
         return "authentication is enabled: use --user NAME";
@@ -212,7 +212,7 @@ pub fn user_message(message: &str) -> &str {
         Some((code, words)) if code.starts_with("rpc error: ") => words,
         _ => message,
     };
-    // Keep the prefix `etcdserver:`, which users know.
+    // Strip `kvorum:` but not `etcdserver:`, which etcd users expect to see.
     message.strip_prefix("kvorum: ").unwrap_or(message)
 }
 
@@ -228,7 +228,7 @@ impl From<Error> for Failure {
         match error {
             Error::Unknown { .. } => Failure::new(Code::Unknown, message).advise(READ_BACK),
             Error::Unavailable { .. } => Failure::new(Code::Unavailable, message)
-                .advise("check --endpoints and that a majority of the members runs"),
+                .advise("check --endpoints, and make sure that a majority of the members is running"),
             Error::Config(_) => Failure::usage(message),
             Error::Rejected {
                 code: kvorum_client::Code::Unimplemented,

@@ -74,11 +74,11 @@ pub fn print(stream: Stream, text: fmt::Arguments<'_>) {
     match stream {
         Stream::Stdout => {
             if let Err(error) = io::stdout().lock().write_fmt(text) {
-                // Keep the first error, which is the cause of any later ones.
+                // Keep only the first error; later errors follow from it.
                 let _ = FAILED.set(error);
             }
         }
-        // Ignore the error: there is no other output to report it.
+        // Ignore the error: if standard error fails, there is nowhere to report that.
         Stream::Stderr => drop(io::stderr().lock().write_all(text.to_string().as_bytes())),
     }
 }
@@ -95,7 +95,7 @@ pub fn in_background(notice: Notice) -> io::Result<()> {
             true => stderr.clone(),
             false => Queue::start(Target::Stdout, notice)?,
         };
-        // If another thread has set its queues in the meantime, keep those.
+        // If another thread has set `STANDARD` in the meantime, keep that thread's queues.
         let _ = STANDARD.set([stdout, stderr]);
     }
     std::panic::set_hook(Box::new(|panic| eprintln!("{}", panic_text(panic))));

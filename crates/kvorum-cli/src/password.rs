@@ -1,5 +1,5 @@
-//! Users and passwords on the command line: `NAME:PASSWORD`, or `NAME` with the password from standard input. A
-//! terminal does not echo the password.
+//! Parses a user argument: `NAME:PASSWORD` or `NAME`. An omitted password is read from standard input, without echo on
+//! a terminal.
 
 use std::fmt;
 use std::io::{self, BufRead, IsTerminal, Write};
@@ -54,7 +54,7 @@ impl UserArg {
         Ok(self.password.get_or_init(|| password).clone())
     }
 
-    /// Reads a new password, unless one was given. A terminal prompts twice, because the input is not echoed.
+    /// Like [`UserArg::password`], but for setting a password: on a terminal, prompts twice to catch typos.
     pub fn new_password(&self) -> Result<String, Failure> {
         let is_typed = self.password.get().is_none() && io::stdin().is_terminal();
         let password = self.password()?;
@@ -98,8 +98,8 @@ fn read_password(prompt: &str) -> Result<String, Failure> {
     }
 }
 
-/// Decodes a password line and strips its line ending and any byte order mark. Some editors add the mark to files, but
-/// the user will not type it at the next login.
+/// Decodes a password line and strips its line ending and any byte order mark. A password piped from a file may start
+/// with such a mark, which the user would not type when logging in.
 fn typed(line: Vec<u8>) -> Result<String, Failure> {
     let line =
         text::decode(line).map_err(|why| Failure::usage(format!("cannot read the password: {why}")))?;

@@ -47,7 +47,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
         _ => utf8(bytes)?,
     };
     refuse_nul(text.as_bytes())?;
-    // A file has several byte order marks if several programs have each added one.
+    // Strip repeated byte order marks: each program that saved the file may have added one.
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
@@ -62,7 +62,8 @@ fn refuse_nul(text: &[u8]) -> Result<(), String> {
 }
 
 fn utf8(bytes: Vec<u8>) -> Result<String, String> {
-    // Look for NUL bytes first: UTF-16 is often invalid UTF-8, too, but the error about NUL bytes is more helpful.
+    // Check for NUL bytes before validating UTF-8. A UTF-16 file often fails both checks, and only the NUL error
+    // mentions UTF-16.
     refuse_nul(&bytes)?;
     String::from_utf8(bytes).map_err(|error| {
         let (before, rest) = error.as_bytes().split_at(error.utf8_error().valid_up_to());
@@ -83,7 +84,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     }
 }
 
-/// The line number of the byte after `before`.
+/// The 1-based line number of a position in a file, given all bytes `before` that position.
 fn line_of(before: &[u8]) -> usize {
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
@@ -124,8 +125,8 @@ pub fn suspicion(text: &str) -> String {
     invisible_character_hint(text)
 }
 
-/// Detects a `known` name that was mistyped with invisible or non-ASCII characters. Returns the intended name and the
-/// first such character in `word`.
+/// Checks whether `word` is one of the `known` names, mistyped with invisible or non-ASCII characters. Returns the
+/// intended name and the first offending character.
 pub fn mistaken<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<(&'a str, char)> {
     let foreign = word.chars().find(|c| !c.is_ascii_graphic())?;
     let name = known.into_iter().find(|name| looks_like(word, name))?;

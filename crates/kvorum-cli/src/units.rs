@@ -52,7 +52,7 @@ pub fn format_duration(duration: Duration) -> String {
     text
 }
 
-/// Formats a size so that [`parse_size`] can parse it, as a whole number of the largest possible binary unit.
+/// Formats a size in the largest binary unit that divides it evenly. [`parse_size`] accepts the result.
 pub fn format_size(bytes: u64) -> String {
     if bytes == 0 {
         return "0".to_owned();

@@ -121,7 +121,7 @@ struct RangeArgs {
     key: OsString,
     /// End of the range, excluded
     end: Option<OsString>,
-    /// All keys that start with KEY; all keys if KEY is empty
+    /// All keys that start with KEY; an empty KEY matches every key
     #[arg(long, conflicts_with_all = ["end", "from_key"])]
     prefix: bool,
     /// All keys that are greater than or equal to KEY, compared byte by byte
@@ -192,7 +192,7 @@ enum RoleAction {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Revoke a permission; the keys must be the same as in `grant-permission`
+    /// Revoke a permission; give the same key or range as when it was granted
     RevokePermission {
         /// Name of the role
         name: String,
@@ -356,7 +356,7 @@ fn new_password(user: &UserArg) -> Result<String, Failure> {
     let password = user.new_password()?;
     match password.is_empty() {
         true => Err(Failure::usage(
-            "the password is empty; only `user add --no-password` creates a user without one",
+            "the password is empty; to create a user without a password, use `user add --no-password`",
         )),
         false => Ok(password),
     }

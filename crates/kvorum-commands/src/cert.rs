@@ -25,7 +25,7 @@ const OLD_KEYS: [&str; 2] = ["BEGIN RSA PRIVATE KEY", "BEGIN EC PRIVATE KEY"];
 const AUTHORITY_DAYS: u32 = 3650;
 /// Certificates are backdated by this much, to allow for clock skew between machines.
 const DRIFT: Duration = Duration::from_secs(3600);
-/// Host names and addresses in the certificate of every member, for connections from the same machine.
+/// Every member certificate includes these hosts, so that it is valid for local connections.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Arguments of `cert`.
@@ -132,7 +132,7 @@ fn of_member(hosts: &[String]) -> Result<CertificateParams, Failure> {
     hosts.dedup();
     let mut params = CertificateParams::new(hosts)
         .map_err(|error| Failure::usage(format!("--host: {error}: write host names and IP addresses")))?;
-    // Members also connect to each other as clients.
+    // The certificate also needs `ClientAuth`, because a member is a TLS client when it connects to a peer.
     params.extended_key_usages = vec![
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
@@ -140,11 +140,12 @@ fn of_member(hosts: &[String]) -> Result<CertificateParams, Failure> {
     Ok(params)
 }
 
-/// Creates a certificate, and an authority if there is none in the directory. Returns the new files.
+/// Creates a certificate and its key. Creates a CA first if the directory has none. Returns the paths of the new files.
 fn create(files: &Files, name: &str, params: CertificateParams) -> Result<Vec<PathBuf>, Failure> {
     if name.is_empty() || name.starts_with('.') || name.contains('/') || name == "ca" {
         return Err(Failure::usage(format!(
-            "`{name}` cannot be the name of the new files; choose another name"
+            "`{name}` cannot be the name of a certificate; a name must not be empty or `ca`, start with `.`, \
+             or contain `/`"
         )));
     }
     let mut made = Vec::new();
@@ -217,7 +218,7 @@ fn valid_for(days: u32, mut params: CertificateParams, name: &str) -> Certificat
     params
 }
 
-/// Writes the key, then the certificate, so that there is never a new certificate without its key.
+/// Writes a key and its certificate. The key comes first, so that a crash cannot leave a certificate without its key.
 fn write_pair(
     dir: &Path,
     name: &str,

@@ -28,9 +28,9 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::record::{ExportLine, Record, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes};
 
-/// Exit code if others held the lock or the leadership until the timeout. The exit codes 1 to 5 are in [`Code`].
+/// Exit code when `--timeout` expires while another process holds the lock or leadership. [`Code`] has codes 1 to 5.
 const NOT_ACQUIRED: u8 = 6;
-/// Time limit to find the holder of a lock for an error message.
+/// Time limit for looking up the holder of a lock, which the timeout error names.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between attempts to revoke a lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -41,7 +41,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Args)]
 #[command(
     mut_arg("timeout", |arg| arg.help("Give up if the lock is not acquired within this time [default: no limit]")),
-    after_help = "The exit code is that of COMMAND, or 6 if others held the lock until --timeout. `kvorum --help` lists the other codes."
+    after_help = "Exits with the exit code of COMMAND, or with 6 if --timeout expires while another process holds \
+                  the lock. `kvorum --help` lists the other codes."
 )]
 pub struct LockArgs {
     /// Name of the lock
@@ -61,7 +62,8 @@ pub struct LockArgs {
 #[derive(Args)]
 #[command(
     mut_arg("timeout", |arg| arg.help("Give up if the election is not won within this time [default: no limit]")),
-    after_help = "The exit code is 6 if another process was the leader until --timeout. `kvorum --help` lists the other codes."
+    after_help = "Exits with code 6 if --timeout expires while another process is the leader. \
+                  `kvorum --help` lists the other codes."
 )]
 pub struct ElectArgs {
     /// Name of the election
@@ -92,7 +94,7 @@ impl Lease {
     async fn grant(client: &Client, ttl_s: i64) -> Result<Lease, Failure> {
         let renewed = Instant::now();
         let granted = match client.lease_grant(ttl_s, 0).await {
-            // Report that nothing changed. Even if the lease was granted, it has no keys and will expire.
+            // Treat an unknown outcome as "nothing changed": at worst, a lease without keys exists until it expires.
             Err(Error::Unknown { message }) => Err(Error::Unavailable { message }),
             result => result,
         }?;
@@ -119,7 +121,7 @@ impl Lease {
         }
     }
 
-    /// Runs `work` and renews the lease meanwhile. If the lease is lost before `work` ends, returns the error `lost`.
+    /// Renews the lease while `work` runs. If the lease is lost first, fails with `lost` as the error message.
     async fn during<T>(
         &mut self,
         lost: &str,
@@ -131,11 +133,11 @@ impl Lease {
         }
     }
 
-    /// Revokes the lease, which releases the lock or the leadership. Returns `result` if it is an error, otherwise the
-    /// result of the revocation.
+    /// Revokes the lease, which releases the lock or the leadership. `result` is the command's outcome; its error takes
+    /// precedence over a revocation error.
     async fn end(self, result: Result<(), Failure>) -> Result<(), Failure> {
-        // Others may wait for the lock, so retry for `TIMEOUT`, even if `--timeout` is shorter. If the command failed
-        // because no server responded, try only once.
+        // Other processes may be waiting for the lock, so retry the revocation for `TIMEOUT`, even if `--timeout` is
+        // shorter. Exception: if the command failed because no server responded, try only once.
         let retry_for = match &result {
             Err(failure) if failure.is_timeout() => Duration::ZERO,
             _ => TIMEOUT,
@@ -149,7 +151,7 @@ impl Lease {
                     sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => {
-                    let words = "the lease could not be revoked; it will expire";
+                    let words = "the lease could not be revoked (it will expire after its TTL)";
                     break Err(Failure::from(error).context(words));
                 }
             }
@@ -212,8 +214,8 @@ impl AcquireTimeout {
         let holder = match timeout(LOOKUP_TIMEOUT, holder(client, name)).await {
             Ok(Ok(Some(key))) if key != own => format!("key `{}` holds it", String::from_utf8_lossy(&key)),
             Ok(Ok(None) | Err(Error::Rejected { .. })) => "others held it".to_owned(),
-            // Either the lookup failed, or this process holds the lock and the confirmation is late. Neither case shows
-            // that another process holds the lock.
+            // The lookup failed, or it found this process's own key (the response to the lock request is late). In both
+            // cases, report an unavailable cluster, not a busy lock.
             Ok(Ok(Some(_)) | Err(_)) | Err(_) => {
                 let why = client.trouble().map(|trouble| trouble.message);
                 let why = why.unwrap_or("the servers did not answer in time".to_owned());
@@ -341,8 +343,8 @@ async fn run(
             status = child.wait() => return status,
             () = interruption.wait() => {}
         }
-        // Send SIGTERM to the child: unlike Ctrl-C in a terminal, a signal sent to this process does not reach the
-        // child.
+        // This process was interrupted, so stop the child. Ctrl-C reaches both processes, but a signal from `kill`
+        // reaches only this one.
         send_signal(pid, Signal::TERM);
         child.wait().await
     };
@@ -376,7 +378,7 @@ fn send_signal(pid: Option<u32>, signal: Signal) {
         .and_then(|pid| i32::try_from(pid).ok())
         .and_then(Pid::from_raw);
     if let Some(pid) = pid {
-        // Ignore the error: the process has ended.
+        // Ignore the error: the child may already have exited.
         let _ = kill_process(pid, signal);
     }
 }

@@ -1,4 +1,4 @@
-//! `history`: the versions of a key at all revisions that are not compacted.
+//! `history`: prints every version of a key that compaction has not discarded.
 
 use std::ffi::OsString;
 
@@ -61,7 +61,8 @@ pub async fn run(args: HistoryArgs) -> Result<(), Failure> {
 struct Printed(i64);
 
 impl Printed {
-    /// True if the event is newer than all printed events. A restart after a compaction may deliver an event twice.
+    /// True if the event is newer than all printed events. This filters out duplicates when a compaction forces the
+    /// watch to restart.
     fn is_next(&mut self, event: &Event) -> bool {
         let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let is_next = revision > self.0;
@@ -88,7 +89,8 @@ async fn events(
             };
             match client.range(read).await {
                 Ok(found) => found.kvs.into_iter().next(),
-                // The store was compacted further. The watch below fails too, and reports the new compaction revision.
+                // A newer compaction discarded `revision`. Continue: the watch below will fail with the new compaction
+                // revision, and the caller will restart from there.
                 Err(Error::Rejected { message, .. }) if message.contains("compacted") => None,
                 Err(error) => return Err(error.into()),
             }

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use crate::record::parse_line;
 use crate::{ClientArgs, LONG_TIMEOUT, is_dash};
 
-/// Maximum length of a line, in bytes. A record of 1.5 MiB (the default limit of a request) fits, even if every
+/// Maximum length of a line, in bytes. Large enough for a 1.5 MiB record (the default request limit) in which every
 /// byte is escaped.
 const LINE_BYTES_MAX: u64 = 16 << 20;
 /// The UTF-8 byte order mark.
@@ -93,7 +93,7 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
     import.progress.finish_and_clear();
     let records = import.records;
     if let Err(failure) = outcome {
-        // The batches in flight may have been written, too.
+        // `records` counts only confirmed writes. Batches that were still in flight may also have been written.
         let perhaps = match import.in_doubt {
             true => ", perhaps more",
             false => "",

@@ -34,7 +34,7 @@ pub enum TokenCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Delete a token; a member that joined with it stays
+    /// Delete a token; a member that has already used it stays in the cluster
     Delete {
         /// ID of the token, the number before its first dot
         id: u64,
@@ -70,7 +70,8 @@ pub async fn run(command: TokenCommand) -> Result<(), Failure> {
             out.end()?;
             let members = cluster.members().await?.members;
             eprintln!(
-                "the token is valid for {}, for one new member; this command starts the new member; add --data-dir (an empty directory) and the options that all members share:\n  {}",
+                "the token is valid for {} and can be used once; start the new member with the command below, \
+                 adding --data-dir (an empty directory) and the options that all members share:\n  {}",
                 format_duration(valid),
                 joining(&token, &members)
             );
@@ -99,8 +100,8 @@ fn joining(token: &str, members: &[v1::Member]) -> String {
     let peer = members
         .iter()
         .find_map(|member| member.peer_addresses.first().and_then(address));
-    // On another machine, the new member can use the same ports as the others. On loopback, the user must pick new
-    // ports.
+    // If the cluster listens on loopback, the new member shares its machine and the user must pick free ports.
+    // Otherwise, suggest the ports that the existing members use.
     let own = match (running.first(), peer) {
         (Some(client), Some(peer)) if !client.is_loopback() => format!(
             "--listen-client HOST:{} --listen-peer HOST:{}{}",

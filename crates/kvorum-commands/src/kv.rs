@@ -57,8 +57,8 @@ impl RangeArgs {
         self.prefix || self.from_key || self.range_end.is_some()
     }
 
-    /// Returns `key` and `range_end` for a request. `argument` is KEY; it may be empty only with `--prefix` or
-    /// `--from-key`.
+    /// Returns `key` and `range_end` for a request. `argument` is the KEY from the command line. An empty KEY requires
+    /// `--prefix` or `--from-key`.
     pub fn resolve(&self, argument: OsString) -> Result<(Bytes, Bytes), Failure> {
         const ZERO: Bytes = Bytes::from_static(&[0]);
         if self.prefix {

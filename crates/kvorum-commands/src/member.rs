@@ -38,7 +38,7 @@ enum MemberCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Create, list and delete tokens with which new members join without `member add`
+    /// Manage join tokens, which let new members join without `member add`
     Token {
         #[command(subcommand)]
         command: TokenCommand,
@@ -225,7 +225,8 @@ pub async fn run(args: MemberArgs) -> Result<(), Failure> {
 fn say_how_to_start(client: &ClientArgs, member: Option<&v1::Member>, members: &[v1::Member]) {
     if let (false, Some(member)) = (client.json(), member) {
         eprintln!(
-            "this command starts the new member; add --data-dir (an empty directory) and the options that all members share:\n  {}",
+            "start the new member with the command below, adding --data-dir (an empty directory) and the options \
+             that all members share:\n  {}",
             starting(member, members)
         );
     }
@@ -234,8 +235,8 @@ fn say_how_to_start(client: &ClientArgs, member: Option<&v1::Member>, members: &
 fn starting(member: &v1::Member, members: &[v1::Member]) -> String {
     let at = member.peer_addresses.first().map_or("HOST:PORT", String::as_str);
     let is_open = at.parse::<Address>().is_ok_and(|address| !address.is_loopback());
-    // On another machine, the new member can use the same client port as the others. On loopback, the user must pick a
-    // new port.
+    // Suggest the client port that the other members use. If the new member is on loopback, that port is taken, so
+    // leave `--listen-client` to the user.
     let clients = match at.parse::<Address>() {
         Ok(address) if is_open => {
             let port = members.iter().find_map(|other| {

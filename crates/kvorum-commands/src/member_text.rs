@@ -15,7 +15,7 @@ pub fn is_secure(members: &[v1::Member]) -> bool {
 }
 
 /// The certificate flags for starting a new member, with a leading space; empty if the cluster does not use TLS.
-/// Clients of a TLS cluster would reject a member without a certificate.
+/// Without these flags, the member would serve plaintext and TLS clients could not connect to it.
 pub fn tls_flags(name: &str, members: &[v1::Member]) -> String {
     match is_secure(members) {
         true => format!(

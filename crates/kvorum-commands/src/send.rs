@@ -17,7 +17,7 @@ use crate::{ClientArgs, LONG_TIMEOUT};
 
 /// Time limit for the status requests that find the leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of progress lines if standard error is not a terminal.
+/// Number of progress lines per run. They replace the progress bar if standard error is not a terminal.
 const LINES: u64 = 10;
 
 /// Arguments of `send`.

@@ -69,8 +69,8 @@ pub struct RestoreArgs {
     /// Token of the new cluster; see --cluster-token of `serve`
     #[arg(long, default_value = "kvorum")]
     cluster_token: String,
-    /// Log entries to skip because they cannot be applied. Copy the value from the output of the member that stopped at
-    /// the entry
+    /// Log entries to skip because they cannot be applied. A member that stops at such an entry prints the value to
+    /// give here
     #[arg(
         long,
         env = "KVORUM_SKIP_ENTRY",
@@ -148,7 +148,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
         let rescued = runtime::restore_member(&options, &args.file).map_err(failed)?;
         if rescued.in_doubt > 0 {
             eprintln!(
-                "the last {} log entries may not have been committed; their writes are included",
+                "the last {} log entries may not have been committed; their writes are included in the restored data",
                 rescued.in_doubt
             );
         }

@@ -114,7 +114,7 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
         .iter()
         .filter_map(|answer| Some((answer.endpoint.as_str(), answer.status.as_ref().ok()?)))
         .collect();
-    // If any member has a leader, the cluster works, and the other members will recover.
+    // If any member has a leader and reaches a majority, the cluster can make progress, so there is nothing to report.
     if answered
         .iter()
         .any(|(_, status)| status.majority_contact && status.leader_id != 0)
@@ -125,7 +125,7 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
     Some(match status.majority_contact {
         false => format!(
             "{} ({endpoint}) is cut off from the majority of the members: start those that are down, or give \
-             --endpoints that are not cut off",
+             --endpoints of members that can reach the majority",
             status.name
         ),
         true => format!(
@@ -135,8 +135,8 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
     })
 }
 
-/// Adds the status of the members that are missing from `answers`. Takes their addresses from the most up-to-date
-/// status.
+/// Queries the members that are missing from `answers` and appends their status. The member list comes from the
+/// response with the highest applied index.
 async fn discover(answers: &mut Vec<Answer>, identity: &Identity, timeout: Duration) -> Result<(), Failure> {
     let answered: Vec<&v1::StatusResponse> = answers.iter().filter_map(|a| a.status.as_ref().ok()).collect();
     let Some(best) = answered.iter().max_by_key(|status| status.applied_index) else {
@@ -174,7 +174,7 @@ pub fn notes(status: &v1::StatusResponse) -> Vec<String> {
     } else if status.leader_id == 0 {
         notes.push("no leader known".to_owned());
     }
-    // Skip the server's own "cut off" error, which would repeat the note above.
+    // Skip the server's "cut off" error if `notes` already has the "CUT OFF" note.
     let is_shown = |error: &&String| status.majority_contact || !error.starts_with("cut off");
     notes.extend(status.errors.iter().filter(is_shown).cloned());
     notes
@@ -248,7 +248,7 @@ pub fn table(answers: &[Answer]) -> String {
     aligned(&rows) + &remarks
 }
 
-/// Formats a size, rounded down to whole GiB, MiB or KiB. Uses the largest unit that leaves at least two digits.
+/// Formats a size, rounded down to whole GiB, MiB or KiB. Uses the largest unit in which the number is at least 10.
 fn rounded_size(bytes: u64) -> String {
     let unit = [1u64 << 30, 1 << 20, 1 << 10]
         .into_iter()

@@ -61,9 +61,9 @@ fn parts(key: &[u8]) -> Vec<&[u8]> {
 /// Prints the tree, one key after the other.
 struct Tree {
     json: bool,
-    /// The directories of the last printed key.
+    /// The parent directories of the last printed key: `a/` and `b/` for `a/b/c`.
     directories: Vec<Vec<u8>>,
-    /// True if an entry of the current directory is already printed.
+    /// True if the next entry follows a sibling, and therefore needs a comma before it in JSON.
     follows: bool,
 }
 
@@ -116,7 +116,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Prints a name. In JSON mode, opens an object that the caller must close.
+    /// Prints the name of a key or directory. In JSON mode, opens an object that the caller must close.
     fn entry(&mut self, out: &mut impl Write, name: &[u8]) -> Result<(), Failure> {
         let depth = self.directories.len();
         if !self.json {

@@ -45,7 +45,7 @@ pub struct TxnArgs {
     pub client: ClientArgs,
 }
 
-/// Runs the transaction on standard input.
+/// Reads a transaction from standard input and runs it.
 pub async fn run(args: TxnArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     if std::io::stdin().is_terminal() {
@@ -63,7 +63,7 @@ pub async fn run(args: TxnArgs) -> Result<(), Failure> {
         ))
     })?;
     if bytes.len() as u64 > TEXT_BYTES_MAX {
-        return Err(Failure::usage("the transaction on standard input is too long"));
+        return Err(Failure::usage("the transaction on standard input exceeds 16MiB"));
     }
     let text = decoded(bytes).map_err(Failure::usage)?;
     let answer = client.txn(parse(&text).map_err(Failure::usage)?).await?;
@@ -147,8 +147,8 @@ fn parse(text: &str) -> Result<etcd::TxnRequest, String> {
     Ok(request)
 }
 
-/// Tracks the writes of one section to detect a key that is put twice, or both put and deleted. The server also rejects
-/// such a transaction, but does not name the key.
+/// Detects conflicting writes in the success or failure list: a key that is put twice, or both put and deleted. The
+/// server rejects these too, but its error does not name the key.
 #[derive(Default)]
 struct Written {
     /// The line number and key of each put.
@@ -194,7 +194,8 @@ impl Written {
     }
 }
 
-/// True if the range contains `key`. As in etcd, an empty `end` selects only `start`, and `\0` means no upper bound.
+/// True if `key` is in `[start, end)`. As in etcd, an empty `end` matches only `start`, and an `end` of `\0` means no
+/// upper bound.
 fn contains(start: &Bytes, end: &Bytes, key: &Bytes) -> bool {
     match end.as_ref() {
         b"" => key == start,

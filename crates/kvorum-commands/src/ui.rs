@@ -41,7 +41,7 @@ pub async fn run(args: UiArgs) -> Result<(), Failure> {
     let listen: Address = address("--listen", &args.listen)?;
     if !args.allow_plaintext && !listen.is_loopback() {
         return Err(Failure::usage(format!(
-            "--listen {listen} is reachable from other machines without encryption, and they can write to the cluster; \
+            "--listen {listen} would let other machines write to the cluster without encryption; \
              listen on 127.0.0.1, or add --allow-plaintext if the network is trusted"
         )));
     }

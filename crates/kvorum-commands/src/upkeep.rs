@@ -84,7 +84,7 @@ pub struct DefragArgs {
     pub client: ClientArgs,
 }
 
-/// Frees disk space of all members, one after the other.
+/// Defragments all members, one at a time.
 pub async fn defrag(args: DefragArgs) -> Result<(), Failure> {
     let members = args.client.client(LONG_TIMEOUT)?.members().await?.members;
     let (mut out, mut failed) = (Output::start(), false);

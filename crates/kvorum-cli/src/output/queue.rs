@@ -48,7 +48,8 @@ pub enum Target {
 impl AsFd for Target {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self {
-            // Do not use the standard library's streams: a blocked write would hold their locks.
+            // Use the file descriptors directly. With `io::stdout()` or `io::stderr()`, a blocked write would hold the
+            // stream's lock.
             Target::Stdout => rustix::stdio::stdout(),
             Target::Stderr => rustix::stdio::stderr(),
             Target::File(file) => file.as_fd(),
@@ -65,7 +66,7 @@ struct Shared {
     waiting: Mutex<Waiting>,
     /// Signals that the queue has an item.
     work: Condvar,
-    /// Signals that the queue is empty: each line is written or lost.
+    /// Signals that the queue is empty and the writer thread is idle.
     done: Condvar,
 }
 
@@ -74,7 +75,8 @@ struct Waiting {
     items: VecDeque<Item>,
     /// Memory used by the lines in `items`, in bytes.
     bytes: usize,
-    /// Number of lines lost since the last item was queued. While it is not 0, only urgent lines are queued.
+    /// Number of lines dropped since the queue overflowed. Until the gap is recorded as an `Item::Lost`, the queue
+    /// accepts only urgent lines.
     refused: u64,
     /// True while the writer processes an item.
     is_writing: bool,
@@ -230,7 +232,7 @@ impl Writer {
         }
     }
 
-    /// Writes the notice of lost lines, if there are any. Returns false if that fails.
+    /// If lines were lost, writes a notice with their count. Returns false if the write fails.
     fn report(&mut self) -> bool {
         if self.lost > 0 {
             let notice = (self.notice)(self.lost, &self.reason);
@@ -260,7 +262,7 @@ impl Writer {
                     rest = &rest[written..];
                     self.is_torn = !rest.is_empty();
                 }
-                // Another process that shares the output has set it to non-blocking mode.
+                // The output is full, and another process has made it non-blocking. Wait until it is writable.
                 Err(Errno::AGAIN) => {
                     let mut ready = [PollFd::new(&self.target, PollFlags::OUT)];
                     retry_on_intr(|| poll(&mut ready, None))?;

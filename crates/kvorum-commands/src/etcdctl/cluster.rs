@@ -87,7 +87,8 @@ async fn health(global: &Global, endpoints: Vec<String>) -> Result<(), Failed> {
     for endpoint in endpoints {
         let client = global.client_of(vec![endpoint.clone()])?;
         let start = Instant::now();
-        // `PermissionDenied` also means healthy: the server checks permissions only after the linearizable read.
+        // Probe with a linearizable read. `PermissionDenied` counts as healthy, because the server checks permissions
+        // only after it has obtained a read index.
         let served = match client.get("health").await {
             Ok(_) => Ok(()),
             Err(Error::Rejected {
@@ -127,7 +128,7 @@ async fn health(global: &Global, endpoints: Vec<String>) -> Result<(), Failed> {
     }
 }
 
-/// Frees disk space of the servers.
+/// Defragments the endpoints one by one.
 pub async fn defrag(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     let mut failed = false;
     let mut out = global.printer();

@@ -271,7 +271,7 @@ pub fn definition() -> Command {
                 .subcommand(
                     command("member add", "NAME", "Add a member; start it afterwards")
                         .arg(peer_urls())
-                        .arg(switch("learner", "Add it as a learner")),
+                        .arg(switch("learner", "Add the member as a learner")),
                 )
                 .subcommand(command("member remove", "MEMBER_ID", "Remove a member"))
                 .subcommand(

@@ -94,7 +94,8 @@ pub async fn get(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
             return Err(Failed::feature(format!("bad sort target {target}")));
         }
     };
-    // Ascending key order is the server's default and needs no sort. Other targets default to ascending, as in etcd.
+    // The server returns keys in ascending order anyway, so do not request that sort. For any other `--sort-by`, the
+    // default order is ascending, as in etcd.
     let order = match (target, order) {
         (SortTarget::Key, SortOrder::Ascend) => SortOrder::None,
         (SortTarget::Key, order) => order,

@@ -181,8 +181,8 @@ pub async fn run(args: EtcdctlArgs) -> Result<(), Failure> {
 
 async fn carry_out(matches: &ArgMatches) -> Result<(), Failed> {
     let (name, command) = matches.subcommand().expect("a command is required");
-    // Global flags may come before or after a subcommand. clap adds all of them to the matches of the innermost
-    // subcommand.
+    // Read the global flags from the innermost subcommand. clap copies them there, wherever they appear on the command
+    // line.
     let innermost = command.subcommand().map_or(command, |(_, matches)| matches);
     if !command::is_known(name) {
         return Err(command::not_here(name));

@@ -559,7 +559,7 @@ impl Printer {
 fn status_row((endpoint, status): &(String, etcd::StatusResponse)) -> Vec<String> {
     let id = status.header.unwrap_or_default().member_id;
     let downgrade = status.downgrade_info.clone().unwrap_or_default();
-    // The size of an empty store is 0, so the division can fail.
+    // An empty store has size 0. Show it as 100% in use instead of dividing by zero.
     let in_use = (status.db_size_in_use * 100)
         .checked_div(status.db_size)
         .unwrap_or(100);
