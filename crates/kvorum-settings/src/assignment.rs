@@ -1,5 +1,6 @@
-//! Unparsed setting values, each with its source. [`crate::start`] produces such values from the flags and variables of
-//! replaced systems, and [`crate::config`] merges the values from all sources.
+//! Unparsed setting values, each with its source. [`crate::config`] merges the values from all sources.
+//!
+//! [`crate::start`] produces these values from the flags and variables of the systems that kvorum replaces.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,8 +10,8 @@ use std::path::PathBuf;
 pub enum Origin {
     /// kvorum's default.
     Default,
-    /// The default of a replaced system, or a default derived from the host name. The text names the source in
-    /// messages.
+    /// A default taken from a replaced system, or derived from the host name. Messages show the string as the source,
+    /// as in "default from raft-kv".
     Family(&'static str),
     /// The default for a machine with this much memory, in bytes.
     Memory(u64),
@@ -69,7 +70,7 @@ pub struct Assignment {
     pub origin: Origin,
 }
 
-/// The settings that are given as flags: name and value, in the order of the table of settings.
+/// The settings given as command-line flags, as `(name, value)`. They are in the same order as in the settings table.
 #[derive(Clone, Debug, Default)]
 pub struct Flags(pub(crate) Vec<(&'static str, String)>);
 

@@ -53,7 +53,7 @@ pub struct Sources<'a> {
     pub flags: &'a Flags,
     /// The flags of raft-kv-store.
     pub store_flags: &'a StoreFlags,
-    /// The name of the replaced program, if kvorum was started under that name.
+    /// The program name, if kvorum was started as `raft-kv` or `raft-kv-store`.
     pub started_as: Option<&'a str>,
 }
 
@@ -75,7 +75,8 @@ pub struct Config {
 #[derive(Clone, Debug, Default)]
 pub struct GivenNames {
     origins: BTreeMap<&'static str, Origin>,
-    /// The flag that supplied each address, as `(setting, address, flag)`, for settings that combine several flags.
+    /// The flag that supplied each address, as `(setting, address, flag)`. One setting, such as `listen-client`, can
+    /// hold addresses from several flags.
     called: Vec<(&'static str, String, &'static str)>,
 }
 
@@ -123,8 +124,10 @@ impl GivenNames {
     }
 }
 
-/// Replaces whole-word occurrences of `key` and `--key` with `word`. A key without a hyphen, such as `name`, may be
-/// ordinary English. Such a key is replaced only at the start of `text`, where messages name the setting.
+/// Replaces whole-word occurrences of the setting name `key` (or `--key`) with `word`.
+///
+/// A key without a hyphen, such as `name`, may also occur as an ordinary English word. Such a key is replaced only at
+/// the start of `text`, because error messages begin with the setting name.
 fn replaced(text: &str, key: &str, word: &str) -> String {
     let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/' | '`');
     let (mut out, mut rest) = (String::new(), text);

@@ -34,10 +34,10 @@ pub struct Translation {
     /// Settings from the flags of the replaced system. Only kvorum's own flags override them.
     pub flags: Vec<Assignment>,
     /// Names of kvorum flags that mean something else in the replaced system, such as `--data-dir` in raft-kv-store.
-    /// Their original values are ignored in favor of the translated values in `flags`.
+    /// For these flags, kvorum uses the translated value in `flags`, not the value on the command line.
     pub consumed: Vec<&'static str>,
-    /// The flag that supplied each address, as `(setting, address, flag)`. Error messages need this for settings that
-    /// combine several flags, such as `listen-client`.
+    /// The flag that supplied each address, as `(setting, address, flag)`, for error messages. One setting, such as
+    /// `listen-client`, can hold addresses from several flags.
     pub called: Vec<(&'static str, String, &'static str)>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
@@ -75,8 +75,10 @@ impl Translation {
     }
 }
 
-/// Translates the flags and variables of a replaced system. If none is set, but kvorum was started under the name of a
-/// replaced program (`started_as`), the defaults of raft-kv-store apply.
+/// Translates the flags and variables of a replaced system.
+///
+/// `started_as` is the program name, if it is one of [`REPLACED`]. Under such a name, kvorum uses the defaults of
+/// raft-kv-store unless a variable selects another system.
 ///
 /// # Errors
 /// Flags or variables of two replaced systems are set, or a value is malformed. The exit code is 2.
@@ -112,7 +114,8 @@ pub fn translate(
         None if started_as.is_none() => Ok(Translation::default()),
         _ => {
             let mut translation = raft_kv_store::translate(flags, native, &Host::of_this_machine())?;
-            // No known raft-kv variable is set, so any `RAFT_*` or `BADGER_*` variable is probably misspelled.
+            // `RAFT_` and `BADGER_` are raft-kv's prefixes. A valid raft-kv variable would have matched above, so any
+            // variable with these prefixes is probably misspelled.
             translation
                 .warnings
                 .extend(variables.unknown(&["RAFT_", "BADGER_"], &raft_kv::VARIABLES));

@@ -55,7 +55,7 @@ pub(super) fn read(variables: &Variables) -> Result<Environment, Failure> {
     Ok(environment)
 }
 
-/// True if this is one of the variables that Kubernetes sets for a service whose name begins with `kvorum`.
+/// True if Kubernetes injected the variable for a Service named `kvorum*`, such as `KVORUM_SERVICE_HOST`.
 fn is_injected(name: &str, value: &str) -> bool {
     let rest = &name[PREFIX.len()..];
     match rest {

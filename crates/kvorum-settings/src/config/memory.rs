@@ -1,8 +1,10 @@
 //! Default sizes of caches and buffers, derived from the memory budget.
 //!
-//! The budget is `--memory-budget`, or half of the memory available to this process. The full defaults apply from a
-//! budget of 2 GiB. A smaller budget scales each default down, but not below a minimum. A budget of at least 128 MiB
-//! covers all caches, buffers and the key index, even with the maximum of five memtables.
+//! The budget is `--memory-budget`, or half of the memory available to this process. The default sizes are chosen for a
+//! budget of 2 GiB. With a smaller budget, each size shrinks in proportion, down to its own minimum.
+//!
+//! The caches, buffers and key index fit into any budget of 128 MiB or more, even if the store holds its maximum of
+//! five memtables.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -53,8 +55,8 @@ fn cgroup_limit(own: &str, root: &Path) -> Option<u64> {
             }
             _ => return Vec::new(),
         };
-        // In a container, `path` may exist only on the host. The container's limit is then in `base`, the last
-        // directory searched.
+        // `path` may be the host's cgroup path, which does not exist inside a container. The container's limit is then
+        // in `base`, so search all ancestors up to `base`.
         let own: PathBuf = base.join(path.trim_start_matches('/'));
         let parents = own.ancestors().take_while(|dir| dir.starts_with(&base));
         parents.map(|dir| dir.join(file)).collect()
@@ -64,16 +66,17 @@ fn cgroup_limit(own: &str, root: &Path) -> Option<u64> {
         .min()
 }
 
-/// The value of `memory-budget` in the last layer that sets it; `None` if unset or invalid. An invalid value is
-/// reported later, when the layers are applied.
+/// The effective value of `memory-budget`. `layers` has the values of each configuration source, and later sources win.
+///
+/// Returns `None` if the value is unset or invalid. An invalid value is reported later, when all settings are parsed.
 pub(super) fn budget(layers: &[Vec<Assignment>]) -> Option<u64> {
     let mut values = layers.iter().flatten().rev();
     let chosen = values.find(|assignment| assignment.key == "memory-budget")?;
     parse_size(&chosen.value).ok()
 }
 
-/// Scales the default sizes to `budget`, or else to half of the `available` memory. Returns only the settings whose
-/// default changes.
+/// Scales the default sizes to `budget`. If `budget` is `None`, half of the `available` memory is used. Returns only
+/// the settings whose default changes.
 pub(super) fn defaults(budget: Option<u64>, available: Option<u64>) -> Vec<Assignment> {
     let (budget, origin, may_grow) = match (budget, available) {
         (Some(budget), _) => (budget, Origin::Budget(budget), true),

@@ -36,7 +36,8 @@ fn check_schemes(name: &str, urls: &[Url]) -> Result<(), String> {
     }
 }
 
-/// Converts the peer URLs of the flag `name` to addresses, using the function `of`. Unix domain sockets are an error.
+/// Converts each peer URL to an address by calling `of`. A Unix domain socket is an error. `name` is the flag to
+/// mention in error messages.
 fn peer_addresses(
     name: &str,
     urls: &[Url],
@@ -122,8 +123,8 @@ fn peers_speak(listen: &[Url], serve: &mut ServeOptions, notes: &mut Vec<String>
             "cannot listen on TLS for {url}: KeyFile and CertFile are not presented (--peer-cert-file, --peer-key-file)"
         )),
         (Some(secure), Some(plain)) => Err(format!(
-            "--listen-peer-urls: {secure} and {plain}: use either TLS or plaintext for all; to accept both on https:// URLs \
-             while the cluster migrates to TLS, set KVORUM_ALLOW_PLAINTEXT=true"
+            "--listen-peer-urls: {secure} and {plain}: use either TLS or plaintext for all URLs; during a migration to \
+             TLS, set KVORUM_ALLOW_PLAINTEXT=true so that https:// URLs also accept plaintext"
         )),
         (None, Some(url)) if has_certificate => {
             notes.push(format!(
@@ -136,8 +137,8 @@ fn peers_speak(listen: &[Url], serve: &mut ServeOptions, notes: &mut Vec<String>
     }
 }
 
-/// The URLs to advertise, from the flag `name`. If the flag has its default value and this member listens on `0.0.0.0`,
-/// the address from [`default_host`] replaces `localhost`.
+/// The URLs to advertise, from the flag `name`. The flag's default has the host `localhost`. If this member listens on
+/// `0.0.0.0`, the default has the IP address from [`default_host`] instead.
 fn advertised(values: &Values, name: &str, listen: &Url) -> Result<Vec<Url>, String> {
     let is_explicit = matches!(
         values.place("listen-client-urls"),

@@ -22,7 +22,7 @@ pub enum Invocation {
 pub enum UsageError {
     /// The flags cannot be parsed: exit code 2, and the usage is printed.
     Syntax(String),
-    /// Another error, such as an invalid environment variable or an argument that is not a flag: exit code 1.
+    /// An error other than flag syntax, such as an invalid environment variable or a positional argument: exit code 1.
     Meaning(String),
 }
 

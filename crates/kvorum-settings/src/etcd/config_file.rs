@@ -95,8 +95,10 @@ fn parse(text: &str) -> Result<Values, String> {
     Ok(values)
 }
 
-/// Warns about an unknown key, as etcd does. Fails instead if the key differs from a known key only by an invisible or
-/// non-ASCII character, because such a typo is hard to spot.
+/// Warns about an unknown key, as etcd does.
+///
+/// # Errors
+/// The key looks like a known key, but has an invisible or non-ASCII character. Such a typo is hard to spot.
 fn ignore(
     values: &mut Values,
     section: &str,

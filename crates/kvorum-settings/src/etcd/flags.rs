@@ -1,8 +1,8 @@
 //! All flags of etcd 3.6, and how kvorum handles each.
 //!
 //! The table [`FLAGS`] defines the flags, the variables, the keys of the configuration file, and the help. Most flags
-//! that kvorum does not support are accepted with a warning. The flags for discovery are refused: without discovery,
-//! the member would start a cluster of its own.
+//! that kvorum does not support are accepted with a warning. The flags that enable discovery are refused: if they were
+//! ignored, the member would not find its peers and would start a separate cluster.
 
 use Group::{Auth, Clustering, Experimental, Kvorum, Logging, Member, Profiling, Security, Tracing, Unsafe};
 use Kind::{Bool, Duration, Int, Text, Texts, Uint, Urls};
@@ -45,7 +45,7 @@ pub enum Kind {
     /// Parsed as by Go's `strconv.ParseBool`. On the command line, a flag without a value is true.
     Bool,
     Text,
-    /// Comma-separated.
+    /// Comma-separated strings.
     Texts,
     /// Comma-separated URLs. If the flag is repeated, the last list replaces earlier ones.
     Urls,
@@ -190,7 +190,7 @@ pub static FLAGS: &[Flag] = &[
     flag("discovery-srv-name", Clustering, Text, "", Ignored(WITH_DISCOVERY), "Suffix of the name of the DNS SRV records."),
     flag("strict-reconfig-check", Clustering, Bool, "true", Effect, "Reject reconfiguration requests that would cause quorum loss."),
     flag("pre-vote", Clustering, Bool, "true", Effect, "Use Raft's pre-vote, so that a member does not disrupt the cluster when it returns from a partition."),
-    flag("auto-compaction-retention", Clustering, Text, "0", Effect, "How much history automatic compaction keeps. 0 disables it."),
+    flag("auto-compaction-retention", Clustering, Text, "0", Effect, "How much history automatic compaction keeps. 0 disables automatic compaction."),
     flag("auto-compaction-mode", Clustering, Text, "periodic", Effect, "Unit of --auto-compaction-retention: a duration (periodic) or a number of revisions (revision)."),
     flag("v2-deprecation", Clustering, Text, "write-only", Ignored("kvorum has no v2 store"), "Phase of v2store deprecation."),
     flag("enable-v2", Clustering, Bool, "false", Ignored("kvorum has no v2 API"), "Accept etcd V2 client requests (etcd 3.5)."),
@@ -224,7 +224,7 @@ pub static FLAGS: &[Flag] = &[
     flag("experimental-peer-skip-client-san-verification", Security, Bool, "false", Renamed("peer-skip-client-san-verification"), ""),
     flag("cipher-suites", Security, Texts, "", Effect, "Comma-separated TLS cipher suites to allow, for clients and peers."),
     flag("cors", Security, Texts, "*", Effect, "Comma-separated origins that may send cross-origin requests (empty or * allows all)."),
-    flag("host-whitelist", Security, Texts, "*", Effect, "Host names that HTTP requests without TLS may use (empty or * allows all)."),
+    flag("host-whitelist", Security, Texts, "*", Effect, "Allowed values of the Host header in plaintext HTTP requests (empty or * allows all)."),
     flag("tls-min-version", Security, Text, "TLS1.2", Effect, "Minimum TLS version supported by etcd."),
     flag("tls-max-version", Security, Text, "", Effect, "Maximum TLS version supported by etcd."),
     flag("auth-token", Auth, Text, "simple", Effect, "Specify a v3 authentication token type and its options ('simple' or 'jwt,pub-key=...,priv-key=...,sign-method=...,ttl=...')."),
@@ -237,7 +237,7 @@ pub static FLAGS: &[Flag] = &[
     flag("log-outputs", Logging, Texts, "default", Effect, "Comma-separated log outputs: 'stdout', 'stderr' (the default), or file paths."),
     flag("log-level", Logging, Text, "info", Effect, "Configures log level. Only supports debug, info, warn, error, panic, or fatal."),
     flag("log-format", Logging, Text, "json", Effect, "Configures log format. Only supports json, console."),
-    flag("log-package-levels", Logging, Text, "", Ignored("--log-level applies to the whole program"), "Log levels of single packages (etcd 3.4)."),
+    flag("log-package-levels", Logging, Text, "", Ignored("--log-level applies to the whole program"), "Per-package log levels (etcd 3.4)."),
     flag("debug", Logging, Bool, "false", Ignored("write --log-level=debug"), "Enable debug-level logging (etcd 3.4)."),
     flag("enable-log-rotation", Logging, Bool, "false", Ignored("rotate the file with logrotate and its option copytruncate"), "Rotate the log file. --log-outputs must name exactly one file."),
     flag("log-rotation-config-json", Logging, Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", Ignored("used only with --enable-log-rotation"), "Settings of the log rotation, as JSON."),
@@ -253,13 +253,13 @@ pub static FLAGS: &[Flag] = &[
     flag("experimental-distributed-tracing-service-name", Tracing, Text, "etcd", Renamed("distributed-tracing-service-name"), ""),
     flag("experimental-distributed-tracing-instance-id", Tracing, Text, "", Renamed("distributed-tracing-instance-id"), ""),
     flag("experimental-distributed-tracing-sampling-rate", Tracing, Int, "0", Renamed("distributed-tracing-sampling-rate"), ""),
-    flag("corrupt-check-time", Experimental, Duration, "0s", Effect, "Time between corruption checks; ignored, because members always compare digests."),
+    flag("corrupt-check-time", Experimental, Duration, "0s", Effect, "Time between corruption checks. Ignored: members always compare hashes of their applied entries."),
     flag("experimental-corrupt-check-time", Experimental, Duration, "0s", Renamed("corrupt-check-time"), ""),
-    flag("compact-hash-check-time", Experimental, Duration, "1m0s", Effect, "Interval at which the leader checks the compaction hashes of followers; ignored, because members always compare digests."),
+    flag("compact-hash-check-time", Experimental, Duration, "1m0s", Effect, "Time between the leader's checks of followers' compaction hashes. Ignored: members always compare hashes of their applied entries."),
     flag("experimental-compact-hash-check-time", Experimental, Duration, "1m0s", Renamed("compact-hash-check-time"), ""),
-    flag("compaction-batch-limit", Experimental, Int, "1000", Effect, "Maximum number of revisions deleted in each --compaction-sleep-interval after a compaction."),
+    flag("compaction-batch-limit", Experimental, Int, "1000", Effect, "Maximum number of revisions that compaction deletes per --compaction-sleep-interval."),
     flag("experimental-compaction-batch-limit", Experimental, Int, "1000", Renamed("compaction-batch-limit"), ""),
-    flag("compaction-sleep-interval", Experimental, Duration, "10ms", Effect, "The interval in which --compaction-batch-limit revisions may be deleted after a compaction."),
+    flag("compaction-sleep-interval", Experimental, Duration, "10ms", Effect, "Interval for pacing compaction: at most --compaction-batch-limit revisions are deleted per interval."),
     flag("experimental-compaction-sleep-interval", Experimental, Duration, "10ms", Renamed("compaction-sleep-interval"), ""),
     flag("watch-progress-notify-interval", Experimental, Duration, "10m0s", Effect, "Time between progress notifications of a watch."),
     flag("experimental-watch-progress-notify-interval", Experimental, Duration, "10m0s", Renamed("watch-progress-notify-interval"), ""),
@@ -296,7 +296,8 @@ pub const GATES: [(&str, bool, Support); 9] = [
         false,
         Ignored("a member continues to serve during defragmentation"),
     ),
-    // The next two checks are always enabled: members compare a digest of all applied entries.
+    // kvorum always checks for corruption, regardless of the next two gates: members compare a hash of all applied
+    // entries.
     ("InitialCorruptCheck", false, Effect),
     ("CompactHashCheck", false, Effect),
     (
@@ -304,7 +305,7 @@ pub const GATES: [(&str, bool, Support); 9] = [
         true,
         Ignored("transactions never block reads"),
     ),
-    // The next two are always enabled: kvorum replicates the remaining TTL of leases.
+    // kvorum always replicates the remaining TTL of leases, regardless of the next two gates.
     ("LeaseCheckpoint", false, Effect),
     ("LeaseCheckpointPersist", false, Effect),
     (

@@ -109,7 +109,8 @@ fn with_file_or_environment(mut values: Values) -> Result<Values, Failure> {
         "loaded server configuration, other configuration command line flags and environment variables will be \
          ignored if provided: {path}"
     ));
-    // The file replaces all flags except this one, which only makes the process exit together with its parent.
+    // Keep `--until-stdin-closes`, although the file replaces all other flags. This flag is not a member setting: it
+    // only makes the process exit with its parent.
     if let Some(value) = values.take("until-stdin-closes") {
         read.put("until-stdin-closes", value);
     }

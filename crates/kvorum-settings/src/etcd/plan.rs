@@ -19,7 +19,7 @@ use crate::config::{LogFormat, LogOutput, Settings, auth_token};
 const QUOTA_BYTES: u64 = 2 << 30;
 /// Recommended maximum of the quota, in bytes. As in etcd, a larger quota causes only a warning.
 const QUOTA_BYTES_ADVISED: u64 = 8 << 30;
-/// Recommended maximum of the request limit, in bytes. As in etcd, a larger limit causes only a warning.
+/// Recommended maximum of `--max-request-bytes`. As in etcd, a larger value causes only a warning.
 const REQUEST_BYTES_ADVISED: u64 = 10 << 20;
 /// The largest request that fits into one log entry, in bytes.
 const REQUEST_BYTES_MAX: u64 = 16 << 20;
@@ -124,8 +124,8 @@ fn rename(values: &mut Values, warnings: &mut Vec<String>) -> Result<(), String>
     Ok(())
 }
 
-/// Refuses unsupported flags, and warns of flags without effect. A flag that is empty or has its default value is
-/// accepted.
+/// Refuses unsupported flags, and warns about flags that have no effect. Flags with an empty or default value are not
+/// checked.
 fn refuse(values: &Values, warnings: &mut Vec<String>) -> Result<(), String> {
     for (flag, text) in values.all() {
         if is_same(flag.kind, text, flag.default) || text.is_empty() {
@@ -296,7 +296,7 @@ fn compaction(values: &Values, serve: &mut ServeOptions) -> Result<(), String> {
         "revision" => match number {
             Some(0) => Compaction::Off,
             Some(revisions) => Compaction::Revisions(revisions.into()),
-            // As in etcd, a duration in this mode is converted to nanoseconds, and that many revisions are kept.
+            // As in etcd, revision mode reads a duration as its number of nanoseconds: `1ms` keeps 1,000,000 revisions.
             None => Compaction::Revisions(nanoseconds()?),
         },
         "periodic" => {

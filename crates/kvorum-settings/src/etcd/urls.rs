@@ -128,7 +128,7 @@ pub fn parse_list(text: &str) -> Result<Vec<Url>, String> {
     Ok(urls)
 }
 
-/// Parses `name=url,...` as etcd does. In `text`, a member with several URLs occurs once for each URL.
+/// Parses `name=url,...` as etcd does. A member with several URLs repeats its name: `a=url1,a=url2`.
 ///
 /// # Errors
 /// The first invalid URL.

@@ -101,7 +101,7 @@ impl Values {
         signed(self.text(name)).expect("checked when it was given")
     }
 
-    /// The effective value of a duration flag. A negative duration is 0, because etcd treats both alike.
+    /// The effective value of a duration flag. As in etcd, a negative duration is treated as 0.
     pub fn duration(&self, name: &str) -> Duration {
         let nanoseconds = nanoseconds(self.text(name)).expect("checked when it was given");
         Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0))

@@ -23,9 +23,10 @@ const PLAIN: [(&str, &str, &str); 6] = [
     ("SERVICE_RAFT_TIMEOUT", "join-timeout", "20s"),
 ];
 
-/// How long the first member waits before it starts a new cluster. It may have lost its data while its old cluster
-/// still runs. The variables do not list the other members, so it can only wait for one to connect. Members retry
-/// connections at least every three seconds.
+/// How long the first member waits before it starts a new cluster.
+///
+/// A member that lost its data must rejoin its old cluster instead of starting a new one. dist-kv-store's variables do
+/// not list the peers, so the member has to wait for a peer to connect. Peers retry at least every three seconds.
 const LISTEN_BEFORE_FOUNDING: &str = "3s";
 
 /// Translates the variables into settings.
@@ -87,7 +88,7 @@ fn in_cluster(translation: &mut Translation, variables: &Variables) -> Result<()
     let reached = address(peer)?;
     if reached.is_unspecified() {
         return Err(peer.malformed(format!(
-            "the other members cannot reach {reached}; write the address that they use"
+            "the other members cannot reach {reached}; write an address that they can connect to"
         )));
     }
     if let Some(clients) = variables.get("SERVER_ADDRESS")

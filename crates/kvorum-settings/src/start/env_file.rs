@@ -10,18 +10,20 @@ const VALUE_LINES_MAX: usize = 200;
 /// exponentially.
 const REFERENCED_BYTES_MAX: usize = 1 << 20;
 
-/// The content of a file.
+/// The parsed content of a `.env` file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
     /// Name, value and line number of each variable.
     pub variables: Vec<(String, String, usize)>,
-    /// The line number and name of each malformed line. The name is whatever precedes `=` or `:`, and may be invalid.
+    /// The malformed lines, as `(line number, variable name)`. The name is the text before `=` or `:`, and may be
+    /// invalid.
     pub malformed: Vec<(usize, String)>,
 }
 
 /// Parses the text of a file. A variable that is defined twice is returned twice; the caller must use the last value.
 ///
-/// `$NAME` and `${NAME}` are looked up in the preceding lines, then with `outside`. Any other `$` is literal.
+/// `$NAME` and `${NAME}` expand to the value from an earlier line, or else to `outside(NAME)`. Any other `$` is
+/// literal.
 pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
     let mut parsed = Parsed::default();
     let mut values: HashMap<String, String> = HashMap::new();
@@ -34,7 +36,7 @@ pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
         let known = |name: &str| {
             let value = values.get(name).cloned().or_else(|| outside(name))?;
             referenced.set(referenced.get() + value.len());
-            // Above the limit, the `match` below reports the line as malformed.
+            // Stop expanding references once they exceed the size limit. The line is then reported as malformed.
             Some(value).filter(|_| referenced.get() <= REFERENCED_BYTES_MAX)
         };
         let content = line.trim().trim_start_matches('\u{feff}');
@@ -137,7 +139,7 @@ fn value(text: &str, known: &dyn Fn(&str) -> Option<String>) -> Option<String> {
     (rest.is_empty() || rest.starts_with('#')).then_some(value)
 }
 
-/// Replaces references in an unquoted value. `\$` is a literal `$`.
+/// Expands `$NAME` references in an unquoted value. `\$` is a literal `$`.
 fn expand(text: &str, known: &dyn Fn(&str) -> Option<String>) -> String {
     let mut value = String::with_capacity(text.len());
     let mut rest = text;
@@ -162,9 +164,8 @@ fn expand(text: &str, known: &dyn Fn(&str) -> Option<String>) -> String {
     value + rest
 }
 
-/// Resolves a reference; `text` begins after its `$`. Returns the value of the variable and the text after the
-/// reference, or `None` if there is no such variable. As in common dotenv libraries, only names in upper case are
-/// references.
+/// Resolves a `$NAME` or `${NAME}` reference. `text` begins after the `$`. Returns the variable's value and the
+/// remaining text, or `None` if there is no such variable. As in common dotenv libraries, the name must be upper case.
 fn reference<'a>(text: &'a str, known: &dyn Fn(&str) -> Option<String>) -> Option<(String, &'a str)> {
     let inner = text.strip_prefix('{').unwrap_or(text);
     let legal = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';

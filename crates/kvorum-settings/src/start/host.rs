@@ -1,4 +1,5 @@
-//! The host names of this machine. With the flags of raft-kv-store, a member advertises one of them by default.
+//! The host names of this machine. A member started with raft-kv-store's flags advertises one of these names by
+//! default.
 
 /// The host names of a machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use super::variables::{Variable, Variables};
 /// Name of the replaced system in messages.
 pub const FAMILY: &str = "raft-kv";
 
-/// Setting any of these variables selects the configuration of raft-kv. Only then is `LOG_LEVEL` read, too.
+/// If any of these variables is set, kvorum reads raft-kv's configuration: these variables and `LOG_LEVEL`.
 pub const VARIABLES: [&str; 13] = [
     "RAFT_ID",
     "RAFT_CLUSTER",
@@ -79,7 +79,7 @@ fn cluster(translation: &mut Translation, variables: &Variables) -> Result<(), F
     translation.variable("name", name, id);
     let all: Vec<String> = members.iter().map(ToString::to_string).collect();
     translation.variable("initial-cluster", all.join(","), list);
-    // A loopback address means that all members run on this machine: listen on that address only.
+    // If this member has a loopback address, all members run on this machine, so listen only on that address.
     let host = if own.is_loopback() {
         own.host.as_str()
     } else {
@@ -206,8 +206,8 @@ fn milliseconds<'a>(
     }
 }
 
-/// Sets the directories. raft-kv stores its vote in `BADGER_STATE_PATH`. That path becomes `data-dir`, where kvorum
-/// stores the member's identity and a copy of the vote.
+/// Sets the directories from the `BADGER_*_PATH` variables. `BADGER_STATE_PATH` maps to `data-dir` because both hold
+/// the Raft vote: kvorum keeps a copy of the vote in `data-dir`, with the member's identity.
 fn directories(translation: &mut Translation, variables: &Variables) -> Result<(), Failure> {
     let paths = [
         ("BADGER_STATE_PATH", "data-dir", "/data/state"),

@@ -26,7 +26,7 @@ const DATA_DIR: &str = "/tmp/raft-data";
 /// The flags of raft-kv-store that kvorum itself does not have.
 #[derive(Args, Clone, Debug, Default)]
 #[command(
-    next_help_heading = "Compatibility with raft-kv-store; these defaults apply only if one of these flags is set"
+    next_help_heading = "Compatibility with raft-kv-store; the defaults below apply only if a flag of this group is set"
 )]
 pub struct StoreFlags {
     /// Name of this member; its data is in <data-dir>/<id> [default: node-1]
@@ -237,8 +237,10 @@ fn read_peers(list: &str, id: &str, port: u16) -> Result<Peers, Failure> {
     Ok(peers)
 }
 
-/// Guesses this member's address when `--peers` does not identify it. At startup, the member asks each `unnamed`
-/// address for a member name. If the member reaches itself that way, that address replaces the guess.
+/// Guesses this member's address if `--peers` has no entry with its ID.
+///
+/// The real address may be among the `unnamed` addresses. At startup, this member contacts each of them. If one turns
+/// out to be its own address, that address replaces the guess.
 fn own_address(others: &[InitialMember], unnamed: &[Address], id: &str, port: u16, host: &Host) -> Address {
     let mut addresses = others
         .iter()
@@ -250,8 +252,8 @@ fn own_address(others: &[InitialMember], unnamed: &[Address], id: &str, port: u1
     let names = [host.full.as_deref(), Some(host.name.as_str())];
     let usable = |name: &str| format!("{name}:{port}").parse::<Address>().ok();
     let own_name = names.into_iter().flatten().find_map(usable);
-    // If the ID of another member is also its host name, assume the same for this member. But if this machine's full
-    // host name is `ID.domain`, use the full name.
+    // If a peer uses its ID as its host name, assume that this member does too. Exception: if this machine's full host
+    // name is `<id>.<domain>`, use the full name.
     let by_name = others
         .iter()
         .any(|initial_member| initial_member.address.host == initial_member.name);

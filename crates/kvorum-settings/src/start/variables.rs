@@ -144,8 +144,9 @@ impl Variables {
         let parsed = env_file::parse(text, outside);
         for (line, name) in &parsed.malformed {
             let place = format!("{}, line {line}", path.display());
-            // A lookalike of a dist-kv-store variable is always an error. In the default `.env`, other malformed lines
-            // cause only a warning, because the file may belong to another program.
+            // A name that looks like a dist-kv-store variable but has an invisible or non-ASCII character is always an
+            // error. Other malformed lines in the default `.env` cause only a warning, because that file may belong to
+            // another program.
             if let Some((known, c)) = text::mistaken(name, dist_kv_names::VARIABLES) {
                 return Err(Failure::usage(format!(
                     "{place}: the name {name:?} looks like {known}, but has the character {}; type the name again",
@@ -207,7 +208,7 @@ impl Variables {
     }
 }
 
-/// True if this is one of the variables that Kubernetes sets for services.
+/// True if Kubernetes injected the variable for a Service, such as `*_SERVICE_HOST`.
 fn is_injected(name: &str, value: &str) -> bool {
     let is_url = value.starts_with("tcp://") || value.starts_with("udp://");
     name.ends_with("_SERVICE_HOST")
