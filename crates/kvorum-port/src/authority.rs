@@ -2,14 +2,15 @@
 //!
 //! `etcdctl` 3.4 (grpc-go 1.26 and similar versions) sends the endpoint as `:authority` for `endpoint status`,
 //! `hashkv`, `defrag` and `move-leader`. An endpoint of the form `http://host:port` is not a valid authority. etcd's
-//! server ignores the field, but hyper rejects the stream as malformed before any handler sees it. Therefore the
-//! beginning of each HTTP/2 connection passes through this module. If the authority in the first HEADERS frame begins
-//! with `http://`, the module replaces `http://` with `httpx--`. The result is a valid authority.
+//! server ignores the field, but hyper rejects the stream as malformed before any handler sees it.
+//!
+//! This module inspects the first HEADERS frame of each HTTP/2 connection before hyper reads it. If the authority
+//! begins with `http://`, that prefix is replaced with `httpx--`, which makes the authority valid. Any other error is
+//! left to hyper. At most one frame is buffered, and only until it is complete.
 //!
 //! `http://` and `httpx--` have the same length, in plain text and in HPACK's Huffman code. So nothing else in the
-//! frame changes, and HPACK's dynamic table has the same size in client and server. Later requests refer to the changed
-//! entry of this table, so they need no repair. hyper handles all other errors. At most one frame is buffered, and only
-//! until it is complete.
+//! frame changes, and HPACK's dynamic table has the same size in client and server. Later requests need no repair: they
+//! refer to the table entry that holds the repaired authority.
 
 /// Size of a frame header: payload length (3 bytes), type (1), flags (1) and stream ID (4). RFC 9113, 4.1.
 const HEAD_BYTES: usize = 9;
@@ -61,7 +62,7 @@ impl AuthorityRepair {
                 return;
             };
             if is_headers {
-                // `None`: the frame needs no repair, or is malformed.
+                // The result is ignored: a frame that is malformed or needs no repair is passed on unchanged.
                 let _ = repair(frame);
                 break;
             }

@@ -1,7 +1,7 @@
 //! The open connections of one server. If the connection limit is reached, this module chooses the connection to close.
 //!
-//! The server closes the connection that has been idle for the longest time and accepts the new one. If no connection
-//! has been idle long enough, the new one can only be used for a health check.
+//! To accept a new connection at the limit, the server closes the longest-idle connection. If none has been idle long
+//! enough, the new connection can only be used for a health check.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -93,8 +93,8 @@ impl Drop for Slot {
     }
 }
 
-/// Tracks whether a connection is busy or idle. Timestamps are in µs since the connection was accepted. They start at
-/// 1, because 0 means "not set".
+/// Tracks whether a connection is busy or idle. Timestamps are in µs since the connection was accepted. The smallest
+/// timestamp is 1, because 0 means "not set".
 #[derive(Debug)]
 pub(crate) struct Activity {
     came: Instant,
@@ -166,8 +166,8 @@ impl Activity {
         self.closed.notified().await;
     }
 
-    /// Returns if a request header is still incomplete `timeout` after its first byte. Never returns while the client
-    /// sends nothing.
+    /// Completes when the client takes longer than `timeout` to send a request header. The timer starts at the header's
+    /// first byte, so an idle connection never times out.
     ///
     /// The start or end of a header does not wake this future, so the caller must poll the future after every poll of
     /// the connection.
@@ -194,7 +194,7 @@ pub(crate) struct Busy(Arc<Activity>);
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        // The time is stored first, so that it is correct once the connection counts as idle.
+        // Updates `idle_since` before `requests`, so that an idle connection never has an outdated `idle_since`.
         self.0.idle_since.store(self.0.now(), Ordering::Relaxed);
         self.0.requests.fetch_sub(1, Ordering::Release);
     }

@@ -10,10 +10,10 @@ use rustix::process::{Resource, getrlimit};
 const FILES_MAX: u64 = 1024;
 /// Maximum number of connections from peers. A member opens only a few connections to each other member.
 const PEERS_MAX: u64 = 256;
-/// Peers get at least this many descriptors, or a quarter of the free ones if that is less.
+/// Minimum number of descriptors for peer connections. Capped at a quarter of the free descriptors.
 const PEERS_MIN: u64 = 16;
 
-/// Selects a server's share of the file descriptors, by the kind of caller that it serves.
+/// Selects which share of the process's file descriptors a server uses: the clients' or the peers'.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
     /// Clients.
@@ -27,8 +27,8 @@ pub enum Share {
 pub(crate) struct Capacity {
     /// Maximum number of connections.
     pub(crate) connections: usize,
-    /// A new connection's file descriptor must be below this value. The OS assigns the lowest free descriptor, so a
-    /// higher value means that more files are open than expected.
+    /// A new connection's file descriptor must be below this number. Descriptors from this number up are reserved for
+    /// files. The OS assigns the lowest free descriptor, so it reaches the reserve only when all others are in use.
     pub(crate) below: u64,
 }
 
@@ -36,8 +36,8 @@ impl Share {
     /// Computes the limits of this share from the descriptors that are free now.
     pub(crate) fn capacity(self) -> Capacity {
         let all = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        // Estimates how many descriptors are in use: a newly opened file gets the lowest free descriptor. If the open
-        // fails, assumes that all are in use.
+        // A newly opened file gets the lowest free descriptor, so its number approximates how many descriptors are in
+        // use. If the file cannot be opened, all descriptors count as in use.
         let next = File::open("/dev/null").map(|file| file.as_raw_fd());
         let in_use = next.ok().and_then(|number| u64::try_from(number).ok());
         self.of(all, in_use.unwrap_or(all).min(all))

@@ -1,5 +1,5 @@
-//! A response body that owns another value. Both are dropped together, when the HTTP server has read the last byte of
-//! the body or the connection is closed.
+//! A response body that keeps a value, such as a guard, alive. The value is dropped when the HTTP server has read the
+//! whole body or the connection is closed.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

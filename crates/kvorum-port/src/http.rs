@@ -43,7 +43,7 @@ mod sniffed_stream;
 
 pub use self::service::Serve;
 
-/// How long a new connection waits for an idle one to close.
+/// At the connection limit, how long a new connection waits for the evicted idle connection to close.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limits on the resources that clients can use.
@@ -77,10 +77,12 @@ pub struct HttpLimits {
     pub stream_window_bytes: u32,
     /// HTTP/2 flow control: the maximum number of unread body bytes on all streams of a connection together.
     ///
-    /// This value also limits the number of small unread messages. The HTTP/2 library charges `256 - length` bytes for
-    /// each unread DATA frame under 256 bytes. If the total exceeds half of this value, the library closes the
-    /// connection (`too_many_data_frames`). The default lets a client fill one stream's window with lease renewals,
-    /// which can be as small as 15 bytes.
+    /// This window also limits the number of small unread messages. The HTTP/2 library counts an overhead of `256 -
+    /// length` bytes for each unread DATA frame under 256 bytes. If the total overhead exceeds half of the window, the
+    /// library closes the connection (`too_many_data_frames`).
+    ///
+    /// The default is large enough to keep the connection open when a client fills one stream's window with 15-byte
+    /// lease renewals.
     pub connection_window_bytes: u32,
     /// Whether each request gets the [`ClientAddress`] as an extension.
     pub names_clients: bool,
@@ -183,7 +185,7 @@ impl Host {
                 tokio::spawn(background());
                 work.await;
             });
-            // Does not wait for reads of the store that still run on blocking threads.
+            // Shuts down without waiting for blocking threads, which may still be reading from the store.
             runtime.shutdown_background();
         };
         thread::Builder::new()
@@ -200,7 +202,7 @@ fn boxed(listeners: Vec<(impl Into<Socket>, impl Serve)>) -> Vec<(Socket, AnySer
         .collect()
 }
 
-/// A connection that was accepted and is sent to a worker.
+/// An accepted connection on its way to a worker.
 struct Accepted {
     stream: sockets::Accepted,
     service: AnyService,
@@ -211,7 +213,7 @@ struct Accepted {
 enum Ticket {
     /// All requests.
     Full(Slot),
-    /// One health check, because the connection limit is reached.
+    /// A single health check or metrics request. For connections above the connection limit.
     Probe(OwnedSemaphorePermit),
 }
 
@@ -222,12 +224,12 @@ pub struct HttpServer {
     phase: watch::Sender<Phase>,
     connections_max: usize,
     workers: Vec<thread::JoinHandle<()>>,
-    /// Disconnects when all workers have ended.
+    /// This channel disconnects when all workers have ended.
     ended: std_mpsc::Receiver<()>,
 }
 
 impl HttpServer {
-    /// Serves each socket (see [`listen`]) with its service on `workers` threads.
+    /// Starts the server with `workers` threads. `listeners` pairs each socket (see [`listen`]) with its service.
     ///
     /// `background` creates the background task of a worker from the worker's index.
     ///
@@ -250,8 +252,8 @@ impl HttpServer {
         HttpServer::start_workers(boxed(listeners), limits, hosts.collect(), phase)
     }
 
-    /// Like [`HttpServer::start`], but runs a single worker as a task on `runtime`. If `runtime` is single-threaded,
-    /// requests reach the other tasks on it without a context switch.
+    /// Like [`HttpServer::start`], but runs a single worker as a task on `runtime`. On a single-threaded runtime, the
+    /// worker can pass requests to the runtime's other tasks without a thread switch.
     ///
     /// # Errors
     /// As [`HttpServer::start`].
@@ -387,8 +389,8 @@ impl Drop for HttpServer {
     }
 }
 
-/// Serves the connections of one worker. Returns when the server stops, or when it drains and the last connection has
-/// ended.
+/// Serves the connections of one worker. In [`Phase::Draining`], returns after the last connection has ended. In
+/// [`Phase::Stopped`], returns immediately.
 async fn work(
     mut incoming: mpsc::UnboundedReceiver<Accepted>,
     limits: HttpLimits,

@@ -1,5 +1,5 @@
-//! Checks that a member connects from one of the hosts in its certificate, as etcd does. A certificate that was copied
-//! to another machine is useless there.
+//! Checks that a peer connects from one of the hosts in its certificate, as etcd does. The check prevents the use of a
+//! copied certificate on another machine.
 
 use std::io;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use kvorum_tls::Hosts;
 use rustls::pki_types::CertificateDer;
 
-/// Checks the address `from` of a member against the hosts in its certificate. A certificate without hosts, or with a
+/// Checks a peer's source address (`from`) against the hosts in its certificate. A certificate without hosts, or with a
 /// wildcard name (`*`), is accepted from every address.
 ///
 /// # Errors
@@ -29,8 +29,8 @@ pub(crate) async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> io:
     let addresses = addresses.iter().map(ToString::to_string);
     let hosts: Vec<String> = addresses.chain(names).collect();
     Err(io::Error::other(format!(
-        "its certificate is for {}, which does not include {from}; --peer-skip-client-san-verification accepts it \
-         from any address",
+        "the peer's certificate is for {}, which does not include {from}, the peer's address; set \
+         --peer-skip-client-san-verification to skip this check",
         hosts.join(", ")
     )))
 }

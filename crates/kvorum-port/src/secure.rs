@@ -17,7 +17,7 @@ use crate::origin;
 
 /// The first byte of a TLS connection: the record type "handshake".
 const HANDSHAKE: u8 = 0x16;
-/// Maximum time for a rejected client to read the reason.
+/// How long a rejected connection stays open, so that the client can read the error.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The response to a client that uses plaintext. Clients recognize this text, so it must not change.
 pub const REFUSAL: &str = "this port speaks TLS: write https:// in place of http://";
@@ -29,7 +29,7 @@ pub struct Secured {
     pub user: Option<Arc<str>>,
 }
 
-/// A handshake that has not started yet, with the certificates that were valid when the connection was accepted.
+/// A pending TLS handshake. It uses the server certificates that were current when the connection was accepted.
 pub(crate) struct Handshake {
     tls: Arc<ServerTls>,
     config: Arc<ServerConfig>,
@@ -49,7 +49,7 @@ impl Handshake {
         let made = tokio::time::timeout(at_most, self.exchange(stream, client)).await;
         let made = made.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         if let Err(error) = &made
-            // Not logged if the client sent nothing: it only checked whether the port is open.
+            // `NotConnected` is not logged: the client closed without sending anything, as TCP port checks do.
             && error.kind() != io::ErrorKind::NotConnected
         {
             self.tls.note_failure(client, error);
@@ -76,7 +76,7 @@ impl Handshake {
         let stream = match acceptor.accept(stream).into_fallible().await {
             Ok(stream) => stream,
             Err((error, stream)) => {
-                // The TLS library has sent the reason as an alert. Gives the client time to read it.
+                // The TLS library has sent the error as a TLS alert. Closing gracefully lets the client read the alert.
                 let _ = tokio::time::timeout(REFUSAL_TIMEOUT, close_gracefully(stream)).await;
                 return Err(error);
             }
@@ -108,7 +108,7 @@ pub(crate) struct SecureStream {
     pub(crate) secured: Secured,
 }
 
-/// Tells a client that uses plaintext that the port requires TLS: with a GOAWAY frame for HTTP/2, otherwise with an
+/// Tells a plaintext client that the port requires TLS. An HTTP/2 client gets a GOAWAY frame. Any other client gets an
 /// HTTP/1.0 response.
 async fn refuse(mut stream: TcpStream) -> io::Result<()> {
     let mut begun = [0; 3];

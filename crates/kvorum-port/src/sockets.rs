@@ -19,9 +19,9 @@ use crate::secure::{Handshake, Negotiated, SecureStream, Secured};
 
 /// Idle time after which the system sends the first TCP keepalive probe (etcd's value).
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-/// Interval between two probes.
+/// Interval between two TCP keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// Number of unanswered probes after which the connection is closed.
+/// Number of unanswered TCP keepalive probes after which the connection is closed.
 const KEEPALIVE_PROBES: u32 = 3;
 
 /// Opens a listening socket on the first address that can be bound. `[::]` includes IPv4, regardless of the system's
@@ -56,9 +56,8 @@ fn open_listener(address: &SocketAddr) -> io::Result<StdTcpListener> {
     Ok(StdTcpListener::from(socket))
 }
 
-/// Sets the length of the accept queue to the system's maximum (`net.core.somaxconn`). The standard library uses 128.
-/// If many clients reconnect at once and the queue is full, the system drops their attempts, and they retry only after
-/// a second.
+/// Raises the listen backlog from the standard library's 128 to the system's maximum (`net.core.somaxconn`). A short
+/// backlog overflows when many clients reconnect at once, and each dropped client waits a second before it retries.
 pub(crate) fn lengthen_queue(listener: &impl AsFd) -> io::Result<()> {
     Ok(net::listen(listener, i32::MAX)?)
 }
@@ -100,7 +99,7 @@ impl Socket {
         }
     }
 
-    /// A second handle to the same port, for a temporary server that runs until the member starts.
+    /// Duplicates the listening socket, so that a temporary server can use the port until the member starts.
     pub fn once_more(&self) -> io::Result<Socket> {
         match self {
             Socket::Tcp(listener) => listener.try_clone().map(Socket::Tcp),

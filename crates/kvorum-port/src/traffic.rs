@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use kvorum_metrics::{Counter, Exposition};
 
-/// Counts client connections, and the bytes of the HTTP/2 connections, which gRPC uses.
+/// Connection counts and byte counts of a server. Bytes are counted only for HTTP/2, the protocol of gRPC.
 #[derive(Debug, Default)]
 pub struct Traffic {
     received: AtomicU64,

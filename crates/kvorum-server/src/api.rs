@@ -15,7 +15,7 @@ pub fn routes(core: &Core, watch: WatchHandle) -> Routes {
     routes_of(RoutesBuilder::default(), core, &watch, Serves::All)
 }
 
-/// Builds the routes of a client socket: adds the services that `serves` selects to those already in `builder`.
+/// Builds the routes of a client socket. `serves` selects which services are added to `builder`.
 pub(crate) fn routes_of(builder: RoutesBuilder, core: &Core, watch: &WatchHandle, serves: Serves) -> Routes {
     let all = |builder| add_services(builder, core, watch.clone());
     match serves {
@@ -24,7 +24,7 @@ pub(crate) fn routes_of(builder: RoutesBuilder, core: &Core, watch: &WatchHandle
         Serves::Http => all(builder)
             .rest(guarded(core))
             .without_grpc()
-            .purpose("gRPC is on --listen-client-urls"),
+            .purpose("gRPC is served on --listen-client-urls"),
         Serves::Metrics => {
             let core = core.clone();
             builder

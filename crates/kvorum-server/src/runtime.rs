@@ -21,7 +21,7 @@ pub fn serve(
     serve_and_notify(options, stop, || {})
 }
 
-/// Like [`serve`]. Calls `served` as soon as all sockets serve clients.
+/// Like [`serve`], and calls `served` once all sockets are ready for clients.
 ///
 /// # Errors
 /// See [`serve`].

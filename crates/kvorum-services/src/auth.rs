@@ -27,8 +27,8 @@ use kvorum_api::shared::Core;
 /// Number of random letters at the beginning of a token, as in etcd. They have about 91 bits of randomness.
 const TOKEN_LETTERS: usize = 16;
 /// The login error of a member that can verify JWTs but has no private key to sign them.
-const VERIFIES_ONLY: &str = "kvorum: this member issues no tokens: its --auth-token has no priv-key; get a token from the \
-                             service that issues them, or log in at a member that has the key";
+const VERIFIES_ONLY: &str = "kvorum: this member cannot sign tokens: its --auth-token has no priv-key; log in at a \
+                             member that has the private key, or get a token from your JWT issuer";
 
 /// Describes a change for log messages, without passwords.
 fn described(command: &AuthCommand) -> String {
@@ -56,7 +56,7 @@ fn described(command: &AuthCommand) -> String {
             format!("grant role {name} {access} access to {}", keys(&permission.range))
         }
         AuthCommand::RoleRevokePermission { name, range } => {
-            format!("revoke access of role {name} to {}", keys(range))
+            format!("revoke access to {} from role {name}", keys(range))
         }
     }
 }
@@ -142,8 +142,8 @@ impl AuthService {
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<pb::AuthenticateResponse, Status> {
         let mut context = Context::of(&request, &self.0.handle)?;
-        // A login needs no token. The session is dropped too: sessions cache responses for retries, and the new token
-        // must not be cached.
+        // A login needs no token, so any token in the request is ignored. The client session is ignored too: it would
+        // cache the response for retries, and the new token must not be cached.
         (context.token, context.session) = (None, None);
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         self.0.barrier(&context).await?;
@@ -218,7 +218,7 @@ impl AuthService {
         let no_password = message.options.is_some_and(|options| options.no_password);
         let password = match no_password {
             true => Secret::default(),
-            // As in etcd, `hashed_password` is ignored here. Only a password change accepts it.
+            // As in etcd, `UserAdd` ignores `hashed_password`. Only `UserChangePassword` uses that field.
             false => self.0.handle.passwords().hash(message.password.clone()).await?,
         };
         let command = AuthCommand::UserAdd {

@@ -1,7 +1,9 @@
 //! etcd's Cluster service: lists and changes the members. Requests can be sent to any voter.
 //!
-//! A member that is added as a voter is a learner until it is in sync, and then becomes a voter automatically. The
-//! responses of this service show it as a voter from the start. As in etcd, the response headers have no revision.
+//! A new voter starts as a learner and is promoted automatically once it has caught up. This service reports it as a
+//! voter from the start.
+//!
+//! As in etcd, the response headers have no revision.
 
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ use kvorum_api::shared::Core;
 
 /// Interval at which this member checks whether it has applied a membership change.
 const PUBLISH_POLL: Duration = Duration::from_millis(5);
-/// Maximum number of checks for an applied membership change.
+/// How many times this member checks whether it has applied a membership change before it stops waiting.
 const PUBLISH_POLLS: u32 = 100;
 
 /// The gRPC service `etcdserverpb.Cluster`.

@@ -5,12 +5,12 @@
 //! etcd's client libraries also implement this protocol on the client side. They use the same key names, so they
 //! compete for the same locks as the callers of this module.
 //!
-//! Each step is a call of the KV service with the caller's metadata, and so with the caller's permissions. If the
-//! caller disconnects during any step, its [`QueueEntry`] is dropped, which deletes its key.
+//! This module reads and writes keys through the KV service with the caller's gRPC metadata, so the caller's
+//! permissions apply. If the caller disconnects during a request, its [`QueueEntry`] is dropped, which deletes its key.
 //!
-//! etcd's clients put their key and read the oldest key in one transaction. This module reads after the transaction
-//! instead. The read may have to skip many deleted keys, and would delay all other writes if it ran in the transaction.
-//! The result is the same, because keys created in between are newer than the caller's key.
+//! etcd's clients put their key and read the oldest key in one transaction. This module reads the oldest key after the
+//! transaction, because that read may have to skip many deleted keys. Inside the transaction, it would delay all other
+//! writes. The result is the same: any key created between the put and the read is newer than the caller's key.
 
 use std::time::{Duration, Instant};
 
@@ -36,9 +36,9 @@ use kvorum_api::watching::{StreamAnswers, StreamRequests, WatchHandle};
 const LEASE_TTL_S: i64 = 60;
 /// Maximum number of attempts to delete the key of a caller that no longer waits.
 const WITHDRAWALS_MAX: usize = 10;
-/// Pause between two attempts to delete the key.
+/// Pause between two attempts to delete the key of a caller that no longer waits.
 const WITHDRAWAL_PAUSE: Duration = Duration::from_millis(200);
-/// How long the response to a failed request waits for the deletion of the caller's key.
+/// How long a failed lock or election request waits for its key to be deleted before it returns the error.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The caller of a lock or election request.
@@ -53,8 +53,9 @@ pub(crate) struct Caller {
 
 impl Caller {
     /// Extracts the caller from a lock or election request. One deadline covers all KV calls made for the request.
-    /// `kvorum-session` is removed, because its sequence number identifies a single write and the request may need
-    /// several.
+    ///
+    /// Removes the `kvorum-session` header. Its sequence number is valid for a single write, but a lock or election
+    /// request may need several writes.
     pub(crate) fn of<T>(request: &Request<T>) -> Caller {
         let mut metadata = request.metadata().clone();
         let timeout = timeout_of(metadata.as_ref());
@@ -164,7 +165,7 @@ fn standing(key: &Bytes, lease: i64, value: Bytes) -> pb::TxnRequest {
     }
 }
 
-/// The first record that operation `at` of a transaction has read. `None` if the operation was not a read.
+/// The first record in the transaction's response at index `at`. `None` if that response is not from a read.
 fn found(answer: &pb::TxnResponse, at: usize) -> Option<KeyValue> {
     match &answer.responses.get(at)?.response {
         Some(pb::response_op::Response::ResponseRange(range)) => range.kvs.first().cloned(),
@@ -176,7 +177,7 @@ fn revision_of(header: Option<&pb::ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-/// Executes the steps of locks and elections on this member. Cheap to clone.
+/// Performs the KV, lease and watch calls that implement locks and elections. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Queues {
     pub(crate) core: Core,
@@ -262,7 +263,7 @@ impl Queues {
         lease: i64,
         value: Bytes,
     ) -> Result<QueueEntry, Status> {
-        // Waiting requires permission to watch the prefix, so that is checked before the key is written.
+        // The caller may have to watch older keys while it waits. Checks its watch permission before writing its key.
         let context = Context::of(&caller.request(()), &self.core.handle)?;
         let passed = self.core.may_watch(&context, &below(&prefix)).await;
         passed.map_err(|error| status_of(&error))?;
@@ -296,7 +297,8 @@ impl Queues {
             .kvs
             .into_iter()
             .next();
-        // Also `false` if the caller's key is already deleted. [`QueueEntry::still_there`] detects that later.
+        // If the caller's key has been deleted already, `is_first` is `false`. [`QueueEntry::still_there`] detects the
+        // deletion later.
         place.is_first = oldest.is_some_and(|oldest| oldest.create_revision == revision);
         Ok(place)
     }
@@ -361,21 +363,21 @@ impl Queues {
         })
     }
 
-    /// Waits until the key is deleted. Also returns if changes since `from` are compacted.
+    /// Watches `key`, starting at revision `from`, until it is deleted. Returns early if compaction ends the watch.
     async fn deleted(&self, caller: &Caller, key: Bytes, from: i64) -> Result<(), Status> {
         let mut watching = self.watch(caller, KeyRange::point(key), from).await?;
         loop {
             match watching.next().await? {
                 Some((_, events)) if events.iter().any(is_delete) => return Ok(()),
                 Some(_) => {}
-                // The changes are compacted. [`QueueEntry::wait_until_first`] reads the keys again.
+                // Compaction ended the watch. [`QueueEntry::wait_until_first`] reads the keys again.
                 None => return Ok(()),
             }
         }
     }
 
-    /// Runs `wait` until the caller's deadline or until this member stops. If the caller set `require_leader`, also
-    /// fails after some time without a Raft leader.
+    /// Awaits `wait`. Fails if the caller's deadline passes or this member stops first. If the caller set
+    /// `require_leader`, also fails after some time without a Raft leader.
     pub(crate) async fn within<T>(
         &self,
         caller: &Caller,
@@ -414,7 +416,7 @@ pub(crate) struct Watching {
 }
 
 impl Watching {
-    /// Waits for the next changes. Returns them and their last revision, or `None` if they are compacted.
+    /// Waits for the next events and returns them with their last revision. `None` if compaction ended the watch.
     pub(crate) async fn next(&mut self) -> Result<Option<(i64, Vec<kvorum_model::Event>)>, Status> {
         loop {
             match self.waiting.next() {
@@ -446,7 +448,7 @@ pub(crate) struct QueueEntry {
     pub(crate) revision: i64,
     /// The response header of the transaction that put or found the key.
     pub(crate) header: Option<pb::ResponseHeader>,
-    /// The existing record, if the caller's lease already had a key below the prefix.
+    /// The record of the caller's key, if an earlier request with the same lease had already created the key.
     pub(crate) earlier: Option<KeyValue>,
     /// Whether the key was the oldest one when this `QueueEntry` was created.
     pub(crate) is_first: bool,
@@ -516,7 +518,7 @@ impl QueueEntry {
         if std::mem::replace(&mut self.is_kept, true) {
             return None;
         }
-        // Without a tokio runtime, the process is ending. The key is deleted when its lease expires.
+        // The tokio runtime is missing only while the process exits. The key then remains until its lease expires.
         let runtime = tokio::runtime::Handle::try_current().ok()?;
         let (queues, caller, key) = (self.queues.clone(), self.caller.clone(), self.key.clone());
         Some(runtime.spawn(withdraw(queues, caller, key, self.revision)))
@@ -546,7 +548,8 @@ async fn withdraw(queues: Queues, caller: Caller, key: Bytes, revision: i64) {
         tokio::time::sleep(WITHDRAWAL_PAUSE).await;
     }
     tracing::warn!(
-        "no Raft leader: the key of a canceled lock or election request remains until its lease expires"
+        "cannot delete the key of a canceled lock or election request: the cluster is unavailable or overloaded; \
+         the key remains until its lease expires"
     );
 }
 

@@ -111,8 +111,8 @@ fn not_leader() -> Status {
     Status::unknown("election: not leader")
 }
 
-/// Waits until the caller is the leader. If the caller's key exists from an earlier campaign with another value, writes
-/// the new value first.
+/// Waits until the caller is the leader. If the caller's key remains from an earlier campaign, first updates the key to
+/// `value` if necessary.
 async fn wait(place: &QueueEntry, value: bytes::Bytes) -> Result<(), Status> {
     if place
         .earlier
@@ -246,7 +246,7 @@ impl Election for ElectionService {
             }
         });
         let open = async { Ok(ReceiverStream::new(receiver)) };
-        // `false`: the stream does not check whether there is a Raft leader, because [`Queues::within`] does.
+        // Passes `false` for `requires_leader`, because [`Queues::within`] already checks for a Raft leader.
         self.0.core.streamed(Method::Observe, false, open).await
     }
 

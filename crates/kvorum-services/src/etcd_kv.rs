@@ -179,7 +179,7 @@ struct Streaming {
     core: Core,
     context: Context,
     request: model::RangeRequest,
-    /// The revision at which all pages are read. If the request names no revision, 0 until the first page is read.
+    /// The revision at which all pages are read. 0 means "current", and is replaced by the revision of the first page.
     revision: i64,
     /// The part of the range that has not been read yet.
     rest: model::KeyRange,
@@ -241,7 +241,7 @@ impl Streaming {
         }
         match page.next {
             Some(next) if page_goes_on(self.request.limit, self.sent) => {
-                // Only the start of the range moves. Single-key ranges never get here, because they have no next page.
+                // The next page starts at `next` and keeps the range's end. A single-key range never has a next page.
                 self.rest.key = next;
                 let kvs = kvs.into_iter().map(Into::into).collect();
                 Ok(pb::RangeResponse {
@@ -304,7 +304,8 @@ fn is_serializable(txn: &pb::TxnRequest) -> bool {
         })
 }
 
-/// Converts a failed command to a gRPC status. `Ok` means that the reply is of the wrong kind, which is a bug.
+/// Converts an unexpected command result to a gRPC error. An `Ok` result holds a reply of the wrong kind, which is a
+/// bug.
 pub(crate) fn unexpected(result: Result<Reply, model::Error>) -> Status {
     match result {
         Err(error) => refused(&error),

@@ -1,5 +1,5 @@
-//! etcd's Lease service. Grants and revocations are written to the Raft log. The leader answers renewals, and queries
-//! for the remaining TTL. Each member lists the leases from its own state.
+//! etcd's Lease service. Grants and revocations are written to the Raft log. Renewals and TTL queries are answered by
+//! the leader. Each member lists the leases from its own state.
 
 use std::hash::Hasher;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,8 +44,8 @@ impl EtcdLease {
         self.core.write(context, command).await.map_err(Status::from)
     }
 
-    /// Generates a positive lease ID that is probably unused. Within a session, a retry gets the same ID, because the
-    /// session rejects a retry that differs from the first attempt.
+    /// Generates a positive lease ID that is probably unused. In a client session, the ID is derived from the session
+    /// ID and sequence number, so a retry gets the same lease ID. A retry with a different ID would be rejected.
     fn choose(&self, context: &Context) -> i64 {
         let mut hasher = FxHasher::default();
         match context.session {
@@ -113,8 +113,8 @@ impl EtcdLease {
         }
     }
 
-    /// Renews a lease. As in etcd, the header's revision is read before the renewal. A later read could return a
-    /// revision at which the lease is already revoked.
+    /// Renews a lease. As in etcd, the revision for the response header is read before the renewal. Otherwise, the
+    /// response could report a live lease at a revision at which it was already revoked.
     async fn keep_alive(&self, context: &Context, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let header = Some(self.core.header(self.core.handle.state().facts().revision));
         self.core.may_renew(context, id).await?;
@@ -162,7 +162,8 @@ impl EtcdLease {
             response.header = Some(self.core.header(seen.revision));
             match seen.answer {
                 Some(keys) => response.keys = keys,
-                // The lease ended after the leader answered. As in etcd, a TTL of -1 means "no such lease".
+                // The lease expired or was revoked after the leader reported its TTL. As in etcd, a TTL of -1 means "no
+                // such lease".
                 None => (response.ttl, response.granted_ttl) = (-1, 0),
             }
         } else {
@@ -171,8 +172,8 @@ impl EtcdLease {
         Ok(response)
     }
 
-    /// Lists the leases by original expiry time (grant time + TTL). Renewals are ignored, because only the leader
-    /// tracks them.
+    /// Lists the leases, sorted by original expiry time (grant time + TTL). Renewals do not affect the order, because
+    /// only the leader tracks them.
     async fn list(
         &self,
         request: Request<pb::LeaseLeasesRequest>,

@@ -1,5 +1,5 @@
-//! etcd's Watch service. It forwards the client's requests to the watch hub, and converts the output of the hub to
-//! responses.
+//! etcd's Watch service. It forwards the client's requests to the watch hub, which manages all watches of this member.
+//! It converts the hub's output to responses.
 //!
 //! A stream ends when its client disconnects or when this member stops. If the client requires a leader, the stream
 //! also ends when there has been no leader for some time (see [`Streamed`]).
@@ -139,7 +139,7 @@ fn reason(error: &Error) -> String {
 pub struct WatchStream {
     core: Core,
     answers: StreamAnswers,
-    /// Receives the error with which the stream ends. `None` after the end.
+    /// Receives the error that ends the stream. `None` once the stream has ended.
     ended: Option<oneshot::Receiver<Status>>,
     waiting: std::vec::IntoIter<WatchOutput>,
 }

@@ -26,7 +26,7 @@ const EXPORT_RECORDS: usize = 1000;
 /// Maximum size of the records in one message of an export, in bytes.
 const EXPORT_BYTES: usize = 1024 * 1024;
 
-/// Interval at which the replica's published status is checked for an expected change.
+/// Polling interval while waiting for a change to appear in the replica's status.
 const PUBLISH_POLL: std::time::Duration = std::time::Duration::from_millis(5);
 /// Maximum number of status checks while waiting for a change.
 const PUBLISH_POLLS: u32 = 100;
@@ -85,7 +85,7 @@ impl KvorumService {
             leader_id: status.leader,
             majority_contact: status.connected,
             first_index: status.first,
-            // `status` is published only periodically, so `facts` can be newer.
+            // `status` is refreshed only periodically, so its indexes can lag behind the applied index.
             last_index: status.last.index.max(facts.applied),
             last_term: status.last.term,
             persisted_index: status.persisted,
@@ -112,8 +112,8 @@ impl KvorumService {
         }
     }
 
-    /// The ID of the member that a request selects. Waits for a read barrier first, because this member's list of
-    /// members can be outdated, for example after a restart.
+    /// Resolves `selector` to a member ID. Waits for a read barrier first, because the local member list can be
+    /// outdated, for example after a restart.
     ///
     /// # Errors
     /// `NotFound` if there is no such member. `FailedPrecondition` if there is no leader. `Unavailable` if no quorum
@@ -167,8 +167,8 @@ impl KvorumService {
         self.0.require_user(&context).await
     }
 
-    /// Returns the ID of the initial member whose configured name is `name`. Skips members that have already published
-    /// a name in the cluster.
+    /// Looks up `name` among the initial members in the local options, and returns the member's ID. Skips members whose
+    /// name is already in the replicated cluster state.
     fn unpublished_initial_member(&self, status: &NodeStatus, name: &str) -> Option<u64> {
         let is_silent = |id: &u64| {
             let record = status.cluster.members.get(id);
@@ -186,9 +186,9 @@ impl KvorumService {
         changed.map_err(|status| self.explained(status))
     }
 
-    /// If a change failed because too few members are reachable, adds the address and the last error of each peer to
-    /// the message. The code becomes `FailedPrecondition`, so that clients do not retry automatically: the change would
-    /// fail again until more members are reachable.
+    /// Rewrites the error of a membership change that failed because too few members are reachable. The new message
+    /// lists each peer's address and last error. The code becomes `FailedPrecondition`, so that clients do not retry
+    /// automatically: retries would fail until more members are reachable.
     fn explained(&self, status: Status) -> Status {
         let needs_others = status.message() == "etcdserver: unhealthy cluster" || self.0.handle.leader() == 0;
         if !needs_others || Outcome::of(&status) != Some(Outcome::NotApplied) {
@@ -212,8 +212,7 @@ impl KvorumService {
         self.0.handle.status()
     }
 
-    /// Waits until the published status includes everything that this member has applied, or until a timeout. Returns
-    /// the status.
+    /// Returns the replica's status once it has caught up with the current applied index, or after a timeout.
     async fn status_now(&self) -> Arc<NodeStatus> {
         let applied = self.0.handle.state().facts().applied;
         self.status_once(|status| status.applied >= applied).await
@@ -505,7 +504,8 @@ fn subject(selector: Option<&MemberSelector>) -> Subject<'_> {
     })
 }
 
-/// Builds a record from the local options, for an initial member that has not published its own record yet.
+/// Builds an initial member's record from the local options. Used until that member has written its own record to the
+/// cluster state.
 fn configured_record(initial_member: &InitialMember) -> MemberRecord {
     MemberRecord {
         name: initial_member.name.clone(),

@@ -1,7 +1,7 @@
 //! The native services: etcd's API, `kvorum.v1`, and gRPC's health service.
 //!
-//! A service converts each request to a command for the replica, or to a read of the local state, and the result to a
-//! response. The services themselves store no data.
+//! A service converts each request to a command for the replica or to a read of the local state. It then converts the
+//! result to a response. The services themselves store no data.
 
 // Deadlines of requests need the clock, which clippy.toml disallows by default.
 #![allow(clippy::disallowed_methods)]

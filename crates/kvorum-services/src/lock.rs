@@ -57,7 +57,7 @@ impl LockService {
     }
 }
 
-/// Waits for the lock, then verifies that the caller's key still exists. Returns the response header of that last read.
+/// Waits for the lock, then reads the caller's key to verify that it still exists. Returns the read's response header.
 async fn wait(place: &QueueEntry) -> Result<Option<pb::ResponseHeader>, Status> {
     place.wait_until_first().await?;
     match place.still_there().await? {

@@ -19,7 +19,7 @@ use kvorum_api::shared::Core;
 /// Interval at which `MoveLeader` checks whether the target has become the leader.
 const LEADER_POLL: std::time::Duration = std::time::Duration::from_millis(5);
 
-/// Minimum store size in the status, in bytes. It must not be 0, because etcdctl 3.6 divides by it.
+/// Minimum store size that `Status` reports, in bytes. etcdctl 3.6 divides by the size, so it must not be 0.
 const DB_BYTES_MIN: u64 = 4096;
 
 /// The gRPC service `etcdserverpb.Maintenance`.
@@ -44,7 +44,7 @@ impl MaintenanceService {
         if status.leader == 0 {
             errors.push("etcdserver: no leader".to_owned());
         }
-        // Formatted as Go prints a protobuf message, with the space at the end.
+        // Alarms have etcd's format: Go's text form of a protobuf message, including the trailing space.
         errors.extend(
             core.alarms().into_iter().map(|(alarm, member)| {
                 format!("memberID:{member} alarm:{} ", alarm_type(alarm).as_str_name())
@@ -78,7 +78,7 @@ impl MaintenanceService {
         let action = AlarmAction::try_from(request.action)
             .map_err(|_| Status::invalid_argument("kvorum: unknown alarm action"))?;
         let wanted = AlarmType::try_from(request.alarm)
-            .map_err(|_| Status::invalid_argument("kvorum: unknown alarm"))?;
+            .map_err(|_| Status::invalid_argument("kvorum: unknown alarm type"))?;
         match action {
             AlarmAction::Get => self.0.require_user(&context).await?,
             _ => {
@@ -183,7 +183,7 @@ impl MaintenanceService {
     }
 
     /// Answers a downgrade request. kvorum does not support downgrades, so it refuses every target version. As in etcd
-    /// 3.6, a request to cancel a downgrade succeeds although none has begun.
+    /// 3.6, `Cancel` succeeds even though no downgrade is in progress.
     async fn no_downgrade(
         &self,
         request: Request<pb::DowngradeRequest>,

@@ -1,9 +1,10 @@
 //! The method `Maintenance/Snapshot`: sends the state of the store as one stream of bytes. Each message says how many
 //! bytes remain, and a hash at the end proves that the stream is complete.
 //!
-//! The format is kvorum's own (`docs/design/snapshot-format.md`). It consists of the frames that members send to each
-//! other. The frames are generated twice from one view of the store: first to compute their total length, and then to
-//! send them. So only a few frames are in memory, even if the client reads slowly.
+//! The format is kvorum's own (`docs/design/snapshot-format.md`), with the same frames as a snapshot sent between
+//! members. To avoid buffering the whole snapshot, the frames are generated twice from one view of the store. The first
+//! pass computes their total length, and the second sends them. Only a few frames are in memory at a time, even if the
+//! client reads slowly.
 
 use bytes::{Bytes, BytesMut};
 use kvorum_mvcc::StoreError;
@@ -17,15 +18,15 @@ use kvorum_api::local::SnapshotFrames;
 
 /// Maximum size of the data in one message, in bytes. The same as in etcd.
 const BLOB_BYTES: usize = 32 * 1024;
-/// Before the hash, the stream is padded with zeros to a multiple of this size, in bytes. etcdctl accepts no other
-/// length.
+/// The snapshot data is padded with zeros to a multiple of this many bytes, as etcdctl requires. The hash follows the
+/// padding.
 const SECTOR_BYTES: u64 = 512;
 /// Buffer size of the stream, in messages.
 const MESSAGES_AHEAD: usize = 64;
 
 pub(crate) type SnapshotStream = ReceiverStream<Result<pb::SnapshotResponse, Status>>;
 
-/// Returns the stream of a snapshot, which a blocking thread generates.
+/// Generates a snapshot on a blocking thread and returns it as a stream.
 pub(crate) fn stream(frames: Box<dyn SnapshotFrames>, version: String) -> SnapshotStream {
     let (messages, receiver) = mpsc::channel(MESSAGES_AHEAD);
     tokio::task::spawn_blocking(move || {

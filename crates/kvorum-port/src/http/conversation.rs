@@ -76,7 +76,7 @@ pub(super) async fn serve_connection(
         secured,
         client,
     };
-    // The two branches are similar, but hyper's builders for HTTP/1 and HTTP/2 have no common trait.
+    // The two branches cannot share code, because hyper's builders for HTTP/1 and HTTP/2 have no common trait.
     if is_http2 {
         sniffed.traffic = Some(traffic);
         let corked = Corked::new(sniffed);
@@ -90,8 +90,8 @@ pub(super) async fn serve_connection(
         connection.as_mut().graceful_shutdown();
         match leave {
             Leave::Drain => corked.drive(connection).await,
-            // The shutdown has sent a GOAWAY frame, after which the client should close the connection. If it does not,
-            // the server closes the connection as soon as no request is in progress.
+            // `graceful_shutdown` sends GOAWAY, which asks the client to close the connection. If the client keeps it
+            // open, the server closes it once no request is in progress.
             Leave::MakeRoom => tokio::select! {
                 () = corked.drive(connection) => {}
                 () = still_idle(activity) => {}
@@ -247,8 +247,8 @@ fn http2_builder(limits: &HttpLimits) -> http2::Builder<TokioExecutor> {
 fn http1_builder(limits: &HttpLimits) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
-        // Disabled: hyper starts this timer when the previous request ends, which would close idle connections.
-        // [`Activity::late_header`] enforces the timeout instead.
+        // hyper's header timeout is disabled: it starts when the previous request ends, so it would close idle
+        // connections. [`Activity::late_header`] enforces the timeout instead.
         .header_read_timeout(None::<Duration>)
         .max_header_size(limits.header_bytes_max as usize);
     builder

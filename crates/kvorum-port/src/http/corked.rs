@@ -54,7 +54,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
                 return Poll::Ready(());
             }
             if was_full && !buffered.is_full() {
-                // The connection may be waiting for room in the buffer.
+                // Polls the connection again, because it may have been waiting for room in the buffer.
                 context.waker().wake_by_ref();
             }
             Poll::Pending

@@ -117,7 +117,8 @@ impl Gate {
         });
     }
 
-    /// Whether `stream` fits within the connection and file descriptor limits. The `waiting` connections count as open.
+    /// Whether `stream` fits within the connection and file descriptor limits. `waiting` is the number of new
+    /// connections that are waiting for a slot. They count toward the connection limit.
     fn has_room(&self, stream: &sockets::Accepted, waiting: usize) -> bool {
         self.connections.len() + waiting < self.capacity.connections && stream.number() < self.capacity.below
     }
@@ -138,8 +139,8 @@ impl Gate {
         self.note_refusal("refused a connection: the limit is reached, and no open connection is idle");
     }
 
-    /// Counts a refused connection, a failed `accept`, or a connection that is limited to health checks. Logs the count
-    /// and the reason `why`, at most once per [`REFUSALS_LOGGED_EVERY`].
+    /// Counts a refusal and logs the count with the reason `why`, at most once per [`REFUSALS_LOGGED_EVERY`]. A failed
+    /// `accept` also counts as a refusal, and so does a connection that is limited to health checks.
     fn note_refusal(&self, why: &str) {
         let mut refusals = self.refusals.lock().expect("no holder of the lock panics");
         let (logged, count) = &mut *refusals;
