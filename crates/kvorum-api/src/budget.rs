@@ -1,5 +1,7 @@
-//! A memory limit shared by many requests. One budget covers large unary responses, whose data is read into memory
-//! before sending begins. Another budget covers writes ([`crate::write_budget`]).
+//! Budgets: memory limits that many requests share.
+//!
+//! One budget covers large unary responses, which are built in memory before they are sent. Another budget covers
+//! writes ([`crate::write_budget`]).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -19,8 +19,8 @@ pub struct Context {
     pub deadline: Instant,
     /// The client's session ID and the request's sequence number, used to deduplicate retries.
     pub session: Option<SessionRef>,
-    /// Whether to skip the read barrier and accept stale data. Used only by APIs whose request messages have no
-    /// consistency field.
+    /// Whether the client accepts stale reads (header `kvorum-consistency: local`). Ignored by APIs that have their own
+    /// consistency field in the request.
     pub local: bool,
     /// Whether the request fails at once if no leader is known, instead of waiting for one.
     pub require_leader: bool,
@@ -28,7 +28,8 @@ pub struct Context {
     pub token: Option<Arc<str>>,
     /// The user name in the client's TLS certificate. Ignored if there is a token.
     pub certified: Option<Arc<str>>,
-    /// An API-specific limit on the comparisons, or the operations per branch, of a transaction.
+    /// Overrides the configured transaction size limit, for an API that has its own limit. The limit applies separately
+    /// to the number of comparisons and to the number of operations in each branch.
     pub txn_ops_max: Option<usize>,
     /// The audit record of the request.
     pub audit: RequestAudit,
@@ -79,7 +80,8 @@ impl Context {
             }
         };
         let (token, audit) = (token(headers), RequestAudit::of(extensions));
-        // Record the user now, because some requests end before the permission check, which normally does so.
+        // The permission check normally adds the user to the audit record. Some requests end before that check, so add
+        // the user here too.
         let known = token.as_deref().filter(|_| audit.is_on());
         if let Some(user) = known.and_then(|token| handle.tokens().user(token)) {
             audit.user(&user, Proof::Token);
@@ -131,8 +133,8 @@ pub fn requires_leader(headers: &HeaderMap) -> bool {
         .is_some_and(|value| value.as_bytes() == b"true")
 }
 
-/// Reads the token from the `token` header, or else from `authorization`, and strips any `Bearer` prefix. A non-text
-/// value yields an empty token, which is invalid.
+/// Reads the token from the `token` header, or else from `authorization`, and strips any `Bearer` prefix. If the header
+/// is not valid text, returns an empty token, which fails authentication.
 fn token(headers: &HeaderMap) -> Option<Arc<str>> {
     let value = headers.get("token").or_else(|| headers.get("authorization"))?;
     let value = value.to_str().unwrap_or_default();

@@ -7,7 +7,7 @@ use kvorum_node::{ReadFailure, WriteFailure};
 use kvorum_proto::{Outcome, status_of};
 use tonic::Status;
 
-/// Why a write has no result from the state machine.
+/// Why a write failed before the state machine returned a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteError {
     /// The write was refused: it is invalid, not permitted, or there is no space. It was not appended to the log.

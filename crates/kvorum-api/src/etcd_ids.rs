@@ -4,8 +4,10 @@ use sha1::Digest;
 
 /// etcd's ID of a member: the first 8 bytes of a SHA-1, or 1 if these bytes are 0.
 ///
-/// The hash covers the sorted peer URLs, followed by the cluster token for an initial member. For a member added later,
-/// pass an empty `token`, and the Unix time in seconds as `added_at_s` (hashed as decimal text).
+/// The hash covers the sorted peer URLs, `token`, and `added_at_s` as decimal text.
+///
+/// - For an initial member, pass the cluster token and `None`.
+/// - For a member added later, pass an empty token and the current Unix time in seconds.
 pub fn etcd_member_id(peer_urls: &[String], token: &str, added_at_s: Option<u64>) -> u64 {
     let mut urls = peer_urls.to_vec();
     urls.sort();

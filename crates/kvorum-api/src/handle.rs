@@ -62,9 +62,9 @@ pub struct HandleOptions {
     pub requests_max: usize,
     /// Maximum size of an encoded command, in bytes.
     pub request_bytes_max: usize,
-    /// Maximum number of comparisons, or operations per branch, in a transaction.
+    /// Maximum number of comparisons in a transaction, and maximum number of operations in each of its branches.
     pub txn_ops_max: usize,
-    /// Time limit of a request whose caller sets no shorter deadline.
+    /// Maximum duration of a request. A caller may set a shorter deadline.
     pub request_timeout: Duration,
     /// Options for logins.
     pub auth: AuthOptions,
@@ -94,7 +94,7 @@ struct Shared {
     standing: watch::Sender<(Readiness, bool)>,
     /// Whether this member is [`Readiness::Ready`].
     is_ready: AtomicBool,
-    /// Highest `(index, term)` of the applied writes. Updated before the writes are answered.
+    /// Highest `(index, term)` of the writes applied so far. Updated before the callers receive their results.
     answered: (AtomicU64, AtomicU64),
 }
 
@@ -140,24 +140,25 @@ impl ReplicaPort {
         &self.0.pending
     }
 
-    /// Updates the login tokens with the `changes` of newly applied writes. Must run before those writes are answered.
+    /// Updates the login tokens after auth changes were applied. Must be called before the requests that made those
+    /// changes are answered.
     pub fn note_auth(&self, changes: Vec<AuthChange>) {
         if !changes.is_empty() {
             self.0.tokens.note(changes);
         }
     }
 
-    /// Removes all tokens. Called after a snapshot has replaced the state, because changes to users may have been
-    /// missed.
+    /// Invalidates all simple tokens. Called after a snapshot is installed, because the snapshot may have deleted users
+    /// or changed their passwords.
     pub fn forget_tokens(&self) {
         self.0.tokens.clear();
     }
 
-    /// Answers the callers of applied writes. Ignores writes received by another member or before the last restart.
+    /// Delivers the results of applied writes to the waiting callers. Only writes that this member received since its
+    /// last start can have such a caller; all other results are skipped.
     pub fn complete(&self, applied: Vec<Applied>) {
         let Identity { member_id, boot, .. } = self.0.identity;
-        // The last result may not have the highest index, because a retried write reports the index of its first
-        // attempt.
+        // The results are not always in index order: a retried write reports the index of its first attempt.
         let index = applied.iter().map(|applied| applied.index).max();
         let term = applied.last().map(|applied| applied.term);
         self.0.answered.0.fetch_max(index.unwrap_or(0), Ordering::Relaxed);
@@ -206,7 +207,7 @@ impl ReplicaHandle {
         &self.0.identity
     }
 
-    /// The waiting callers of this member.
+    /// The callers that wait for answers from the replica.
     pub fn pending(&self) -> &Arc<Pending> {
         &self.0.pending
     }
@@ -216,8 +217,8 @@ impl ReplicaHandle {
         self.0.node.read().expect("no holder of the lock panics").clone()
     }
 
-    /// Like [`Self::status`], but with indexes and term advanced to cover every write that this member has answered.
-    /// The published status can lag behind those writes.
+    /// Like [`Self::status`], but never older than a write that this member has already answered. If the published
+    /// status lags behind such a write, returns a copy with the indexes and term advanced.
     pub fn status_after_answers(&self) -> Arc<NodeStatus> {
         let mut status = self.status();
         let (index, term) = &self.0.answered;
@@ -250,7 +251,7 @@ impl ReplicaHandle {
         &self.0.state
     }
 
-    /// The simple tokens of the users who logged in.
+    /// The login tokens that this member keeps in memory (etcd's "simple" tokens).
     pub(crate) fn tokens(&self) -> &Tokens {
         &self.0.tokens
     }
@@ -285,15 +286,15 @@ impl ReplicaHandle {
         self.is_ready() || self.0.standing.borrow().0 >= wanted
     }
 
-    /// Waits until this member's readiness is at least `wanted`. While a restarted member catches up, its state
-    /// (including users) may be older than before the restart.
+    /// Waits until this member's readiness is at least `wanted`. Requests must wait after a restart, because keys and
+    /// users may be older than before the restart until the member has caught up.
     ///
     /// # Errors
     /// The deadline passed, or no leader was found for too long.
     pub async fn ready_for(&self, wanted: Readiness, deadline: Instant) -> Result<(), Status> {
         let mut standing = self.0.standing.subscribe();
         let settled = standing.wait_for(|(readiness, is_stranded)| *readiness >= wanted || *is_stranded);
-        // The result of the wait does not matter: the current readiness decides, even after a timeout.
+        // Ignore why the wait ended: the readiness is checked again below, even after a timeout.
         let _ = tokio::time::timeout_at(deadline.into(), settled).await;
         match self.is_ready_for(wanted) {
             true => Ok(()),
@@ -334,7 +335,8 @@ impl ReplicaHandle {
         }
     }
 
-    /// The deadline of a request that arrives now. `wanted` is the caller's timeout, capped at the configured one.
+    /// The deadline of a request that arrives now. Uses the caller's timeout (`wanted`) or the configured request
+    /// timeout, whichever is shorter.
     pub fn deadline(&self, wanted: Option<Duration>) -> Instant {
         let limit = self.0.options.request_timeout;
         Instant::now() + wanted.map_or(limit, |wanted| wanted.min(limit))
@@ -425,7 +427,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// Waits until a new view of [`Self::state`] shows every write that any member acknowledged before this call.
+    /// Waits until [`Self::state`] contains every write that any member acknowledged before this call.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), ReadError> {
         let wait =
             self.0
@@ -488,8 +490,8 @@ impl ReplicaHandle {
     }
 }
 
-/// Returns a slightly earlier deadline for the replica. The margin lets the replica report the request's outcome before
-/// the caller times out with an unknown outcome.
+/// Returns the replica's deadline for a request, slightly before the caller's `deadline`. The replica then has time to
+/// report the outcome before the caller stops waiting.
 fn earlier(deadline: Instant) -> Instant {
     let margin = deadline.saturating_duration_since(Instant::now()) / 10;
     deadline

@@ -7,8 +7,8 @@
 //! signature  of header and claims; the three parts are encoded in base64url and separated by dots
 //! ```
 //!
-//! `revision` is the auth revision at the login. [`kvorum_mvcc::AuthState`] decides what a caller with an older
-//! revision may still do.
+//! `revision` is the auth revision at the time of the login. If users or roles have changed since then,
+//! [`kvorum_mvcc::AuthState`] decides what the token still permits.
 //!
 //! Invariants: the signature algorithm is taken from the options, never from the token. Claims are read only after the
 //! signature is verified.
@@ -48,7 +48,7 @@ pub struct Jwt {
     verified: Mutex<HashMap<String, Claims>>,
 }
 
-/// Omits keys and tokens.
+/// The debug output omits keys and tokens, because they are secret.
 impl fmt::Debug for Jwt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Jwt")
@@ -141,7 +141,7 @@ impl Jwt {
             return Err("it expired");
         }
         if now < claims.nbf.trunc() {
-            return Err("it is not valid yet");
+            return Err("the token is not valid yet");
         }
         Ok(Caller {
             user: claims.username,
@@ -165,22 +165,22 @@ impl Jwt {
     }
 
     fn verify(&self, token: &str) -> Result<Claims, &'static str> {
-        const MALFORMED: &str = "it is not a JSON Web Token";
+        const MALFORMED: &str = "the token is not a JSON Web Token";
         let decoded = |part: &str| BASE64.decode(part).map_err(|_| MALFORMED);
         let (text, signature) = token.rsplit_once('.').ok_or(MALFORMED)?;
         let (header, claims) = text.split_once('.').ok_or(MALFORMED)?;
         let header: Header = serde_json::from_slice(&decoded(header)?).map_err(|_| MALFORMED)?;
         if header.alg != self.method.name() {
-            return Err("its alg is not the configured sign-method");
+            return Err("the token's `alg` header does not match the configured sign-method");
         }
         if header.crit.is_some() {
-            return Err("it has critical extensions, and none is supported");
+            return Err("the token requires critical extensions (`crit`), which are not supported");
         }
         if !self.key.verifies(text.as_bytes(), &decoded(signature)?) {
-            return Err("its signature is wrong");
+            return Err("the token's signature is invalid");
         }
         serde_json::from_slice(&decoded(claims)?).map_err(
-            |_| "it needs the claims username (text) and revision (number), and exp must be a number",
+            |_| "the token needs the claims username (text) and revision (number); exp must be a number",
         )
     }
 }
@@ -268,7 +268,7 @@ impl Key {
             check(PRIVATE_KEY, path, &own)?;
             if public.is_some_and(|public| public != own) {
                 return Err(format!(
-                    "{PRIVATE_KEY} {}: does not belong to pub-key; leave pub-key out, or use the key of the same pair",
+                    "{PRIVATE_KEY} {}: does not belong to pub-key; use a matching key pair, or omit pub-key",
                     path.display()
                 ));
             }
@@ -285,7 +285,7 @@ impl Key {
     fn sign(&self, method: SignMethod, text: &[u8]) -> Result<Vec<u8>, String> {
         match self {
             Key::Secret(key) => Ok(hmac::sign(key, text).as_ref().to_vec()),
-            Key::Pair { signer: None, .. } => Err("there is no priv-key".to_owned()),
+            Key::Pair { signer: None, .. } => Err("--auth-token has no priv-key to sign with".to_owned()),
             Key::Pair {
                 signer: Some(signer), ..
             } => {
@@ -307,14 +307,16 @@ impl Key {
     }
 }
 
-/// Converts an ECDSA signature from a DER sequence of two integers to two numbers of `length` bytes each (RFC 7518).
-/// Each DER length is below 128 and therefore takes one byte.
+/// Converts an ECDSA signature from DER to the JWT format (RFC 7518): `r` followed by `s`, each padded to `length`
+/// bytes.
+///
+/// Assumes one-byte DER length fields. They suffice because P-256 and P-384 signatures are shorter than 128 bytes.
 fn fixed(der: &[u8], length: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(2 * length);
     let mut rest = &der[2..];
     for _ in 0..2 {
         let (number, after) = rest[2..].split_at(usize::from(rest[1]));
-        // DER may put a zero byte before a positive number. It omits all other leading zeros.
+        // DER integers vary in length. Strip the leading sign byte of a long one, and left-pad a short one with zeros.
         let digits = &number[number.len().saturating_sub(length)..];
         out.resize(out.len() + length - digits.len(), 0);
         out.extend_from_slice(digits);

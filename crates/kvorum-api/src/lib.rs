@@ -1,7 +1,7 @@
 //! Code that all services of a member use: the handle to its replica, permissions, reads, routes, the audit log, and
 //! the options of a member. The services, sockets, threads and files are in other crates.
 
-// The lint forbids reading the clock, but the deadlines of requests need it.
+// Clippy's `disallowed_methods` forbids reading the clock, but this crate needs the clock for request deadlines.
 #![allow(clippy::disallowed_methods)]
 
 pub mod answering;

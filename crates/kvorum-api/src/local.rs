@@ -76,8 +76,10 @@ pub trait SnapshotFrames: Send {
     fn restart(&mut self);
 }
 
-/// The state machine's state on this member. Each call reads one consistent view. Only [`LocalState::snapshot`] keeps
-/// its view open after the call. Methods that are not marked as cheap may read from the disk.
+/// Read access to this member's state machine. Methods may read from the disk unless they are documented as cheap.
+///
+/// Each call reads from one view: a consistent, point-in-time version of the store. Only [`LocalState::snapshot`] keeps
+/// its view open after the call.
 pub trait LocalState: Send + Sync {
     /// A summary of the current state; cheap.
     fn facts(&self) -> StateSummary;
@@ -107,7 +109,8 @@ pub trait LocalState: Send + Sync {
         self.read_txn(txn, reserve(usize::MAX))
     }
 
-    /// How many records the request must read; cheap. `None` if counting them would require a scan of the store.
+    /// Returns the number of records that the request would read, or `None` if counting needs a scan. This call is
+    /// cheap.
     fn records_of(&self, _request: &RangeRequest) -> Option<u64> {
         None
     }
@@ -146,11 +149,12 @@ pub trait LocalState: Send + Sync {
     /// A hash of the whole replicated state.
     fn hash(&self) -> Result<AtRevision<u32>, StateError>;
 
-    /// A snapshot of the newest view. Dropping the snapshot closes the view.
+    /// A snapshot of the current state. The snapshot keeps a read view of the store open until it is dropped.
     fn snapshot(&self) -> Box<dyn SnapshotFrames>;
 }
 
-/// Runs `ask` on a new view. If the view expires during the read, retries up to twice with a fresh view.
+/// Runs `ask` on a new read view of the store. If the store discards the view's versions during the read
+/// (`ViewExpired`), retries up to twice with a fresh view.
 fn on_view<S: Store, T>(
     reader: &Reader<S>,
     ask: impl Fn(&ReadView<S>) -> Result<T, ReadError>,

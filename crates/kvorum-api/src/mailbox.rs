@@ -26,7 +26,7 @@ pub type Lease = LeaseCall<Instant>;
 /// An administrator's request on its way to the replica.
 #[derive(Debug)]
 pub struct Admin {
-    /// The ID that matches the answer to the waiting caller.
+    /// The request ID, used to deliver the answer to the waiting caller.
     pub id: u64,
     /// The request.
     pub request: AdminRequest,
@@ -116,8 +116,8 @@ struct State<X> {
 }
 
 impl<X> Mailbox<X> {
-    /// Creates a mailbox for at most `requests_max` requests of each kind. Each write reserves memory in `writes` until
-    /// it is in the log.
+    /// Creates a mailbox for at most `requests_max` requests of each kind. `writes` limits the memory used by writes
+    /// that have not reached the log yet.
     pub fn new(requests_max: usize, writes: WriteBudget) -> Self {
         let state = State {
             batch: Batch::default(),

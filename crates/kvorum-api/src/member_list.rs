@@ -51,7 +51,7 @@ fn progress(peer: &PeerStatus) -> pb::MemberProgress {
     }
 }
 
-/// Converts the record of a new member, which joins as a learner.
+/// Builds the API message for a member that has just joined as a learner.
 pub fn joined(record: MemberRecord) -> pb::Member {
     pb::Member {
         id: record.id,

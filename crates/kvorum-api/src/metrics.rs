@@ -1,5 +1,5 @@
-//! Metrics in the Prometheus text format. A metric that also exists in etcd, or in another system that kvorum replaces,
-//! has the same name as there.
+//! Metrics in the Prometheus text format. Metrics taken over from etcd, or from another system that kvorum replaces,
+//! keep their original names.
 //!
 //! No registry library is used. Counters are plain atomics in one struct, so counting on the hot path is one relaxed
 //! addition, without a look-up or a label set. Metrics of the replica and the store are read from their published
@@ -236,8 +236,8 @@ pub const SLOW_APPLY: Duration = Duration::from_millis(100);
 /// Threshold above which a read barrier counts as slow (etcd's `readIndexRetryTime`).
 pub const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
 
-/// Measures an RPC in progress. Dropping it without [`Call::end`], as when the client disconnects, counts the RPC as
-/// canceled.
+/// Measures an RPC in progress. If this guard is dropped before [`Call::end`], the RPC counts as canceled. That
+/// happens, for example, when the client disconnects.
 pub struct Call<'a> {
     metrics: &'a Metrics,
     method: Method,
@@ -257,7 +257,7 @@ impl Call<'_> {
         self.metrics.finish(self.method, self.started, code);
     }
 
-    /// Returns the call's start time without recording an end. The response stream must record the end instead.
+    /// Leaves a streaming RPC open and returns its start time. Call [`Metrics::finish`] when the response stream ends.
     pub(crate) fn goes_on(mut self) -> Instant {
         self.is_over = true;
         self.started
@@ -315,9 +315,9 @@ pub struct Metrics {
     pub leases_revoked: Counter,
     /// Failed writes.
     pub proposals_failed: Counter,
-    /// Linearizable reads whose confirmation failed.
+    /// Linearizable reads that failed while waiting for the read index.
     pub read_indexes_failed: Counter,
-    /// Confirmations of linearizable reads that took longer than [`SLOW_READ_INDEX`].
+    /// Linearizable reads that waited longer than [`SLOW_READ_INDEX`] for the read index.
     pub slow_read_indexes: Counter,
     /// Time to apply each batch of entries.
     pub applies: Histogram,
@@ -349,8 +349,10 @@ pub struct Metrics {
     pub request_votes: Counter,
     /// Unix time of the last heartbeat that this member sent or received, in seconds; 0 for none.
     pub last_heartbeat: AtomicU64,
-    /// The commit index at startup, subtracted from the current one to give `raft_committed_entries_total`. The raw
-    /// index can decrease slightly after a crash, which Prometheus would misread as a counter reset.
+    /// The commit index at startup. `raft_committed_entries_total` counts the entries committed after this index.
+    ///
+    /// The commit index itself is unsuitable as a counter, because it can decrease slightly after a crash. Prometheus
+    /// would assume a reset to zero and count all entries again.
     pub committed_before: AtomicU64,
     /// Durations of REST requests, by method.
     rest: [Histogram; REST_METHODS.len()],
@@ -397,7 +399,7 @@ impl Metrics {
     }
 
     /// Executes a REST request and records its duration.
-    #[allow(clippy::disallowed_methods)] // see `begin`
+    #[allow(clippy::disallowed_methods)] // metrics may read the clock: no replicated state depends on them
     pub async fn rest<T>(&self, method: &http::Method, answering: impl Future<Output = T>) -> T {
         let started = Instant::now();
         let answer = answering.await;
@@ -567,7 +569,7 @@ impl Metrics {
             .sample(&[], self.proposals_failed.get());
         page.counter(
             "etcd_server_read_indexes_failed_total",
-            "Linearizable reads whose confirmation failed.",
+            "Linearizable reads that failed while waiting for the read index.",
         )
         .sample(&[], self.read_indexes_failed.get());
         self.render_etcd(page, handle);
@@ -620,7 +622,7 @@ impl Metrics {
         .sample(&[], store_metrics.disk_bytes);
         page.gauge(
             "etcd_mvcc_db_total_size_in_use_in_bytes",
-            "Size of the store in use, in bytes.",
+            "Bytes in use by the store; always equal to its size on disk.",
         )
         .sample(&[], store_metrics.disk_bytes);
         page.gauge("etcd_debugging_mvcc_keys_total", "Live keys.")
@@ -646,7 +648,7 @@ impl Metrics {
             .sample(&[], self.watchers.load(Ordering::Relaxed));
         page.gauge(
             "etcd_debugging_mvcc_slow_watcher_total",
-            "Watchers that read from history.",
+            "Watchers that lag behind and read from the store's history.",
         )
         .sample(&[], self.slow_watchers.load(Ordering::Relaxed));
         page.gauge(
@@ -701,7 +703,8 @@ impl Metrics {
                 .commit
                 .saturating_sub(self.committed_before.load(Ordering::Relaxed)),
         );
-        // A leader always reports the current time, because a leader without followers sends no heartbeats.
+        // A leader reports the current time as its last heartbeat. Otherwise the metric would go stale in a one-member
+        // cluster, where no heartbeats are sent.
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let heartbeat = match (status.role, now) {
             (Role::Leader, Ok(now)) => now.as_secs(),

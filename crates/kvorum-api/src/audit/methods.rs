@@ -27,7 +27,7 @@ const READS: [&str; 17] = [
 const BY_CONTENT: [&str; 2] = ["etcdserverpb.KV/Txn", "etcdserverpb.Maintenance/Alarm"];
 /// gRPC methods with a stream of requests.
 const STREAMS_OF_REQUESTS: [&str; 2] = ["etcdserverpb.Watch/Watch", "etcdserverpb.Lease/LeaseKeepAlive"];
-/// Services that are never audited, because they do not access the state or only serve other members.
+/// Services that are never audited: health checks access no stored data, and `Peer` serves only other members.
 const NEVER: [&str; 2] = ["grpc.health.v1.Health/", "kvorum.v1.Peer/"];
 
 /// Maximum length of a method name, in bytes. Requests with a longer name are not recorded, because no such method
@@ -73,8 +73,8 @@ impl Method {
         }
     }
 
-    /// The gRPC method `package.Service/Method`; `None` if it is never recorded. `is_grpc` is false if the client calls
-    /// it through the JSON gateway.
+    /// Classifies the gRPC method `name` (`package.Service/Method`). Returns `None` if the method is never audited.
+    /// Pass `is_grpc = false` for a call through the JSON gateway.
     pub(crate) fn grpc(name: &str, is_grpc: bool) -> Option<Method> {
         if NEVER.iter().any(|service| name.starts_with(service)) || name.len() > NAME_BYTES_MAX {
             return None;

@@ -63,8 +63,8 @@ fn write_all(mut file: &File, bytes: &[u8]) -> Result<(), (usize, io::Error)> {
     Ok(())
 }
 
-/// Standard output or standard error. Each line is written with one call, so that log messages on the same stream do
-/// not split it.
+/// Standard output or standard error. Each audit line takes a single `write` call, so that other log messages on the
+/// same stream do not appear in the middle of the line.
 struct Stream {
     file: File,
     /// Whether the last line is incomplete.
@@ -128,8 +128,10 @@ impl LogFile {
         name.into()
     }
 
-    /// Renames each file to the next higher suffix, and opens a new file. Renaming stops at the first unused suffix,
-    /// such as a gap left by an interrupted rotation. If all suffixes are in use, the oldest file is overwritten.
+    /// Renames `audit.log` to `audit.log.1`, `audit.log.1` to `audit.log.2` and so on, then opens a new file.
+    ///
+    /// If an interrupted rotation left a gap in the numbers, the files above the gap keep their names. If all
+    /// `files_max` numbers are in use, the oldest file is overwritten.
     fn rotate(&mut self) -> io::Result<()> {
         let is_free = |number: &usize| std::fs::symlink_metadata(self.numbered(*number)).is_err();
         let last = (1..self.files_max).find(is_free).unwrap_or(self.files_max);

@@ -14,7 +14,7 @@ use crate::time::rfc_3339;
 
 /// Maximum length of a key, name or error in a line, in bytes. The rest is cut off.
 const TEXT_BYTES_MAX: usize = 512;
-/// Maximum number of keys plus ranges in one line. Also the maximum number of peer addresses.
+/// Maximum number of keys and ranges, counted together, in one audit line. The same limit applies to peer addresses.
 const ITEMS_MAX: usize = 16;
 
 /// How the user was authenticated.
@@ -24,9 +24,9 @@ pub enum Proof {
     /// The user was not authenticated.
     #[default]
     None,
-    /// By a login token.
+    /// The user was authenticated by a login token.
     Token,
-    /// By the client's TLS certificate.
+    /// The user was authenticated by the client's TLS certificate.
     Certificate,
 }
 
@@ -247,7 +247,7 @@ impl Target {
         }
     }
 
-    /// Adds written keys first, so that keys of reads and comparisons are the first to be omitted at [`ITEMS_MAX`].
+    /// Adds the keys of a transaction. Written keys take priority, because a line holds at most [`ITEMS_MAX`] keys.
     fn add_txn(&mut self, txn: &TxnRequest) {
         let operations = || txn.success.iter().chain(&txn.failure);
         for operation in operations() {

@@ -4,9 +4,10 @@
 //! response is ready. In between, [`crate::shared::access`] and [`Core::write`](crate::shared::Core) add the user, the
 //! accessed objects and any error. The individual APIs therefore need no audit code.
 //!
-//! A request normally produces one line, written when the response is ready. A later access to the state gets a
-//! separate line, for example when a canceled lock or election request deletes its key. On a request stream, each
-//! recorded access gets a separate line.
+//! A request normally produces one line, written when the response is ready. There are two exceptions:
+//!
+//! - Work done after the request has ended gets a separate line. For example, a canceled lock request deletes its key.
+//! - If the client streams its requests, each audited operation on the stream gets a separate line.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -49,17 +50,17 @@ struct Notes {
     proof: Proof,
     /// Whether the request lacks credentials although authentication is on.
     is_anonymous: bool,
-    /// The objects that the request changes or, for a read-only request, the objects that it reads.
+    /// The objects that the request changes. A read-only request lists the objects that it reads instead.
     target: Target,
     revision: Option<i64>,
-    /// The error of the last access to the state, if it failed.
+    /// The error of the request's latest operation, if that operation failed.
     refusal: Option<Refusal>,
-    /// Whether the request accessed the state.
+    /// Whether the request attempted any read, write or administrative action.
     has_steps: bool,
     /// Whether the request tried to change the state.
     has_changes: bool,
-    /// If true, each further access to the state gets a separate line. Set when the request is answered, or from the
-    /// start for a request stream.
+    /// Whether the request has been answered. From then on, each audited operation gets a separate line. A method with
+    /// a request stream starts with this flag set.
     is_answered: bool,
     has_line: bool,
 }
@@ -79,7 +80,7 @@ struct Step<'a> {
     revision: Option<i64>,
 }
 
-/// Called by the functions that access the state.
+/// Methods that fill in the audit record while the request is being handled.
 impl RequestAudit {
     /// The audit record in the extensions of a request, or an empty one if there is none.
     pub fn of(extensions: &Extensions) -> RequestAudit {
@@ -154,8 +155,8 @@ impl RequestAudit {
         self.step(subject, true, || refusal, revision);
     }
 
-    /// Records the error of an internal gRPC call, for example from the JSON gateway. The client's response does not
-    /// always contain that error.
+    /// Records the error of an in-process gRPC call, such as a call made by the JSON gateway. The error is captured
+    /// here because the final response to the client may omit it.
     pub(crate) fn answered_within(&self, response: &Response<Body>) {
         if let Some(entry) = &self.0
             && let Some(refusal) = refusal_of(response)
@@ -182,7 +183,7 @@ impl RequestAudit {
     }
 }
 
-/// Called by [`Routes`](crate::routes::Routes).
+/// Methods that [`Routes`](crate::routes::Routes) calls at the start and end of a request.
 impl RequestAudit {
     pub(super) fn begin(log: Arc<Log>, method: Method, client: Arc<str>) -> RequestAudit {
         let notes = Mutex::new(Notes {
@@ -201,7 +202,7 @@ impl RequestAudit {
     pub(crate) fn refused(&self) -> Option<Response<Body>> {
         let entry = self.0.as_ref()?;
         let has_line = entry.method.kind != Kind::Read || entry.log.reads;
-        let text = "kvorum: refused, because the audit log cannot be written; see the log of this member";
+        let text = "kvorum: request refused: the audit log cannot be written; see this member's server log";
         (has_line && entry.log.writer.is_failing()).then(|| entry.unavailable(text, Effect::NotApplied))
     }
 
@@ -234,7 +235,7 @@ impl Drop for Ending {
     fn drop(&mut self) {
         if let Some(entry) = &self.0.0 {
             let error = "the request ended before it was answered; its outcome is unknown";
-            // This has no effect if the request was answered.
+            // `end` does nothing if the request was already answered.
             drop(entry.end(|| Some(Refusal::new(Outcome::Failed, &error))));
         }
     }
@@ -260,7 +261,7 @@ impl Entry {
             if step.is_change || step.refusal.is_some() || (is_read && is_new) {
                 notes.target = Target::of(step.subject);
                 (notes.refusal, notes.revision) = (step.refusal, step.revision);
-                // The response is not delayed for this line, so the write's result is not needed.
+                // No response waits for this audit line, so queue the line and ignore the result.
                 drop(self.write(&mut notes, false));
             }
             return;
@@ -277,8 +278,10 @@ impl Entry {
         notes.revision = step.revision.or(notes.revision);
     }
 
-    /// Ends the request, and writes an audit line if required. `failure` supplies the error if none is recorded yet.
-    /// The caller must await the returned receiver, if any, before sending the response.
+    /// Ends the request, and queues its audit line if one is required. If the record has no error yet, calls `failure`
+    /// to check for one.
+    ///
+    /// Returns a receiver if the response must wait until the line is written.
     fn end(&self, failure: impl FnOnce() -> Option<Refusal>) -> Option<Written> {
         let mut notes = self.notes();
         if std::mem::replace(&mut notes.is_answered, true) {
@@ -327,8 +330,10 @@ impl Entry {
     }
 }
 
-/// Classifies a refused write as denied or failed. `UserEmpty` is a denial only if the request has no credentials. With
-/// credentials, that error means that the command has an empty user name as an argument.
+/// Classifies a write's error as denied or failed.
+///
+/// `UserEmpty` has two meanings. For a request without credentials, it is a denial. For any other request, it reports
+/// an invalid argument, such as an empty name in `UserAdd`.
 fn outcome_of(error: &Error, is_anonymous: bool) -> Outcome {
     match error {
         Error::PermissionDenied

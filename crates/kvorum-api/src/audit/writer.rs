@@ -1,9 +1,10 @@
 //! The queue of the audit log, and the thread that writes the queued lines.
 //!
 //! While the thread writes one batch, new lines collect in the queue and form the next batch. If the queue is full, new
-//! lines are dropped and counted as lost. By default, so are the lines of a failed write. With
-//! [`OnAuditFailure::Refuse`], the thread retries the write instead, and audited requests are refused until it
-//! succeeds.
+//! lines are dropped and counted as lost.
+//!
+//! By default, a batch that cannot be written is also dropped and counted. With [`OnAuditFailure::Refuse`], the thread
+//! retries the batch instead, and audited requests are refused until a retry succeeds.
 //!
 //! [`OnAuditFailure::Refuse`]: super::OnAuditFailure::Refuse
 
@@ -54,9 +55,9 @@ struct Batch {
     count: u64,
     /// Requests that wait until their lines are written.
     callers: Vec<oneshot::Sender<bool>>,
-    /// How many later lines were dropped because the queue was full.
+    /// Number of lines dropped because the queue was full. The count is logged after this batch's lines.
     refused: u64,
-    /// Whether the queue was closed before this attempt to write the batch.
+    /// Whether this is the last attempt to write the batch, because the queue has been closed.
     is_last_try: bool,
 }
 
@@ -102,8 +103,9 @@ impl Queue {
         Some(batch)
     }
 
-    /// Puts a failed batch back at the front of the queue, and pauses before the retry. Closing the queue ends the
-    /// pause and allows one last attempt. A batch that failed its last attempt is returned instead.
+    /// Puts a failed batch back at the front of the queue, then waits for [`RETRY_PAUSE`] or until the queue closes.
+    ///
+    /// If `batch.is_last_try` is set, only returns the batch, so that the caller can count its lines as lost.
     fn put_back(&self, mut batch: Batch) -> Option<Batch> {
         let retry_at = Instant::now() + RETRY_PAUSE;
         let mut waiting = self.waiting();
@@ -151,8 +153,10 @@ impl Writer {
         Ok(Writer(queue))
     }
 
-    /// Queues a line. If `waits` is set, returns a receiver for the write's result and ignores the queue's size limit.
-    /// Memory is still bounded, because only a limited number of requests can wait.
+    /// Queues a line. If `waits` is set, returns a receiver that reports whether the line was written.
+    ///
+    /// With `waits`, the queue's size limit does not apply. Memory is still bounded, because each such line belongs to
+    /// a waiting request, and the number of requests is limited.
     pub(super) fn push(&self, line: &str, waits: bool) -> Option<Written> {
         let mut waiting = self.0.waiting();
         let batch = &mut waiting.batch;
@@ -247,7 +251,7 @@ impl Thread {
         }
     }
 
-    /// Writes a batch. Each gap is marked by an extra line that says how many lines were lost.
+    /// Writes a batch. If lines were lost before or after the batch, inserts a line with their count at that position.
     fn write(&mut self, batch: &Batch) -> io::Result<()> {
         if self.unreported + batch.refused == 0 {
             return self.output.write(&batch.lines);

@@ -12,7 +12,7 @@ impl Metrics {
         let own = handle.status().id;
         page.counter(
             "etcd_server_slow_read_indexes_total",
-            "Confirmations of linearizable reads that took longer than 500 ms.",
+            "Linearizable reads that waited longer than 500 ms for the read index.",
         )
         .sample(&[], self.slow_read_indexes.get());
         page.counter(
@@ -76,7 +76,7 @@ impl Metrics {
     pub(super) fn render_requests(&self, page: &mut Exposition) {
         let mut family = page.histogram(
             "etcd_server_request_duration_seconds",
-            "Time of unary requests to etcd's services, by method and success.",
+            "Duration of unary requests to etcd's services, by method and success.",
         );
         for ((service, method, kind), metrics) in Method::ALL.iter().zip(&self.methods.0) {
             if *kind != "unary" || !service.starts_with("etcdserverpb.") {
@@ -91,7 +91,7 @@ impl Metrics {
         }
         let mut family = page.histogram(
             "etcd_server_range_duration_seconds",
-            "Time of range requests, by success.",
+            "Duration of range requests, by success or failure.",
         );
         let ranges = self.durations(Method::Range);
         for (success, duration) in ["false", "true"].into_iter().zip(ranges) {
@@ -115,12 +115,12 @@ impl Metrics {
         let (_, promoted, not_promoted) = count(Method::MemberPromote);
         page.counter(
             "etcd_server_learner_promote_successes",
-            "Learners promoted through this member.",
+            "Successful learner promotion requests handled by this member.",
         )
         .sample(&[], promoted);
         page.counter(
             "etcd_server_learner_promote_failures",
-            "Failed promotions of learners through this member.",
+            "Failed learner promotion requests handled by this member.",
         )
         .sample(&[], not_promoted);
         let (started, ok, failed) = count(Method::Defragment);
@@ -129,7 +129,7 @@ impl Metrics {
         for (name, help, bounds, method) in [
             (
                 "etcd_disk_backend_defrag_duration_seconds",
-                "Time of defragmentations.",
+                "Duration of defragmentations.",
                 Bounds::Defragmentation,
                 Method::Defragment,
             ),

@@ -8,8 +8,8 @@ use super::Exposition;
 pub(super) fn render(page: &mut Exposition) {
     let ticks_per_second = rustix::param::clock_ticks_per_second() as f64;
     let read = |name: &str| std::fs::read_to_string(format!("/proc/self/{name}")).ok();
-    // Field 2 is the command name in parentheses and may contain any character, so split at the last `)`. Later fields
-    // contain no parentheses. `fields` starts at field 3.
+    // In `/proc/self/stat`, field 2 is the command name in parentheses. The name may itself contain spaces or `)`, but
+    // no later field does. Split at the last `)`, so that `fields` starts at field 3.
     let stat = read("stat");
     let fields: Option<Vec<&str>> = stat
         .as_deref()
