@@ -29,7 +29,7 @@ const SPACE_RETRY: Duration = Duration::from_millis(250);
 /// How often the store's metrics are published, in ms.
 const METRICS_INTERVAL_MS: u64 = 200;
 
-/// Rewrites the store. Must run on a thread that may block.
+/// Rewrites the store's files as the last step of a defragmentation. Must run on a thread that may block.
 pub(crate) type Rewrite = Box<dyn FnOnce() -> Result<(), StoreError> + Send>;
 
 pub(crate) enum ApplyWork {
@@ -71,8 +71,8 @@ pub(crate) struct Applier {
     pub(crate) full: bool,
     /// Bytes of entries applied since the disk became full.
     pub(crate) since_full: usize,
-    /// Maximum size of the entries that are applied between two maintenance steps, in bytes. It is a fraction of a
-    /// memtable, because the store keeps these entries in memory while its disk is full.
+    /// Maximum bytes of entries to apply between two maintenance steps. The limit is a fraction of the memtable size,
+    /// because applied entries stay in memory if the disk is full.
     pub(crate) piece_bytes: usize,
     pub(crate) space: Arc<SpaceWatch>,
     /// Pending defragmentation requests.
@@ -142,8 +142,8 @@ impl Applier {
         }
     }
 
-    /// Applies entries in pieces of about `piece_bytes`, with store maintenance between the pieces. Maintenance detects
-    /// a full disk before the store runs out of memory, which would stop the member.
+    /// Applies entries in pieces of about `piece_bytes`. Maintenance runs between the pieces to detect a full disk
+    /// early. Otherwise, unflushed data could exceed the store's memory limit and stop the member.
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), String> {
         let mut piece = Vec::new();
         let mut bytes = 0;
@@ -158,8 +158,8 @@ impl Applier {
         self.apply_piece(piece, bytes)
     }
 
-    /// Applies one piece of a batch. While the disk is full, applied entries stay in memory. If they would exceed
-    /// `piece_bytes`, blocks until the disk has space.
+    /// Applies one piece of a batch. While the disk is full, at most `piece_bytes` of entries are applied in total,
+    /// because they stay in memory. Beyond that limit, this call blocks until the disk has space.
     fn apply_piece(&mut self, entries: Vec<Entry>, bytes: usize) -> Result<(), String> {
         if self.full {
             self.since_full += bytes;
@@ -174,8 +174,8 @@ impl Applier {
         self.metrics.note_applied(&done.replies);
         self.note_skipped(&done.replies)?;
         self.port.note_auth(done.auth);
-        // Events are published before the replies are sent. So a watch that a client creates after the reply to a write
-        // starts after that write.
+        // Publishes events before replying. Otherwise, a client could get the reply to a write, create a watch, and
+        // still receive the events of that write.
         if !done.events.is_empty() {
             self.watch.publish(done.events);
         }

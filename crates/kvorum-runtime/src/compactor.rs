@@ -11,8 +11,8 @@ use kvorum_api::handle::WriteError;
 use kvorum_api::shared::Core;
 use kvorum_model::{Command, Error, Revision};
 
-/// If the configured period is longer than an hour, only the first compaction waits for the whole period. After that,
-/// there is one compaction per hour.
+/// Upper limit of the pause between two periodic compactions. The limit does not apply to the first compaction, which
+/// waits for the whole configured period.
 const HOUR: Duration = Duration::from_secs(3600);
 /// Number of compaction checks per period, or per hour if the period is longer than an hour.
 const LOOKS_PER_PERIOD: u32 = 10;
@@ -121,7 +121,7 @@ pub(crate) async fn run(core: Core, policy: Compaction) {
         let result = core.handle.write(compact, None, None, deadline).await;
         let result = result.and_then(|applied| applied.result.map(drop).map_err(WriteError::Refused));
         match result {
-            // A client may have compacted to this revision before.
+            // `Compacted` counts as success: a client has already compacted up to this revision.
             Ok(()) | Err(WriteError::Refused(Error::Compacted)) => {
                 tracing::info!(revision = target, "completed auto compaction");
                 schedule.done(Instant::now(), target);

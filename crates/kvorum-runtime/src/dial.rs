@@ -32,8 +32,8 @@ pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 pub(crate) struct PeerTimeouts {
     /// Maximum time to open the connection for votes and heartbeats.
     pub(crate) vote: Duration,
-    /// Maximum time until the peer responds to log entries. After that, the connection is reopened. By default there is
-    /// no limit, because HTTP/2 pings detect a peer that is gone.
+    /// How long to wait for the response to an append before reopening the connection. By default there is no limit,
+    /// because HTTP/2 pings detect a dead peer.
     pub(crate) append: Duration,
 }
 

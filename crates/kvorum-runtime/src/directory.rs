@@ -72,7 +72,7 @@ impl Directory {
             dir: path.clone(),
             why,
         };
-        // This check comes before any change, because the directory may belong to another program.
+        // The directory may belong to another program, so its content is checked before anything is modified.
         let is_known = ["lock", "identity"].iter().any(|own| path.join(own).exists());
         if !is_known && std::fs::read_dir(&path).is_ok() {
             refuse_strange_content(options, Some(&path)).map_err(directory_error)?;
@@ -110,7 +110,7 @@ impl Directory {
         })?;
         let known = Identity::load(&disk, &path).map_err(|error| directory_error(error.to_string()))?;
         let identity = match known {
-            // Reuses the stored identity, unless the first start was interrupted and the options ask to join a cluster.
+            // Reuses the stored identity. Exception: a joining member whose first start was interrupted joins again.
             Some(known) if known.started || !(options.join || joins_by_itself(options)) => {
                 let identity = recognise(known.clone(), options).map_err(directory_error)?;
                 if identity != known {
@@ -253,7 +253,8 @@ impl Directory {
         (log, store)
     }
 
-    /// Segments have half the default size, because a member preallocates four of them before its first write.
+    /// The log's options. Segments are half the default size to save disk space: a member preallocates four segments
+    /// before its first write.
     fn log_options(&self) -> kvorum_wal::Options {
         kvorum_wal::Options {
             segment_bytes: 32 << 20,
@@ -307,7 +308,7 @@ fn identity_error(dir: &Path, error: IdentityError) -> StartError {
     }
 }
 
-/// Free space that is enough for everything except the log's preallocated segments: identity, vote, and an empty store.
+/// Disk space to allow for the small files of a new member: the identity, the vote and an empty store.
 const SMALL_FILES_BYTES: u64 = 1 << 20;
 
 /// The advice for a member that has lost its data.
@@ -321,8 +322,9 @@ fn replace_it(name: &str) -> String {
 /// Sets the directory's mode to 0700 if it grants any access to "others". A mode such as 0750 is assumed to be
 /// deliberate and is kept.
 ///
-/// Keeps the mode and logs a warning if the directory is shared by all users (`/tmp`) or has another owner (a root-
-/// owned Kubernetes volume with `fsGroup`).
+/// In two cases, only logs a warning:
+/// - The directory is shared by all users, like `/tmp`.
+/// - Another user owns the directory, like a root-owned Kubernetes volume with `fsGroup`.
 fn restrict(path: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     let metadata = std::fs::metadata(path)?;
@@ -353,11 +355,11 @@ fn restrict(path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// The error if the directory is empty and the member may neither start nor join a cluster.
-const NEITHER: &str = "it is empty, and this member may neither start a cluster (--bootstrap, \
-                       SERVICE_RAFT_LEADER=true) nor join one (--join-through, SERVICE_RAFT_JOIN_ADDR)";
+/// The error message for an empty data directory when no option says to start or join a cluster.
+const NEITHER: &str = "it is empty, and this member is not configured to start a cluster (--bootstrap, \
+                       SERVICE_RAFT_LEADER=true) or to join one (--join-through, SERVICE_RAFT_JOIN_ADDR)";
 
-/// Whether this member sends a join request itself if its directory is empty.
+/// Whether this member is configured to send its own join request (`--join-through`) on its first start.
 fn joins_by_itself(options: &ServeOptions) -> bool {
     !options.join_through.is_empty()
 }
@@ -369,8 +371,8 @@ fn refuse_strange_content(options: &ServeOptions, path: Option<&PathBuf>) -> Res
         return Ok(());
     };
     let unreadable = |error: std::io::Error| format!("{} cannot be read: {error}", path.display());
-    // Allowed entries: leftovers of an interrupted start, paths to the configured log or store, and entries without
-    // data.
+    // A new member's directory may contain leftovers of an interrupted start, the configured log and store directories
+    // (or their parents), and anything that holds no data.
     let is_own = |entry: &Path| {
         let name = entry.file_name().unwrap_or_default();
         let mut parts = [&options.log_dir, &options.store_dir].into_iter().flatten();
@@ -405,7 +407,7 @@ fn refuse_strange_content(options: &ServeOptions, path: Option<&PathBuf>) -> Res
                 ));
             }
             return Err(format!(
-                "{place} holds `{}`, which does not belong to a member; choose an empty --data-dir",
+                "{place} holds `{}`, which is not kvorum data; choose an empty --data-dir",
                 name.display()
             ));
         }
@@ -413,7 +415,7 @@ fn refuse_strange_content(options: &ServeOptions, path: Option<&PathBuf>) -> Res
     Ok(())
 }
 
-/// Whether a directory entry contains no data. `lost+found` belongs to the file system.
+/// Whether a directory entry can be ignored because it holds no data, such as the file system's `lost+found`.
 pub(super) fn holds_nothing(entry: &Path) -> bool {
     use std::os::unix::fs::FileTypeExt;
     let name = entry.file_name().unwrap_or_default();
@@ -527,7 +529,8 @@ fn join(
     Err(StartError::Refused(last.message().to_owned()))
 }
 
-/// Asks the other initial members whether this member has run before. If so, it has lost its data and must not start.
+/// Before the first start, asks the other initial members whether this member has run before. Fails if it has, because
+/// the empty directory then means that its data was lost.
 fn ask_peers(
     options: &ServeOptions,
     calls: &Calls,

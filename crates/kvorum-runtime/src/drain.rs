@@ -1,5 +1,5 @@
-//! Completes the pending requests of a draining member shortly before its drain timeout. Clients then get a result
-//! instead of a closed connection.
+//! During a graceful shutdown, answers all pending requests shortly before the drain timeout. Clients then get a
+//! response instead of a closed connection.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,8 +19,8 @@ pub(crate) fn margin(drain_timeout: Duration) -> Duration {
     MARGIN_MAX.min(drain_timeout / 4)
 }
 
-/// Completes all pending requests at the time `at`. Writes that still wait for a leader fail with the outcome
-/// `not-applied`, all other writes with `unknown`.
+/// Fails all requests that are still pending at the time `at`. A write that is waiting for a leader gets the outcome
+/// `not-applied`. Any other write gets `unknown`.
 pub(crate) async fn give(at: Instant, inbox: InputSender, pending: Arc<Pending>) {
     tokio::time::sleep_until(at.into()).await;
     inbox(Input::Stopping);

@@ -13,7 +13,7 @@ pub enum StartError {
     Directory {
         /// The directory.
         dir: PathBuf,
-        /// Why, and what to do.
+        /// The cause and a suggested fix.
         why: String,
     },
     /// Another process uses the directory.
@@ -26,7 +26,7 @@ pub enum StartError {
     },
     /// The disk is full.
     #[error(
-        "not enough space in {dir}: this member needs {} free there to start; free some, or choose another \
+        "not enough space in {dir}: this member needs {} free to start; free up space, or choose another \
          --data-dir, then start it again", mebibytes(*.bytes), dir = .dir.display()
     )]
     NoSpace {
@@ -40,7 +40,8 @@ pub enum StartError {
     Refused(String),
     /// No member accepted the join request in time.
     #[error(
-        "could not join through {through} within {seconds} s: {last}; check that --join-through (SERVICE_RAFT_JOIN_ADDR) names a running member of a cluster with a majority"
+        "could not join through {through} within {seconds} s: {last}; check that --join-through \
+         (SERVICE_RAFT_JOIN_ADDR) names a running member, and that the cluster has a quorum"
     )]
     NotJoined {
         /// The last address that the request was sent to.

@@ -10,8 +10,8 @@ use tonic::Status;
 
 use crate::identity::Identity;
 
-/// Builds this member's Hello, with the addresses from `record`. `boot` is the random ID of this process, or 0 for a
-/// one-off query after which no Raft messages follow.
+/// Builds this member's Hello, with the addresses from `record`. `boot` is the random ID of this process. Pass 0 as
+/// `boot` if the connection will carry no Raft messages.
 pub(super) fn own_hello(identity: &Identity, boot: u64, record: &MemberRecord) -> Hello {
     Hello {
         version: PROTOCOL,
@@ -72,7 +72,7 @@ pub(super) fn decode(hello: Option<wire::Hello>) -> Result<Hello, Status> {
     })
 }
 
-/// 16 bytes, big-endian. Empty for 0.
+/// Encodes `number` as 16 big-endian bytes. 0 is encoded as no bytes.
 fn bytes_of(number: u128) -> Bytes {
     match number {
         0 => Bytes::new(),
@@ -86,7 +86,7 @@ fn number(bytes: &[u8]) -> Result<u128, Status> {
         _ => {
             let bytes = bytes
                 .try_into()
-                .map_err(|_| Status::invalid_argument("malformed Hello: not 16 bytes"))?;
+                .map_err(|_| Status::invalid_argument("malformed Hello: an ID or hash is not 16 bytes"))?;
             Ok(u128::from_be_bytes(bytes))
         }
     }

@@ -97,7 +97,7 @@ pub(crate) fn configured_member_id(options: &ServeOptions, token: &str, name: &s
     }
 }
 
-/// Like [`token_hash`], but with etcd-compatible IDs the upper 64 bits are etcd's cluster ID.
+/// Computes the [`token_hash`]. If etcd-compatible IDs are configured, etcd's cluster ID replaces the upper 64 bits.
 pub(crate) fn configured_token_hash(options: &ServeOptions, token: &str, initial_members: &[u64]) -> u128 {
     let hash = token_hash(token, initial_members);
     match options.etcd.identity {

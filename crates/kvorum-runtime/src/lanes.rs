@@ -1,5 +1,5 @@
-//! A lane is one of the two connections to a peer. This module opens it, sends the queued messages, and reopens it when
-//! it breaks.
+//! Runs a lane, which is one of the two connections to a peer: connects, sends the queued messages, and reconnects
+//! after a failure.
 
 use std::future::Future;
 use std::pin::pin;
@@ -53,8 +53,8 @@ impl Outbox {
 
     /// Drops `message` and all queued messages, and reports to the replica that the peer is unreachable.
     ///
-    /// The report lists the forwarded writes that were dropped. It also names the last one that may have been sent
-    /// (`handed`).
+    /// The report lists the dropped forwarded writes. It also contains `handed`, the ID of the last forwarded write
+    /// that may have reached the peer.
     fn report_unreachable(&mut self, message: Option<PeerMessage>) {
         let waiting = std::iter::from_fn(|| self.messages.try_recv().ok());
         let unsent: Vec<PeerMessage> = message.into_iter().chain(waiting).collect();
@@ -204,7 +204,8 @@ impl ResponseTimeout {
     }
 }
 
-/// Tracks unanswered appends with a single timer. The timer runs for `watched`; `newest` is the latest append sent.
+/// Tracks the response deadlines of appends with a single timer. `watched` is the append that the timer is set for.
+/// `newest` is the most recently sent append.
 #[derive(Default)]
 struct Unanswered {
     watched: Option<Ask>,
@@ -217,8 +218,8 @@ impl Unanswered {
         self.watched = self.watched.or(ask);
     }
 
-    /// Returns `true` if `watched` is still unanswered at its deadline. Otherwise moves the timer to `newest`, if that
-    /// append is unanswered.
+    /// Called when the timer expires. Returns `true` if the `watched` append has no response. Otherwise, sets the timer
+    /// for the `newest` append if it still needs a response.
     fn is_over(&mut self, answers: &Answers) -> bool {
         if self.watched.take().is_some_and(|ask| !answers.include(&ask)) {
             return true;
@@ -245,7 +246,7 @@ async fn pump(mut stream: Opened, outbox: &mut Outbox, timeout: &ResponseTimeout
             Some((place, outbox.messages.recv().await))
         };
         tokio::select! {
-            // The branches are checked in this order, so that no message is passed to a closed connection.
+            // `biased` checks for a closed connection before taking the next message from the outbox.
             biased;
             () = deadline => {
                 if unanswered.is_over(&timeout.answers) {

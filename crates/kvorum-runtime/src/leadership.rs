@@ -4,9 +4,9 @@
 //! hold:
 //! - It has caught up after its start.
 //! - Its name and addresses are published in the cluster.
-//! - It votes, if it was added to become a voter.
+//! - It is not a learner that awaits automatic promotion.
 //!
-//! The message is etcd's, because some supervisors wait for it.
+//! The message has the same text as in etcd, because some process supervisors wait for that text.
 //!
 //! A restarted member is stuck if its last log entries may be uncommitted and no peer answers. The member then logs one
 //! warning, with the command that recovers its data.
@@ -20,7 +20,7 @@ use kvorum_node::{NodeStatus, Readiness};
 
 use crate::survivor::rescue_command;
 
-/// What was logged last. Used only by the replica thread.
+/// Tracks which leader and readiness changes are already logged. Used only by the replica thread.
 #[derive(Debug, Default)]
 pub(crate) struct Leadership {
     /// The minor version `X.Y` of etcd that this member reports.
@@ -70,7 +70,7 @@ impl Leadership {
             }
             Some(LeaderChange::Lost) => tracing::warn!(
                 term = status.term,
-                "no leader: writes and linearizable reads wait"
+                "no leader: writes and linearizable reads wait until a leader is elected"
             ),
             None => {}
         }
@@ -123,7 +123,7 @@ impl Leadership {
     }
 }
 
-/// Returns `true` only on the first call in which `holds` is true. `held` stores the state between calls.
+/// Returns `true` the first time that the condition `holds` is true. `held` records that this has happened.
 fn first(held: &Cell<bool>, holds: bool) -> bool {
     holds && !held.replace(true)
 }

@@ -6,8 +6,8 @@
 //!      └── pending requests ◀───┴─────────────┘
 //! ```
 
-// `clippy.toml` forbids reading clocks and starting threads, so that the event loop of a replica is deterministic. This
-// crate runs the event loop, so it does both.
+// `clippy.toml` forbids reading clocks and starting threads, to keep the replica's event loop deterministic. This crate
+// is exempt, because it provides the real clock and threads for that loop.
 #![allow(clippy::disallowed_methods)]
 
 mod apply_thread;

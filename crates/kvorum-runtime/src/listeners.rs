@@ -17,8 +17,8 @@ use kvorum_port::http;
 
 /// The bound sockets.
 pub(crate) struct Listeners {
-    /// Sockets for clients, in the order of the options. Sockets for `listen_client_optional` come last, if their
-    /// addresses could be bound.
+    /// Sockets for clients, in the configured order. Sockets for `listen_client_optional` come last. An optional
+    /// address that could not be bound is omitted.
     pub(crate) clients: Vec<ClientListener>,
     /// Sockets for peers. Empty if peers share a socket with clients.
     pub(crate) peers: Vec<Socket>,
@@ -38,8 +38,8 @@ impl Listeners {
     /// Binds all addresses in the options.
     ///
     /// # Errors
-    /// The first address that cannot be bound, in one line. If an address of `listen_client_optional` cannot be bound,
-    /// it is only logged and skipped.
+    /// An address cannot be bound. Addresses in `listen_client_optional` are an exception: they are skipped with a
+    /// warning.
     pub(crate) fn open(options: &ServeOptions) -> Result<Listeners, ServeError> {
         let clients = Self::open_clients(options)?;
         let peer_tls = match options.peer_tls.is_on() {

@@ -30,8 +30,8 @@ pub(crate) struct LogFile {
 }
 
 impl LogDisk {
-    /// Reports a full disk to `space` from now on. Until this call, operations on a full disk fail instead of waiting,
-    /// so that startup cannot hang.
+    /// Makes operations on a full disk report to `space` and wait. Before this call they fail instead, so that startup
+    /// cannot hang.
     pub(crate) fn report_to(&self, space: Arc<SpaceWatch>) {
         // Cannot fail: `report_to` is called only once per `LogDisk`.
         let _ = self.space.set(space);
@@ -117,7 +117,7 @@ impl DiskFile for LogFile {
         self.disk.retry_while_full(|| self.file.write_at(bytes, offset))
     }
 
-    /// Not repeated here: the log writer itself retries a failed preallocation.
+    /// Does not retry on a full disk, because the log writer retries a failed preallocation itself.
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         self.file.preallocate(bytes)
     }
@@ -126,7 +126,7 @@ impl DiskFile for LogFile {
         self.file.set_size(bytes)
     }
 
-    /// Never repeated: after a failed fsync the content of the disk is unknown.
+    /// Never retries, because the content of the file is unknown after a failed fsync.
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }

@@ -69,8 +69,8 @@ pub(crate) fn run_writer<D: Disk>(
         }
         write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
         metrics.note_stats(&log.wal().stats());
-        // Reports when preallocation starts or stops failing. While it fails, the log can still use its existing
-        // segments, but the replica must reject requests that need more space.
+        // Reports whether the disk is too full to preallocate a segment. In that state, the log can still use its
+        // existing segments, but the replica must reject requests that need more space.
         while exhausted != (log.wal().space() == Space::Exhausted) {
             exhausted = !exhausted;
             space.report(Part::Log, exhausted);
@@ -79,8 +79,8 @@ pub(crate) fn run_writer<D: Disk>(
             // The next segment is preallocated here, between two batches, and not during an append.
             fatal_to_replica(log.wal().prepare_next(), inbox)?;
         }
-        // Retries the preallocation on a timer. Waiting for new work is not enough, because the member rejects writes
-        // while the disk is full.
+        // Retries the preallocation on a timer. The retry cannot wait for the next write, because the member rejects
+        // writes while the disk is full.
         let mut try_at = Instant::now() + SPACE_RETRY;
         while exhausted
             && let Some(next) = retry_claim(&mut log, work, inbox, space, &mut exhausted, &mut try_at)?
@@ -101,8 +101,8 @@ pub(crate) fn run_writer<D: Disk>(
     }
 }
 
-/// Retries the preallocation at intervals, starting at `try_at`. Returns `None` on success, or any new work that
-/// arrives first. New work does not postpone the next attempt.
+/// Retries the preallocation at intervals, starting at `try_at`. Returns `None` once it succeeds. If new work arrives
+/// first, returns that work without postponing the next attempt.
 fn retry_claim<D: Disk>(
     log: &mut LogDriver<D>,
     work: &Receiver<LogWork>,
@@ -177,7 +177,7 @@ pub(crate) fn run_reader<D: Disk>(log: &LogReader<D>, work: &Receiver<FetchWork>
     }) = work.recv()
     {
         let entries = log.fetch(from, to, bytes_max).unwrap_or_else(|error| {
-            // The Raft core ignores the empty result if it no longer needs the entries. Otherwise it stops the member.
+            // A failed read returns no entries. If the Raft core still needs the entries, it stops the member.
             tracing::warn!(
                 "cannot read entries {from} to {to} from the log; a snapshot may have replaced them: {error}"
             );

@@ -62,7 +62,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a new member checks whether it has become a voter.
 const VOTE_POLL: Duration = Duration::from_millis(10);
 
-/// Builds the routes of a client socket: adds the services that [`Serves`] selects to those already in the builder.
+/// Builds the routes of a client socket. [`Serves`] selects which services are added to the builder.
 pub type MakeRoutes = fn(RoutesBuilder, &Core, &WatchHandle, Serves) -> Routes;
 
 /// A running member. [`Self::open_client_port`] opens its client ports.
@@ -425,8 +425,8 @@ impl Member {
         .map_err(|error| ServeError::Listen(format!("cannot start the client port's threads: {error}")))?;
         if server.connections_max() < options.connections_max {
             tracing::warn!(
-                "clients get at most {} connections, not connections-max = {}, because of the limit of open files; \
-                 raise it (ulimit -n, LimitNOFILE=) or lower connections-max",
+                "the limit of open files allows at most {} connections from clients, but connections-max = {}; \
+                 raise the limit (ulimit -n, LimitNOFILE=) or lower connections-max",
                 server.connections_max(),
                 options.connections_max
             );
@@ -506,7 +506,7 @@ impl Member {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
             Ok(end) => end.clone().expect("waited for it"),
-            Err(_) => End::Fatal("all its threads ended without a reason".to_owned()),
+            Err(_) => End::Fatal("all its threads ended unexpectedly".to_owned()),
         }
     }
 
@@ -561,7 +561,7 @@ fn join_by(deadline: Instant, thread: JoinHandle<()>) {
 /// alarm, or raise the alarm again.
 async fn defragmented(applier: mpsc::Sender<ApplyWork>) -> Result<(), Status> {
     let stopped = || Status::unavailable("etcdserver: server stopped");
-    // If the applier has ended, the senders are dropped, and the waits below fail.
+    // Send errors are ignored: if the applier has ended, waiting for its reply fails, too.
     let (sender, ready) = oneshot::channel();
     let _ = applier.send(ApplyWork::Defragment(sender));
     let rewrite = ready.await.map_err(|_| stopped())?;

@@ -15,8 +15,8 @@ use crate::peers::{PeerNet, Shared};
 use crate::refusals::parse_refusal;
 
 impl PeerNet {
-    /// Handles a peer's notice that this member was removed. The Raft core stops on such a notice, so the notice is
-    /// held back until the local log or a majority confirms the removal.
+    /// Handles a peer's notice that this member was removed. The notice would stop the Raft core, so it is delivered
+    /// only after the local log or a majority of the voters confirms the removal.
     pub(crate) fn on_removal_notice(&self, message: PeerMessage) {
         let status = self.shared.replica.status();
         let inquiry = self
@@ -81,8 +81,8 @@ impl PeerNet {
 }
 
 impl Shared {
-    /// Stops this member if its log or a majority of the voters shows that it was removed or belongs to another
-    /// cluster.
+    /// Stops this member if it was removed or belongs to another cluster. The evidence must come from its own log or
+    /// from a majority of the voters.
     pub(super) fn end_if_concluded(&self) {
         let status = self.replica.status();
         let links = self.links();
@@ -90,8 +90,8 @@ impl Shared {
             None => return,
             Some(Conclusion::Removed) => End::Removed,
             Some(Conclusion::OtherCluster(0)) => End::Stranger(
-                "it belongs to another cluster than most members of --initial-cluster: the token or the initial members differ; \
-                 check --cluster-token, --initial-cluster and --data-dir"
+                "it belongs to another cluster: most members of --initial-cluster have a different token or \
+                 different initial members; check --cluster-token, --initial-cluster and --data-dir"
                     .to_owned(),
             ),
             Some(Conclusion::OtherCluster(theirs)) => {

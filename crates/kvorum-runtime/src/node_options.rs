@@ -1,4 +1,5 @@
-//! Builds the options of the replica and its Raft core from the user's options, and generates the random values.
+//! Builds the options of the replica and its Raft core from the user's options. Also generates the random values that
+//! they need, such as the Raft core's seed.
 
 use std::time::Duration;
 

@@ -35,8 +35,8 @@ async fn watch_leader(shared: Weak<Shared>, rescue: String) {
             let (seconds, peers) = (time / 1_000_000, shared.describe_peers());
             tracing::warn!("no leader for {seconds} s: {peers}");
             if shared.links().has_conflict() {
-                // This member cannot tell whether the other members have a leader. So the message says how to discard
-                // this member's own writes, and how to keep them.
+                // This member cannot tell whether the rest of the cluster still works. The message therefore gives the
+                // operator both choices: discard or keep the writes that only this member has.
                 let name = word(&shared.replica.identity().name);
                 tracing::error!(
                     "a member was restored from an old backup, and the logs of the members differ. If the other \
@@ -65,7 +65,7 @@ async fn watch_leader(shared: Weak<Shared>, rescue: String) {
     }
 }
 
-/// Asks reachable peers for the addresses of unreachable ones, if a search is due.
+/// Asks reachable peers for the current addresses of unreachable peers. `Links::search` decides when to ask.
 fn search(shared: &Arc<Shared>) {
     let mut links = shared.links();
     for (peer, address) in links.search(clock::now()) {
@@ -97,7 +97,7 @@ impl PeerNet {
         shared.links().mark_diverged(peer);
         tracing::error!(
             peer = shared.label(peer),
-            "the peer has committed other writes than this member: {why}; the two ignore each other from now on"
+            "the peer and this member have committed different writes: {why}; the two ignore each other from now on"
         );
     }
 

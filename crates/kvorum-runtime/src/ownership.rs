@@ -1,5 +1,5 @@
-//! Checks that this process may read and write all files of the data directory, before any of them is opened. If the
-//! member once ran as root, some files belong to root. Without this check, the member would report a damaged disk.
+//! Checks at startup that this process may read and write all files in the data directory. For example, an earlier run
+//! as root leaves files that belong to root. Without this check, the permission error would be reported as disk damage.
 
 use std::path::Path;
 
@@ -9,6 +9,8 @@ use rustix::io::{Errno, Result as Allowed};
 /// Maximum directory depth to check. Deep enough to reach the store's table files.
 const DEPTH_MAX: usize = 4;
 
+/// Checks that this process may read and write `path` and the files below it.
+///
 /// # Errors
 /// A message with the inaccessible path and a remedy.
 pub(super) fn check(path: &Path) -> Result<(), String> {

@@ -62,9 +62,10 @@ pub struct PeerService {
     writes: WriteBudget,
 }
 
-/// Signals when to close peer streams on a port that is shared with clients. Peers never close their streams, which
-/// would block the drain. The signal waits until no client request is pending, because completing a request needs the
-/// peers.
+/// Tells a draining member when to close the peer streams on a port that peers share with clients.
+///
+/// Peers never close these streams themselves, and an open stream blocks the drain. But pending client requests need
+/// the peers to complete, so the signal fires only after the last request is done.
 #[derive(Clone)]
 pub(crate) struct DrainSignal {
     pub(crate) phase: watch::Receiver<Phase>,
@@ -199,8 +200,8 @@ impl PeerService {
 /// Applies the memory limit to forwarded writes. Returns the message if it fits, or a refusal to send back. No write of
 /// a refused message reaches the log. Other kinds of messages always pass.
 ///
-/// The decoded writes point into `payload`, so all of `payload` counts against the limit until the leader's log has
-/// accepted them.
+/// The decoded writes share the buffer `payload`. The whole buffer therefore counts against the limit until the
+/// leader's log has accepted the writes.
 fn admitted(
     message: PeerMessage,
     payload: Bytes,
@@ -297,8 +298,8 @@ impl Peer for PeerService {
         let request = request.unwrap_or_default();
         if !from_member && self.handle.state().auth().is_enabled() {
             return Err(Status::permission_denied(format!(
-                "authentication is enabled, so members cannot join by themselves; an administrator adds this one \
-                 with `{}`",
+                "authentication is enabled, so members cannot join by themselves; an administrator must add the \
+                 new member with `{}`",
                 announcing(&request.name, &request.peer_addresses)
             )));
         }

@@ -1,14 +1,17 @@
 //! The connections between members.
 //!
-//! Each member opens connections to all others and sends only on those that it opened. There are two streams per peer:
-//! one for small, urgent messages, one for log entries and forwarded writes. So neither blocks the other. A stream
-//! starts with a Hello in both directions. [`Links`] decides which peers to connect to, at which addresses, and from
-//! which processes to accept connections. This module opens and closes the connections accordingly.
+//! Each member connects to every peer and sends only on its outgoing connections. There are two streams per peer, so
+//! that small, urgent messages do not wait behind log entries and forwarded writes. A stream starts with a handshake,
+//! in which both sides send a Hello.
 //!
-//! A message that cannot be sent is dropped. The Raft core tolerates this, and is informed when a connection breaks.
-//! But the client of a forwarded write must learn whether the write may have reached the leader. So no message waits
-//! for a connection: if there is none, the replica is told at once which forwarded writes will not be sent. When a
-//! connection breaks, the replica is told which forwarded writes were passed to that connection ([`Outbox`]).
+//! [`Links`] decides which addresses to connect to and which connections to accept. This module opens and closes the
+//! connections accordingly.
+//!
+//! Messages never wait for a connection: a message that cannot be sent is dropped, which Raft tolerates. But the client
+//! of a forwarded write must learn whether the write may have reached the leader. [`Outbox`] therefore reports two
+//! cases to the replica:
+//! - There is no connection. The report lists the forwarded writes that were dropped.
+//! - A connection broke. The report names the last forwarded write that may have been sent.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
@@ -44,7 +47,8 @@ use crate::refusals::refusal;
 
 /// Maximum number of messages that are queued for one stream to a peer.
 const LANE_MESSAGES_MAX: usize = 8192;
-/// Timeout of the check for a duplicate: a second process that runs with the same data as a connecting member.
+/// When a peer connects, this member may check whether a second process runs with a copy of that peer's data. This is
+/// the timeout of the check.
 const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Manages the outgoing connections to peers and validates the incoming ones.
@@ -106,8 +110,8 @@ impl PeerNet {
         PeerNet { shared }
     }
 
-    /// Applies a change of the replicated member list. Returns the cluster's UUID if this member did not know it
-    /// before.
+    /// Updates the connections after a change of the replicated member list. Returns the cluster's UUID if it is new to
+    /// this member.
     pub(super) fn learn(&self, cluster: &ClusterState) -> Option<u128> {
         let mut links = self.shared.links();
         let named = links.learn(clock::now(), cluster);
@@ -118,7 +122,7 @@ impl PeerNet {
         named
     }
 
-    /// Records the addresses that a member of the cluster sent.
+    /// Records the peer addresses in another member's Hello, and updates the connections.
     pub(super) fn meet(&self, hello: &Hello) {
         let mut links = self.shared.links();
         links.meet(hello);
@@ -179,7 +183,7 @@ impl PeerNet {
         Ok(answer)
     }
 
-    /// The address of a second process that runs with the same data as the connecting member, if there is one.
+    /// Looks for a second process that runs with the same data as the sender of `hello`. Returns its address.
     async fn find_duplicate(&self, hello: &Hello) -> Option<String> {
         let mut questions = JoinSet::new();
         {

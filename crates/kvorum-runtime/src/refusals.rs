@@ -1,8 +1,8 @@
 //! Converts a handshake rejection ([`kvorum_node::peers::Rejection`]) to and from a gRPC status. The rejected member
 //! uses the status to decide whether it must stop.
 //!
-//! The text of a rejection is part of the peer protocol, because earlier versions send nothing else. The status code
-//! alone is not enough: a 403 from any HTTP server arrives as `PermissionDenied`.
+//! The text of a rejection is part of the peer protocol, because earlier kvorum versions send no metadata. The status
+//! code alone cannot identify a rejection: a 403 from any HTTP server also arrives as `PermissionDenied`.
 
 use kvorum_node::peers::{BootstrapRefusals, OTHER_CLUSTER, OTHER_HISTORY, Rejection, Responder, Verdict};
 use tonic::metadata::MetadataValue;
@@ -42,8 +42,8 @@ fn responder(refusal: &Status, address: &str) -> Responder {
     }
 }
 
-/// Parses a rejection received from `address` into its sender and its verdict on this member (ID `own`). Returns `None`
-/// if there is no such verdict.
+/// Parses a rejection from `address`. Returns the sender and the reason: this member (ID `own`) was removed, belongs to
+/// another cluster, or has a conflicting log. Returns `None` for any other error.
 pub(super) fn parse_refusal(refusal: &Status, address: &str, own: u64) -> Option<(Responder, Verdict)> {
     Some((responder(refusal, address), verdict(refusal, own)?))
 }
@@ -68,7 +68,8 @@ pub(super) fn forbids(beginning: &mut BootstrapRefusals, refusal: &Status, addre
         return false;
     }
     let knows_it = refusal.message().starts_with(&format!("member {own:016x} "));
-    // With two initial members, one cluster mismatch is decisive, because neither member has a majority alone.
+    // Normally, a majority must report a cluster mismatch. With two initial members, one report is enough, because this
+    // member cannot form a majority without its only peer.
     let is_of_another_cluster = beginning.founders() == 2 && refusal.message().starts_with(OTHER_CLUSTER);
     beginning.refused(responder(refusal, address), knows_it) || is_of_another_cluster
 }

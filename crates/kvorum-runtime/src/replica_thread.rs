@@ -68,7 +68,7 @@ pub(crate) async fn run(
         if stop.load(Ordering::Acquire) {
             node.close(clock::now(), &mut effects);
             for effect in effects.drain(..) {
-                // The member is stopping already, so other reasons to stop do not matter.
+                // Ignores any reason to stop that `carry_out` returns, because the member is already stopping.
                 let _ = carry_out(effect, &outlets);
             }
             return End::Stopped;
@@ -98,7 +98,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Whether this member is a voter. [`run`] publishes a promotion at once, because learners reject most client requests.
+/// Whether this member is a voter. When the result changes, [`run`] publishes the status at once. With a stale status,
+/// a promoted learner would keep rejecting most client requests.
 fn is_voter(node: &Node) -> bool {
     node.raft().latest_configuration().is_voter(node.id())
 }
@@ -190,8 +191,8 @@ fn carry_out(effect: Effect, outlets: &Outlets) -> Option<End> {
         Effect::PeerLostData(peer) => {
             tracing::warn!(
                 peer = outlets.peers.shared.label(peer),
-                "a member has older data than it acknowledged, as after a restore from a backup; sending it the \
-                 missing entries"
+                "the peer has lost entries that it had acknowledged (was it restored from a backup?); sending it \
+                 the missing entries"
             );
         }
         Effect::PeerConflicts { peer, why } => outlets.peers.mark_diverged(peer, &why),

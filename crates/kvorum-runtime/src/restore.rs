@@ -6,8 +6,8 @@
 //! from an interrupted restore. If the target is an existing empty directory, such as a mounted volume, the temporary
 //! directory is created inside the target. The files are then moved up one level, `identity` last.
 //!
-//! The new log is that of a fresh initial member. An [`InstallRecord`] in the store makes the first start reset the log
-//! to the snapshot's last entry.
+//! The log is created as for the first start of an initial member. The store contains an [`InstallRecord`] with the
+//! index and term of the snapshot. On its first start, the member resets the log to that position.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ pub enum RestoreError {
     Directory {
         /// The directory.
         dir: PathBuf,
-        /// Why, and what to do.
+        /// The cause and a suggested fix.
         why: String,
     },
     /// The data directory to restore from cannot be used.
@@ -50,7 +50,7 @@ pub enum RestoreError {
     Survivor {
         /// The directory.
         dir: PathBuf,
-        /// Why, and what to do.
+        /// The cause and a suggested fix.
         why: String,
     },
     /// The snapshot file cannot be read.

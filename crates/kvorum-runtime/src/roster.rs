@@ -32,8 +32,8 @@ pub(super) fn cluster_watcher(
         if let Some(uuid) = net.learn(cluster) {
             let mut directory = directory.lock().expect("no panic while held");
             directory.identity.cluster_uuid = uuid;
-            // This one-time fsync blocks the replica. `block_in_place` keeps the peer connections running on another
-            // thread.
+            // Storing the UUID blocks the replica for an fsync, but happens only once. Meanwhile, `block_in_place`
+            // keeps the peer connections running on another thread.
             if let Err(error) = tokio::task::block_in_place(|| directory.store_identity()) {
                 ending.report(End::Fatal(error.to_string()));
             }

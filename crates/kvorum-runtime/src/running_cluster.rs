@@ -5,8 +5,8 @@
 //! member therefore first listens on its peer port for a while. If a peer connects, the member rejoins that peer's
 //! cluster ([`crate::self_join`]).
 //!
-//! Limits: the old cluster is not found if no other member runs, if none can reach this member, or if they have another
-//! address for it.
+//! Limit: the old cluster is found only if one of its members is running, has this member's current address, and can
+//! reach that address.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub(crate) async fn listen(
     .map_err(StartError::other)?;
     let timeout: Duration = options.listen_before_founding;
     tracing::info!(
-        "waiting {timeout:?} for a running cluster that lists this member, before starting a new one"
+        "waiting {timeout:?} before starting a new cluster, in case a running cluster contacts this member"
     );
     let mut stopped = stopped.clone();
     let called: Result<Option<Hello>, ServeError> = tokio::select! {
@@ -79,8 +79,8 @@ pub(crate) async fn listen(
         return Ok(Vec::new());
     };
     tracing::warn!(
-        "member {} of a running cluster lists this one at {}: this member lost its data; rejoining that cluster \
-         instead of starting a new one",
+        "member {} of a running cluster expects this member at {}, but the data directory is empty: \
+         this member lost its data; rejoining that cluster instead of starting a new one",
         hello.name,
         options.peer_address()
     );
@@ -108,7 +108,7 @@ impl Listening {
 
 fn not_yet<T>() -> Result<Response<T>, Status> {
     Err(Status::unavailable(
-        "this member has an empty data directory and waits for a running cluster that lists it",
+        "this member has an empty data directory and is checking whether its cluster already exists",
     ))
 }
 

@@ -3,8 +3,8 @@
 //!
 //! The request carries the incarnation, the random ID of the new data directory. A member with a new name is added as a
 //! learner and promoted once it has caught up. If an unreachable member has the same name, the new member replaces it.
-//! A request with a join token cannot replace a member and is rejected. Join requests are idempotent, so temporary
-//! errors are retried until the join timeout.
+//! Such a replacement is rejected if the request uses a join token. Join requests are idempotent, so temporary errors
+//! are retried until the join timeout.
 //!
 //! The response contains the new member's ID and the peer addresses of all members. The new member then asks these
 //! members for the cluster's identity. It uses the answer of the first one that has already applied the join.
@@ -47,7 +47,8 @@ pub(crate) enum JoinEndpoint {
 }
 
 impl JoinEndpoint {
-    /// The endpoints to try: first the client ports in `options.join_through`, then the peer ports in `callers`.
+    /// The endpoints to try: first the client ports in `options.join_through`, then `callers`, the peer addresses that
+    /// [`crate::running_cluster`] found.
     pub(crate) fn all(options: &ServeOptions, callers: Vec<String>) -> Vec<JoinEndpoint> {
         let configured = options.join_through.iter().cloned().map(JoinEndpoint::Client);
         configured
@@ -162,8 +163,8 @@ impl Joiner<'_> {
         let id = answer.member.as_ref().map_or(0, |member| member.id);
         let mut last = Status::unavailable("the response lists no other member of the cluster");
         let others = answer.members.iter().filter(|member| member.id != id);
-        // Sends the join token's cluster UUID, if any, so that members of other clusters reject the Hello. A member
-        // that has no cluster UUID yet cannot check that, so the loop also checks the UUID in the response.
+        // A join token contains the cluster's UUID. The Hello carries this UUID, so that members of other clusters
+        // reject it. A peer without a UUID cannot compare it, so the loop below also checks the UUID in each response.
         let cluster = self.token.as_ref().map(|token| token.cluster);
         let own = Hello {
             cluster_uuid: cluster.unwrap_or(0),
@@ -173,7 +174,7 @@ impl Joiner<'_> {
             match self.calls.ask(address, own.clone()).await {
                 Ok(hello) if cluster.is_some_and(|cluster| cluster != hello.cluster_uuid) => {
                     last = Status::unavailable(format!(
-                        "{address} belongs to another cluster than the join token"
+                        "{address} is not in the cluster that issued the join token"
                     ));
                 }
                 Ok(hello) if hello.to == id && id != 0 => {
@@ -192,8 +193,8 @@ impl Joiner<'_> {
                 Err(status) => last = status,
             }
         }
-        // `Unavailable` makes the caller retry: the join request was accepted, and a member that is behind or down may
-        // answer later.
+        // The join was accepted, but no member has confirmed the new ID yet. `Unavailable` makes the caller retry,
+        // because a member that is behind or down may confirm it later.
         Err(Status::unavailable(last.message()))
     }
 

@@ -137,7 +137,7 @@ pub fn run(
             server.drain(deadline.saturating_duration_since(Instant::now()));
             Ok(())
         }
-        // Drains first: this member may still owe the response to the request that removed it.
+        // Drains before exiting, because the request that removed this member may still await its response.
         End::Removed => {
             server.drain(HANDOVER.min(options.drain_timeout));
             Err(ServeError::Removed)

@@ -57,8 +57,8 @@ pub(crate) struct SnapshotSender {
 }
 
 impl SnapshotSender {
-    /// Streams the snapshot that was built for the receiver of `message`, then `message` itself. Reports the result to
-    /// the replica.
+    /// Streams the prepared snapshot to the peer `message.to`, followed by `message` itself. Reports the result to the
+    /// replica.
     pub(crate) fn send(&self, message: Message) {
         let sender = self.clone();
         self.runtime.spawn(async move {
@@ -158,8 +158,8 @@ impl SnapshotSender {
     }
 }
 
-/// Sends frames as fast as the receiver and the rate limit allow. Returns `Ok` if the connection closes, because the
-/// caller gets that error from the RPC.
+/// Sends frames as fast as the receiver and the rate limit allow. A closed connection is not an error here, because the
+/// RPC already reports it to the caller.
 fn stream_frames(
     reader: &mut SnapshotReader<View>,
     resume_at: u64,
@@ -198,8 +198,8 @@ fn stream_frames(
     Ok(())
 }
 
-/// The ID of a snapshot: a hash of the cluster, the sender, its term, and the last entry that the snapshot covers. The
-/// same state gives the same frames, so a transfer with the same ID can resume.
+/// The ID of a snapshot: a hash of the cluster ID, the sender's ID and term, and the snapshot's last entry. Snapshots
+/// with the same ID have identical frames, so an interrupted transfer can resume if the ID matches.
 fn snapshot_id(message: &Message) -> Bytes {
     let mut hash = Sha256::new();
     for number in [message.cluster, message.from, message.term] {
@@ -286,8 +286,8 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Receives one snapshot stream. A stream with only an offer (the snapshot's ID) is a query: the response names the
-    /// chunk at which the sender should resume.
+    /// Receives one snapshot stream. The first chunk holds the offer, which contains the snapshot's ID. If no other
+    /// chunk follows, the sender is only asking where to resume, and the response gives that chunk number.
     pub(crate) async fn receive(
         &self,
         first: SnapshotChunk,

@@ -1,5 +1,5 @@
-//! Tracks whether the disks of log and store are full. The replica is informed when one of them becomes full, and when
-//! all have space again. The operator gets a log message for each disk.
+//! Tracks whether the log's disk and the store's disk are full. Notifies the replica when either becomes full, and when
+//! both have space again. Also logs each change.
 
 use std::fmt;
 use std::path::PathBuf;
