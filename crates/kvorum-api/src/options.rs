@@ -50,13 +50,13 @@ pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(50);
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 /// The election timeout must be at least this many heartbeat intervals (rule TM1 in `docs/raft.md`).
 pub const HEARTBEATS_PER_ELECTION_MIN: u32 = 5;
-/// The limit on the store's size. (etcd's API reports the current size as `dbSize`.)
+/// The limit on the store's size (on `dbSize`, in etcd's terms).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
     /// Maximum size of the store, in bytes; 0: no limit.
     pub bytes: usize,
-    /// If the limit is exceeded, raise an alarm. All members then refuse writes until the alarm is disarmed, as in
-    /// etcd. Without this option, only this member refuses writes, and only while its store is too large.
+    /// If true, exceeding the limit raises an alarm, and all members refuse writes until the alarm is disarmed, as in
+    /// etcd. If false, only this member refuses writes, and only while its store is too large.
     pub alarm_stays: bool,
 }
 
@@ -94,7 +94,7 @@ impl FromStr for InitialMember {
     }
 }
 
-/// The output of a log.
+/// Where log lines are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogOutput {
     /// Standard error.
@@ -130,8 +130,8 @@ impl FromStr for LogOutput {
 /// Options of the APIs of other key-value stores that kvorum replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompatOptions {
-    /// Origins of web pages that may call `/kv`, `/raft/info`, `/status` and etcd's JSON gateway; `*` for all. Pages of
-    /// the cluster's own members are always allowed.
+    /// Allowed CORS origins for `/kv`, `/raft/info`, `/status` and etcd's JSON gateway; `*` allows all. Web pages
+    /// served by a member of this cluster are always allowed.
     pub cors: Vec<String>,
     /// Accept join requests without a token (`/register-follower`, `kvorum.v1.Kvorum/Join`).
     pub open_join: bool,
@@ -145,7 +145,7 @@ pub struct CompatOptions {
     pub key_bytes_max: usize,
     /// Maximum length of a value in requests to `/key`, in bytes.
     pub value_bytes_max: usize,
-    /// `/key` refuses to create keys once the store holds this many, including keys created through other APIs.
+    /// Number of stored keys at which the `/key` route refuses to create more. Keys created through any API count.
     pub keys_max: usize,
 }
 
@@ -193,15 +193,15 @@ pub struct ServeOptions {
     pub name: String,
     /// The data directory; created with mode 0700 if it is missing.
     pub data_dir: PathBuf,
-    /// The directory of the Raft log; `None`: `log` in `data_dir`. The Raft vote is stored twice; with a separate log
-    /// directory, the second copy stays in `data_dir`.
+    /// The directory of the Raft log; `None`: `<data_dir>/log`. Even if this option is set, a second copy of the Raft
+    /// vote is kept in `data_dir`.
     pub log_dir: Option<PathBuf>,
-    /// The directory of the store; `None`: `store` in `data_dir`.
+    /// The directory of the store; `None`: `<data_dir>/store`.
     pub store_dir: Option<PathBuf>,
     /// Distinguishes clusters whose members have equal names.
     pub cluster_token: String,
-    /// The initial members, including this one; empty for a one-member cluster. Used when the data directory is empty.
-    /// On later starts, supplies peer addresses until the replicated member list is available.
+    /// The members to create the cluster with, including this member; empty for a one-member cluster. After a restart,
+    /// this list only supplies peer addresses until the replicated member list is available.
     pub initial_cluster: Vec<InitialMember>,
     /// Addresses of initial members that were configured without a name. Each is asked for its name before the cluster
     /// is created.
@@ -219,15 +219,15 @@ pub struct ServeOptions {
     pub join_timeout: Duration,
     /// Serve clients only once this member is a voter.
     pub serve_when_voter: bool,
-    /// Delay D before this member takes part in the cluster. The actual delay is random, from [D, 2D).
+    /// Minimum delay before this member starts. The actual delay is random, up to twice this value.
     pub start_delay: Duration,
     /// Whether this member was added with `kvorum member add` or `kvorum member replace`. With an empty data directory,
     /// such a member gets its ID from the peers in `initial_cluster` instead of creating a cluster.
     pub join: bool,
     /// Addresses to listen on for clients. Each serves all services.
     pub listen_client: Vec<Address>,
-    /// Additional addresses to listen on for clients. An address that another process uses is skipped with a log
-    /// message.
+    /// Additional addresses to listen on for clients. If an address is already in use, this member logs a message and
+    /// starts without that address.
     pub listen_client_optional: Vec<Address>,
     /// The address to listen on for peers. If it is also in `listen_client`, that port serves both.
     pub listen_peer: Address,
@@ -249,12 +249,12 @@ pub struct ServeOptions {
     pub election_timeout: Duration,
     /// Heartbeat interval of a leader, at most a fifth of the election timeout.
     pub heartbeat_interval: Duration,
-    /// Time D after which a leader steps down if no majority answers. The actual time is random, from [D, 2D), and
-    /// chosen once at the start. Zero: two election timeouts.
+    /// How long a leader waits for answers from a majority before it steps down; zero: two election timeouts. A nonzero
+    /// value is multiplied at startup by a random factor between 1 and 2.
     pub check_quorum: Duration,
-    /// Connect timeout per attempt for the peer connection that carries votes and heartbeats. Zero: four seconds.
+    /// Timeout of each attempt to open the peer connection for votes and heartbeats. Zero: four seconds.
     pub vote_timeout: Duration,
-    /// Time without a response after which the peer connection that carries log entries is reopened. Zero: never.
+    /// If a peer does not respond for this long, the connection for log entries is reopened. Zero: no timeout.
     pub append_timeout: Duration,
     /// Maximum number of log entries in one message to a peer.
     pub append_entries_max: usize,
@@ -265,7 +265,7 @@ pub struct ServeOptions {
     pub quota: Quota,
     /// How long automatic compaction keeps old revisions; zero: forever. Used only when a cluster is created.
     pub history: Duration,
-    /// Time limit of a request whose caller sets no shorter deadline. Zero: as in etcd, see
+    /// Time limit of a request, unless the caller sets a shorter one. Zero: etcd's default, see
     /// [`ServeOptions::request_limit`].
     pub request_timeout: Duration,
     /// How long this member waits before creating a cluster in an empty data directory. If a peer from an existing
@@ -286,15 +286,15 @@ pub struct ServeOptions {
     pub write_bytes_max: usize,
     /// Maximum number of open client connections.
     pub connections_max: usize,
-    /// Limit on the memory for large unary answers to reads, in bytes.
+    /// Memory limit for large responses to non-streaming reads, in bytes.
     pub range_bytes_max: usize,
     /// Limit on the recent events that are kept in memory for watchers, in bytes.
     pub watch_ring_bytes: usize,
-    /// Limit on the events that wait to be sent on one watch stream, in bytes. Above the limit, the watchers of this
-    /// stream read from history.
+    /// Limit on the unsent events of one watch stream, in bytes. Further events are not buffered: the stream's watchers
+    /// read them from the store later.
     pub watch_stream_bytes_max: usize,
-    /// Memory for caches and buffers, in bytes. Sizes the caches that have no option ([`ServeOptions::memory_parts`]).
-    /// `kvorum-settings` also derives the defaults of the other cache and buffer options from this budget.
+    /// Total memory for caches and buffers, in bytes. [`ServeOptions::memory_parts`] derives cache sizes from this
+    /// value. `kvorum-settings` also uses it to compute the defaults of options such as `cache_bytes`.
     pub memory_budget: usize,
     /// Size of the store's memtable, in bytes. A full memtable is flushed.
     pub memtable_bytes: usize,
@@ -575,7 +575,7 @@ impl ServeOptions {
                     || initial_member.address.port != 0 && !initial_member.address.is_unspecified(),
                 || {
                     format!(
-                        "initial-cluster: peers cannot reach {}; write the address to which they connect",
+                        "initial-cluster: peers cannot reach {}; write an address that they can reach",
                         initial_member.address
                     )
                 },
@@ -600,12 +600,12 @@ impl ServeOptions {
             "join-token needs join-through, the client address of a member".into()
         })?;
         require(!self.join || cluster.len() > 1, || {
-            "join needs initial-cluster with this member and at least one other".into()
+            "join needs initial-cluster to list this member and at least one other".into()
         })
     }
 
-    /// Whether `initial_cluster` lists no other member. If so, the peer address may be unreachable, like `0.0.0.0`:
-    /// members that join later find this member through their own `--initial-cluster`.
+    /// Whether this member starts as a one-member cluster. Such a member may advertise a peer address like `0.0.0.0`,
+    /// because members that join later get the real address from their own `--initial-cluster`.
     fn is_alone(&self) -> bool {
         self.initial_cluster.len() <= 1 && !self.join
     }
@@ -627,7 +627,8 @@ impl ServeOptions {
                 "listen-metrics" => (true, ""),
                 _ => (self.tls.is_on(), "cert-file"),
             };
-            // With etcd's flags, the user has chosen plaintext by writing `http://`.
+            // A member started with etcd's flags needs no `allow-plaintext`: an `http://` URL already asks for
+            // plaintext.
             let is_permitted = self.allow_plaintext || self.etcd.identity.is_some();
             require(is_secured || is_permitted || address.is_loopback(), || {
                 format!(
@@ -640,7 +641,7 @@ impl ServeOptions {
             for earlier in &self.listen_client[..i] {
                 require(!address.collides(earlier), || {
                     format!(
-                        "listen-client names {earlier} and {address}, which are the same port; remove one"
+                        "listen-client names {earlier} and {address}, which use the same port; remove one"
                     )
                 })?;
             }
@@ -654,12 +655,12 @@ impl ServeOptions {
         }
         let is_any_secured = self.tls.is_on() || self.peer_tls.is_on();
         require(!(is_any_secured && self.shares_peer_port()), || {
-            "with TLS, listen-peer needs a port of its own: clients and members show different certificates"
+            "with TLS, listen-peer needs a port of its own: client and peer ports use different certificates"
                 .into()
         })?;
         let is_proved = !self.peer_tls.is_on() || self.peer_tls.auto || self.etcd.identity.is_some();
         require(is_proved || !self.peer_tls.is_open_to_all(), || {
-            "peer-cert-file needs peer-trusted-ca-file, the CA certificate for the certificates of members: without \
+            "peer-cert-file needs peer-trusted-ca-file, the CA that signs the members' certificates: without \
              it, any client that reaches the peer port could act as a member"
                 .into()
         })?;
@@ -675,7 +676,7 @@ impl ServeOptions {
         )?;
         require(
             self.is_alone() || !(peer.is_unspecified() || peer.port == 0),
-            || format!("peers cannot reach {peer}; set advertise-peer to the address to which they connect"),
+            || format!("peers cannot reach {peer}; set advertise-peer to an address that they can reach"),
         )?;
         for url in &self.advertise_client {
             let address = url
@@ -731,8 +732,8 @@ pub fn check_name(option: &str, name: &str) -> Result<(), OptionsError> {
         && !name.contains(|c: char| c.is_control() || matches!(c, ',' | '='));
     require(is_legal, || {
         format!(
-            "{option} `{}` must have 1 to {NAME_BYTES_MAX} bytes, no comma, `=` or control character, and no space at \
-             its ends",
+            "{option} `{}` must have 1 to {NAME_BYTES_MAX} bytes, and must not contain commas, `=`, control \
+             characters, or leading or trailing spaces",
             name.escape_debug()
         )
     })

@@ -23,7 +23,7 @@ const HASHES_AT_ONCE: usize = 2;
 pub struct Passwords {
     cost: u32,
     places: Arc<Semaphore>,
-    /// A dummy hash that is verified for unknown users, so that their logins take as long as those of known users.
+    /// A dummy hash to compare with if the user is unknown, so that timing does not reveal which users exist.
     nobodys: Arc<OnceLock<String>>,
 }
 
@@ -63,7 +63,8 @@ impl Passwords {
         Ok(Secret(hashed.map_err(failed)?.into()))
     }
 
-    /// Whether `password` matches `hash`. Pass `None` for an unknown user. The duration does not reveal the result.
+    /// Whether `password` matches `hash`. For an unknown user, pass `None`: the check then fails, but takes as long as
+    /// for a known user.
     pub async fn verify(&self, password: String, hash: Option<Secret>) -> Result<bool, Status> {
         let (cost, nobodys) = (self.cost, self.nobodys.clone());
         self.work(move || match hash {

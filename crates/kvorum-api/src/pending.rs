@@ -86,7 +86,7 @@ struct Slot {
 #[derive(Debug, Default)]
 struct Waiters {
     slots: FxHashMap<u64, Slot>,
-    /// Slot count per [`Kind`].
+    /// Number of waiting callers per [`Kind`].
     counts: [usize; 4],
     next: u64,
     closed: bool,
@@ -119,7 +119,8 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// A table for `shards` workers that holds at most `waits_max` waits of each kind.
+    /// Creates a table with one shard per worker thread. `waits_max` limits the waiting callers per kind of request,
+    /// and is divided among the shards.
     pub fn new(shards: usize, waits_max: usize) -> Self {
         assert!(shards > 0, "at least one shard is needed");
         let waits_max = waits_max.div_ceil(shards);
@@ -188,8 +189,8 @@ impl Pending {
         })
     }
 
-    /// Answers writes with their results. Pass only writes that this member received since its last start: `origin.seq`
-    /// is not unique across members or restarts.
+    /// Delivers the results of writes to their callers, which are looked up by `origin.seq`. That number is not unique
+    /// across members or restarts, so pass only writes that this process received.
     pub fn complete(&self, applied: impl IntoIterator<Item = Applied>) {
         self.deliver(
             applied
@@ -278,7 +279,8 @@ impl Pending {
                     let waiting = shard.expire(Instant::now(), &mut wakers);
                     idle_ticks = if waiting { 0 } else { idle_ticks + 1 };
                     shard.ticking.store(idle_ticks < IDLE_TICKS, Ordering::Relaxed);
-                    // A caller that registered just before `ticking` was cleared has not notified this dispatcher.
+                    // Check again for callers. A caller that registered just before `ticking` was cleared assumes that
+                    // the timer still runs, and sends no notification.
                     if idle_ticks == IDLE_TICKS && !shard.waiters().slots.is_empty() {
                         shard.ticking.store(true, Ordering::Relaxed);
                     }

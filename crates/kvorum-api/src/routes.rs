@@ -169,8 +169,8 @@ impl Services {
             .is_some_and(|entry| entry.service.is_write(method))
     }
 
-    /// Counts and checks a request to etcd's services, as etcd's interceptors do. A learner refuses methods that only
-    /// voters serve. A member without a leader refuses callers that require one.
+    /// Counts and checks a request to etcd's services, as etcd's interceptors do. Fails on a learner if the method is
+    /// only for voters. Also fails if the request requires a leader and none is known.
     fn admit(&self, entry: &Entry, method: &str, headers: &HeaderMap) -> Result<(), Status> {
         let Some(replica) = &self.0.replica else {
             return Ok(());
@@ -195,8 +195,7 @@ impl Services {
         Ok(())
     }
 
-    /// Calls a service. After a restart, first waits until this member's state is at least as new as before the
-    /// restart.
+    /// Calls a service. After a restart, the call waits until this member has caught up with its pre-restart state.
     fn answering(&self, entry: &Entry, request: Request<Received>) -> GrpcAnswering {
         let (name, method) = method_of(request.uri().path());
         let wanted = match LIVE.contains(&method) {
@@ -266,8 +265,8 @@ pub struct Routes {
 const OF_LEARNERS: [&str; 4] = ["Status", "Snapshot", "Range", "RangeStream"];
 /// The streaming methods of etcd's services.
 const STREAMS: [&str; 5] = ["Watch", "LeaseKeepAlive", "Snapshot", "RangeStream", "Observe"];
-/// Methods that report changes as they happen. They wait until this member has caught up completely, so that an old
-/// change does not look like a new one.
+/// Methods that stream changes. After a start, these methods wait until this member has caught up with the leader.
+/// Otherwise clients would receive old changes as if they were new.
 const LIVE: [&str; 2] = ["Watch", "Observe"];
 /// The method that fails at once, instead of waiting, if this member is not ready.
 const AT_ONCE: &str = "Status";

@@ -1,7 +1,7 @@
 //! A gRPC service as a table of its methods.
 //!
-//! The table replaces the server that tonic generates for each service. So the generic code of tonic is compiled only
-//! once for most methods, not for each type of message (see [`kvorum_proto::codec`]).
+//! The table replaces tonic's generated servers, which instantiate tonic's generic code for each message type. With the
+//! table, most methods share one instance of that code (see [`kvorum_proto::codec`]).
 
 use std::pin::Pin;
 use std::sync::Arc;

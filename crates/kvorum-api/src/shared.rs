@@ -48,11 +48,11 @@ pub struct Core {
     pub etcd_version: &'static str,
     /// When this member started.
     pub started: std::time::Instant,
-    /// Options for the APIs of the replaced systems.
+    /// Options for the APIs of other key-value stores that kvorum replaces.
     pub surfaces: Arc<CompatOptions>,
     /// Forwards a join request to the leader if another member leads.
     pub forward_join: ForwardJoin,
-    /// Functions and options for operators' requests.
+    /// Callbacks and options for administrative requests, such as membership changes.
     pub operations: Operations,
     /// The audit log.
     pub audit: Audit,
@@ -83,7 +83,8 @@ impl Core {
         }
     }
 
-    /// The response header for a write. Uses the write's term if the replica's published term lags behind.
+    /// The response header for a write. `raft_term` is at least the term of the write's log entry, even if the
+    /// replica's status still shows an older term.
     pub fn header_of(&self, applied: &Applied) -> ResponseHeader {
         let header = self.header(applied.revision);
         ResponseHeader {
@@ -121,9 +122,9 @@ impl Core {
             .handle
             .propose(&limits, sized, caller.as_ref(), session, deadline)
             .await;
-        // These errors can mean that the permission check above used stale auth state. This member has since caught up,
-        // so check again and retry. A command in a session is not retried, because the session would return the cached
-        // error.
+        // These errors can mean that the permission check above used stale auth state. Applying the entry has updated
+        // that state, so check again and retry. Do not retry within a client session: the retry would count as a
+        // duplicate and get the same error.
         if let Ok(applied) = &result
             && context.session.is_none()
             && matches!(
@@ -149,15 +150,15 @@ impl Core {
         result
     }
 
-    /// Whether this member has a full disk and is not the leader. The leader may then still accept the write. (A leader
-    /// with a full disk transfers leadership automatically.)
+    /// Whether this member has a full disk and is not the leader. Such a member delegates writes to the leader. (A
+    /// leader with a full disk transfers leadership instead.)
     fn follows_with_full_disk(&self) -> bool {
         let status = self.handle.status();
         status.space_exhausted && status.leader != status.id
     }
 
-    /// Raises the NOSPACE alarm in the background after a write exceeded the quota, if `quota.alarm_stays` is set. (A
-    /// full disk raises no alarm, because space may be freed a moment later.)
+    /// Handles a write that exceeded the quota: if `quota.alarm_stays` is set, raises the NOSPACE alarm in the
+    /// background. Not called for a full disk, where space may be freed a moment later.
     fn note_full(&self) {
         let member = self.handle.identity().member_id;
         let alarm = (Alarm::NoSpace, member);

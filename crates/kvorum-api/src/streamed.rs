@@ -13,7 +13,7 @@ use crate::errors::ReadError;
 use crate::metrics::{Method, Metrics};
 use crate::shared::Core;
 
-/// A stream that requires a leader ends after this many election timeouts without one (etcd's `maxNoLeaderCnt`).
+/// Number of election timeouts without a leader after which require-leader streams end (etcd's `maxNoLeaderCnt`).
 const LEADERLESS_ELECTION_TIMEOUTS: u32 = 3;
 
 /// A response stream. Dropping it early counts the RPC as canceled.

@@ -3,7 +3,7 @@
 /// A Unix time in the format of RFC 3339, in UTC.
 pub fn rfc_3339(seconds: u64) -> String {
     let (days, second) = (seconds / 86_400, seconds % 86_400);
-    // Here a year begins on March 1, so that a leap day is its last day (Howard Hinnant, civil_from_days).
+    // Count years from March 1, so that a leap day falls at the end of a year (Howard Hinnant, civil_from_days).
     let shifted = days + 719_468;
     let (era, of_era) = (shifted / 146_097, shifted % 146_097);
     let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;

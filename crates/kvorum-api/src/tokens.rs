@@ -89,7 +89,7 @@ impl Tokens {
         }
     }
 
-    /// The user of a token. Restarts the token's lifetime.
+    /// Returns the token's user, and resets the token's expiry timer.
     pub fn user(&self, token: &str) -> Option<Arc<str>> {
         self.user_at(token, Instant::now())
     }

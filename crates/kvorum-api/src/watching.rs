@@ -21,7 +21,7 @@ use crate::shared::access::MayWatch;
 
 /// Maximum total size of the events queued for the hub, in bytes.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// While no stream is open, the thread is woken only when the events in its queue exceed this size, in bytes.
+/// While no watch stream is open, this many bytes of events may queue up before the hub's thread is woken.
 const UNWATCHED_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of unhandled requests per stream.
 const STREAM_REQUESTS_MAX: usize = 128;
@@ -39,7 +39,7 @@ enum Request {
     Refuse(String),
     Cancel(i64),
     Progress,
-    /// The stream has taken the last batch from its channel, so the next one can be sent.
+    /// The stream has emptied its channel and can receive the next batch of answers.
     Ready,
     Close,
 }
@@ -57,10 +57,10 @@ struct FlowControl {
 struct Queue {
     revisions: Vec<RevisionEvents>,
     revision_bytes: usize,
-    /// The hub must read all revisions up to this one from history.
+    /// If set, revisions up to this one are missing from the queue, and the hub must read them from the store.
     reset_to: Option<Revision>,
     requests: Vec<(u64, Request)>,
-    /// Whether a stream was open when the thread began to wait.
+    /// Whether any watch stream was open when the hub's thread went to sleep.
     has_streams: bool,
     asleep: bool,
     stopped: bool,
@@ -95,13 +95,13 @@ impl Shared {
     }
 }
 
-/// The interface to the hub. Cheap to clone.
+/// A handle to the watch hub, which matches events to watchers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct WatchHandle(Arc<Shared>);
 
 impl WatchHandle {
-    /// Publishes new revisions. Pass each revision once and in order, after it is visible to reads and before its write
-    /// is answered.
+    /// Publishes new revisions to watchers. Pass each revision once and in order. Call this after reads can see the
+    /// revisions, but before the writes are acknowledged.
     pub fn publish(&self, revisions: Vec<RevisionEvents>) {
         let Some(last) = revisions.last().map(|last| last.revision) else {
             return;
@@ -164,7 +164,7 @@ impl WatchHandle {
     }
 }
 
-/// The size of a queued event, in bytes. A shared buffer is counted once per event.
+/// The size of a queued event, in bytes. Buffers count in full, even if other events share them.
 fn event_bytes(event: &Event) -> usize {
     let previous = event
         .prev_kv
@@ -187,7 +187,7 @@ impl StreamRequests {
         self.send(Request::Create(request)).await;
     }
 
-    /// Answers a request to create a watcher with an error.
+    /// Rejects a request to create a watcher, and sends `reason` to the client.
     pub async fn refuse(&self, reason: String) {
         self.send(Request::Refuse(reason)).await;
     }
@@ -263,7 +263,7 @@ pub struct WatchDriver<S: Store> {
     hub: Hub,
     outlets: HashMap<u64, Outlet>,
     by_stream: HashMap<StreamId, u64>,
-    /// IDs of the streams that are owed a flow-control permit: one entry per handled request.
+    /// The stream ID of each handled request whose flow-control permit has not been returned yet.
     owing: Vec<u64>,
     notifications: BTreeSet<(Instant, u64)>,
     progress_interval: Duration,
@@ -309,7 +309,7 @@ impl<S: Store> WatchDriver<S> {
             if let Some(revision) = queue.reset_to.take() {
                 self.hub.reset(revision);
             }
-            // After a reset, the hub may already be at a newer revision than some of the queued ones.
+            // Skip revisions that the hub is already past, which can happen after a reset.
             let known = self.hub.revision();
             queue.revisions.retain(|revision| revision.revision > known);
             self.hub.publish(&queue.revisions);
@@ -319,7 +319,7 @@ impl<S: Store> WatchDriver<S> {
             }
             self.notify_due();
             match self.hub.catch_up(&self.reader, CatchUpBudget::default()) {
-                // An expired view is replaced by a new one in the next round.
+                // `ViewExpired` is harmless: the next iteration opens a new read view of the store.
                 Ok(_) | Err(ReadError::Store(StoreError::ViewExpired)) => {}
                 Err(ReadError::Store(error)) => return Err(error),
                 Err(error) => unreachable!("the hub reads only revisions that exist: {error}"),
@@ -330,13 +330,13 @@ impl<S: Store> WatchDriver<S> {
             }
             self.grant_permits();
             self.count();
-            // Sending frees buffer space, so check only now whether watchers can catch up further.
+            // Check this after sending, because the freed buffer space may let lagging watchers continue.
             goes_on = self.hub.can_catch_up();
         }
     }
 
-    /// Moves the queued input to `into`. If there is none, waits for input or the next progress notification. Does not
-    /// wait if `goes_on` is set, which means that the hub still has work.
+    /// Moves the queued revisions and requests to `into`. Blocks while the queue is empty, at most until the next
+    /// progress notification is due. Set `goes_on` to return without blocking when the hub has other work.
     fn receive(&self, into: &mut Queue, goes_on: bool) {
         let mut queue = self.shared.lock();
         let is_idle = |queue: &Queue| {
@@ -427,8 +427,8 @@ impl<S: Store> WatchDriver<S> {
     /// Moves the answers that the hub has queued for a stream to the stream's channel, unless the channel is full.
     fn move_output(&mut self, stream: StreamId) {
         let outlet = &self.outlets[&self.by_stream[&stream]];
-        // Set the flag before trying to send. A stream that drains its channel just after a failed attempt then sees
-        // the flag and sends `Ready`.
+        // Set `wants_ready` before trying to send. Otherwise the stream could empty its channel between a failed send
+        // and the setting of the flag, and would never send `Ready`.
         outlet.flow_control.wants_ready.store(true, Ordering::Release);
         match outlet.answers.try_reserve() {
             Ok(place) => {
@@ -441,8 +441,8 @@ impl<S: Store> WatchDriver<S> {
         }
     }
 
-    /// Returns one permit per handled request, which lets the stream send another request. Withholds the permits while
-    /// the stream's buffer in the hub is full.
+    /// Releases the flow-control permits of handled requests, so that the streams can send more requests. A stream gets
+    /// no permits while its output buffer in the hub is full.
     fn grant_permits(&mut self) {
         let WatchDriver {
             owing, outlets, hub, ..

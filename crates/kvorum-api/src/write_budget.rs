@@ -1,9 +1,11 @@
 //! The memory limit for writes from their arrival until they are in the log.
 //!
-//! If the disk stalls or the quorum is lost, writes accumulate in the mailbox and the replica. The leader also
-//! accumulates forwarded writes. `requests-max` cannot bound this memory, because it counts only waiting callers: a
-//! write outlives a caller that gives up, and write sizes vary a thousandfold. All these writes therefore reserve
-//! memory in one [`WriteBudget`]. A write that does not fit is refused before it reaches the log.
+//! If the disk stalls or the quorum is lost, writes accumulate in the replica and its input queue. The leader also
+//! accumulates forwarded writes. All these writes reserve memory in one [`WriteBudget`]. A write that does not fit is
+//! refused before it reaches the log.
+//!
+//! `requests-max` cannot bound this memory, because it counts only waiting callers. A write stays queued after its
+//! caller gives up, and write sizes vary a thousandfold.
 //!
 //! Reads, lease renewals and membership changes need no reservation, so they work even while writes are refused.
 
@@ -22,8 +24,8 @@ use kvorum_metrics::{Counter, Exposition};
 
 /// Bytes added to each command's reservation, to cover queue entries and the caller's state.
 const COMMAND_OVERHEAD_BYTES: usize = 512;
-/// This many bytes of each incoming message need no reservation, so small messages are received even if the budget is
-/// exhausted.
+/// Bytes per incoming message that do not count against the budget. Small messages can therefore be received even if
+/// the budget is exhausted.
 const SMALL_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// The error type that tonic and http-body-util accept.

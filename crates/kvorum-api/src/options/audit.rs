@@ -16,7 +16,7 @@ pub struct AuditOptions {
     pub file_bytes_max: usize,
     /// Number of rotated files to keep, in addition to the current one.
     pub files_max: usize,
-    /// What happens if lines cannot be written.
+    /// The behavior when the audit log cannot be written.
     pub on_failure: OnAuditFailure,
 }
 
@@ -32,13 +32,13 @@ impl Default for AuditOptions {
     }
 }
 
-/// What happens if lines of the audit log cannot be written.
+/// The behavior when the audit log cannot be written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnAuditFailure {
-    /// Requests do not wait until their lines are written. Lost lines are counted.
+    /// Keep serving requests, and count the lost audit lines. Requests never wait for the audit log.
     #[default]
     Continue,
-    /// A request is answered only after its line is written. While lines cannot be written, requests are refused.
+    /// Refuse requests while the audit log cannot be written. Each response waits until its audit line is written.
     Refuse,
 }
 

@@ -12,7 +12,7 @@ pub const ETCD_VERSION: &str = "3.6.12";
 /// Minimum interval of progress notifications (etcd's limit). A shorter interval is raised to this one.
 pub const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(100);
 
-/// Options for running as a drop-in replacement for etcd. Other members leave most of these at their defaults.
+/// Options for running as a drop-in replacement for etcd. A member that does not replace etcd rarely sets them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdOptions {
     /// Input for computing member and cluster IDs as etcd does; `None`: use kvorum's own IDs.
@@ -31,7 +31,7 @@ pub struct EtcdOptions {
     pub watch_progress: Duration,
     /// Run a pre-vote before each election.
     pub pre_vote: bool,
-    /// Maximum number of comparisons, or operations per branch, in a transaction.
+    /// Maximum number of comparisons in a transaction, and of operations in each of its branches.
     pub txn_ops_max: usize,
     /// Maximum number of concurrent requests on one HTTP/2 connection.
     pub streams_max: u32,
@@ -47,7 +47,7 @@ pub struct EtcdOptions {
     pub learners_max: usize,
     /// Refuse membership changes that would leave too few running members for a quorum.
     pub strict_reconfiguration: bool,
-    /// Automatic compaction as with etcd's flags; `None`: the replicated setting of the cluster applies.
+    /// Automatic compaction, set by etcd's `--auto-compaction-*` flags; `None`: use the cluster's replicated setting.
     pub compaction: Option<Compaction>,
     /// Rate limit for deleting compacted history, in records per second.
     pub removals_per_second: u64,

@@ -20,8 +20,8 @@ pub struct MemoryParts {
 }
 
 impl ServeOptions {
-    /// Divides the memory budget. Above the default budget, only `places` and `key_index` grow, because they need
-    /// memory per key. The other parts would gain nothing.
+    /// Divides the memory budget. A budget above the default enlarges only `places` and `key_index`, whose sizes depend
+    /// on the number of keys. The other caches would not benefit from more memory.
     pub fn memory_parts(&self) -> MemoryParts {
         let share = |full: usize| {
             let budget = self.memory_budget.min(MEMORY_BUDGET) as u128;

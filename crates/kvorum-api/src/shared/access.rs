@@ -90,8 +90,8 @@ impl Core {
         context.audit.user(&user, Proof::Token);
         Ok(Some(Caller {
             user: user.as_ref().to_owned(),
-            // `auth` was read before the token lookup. If the user's account changed in between, this revision is stale
-            // and the request is refused.
+            // Use the auth revision from before the token lookup. If the user's account has changed since then, the
+            // outdated revision causes the request to be refused.
             auth_revision: auth.revision(),
         }))
     }
@@ -108,7 +108,7 @@ impl Core {
         })?;
         let state = self.handle.state();
         if caller.auth_revision > state.auth().revision() {
-            // The token's issuer is ahead of this member, so catch up first.
+            // The token has a newer auth revision than this member has applied, so catch up first.
             let _ = self.barrier(context).await;
         }
         if !state.auth().is_enabled() {
@@ -167,8 +167,7 @@ impl Core {
         self.require_admin_or(context, subject, |_, _| false).await
     }
 
-    /// Like [`Self::require_admin`], but also permits a user for whom `is_own` returns true, meaning that `subject`
-    /// belongs to that user.
+    /// Like [`Self::require_admin`], but also permits the user who owns `subject`. `is_own` tests the ownership.
     pub async fn require_admin_or(
         &self,
         context: &Context,
@@ -236,8 +235,8 @@ impl Core {
         if !is_nobody || !self.handle.state().auth().is_enabled() {
             return Ok(());
         }
-        let text = "kvorum: authentication is on; send a token (etcdserverpb.Auth/Authenticate gives one) as \
-                    `Authorization: Bearer TOKEN`";
+        let text = "kvorum: authentication is on; send a token as `Authorization: Bearer TOKEN` (get one from \
+                    etcdserverpb.Auth/Authenticate)";
         context.audit.denied(subject, &text);
         Err(Status::unauthenticated(text))
     }
@@ -263,7 +262,7 @@ impl Core {
         context: &Context,
         txn: TxnRequest,
     ) -> Result<Answered<TxnResponse>, Status> {
-        // The check looks up a lease's keys only for puts, and a read-only transaction has none.
+        // `check_txn` needs the keys of leases only to check puts, and this transaction has no puts.
         let no_leases = |_| Ok::<_, Error>(Vec::new());
         let check = |auth: &AuthState, caller: Option<&Caller>| auth.check_txn(caller, &txn, &no_leases);
         let passed = self
@@ -324,8 +323,8 @@ impl Core {
         passed.map(|_| MayWatch(()))
     }
 
-    /// Skips the permission check for a negative start revision, which the watch hub always refuses. The client then
-    /// gets the same error as from etcd, which checks the revision first.
+    /// Grants [`MayWatch`] without a permission check if the start revision is negative. This is safe, because such a
+    /// watch always fails later. As in etcd, the client then gets the revision error rather than a permission error.
     pub fn refused_anyway(&self, request: &WatchRequest) -> Option<MayWatch> {
         (request.start_revision < 0).then_some(MayWatch(()))
     }
@@ -394,7 +393,7 @@ impl Core {
     ) -> Result<(), Status> {
         let auth = self.handle.state().auth();
         if auth.check_admin(caller.as_ref()).is_ok() {
-            // Administrators pass at any auth revision, as in etcd.
+            // As in etcd, an administrator is permitted even with an outdated auth revision.
             return Ok(());
         }
         let checked = auth.check_keys(caller.as_ref(), access, keys);
@@ -412,9 +411,11 @@ impl Core {
     /// Checks whether a command may be proposed, and returns the caller to store with the command. Permissions on a
     /// lease's keys are checked only at apply time.
     ///
+    /// This member may not have applied a newly granted permission yet. Before denying permission, it therefore waits
+    /// for a read barrier and checks again.
+    ///
     /// # Errors
-    /// The reason for the refusal. If the first check fails, it is repeated after a read barrier, because this member
-    /// may not have applied a new permission yet.
+    /// The reason for the refusal.
     pub(crate) async fn permit_command(
         &self,
         context: &Context,
@@ -444,9 +445,9 @@ impl Core {
 
 /// The caller to attach to a client's command while authentication is off.
 ///
-/// For command types that the cluster also proposes internally, a missing caller means "always permitted". A client's
-/// command of such a type therefore gets an anonymous caller. That command is refused if authentication is enabled
-/// before it is applied.
+/// Authentication may be enabled before the command is applied. A command without a caller could then pass as an
+/// internal command, which is always permitted. To prevent this, command types that the cluster also proposes
+/// internally get an anonymous caller, who has no permissions.
 fn caller_while_off(command: &Command) -> Option<Caller> {
     let is_of_clients = matches!(
         command,

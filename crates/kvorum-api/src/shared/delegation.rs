@@ -15,7 +15,7 @@ use crate::shared::Core;
 /// Delegates a write to the leader because this member's disk is full.
 ///
 /// # Errors
-/// `NoSpace` if the leader did not apply the write either. After any other error, the outcome is unknown.
+/// `NoSpace` means that the write was not applied. After any other error, the outcome is unknown.
 pub(crate) async fn by_leader(
     core: &Core,
     command: Command,

@@ -17,7 +17,7 @@ impl Core {
     pub async fn create_join_token(&self, context: &Context, valid_ms: u64) -> Result<JoinToken, Status> {
         if !(1..=limits::JOIN_TOKEN_MS_MAX).contains(&valid_ms) {
             let days = limits::JOIN_TOKEN_MS_MAX / (24 * 60 * 60 * 1000);
-            let text = format!("kvorum: a join token is valid for 1 ms to {days} days");
+            let text = format!("kvorum: the lifetime of a join token must be 1 ms to {days} days");
             return Err(Outcome::NotApplied.mark(Status::invalid_argument(text)));
         }
         let mut secret = [0; 16];

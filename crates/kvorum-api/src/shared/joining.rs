@@ -54,8 +54,8 @@ pub async fn join(core: &Core, context: &Context, request: JoinRequest) -> Resul
     context.audit.administers(Subject::Member(0, &request.name));
     if !core.surfaces.open_join {
         return Err(not_applied(Status::permission_denied(format!(
-            "kvorum: members cannot join by themselves here; add this one with `{}`, or start this server with \
-             --open-join",
+            "kvorum: members cannot join by themselves here; add the new member with `{}`, or start this server \
+             with --open-join",
             announcing(&request.name, &request.peer_addresses)
         ))));
     }
@@ -125,7 +125,7 @@ pub async fn at_leader(
         "" => (AdminRequest::Register(record.clone()), None),
         text => {
             let token = token_of(handle, text).map_err(not_applied)?;
-            // The barrier ensures that a token is rejected once its deletion has been acknowledged.
+            // Catch up first, so that a token that was just deleted is rejected.
             let barrier = handle.read_barrier(deadline).await;
             barrier.map_err(|error| not_applied(error.into()))?;
             let admin_request = AdminRequest::RegisterWithToken {
@@ -189,8 +189,8 @@ fn refusal(error: &AdminError, name: &str) -> Status {
             Status::failed_precondition(format!("kvorum: {what}")),
             Outcome::NotApplied,
         ),
-        // Only a join with a token gets this error. A join without a token replaces the member of the same name, which
-        // is assumed to have lost its data.
+        // Only a join with a token gets this error. Without a token, the leader assumes that the member with this name
+        // has lost its data, and replaces that member.
         NameInUse(_) => {
             let text = format!(
                 "kvorum: there is a member named `{name}`; choose another name, or replace that member: `kvorum member \
@@ -242,7 +242,7 @@ pub(crate) fn record_of(request: &JoinRequest) -> Result<MemberRecord, Status> {
     check_name("name", &request.name).map_err(|error| invalid(error.to_string()))?;
     if !(1..=ADDRESSES_MAX).contains(&request.peer_addresses.len()) {
         return Err(invalid(format!(
-            "a member has 1 to {ADDRESSES_MAX} peer addresses"
+            "a member must have 1 to {ADDRESSES_MAX} peer addresses"
         )));
     }
     for text in &request.peer_addresses {
@@ -258,7 +258,7 @@ pub(crate) fn record_of(request: &JoinRequest) -> Result<MemberRecord, Status> {
         bytes => u128::from_be_bytes(
             bytes
                 .try_into()
-                .map_err(|_| invalid("an incarnation has 16 bytes".to_owned()))?,
+                .map_err(|_| invalid("the field `incarnation` must be empty or have 16 bytes".to_owned()))?,
         ),
     };
     Ok(MemberRecord {

@@ -65,7 +65,7 @@ pub struct Operations {
     pub quota: Quota,
     /// Maximum number of learners, not counting those that are promoted automatically (etcd's `--max-learners`).
     pub learners_max: usize,
-    /// Apply etcd's checks (`strict-reconfig-check`) to changes through etcd's API.
+    /// Whether membership changes through etcd's API must pass etcd's `strict-reconfig-check`.
     pub strict_reconfiguration: bool,
     /// The source of IDs for added members.
     pub ids: MemberIds,

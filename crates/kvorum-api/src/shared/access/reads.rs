@@ -1,5 +1,5 @@
-//! Reads the local state for asynchronous tasks. Short reads run on the thread of the task, long ones on a thread that
-//! may block. Large answers reserve memory in a [`Budget`].
+//! Async access to the local state. Short reads run on the caller's thread, long ones on a blocking thread. Large
+//! answers reserve memory in a [`Budget`].
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const SHORT_WALK_RECORDS: u64 = 4 * SHORT_WALK_KEYS;
 /// Answers up to this size, in bytes, reserve no memory in the budget.
 const SMALL_ANSWER_BYTES: usize = 1024 * 1024;
 
-/// Reads the local state for asynchronous tasks.
+/// Async access to the local state.
 #[derive(Clone, Debug)]
 pub struct Reads {
     handle: ReplicaHandle,
@@ -111,8 +111,8 @@ impl Reads {
         Ok(seen.map_err(state_status)?.answer.count)
     }
 
-    /// Runs `read`, first on the caller's thread if `may_be_short` is set. A long scan or a large answer moves the read
-    /// to a blocking thread, where it reserves memory in the budget.
+    /// Runs `read` on a blocking thread, and reserves memory for a large answer. If `may_be_short` is set, first tries
+    /// the read on the caller's thread. That attempt is abandoned if the scan is long or the answer is large.
     async fn within_budget<T: Send + 'static>(
         &self,
         state: Arc<dyn LocalState>,
