@@ -1,8 +1,10 @@
 //! HPACK header compression (RFC 7541), limited to what this gRPC client needs.
 //!
-//! The encoder sends a fixed set of fields. If the server's table is large enough, each field is sent in full once and
-//! as a one-byte index afterwards. The decoder supports all of HPACK, but returns empty names and values for static
-//! table entries other than `:status`: the client does not need them.
+//! The encoder sends a fixed set of header fields. If the server's dynamic table is large enough, each field is sent in
+//! full once and as a one-byte index afterwards.
+//!
+//! The decoder accepts all of HPACK. From the static table, the client needs only `:status`, so the other static
+//! entries decode to an empty name and value.
 
 use std::collections::VecDeque;
 
@@ -39,7 +41,8 @@ pub struct Malformed;
 struct Huffman {
     /// Octets in the order of their codes.
     symbols: Vec<u8>,
-    /// Indexed by code length in bits: (first code, code count, index of the first code's octet in `symbols`).
+    /// One entry per code length in bits: the first code of that length, the number of such codes, and the position in
+    /// `symbols` where their octets begin.
     lengths: [(u32, u32, usize); 31],
 }
 
@@ -215,7 +218,7 @@ pub struct Encoder {
     first_path: usize,
     inserted: Vec<usize>,
     indexing: bool,
-    /// The table size to announce at the start of the first header block, if it is not the default.
+    /// The dynamic table size that the first header block must announce; `None` for the default size.
     update: Option<usize>,
 }
 

@@ -24,7 +24,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const WINDOW_MAX: u32 = (1 << 31) - 1;
 const WINDOW_DEFAULT: u32 = 65_535;
 const FRAME_HEAD: usize = 9;
-/// Default maximum frame size, in bytes. The server may accept larger frames; this client does not.
+/// Size of the largest frame that this client accepts, in bytes. This is HTTP/2's default; the server's limit may be
+/// higher.
 const FRAME_BYTES_MAX: usize = 16_384;
 const READ_BYTES: usize = 256 * 1024;
 /// Maximum size of a response message, in bytes.
@@ -162,8 +163,8 @@ fn frame(out: &mut Vec<u8>, length: usize, kind: u8, flags: u8, stream: u32) {
 }
 
 impl<C> Connection<C> {
-    /// Connects and exchanges settings. `paths` are the gRPC methods to call. All calls carry the token, if there is
-    /// one.
+    /// Connects and exchanges HTTP/2 settings. `paths` are the gRPC methods to call. `token` is the authentication
+    /// token to send with every call.
     pub fn open(
         address: SocketAddr,
         security: Option<Security>,
@@ -270,8 +271,8 @@ impl<C> Connection<C> {
         self.message(id, length, write);
     }
 
-    /// Starts a streaming call. `path` is the same index as in [`call`](Connection::call). Returns the ID of the call
-    /// for [`send`](Connection::send).
+    /// Starts a streaming call and returns its stream ID for [`send`](Connection::send). `path` is an index into the
+    /// paths given to [`open`](Connection::open).
     pub fn open_stream(&mut self, path: usize, call: C) -> u32 {
         self.start(path, call, true)
     }
@@ -526,7 +527,7 @@ impl<C> Connection<C> {
         let (stream, first_flags, mut block) = self
             .headers
             .take()
-            .ok_or_else(|| broken("a CONTINUATION frame without a HEADERS frame before it"))?;
+            .ok_or_else(|| broken("a CONTINUATION frame has no preceding HEADERS frame"))?;
         if stream != id || block.len() > READ_BYTES {
             return Err(broken("a malformed CONTINUATION frame"));
         }
@@ -629,12 +630,13 @@ impl<C> Connection<C> {
         }
     }
 
-    /// Ends the calls that the server will not process. The server may still respond to the other calls.
+    /// Handles a GOAWAY frame: fails the calls whose stream ID is above the frame's last stream ID. The server may
+    /// still respond to earlier calls.
     fn on_goaway(&mut self, payload: &[u8], handler: &mut impl Handler<C>) {
         self.going_away = true;
         let words = String::from_utf8_lossy(payload.get(8..).unwrap_or_default()).into_owned();
         let why = match words.is_empty() {
-            true => "the server closes the connection".to_owned(),
+            true => "the server is closing the connection".to_owned(),
             false => words,
         };
         let last = if payload.len() >= 4 {

@@ -37,7 +37,7 @@ use self::message::{KEY_SIZE_MIN, VALUE_HEAD, delimited, header_revision, text_f
 use self::process::usage;
 use self::report::{Measured, Measuring, Report};
 
-/// Time limit for draining the calls in flight after the measurement. Also the time limit of each setup call.
+/// How long to wait for outstanding responses after the measurement, and for the login and the first revision read.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a lost connection is opened again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
@@ -57,7 +57,7 @@ enum Mode {
     Txn,
     /// Reads of several consecutive keys
     Range,
-    /// Reads that return the first keys and the total number of keys
+    /// Range reads with a limit, which return the first page of keys and the total key count
     Page,
     /// Reads that return only the total number of keys
     Count,
@@ -88,7 +88,7 @@ pub struct BenchArgs {
         default_value = "127.0.0.1:2379"
     )]
     endpoints: Vec<String>,
-    /// User to authenticate as, with access to keys below `bench/`. The password is read from standard input if
+    /// User to authenticate as; needs access to the prefix `bench/`. The password is read from standard input if
     /// omitted
     #[arg(
         long,
@@ -124,7 +124,7 @@ pub struct BenchArgs {
     /// Warm-up time before the measurement
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_duration)]
     warmup: Duration,
-    /// Percentage of gets in `mixed`, and of keep-alives in `lease`
+    /// Percentage of calls that are gets (`mixed` mode) or keep-alives (`lease` mode)
     #[arg(long, value_name = "PERCENT", default_value_t = 50, value_parser = clap::value_parser!(u8).range(0..=100))]
     reads: u8,
     /// Number of puts per transaction in `txn`
@@ -142,7 +142,7 @@ pub struct BenchArgs {
     /// In `watch`, give each watcher its own key instead of one key for all
     #[arg(long)]
     distinct: bool,
-    /// Number of additional watchers in `watch` that never read their events
+    /// Number of extra watchers that never read their events (`watch` mode)
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=1024))]
     stalled: u16,
     /// Linearizable reads (the default)
@@ -330,7 +330,7 @@ impl Access {
         Ok(Access { token, ..access })
     }
 
-    /// Opens a connection. All its calls carry `token`, if there is one.
+    /// Opens a connection. If a user is logged in, every call on the connection sends that user's token.
     fn open<C>(&self, endpoint: &str) -> Result<Connection<C>, Failure> {
         let malformed = || {
             Failure::usage(format!(
@@ -399,8 +399,10 @@ fn ask(
     Ok(first.0.expect("a finished call has a response or an error"))
 }
 
-/// Requests an authentication token; `None` without `--user` or if authentication is disabled. The token is never
-/// renewed, so a server that uses simple (in-memory) tokens rejects it after a restart.
+/// Requests an authentication token. Returns `None` if `--user` is not set or authentication is disabled.
+///
+/// The token is never renewed. If the server keeps its tokens in memory (simple tokens), calls fail after the server
+/// restarts.
 fn log_in(args: &BenchArgs, access: &Access) -> Result<Option<String>, Failure> {
     let Some(user) = &args.user else { return Ok(None) };
     let endpoint = args.endpoints[0].trim();
@@ -416,7 +418,7 @@ fn log_in(args: &BenchArgs, access: &Access) -> Result<Option<String>, Failure> 
 
 /// Reads the current revision of the store. This also checks that the server answers reads.
 fn current_revision(endpoint: &str, access: &Access) -> Result<i64, Failure> {
-    // The key need not exist. Use `bench/` because `--user` must have access to that prefix anyway.
+    // Any key gives the revision, even a missing key. Read `bench/`, because the user needs access to it anyway.
     let answer = ask(endpoint, access, RANGE, &delimited(1, b"bench/"))?;
     let revision = answer.and_then(|answer| header_revision(&answer));
     revision.map_err(|what| Failure::error(format!("cannot read from {endpoint}: {what}")))

@@ -36,8 +36,8 @@ const LEASE_KEEP_ALIVE: usize = 4;
 pub const WATCH: usize = 5;
 pub const AUTHENTICATE: usize = 6;
 
-/// Maximum number of revisions that the store may advance during a run. A put beyond this limit is reported as an
-/// error, because the bitmap `Load::seen` would grow too large.
+/// How far a put's revision may exceed the store's revision at the start of the run. A higher revision counts as an
+/// error. This limits the size of `Load::seen`, which has one bit per revision.
 const REVISIONS_MAX: u64 = 1 << 36;
 
 /// A kind of call.
@@ -48,7 +48,7 @@ pub enum Kind {
     Txn,
     /// A read of one or several consecutive keys.
     Range,
-    /// A read that returns the first keys and the total number of keys.
+    /// A range read with a limit, which returns the first page of keys and the total key count.
     Page,
     /// A read that returns only the total number of keys.
     Count,
@@ -59,9 +59,9 @@ pub enum Kind {
 /// The mix of calls to generate.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The kind of calls that write.
+    /// The kind of call to use for a write.
     pub write: Kind,
-    /// The kind of calls that do not write.
+    /// The kind of call to use for a read. Keep-alives count as reads.
     pub read: Kind,
     /// Percentage of reads.
     pub read_percent: u8,
@@ -89,7 +89,7 @@ pub struct Plan {
 #[derive(Debug)]
 pub struct Call {
     kind: Kind,
-    /// The index of the first key or, for a keep-alive, the lease ID.
+    /// The index of the first key that the call reads or writes. A keep-alive stores its lease ID here instead.
     key: u64,
     /// Number of keys that the call writes or reads.
     keys: u64,
@@ -101,7 +101,7 @@ pub struct Call {
 
 /// Metrics of one kind of call, or of watch events.
 pub struct CallMetrics {
-    /// Number of calls with a correct response, or of correct events.
+    /// Number of responses or watch events that passed the checks.
     pub done: u64,
     /// Latencies of the calls or events counted in `done`, in nanoseconds.
     pub latency: Histogram<u64>,
@@ -126,7 +126,8 @@ pub struct Load {
     plan: Plan,
     random: fastrand::Rng,
     sequence: u64,
-    /// During the initial fill, counts the puts. Afterwards, in sequential mode, holds the last key index used.
+    /// The number of puts sent so far to write the initial keys. A run with `--keys sequential` then reuses this field
+    /// for the index of the most recently used key.
     fill_next: u64,
     /// The current time. The caller updates it before it starts calls, and before it handles responses.
     pub now: Instant,
@@ -139,7 +140,7 @@ pub struct Load {
     leases: Vec<u64>,
     /// A bitmap of the revisions that puts returned, relative to `base_revision`.
     seen: Vec<u64>,
-    /// True during the measurement. At other times, `writes` and `reads` do not change.
+    /// True during the measurement. Calls are recorded in `writes` and `reads` only while this is true.
     pub counting: bool,
     pub writes: CallMetrics,
     pub reads: CallMetrics,
@@ -154,7 +155,7 @@ impl Load {
     pub fn new(plan: Plan, base_revision: i64, seed: u64, now: Instant) -> Self {
         Load {
             random: fastrand::Rng::with_seed(seed),
-            // Different runs must write different values.
+            // Start from the seed, so that different runs write different values.
             sequence: seed << 32,
             fill_next: 0,
             now,
@@ -196,8 +197,8 @@ impl Load {
         }
     }
 
-    /// Starts one call of the initial fill, which writes the next `puts` keys. Returns false once every key has been
-    /// written `versions` times.
+    /// Starts a call that writes the next `puts` keys, to fill the store before a read benchmark. Returns false once
+    /// every key has been written `versions` times.
     pub fn issue_fill(&mut self, connection: &mut Connection<Call>, puts: u64, versions: u64) -> bool {
         if self.fill_next >= versions * self.plan.key_space {
             return false;
@@ -288,7 +289,7 @@ impl Load {
         });
     }
 
-    /// Sends a `RangeRequest` over all keys that asks for either the first page or only the key count.
+    /// Sends a `RangeRequest` for the prefix `bench/`. `kind` selects the first page of keys or only the key count.
     fn list(&mut self, connection: &mut Connection<Call>, kind: Kind) {
         let page = if kind == Kind::Page {
             self.plan.page_keys
@@ -334,14 +335,14 @@ impl Load {
         let revision = header_revision(message)?;
         if revision < call.revision_min {
             return Err(format!(
-                "a put got revision {revision} after revision {} was acknowledged",
+                "a put got the old revision {revision}, although it was sent after revision {} was acknowledged",
                 call.revision_min - 1
             ));
         }
         let ahead = u64::try_from(revision - self.base_revision - 1).unwrap_or(u64::MAX);
         if ahead > REVISIONS_MAX {
             return Err(format!(
-                "a put got revision {revision}, far ahead of revision {} at the start of the run",
+                "a put got revision {revision}, which is too far ahead: the run started at revision {}",
                 self.base_revision
             ));
         }
@@ -386,7 +387,7 @@ impl Load {
             records if records < call.keys => Err(format!("a range found {records} of {} keys", call.keys)),
             _ if revision <= 0 => Err("a get returned no revision".to_owned()),
             _ if revision < call.revision_min => Err(format!(
-                "a stale read: a range returned revision {revision}, but one of its keys was already written at revision {}",
+                "a stale read: a range returned revision {revision}, but a key in it was already written at revision {}",
                 call.revision_min
             )),
             _ => Ok(()),
@@ -452,7 +453,7 @@ impl Load {
         }
         if call.keys == 1 && mod_revision < call.revision_min {
             return Err(format!(
-                "a stale read: a get returned revision {mod_revision} of a key that was already written at revision {}",
+                "a stale read: a get returned revision {mod_revision}, but the key was already written at revision {}",
                 call.revision_min
             ));
         }

@@ -107,7 +107,7 @@ pub fn header_revision(message: &[u8]) -> Result<i64, String> {
             return varint_field(header, 3);
         }
     }
-    Err("a response without a header".to_owned())
+    Err("the server sent a response without a header".to_owned())
 }
 
 /// Reads the string with field number `wanted`; empty if the field is missing.

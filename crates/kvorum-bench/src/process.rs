@@ -34,8 +34,8 @@ pub fn usage(pid: u32) -> Option<Usage> {
     })
 }
 
-/// Parses the CPU time from `/proc/PID/stat`: the sum of fields 14 and 15, in clock ticks (see proc_pid_stat(5)). Field
-/// 2, the process name, may contain any character, including `)`.
+/// Parses the CPU time from `/proc/PID/stat`: the sum of fields 14 and 15, in clock ticks (see proc_pid_stat(5)).
+/// Parsing starts after the last `)`, because the process name in field 2 may itself contain spaces and `)`.
 fn cpu(stat: &str) -> Option<Duration> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);

@@ -55,9 +55,11 @@ pub struct Report<'a> {
     pub setting: Value,
     /// Name and metrics of each kind of call or event.
     pub kinds: Vec<(&'a str, &'a CallMetrics)>,
-    /// The items per call, such as `("keys", 10)`; `None` if each call has only one.
+    /// The name and number of the items in one call: `("keys", 10)` means 10 keys per call. `None` for one key per
+    /// call.
     pub in_each: Option<(&'a str, u64)>,
-    /// Number of operations, for the CPU time per operation. A transaction or a range counts once for each of its keys.
+    /// Number of completed operations; the divisor for the CPU time per operation. Each key of a transaction or range
+    /// counts as one operation.
     pub ops: u64,
     /// The errors of the run.
     pub errors: &'a Errors,

@@ -77,7 +77,7 @@ impl Fan {
         }
         let number = first + id.saturating_sub(1) * self.connections;
         if id == 0 || number >= self.watchers.len() {
-            return Err(format!("a response for watcher {id}, which was never created"));
+            return Err(format!("a response names watcher {id}, which was never created"));
         }
         if varint_field(message, 3)? != 0 {
             self.watchers[number].there = true;
@@ -106,11 +106,11 @@ impl Fan {
         }
         let key = if self.distinct { number } else { 0 };
         if !is_value(value, key as u64, self.value_size) {
-            return Err("an event with a value that was never written to its key".to_owned());
+            return Err("an event has a value that was never written to its key".to_owned());
         }
         let put = u64::from_le_bytes(value[8..VALUE_HEAD].try_into().expect("eight bytes")) as usize;
         let Some(due) = self.due.get(put).copied() else {
-            return Err(format!("an event of put {put}, which was never sent"));
+            return Err(format!("received an event for put {put}, which was never sent"));
         };
         let watcher = &mut self.watchers[number];
         if revision <= watcher.last_revision {
@@ -180,7 +180,8 @@ impl Handler<Call> for Fan {
     }
 }
 
-/// Runs the event loop. `connections` holds the watchers' connections, followed by one per endpoint for puts.
+/// Runs the event loop. In `connections`, the watchers' connections come first. The remaining connections send the
+/// puts, one connection per endpoint.
 struct Driver {
     connections: Vec<Connection<Call>>,
     fan: Fan,

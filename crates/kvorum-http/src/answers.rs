@@ -12,9 +12,8 @@ use tonic::{Code, Status};
 
 use crate::bodies::Failed;
 
-/// Converts a write error to a gRPC status with the codes of the replaced systems: `Unavailable` without a leader,
-/// `DeadlineExceeded` after a timeout. If the request is too large, the message includes the size limit, which etcd's
-/// text omits.
+/// Converts a write error to a gRPC status for the APIs of the replaced systems. A missing leader is `Unavailable`, and
+/// a timeout is `DeadlineExceeded`. Unlike in etcd, the message for an oversized request states the size limit.
 pub(crate) fn write_status(core: &Core, error: WriteError) -> Status {
     match error {
         WriteError::TimedOut if core.handle.leader() == 0 => {
@@ -28,8 +27,8 @@ pub(crate) fn write_status(core: &Core, error: WriteError) -> Status {
     }
 }
 
-/// Converts a read error to a gRPC status with the codes of the replaced systems: `Unavailable` without a leader,
-/// `DeadlineExceeded` after a timeout.
+/// Converts a read error to a gRPC status for the APIs of the replaced systems. A missing leader is `Unavailable`, and
+/// a timeout is `DeadlineExceeded`.
 pub(crate) fn read_status(core: &Core, error: ReadError) -> Status {
     match error {
         ReadError::TimedOut if core.handle.leader() == 0 => ReadError::NoLeader.into(),

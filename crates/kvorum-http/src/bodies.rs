@@ -11,7 +11,7 @@ use kvorum_api::write_budget::Arriving;
 use kvorum_proto::Outcome;
 use tonic::Status;
 
-/// The body of a rejected request is read and discarded if it has at most this size, in bytes.
+/// Maximum number of bytes that [`discard_body`] reads from the body of a rejected request.
 const DISCARDED_BYTES_MAX: usize = 64 * 1024;
 
 /// How long to wait for the body of a rejected request.
@@ -35,19 +35,19 @@ impl Failed {
     pub(crate) fn mark(self, outcome: Outcome) -> Self {
         match self {
             Failed::Status(status) => Failed::Status(outcome.mark(status)),
-            // No outcome is needed: if the body of a write is too large, the response always says "not applied".
+            // Nothing to record: a write with an oversized body is always reported as not applied.
             too_large => too_large,
         }
     }
 }
 
-/// Reads and discards the body of a rejected request, if the body is small. With an unread body, an HTTP/1.1 connection
-/// would have to be closed.
+/// Reads and discards the body of a rejected request, so that the HTTP/1.1 connection can be reused. A large body is
+/// left unread.
 pub(crate) async fn discard_body(request: Request<Incoming>) {
     let is_small = http_body::Body::size_hint(request.body()).lower() <= DISCARDED_BYTES_MAX as u64;
     if request.version() < http::Version::HTTP_2 && is_small {
         let body = Limited::new(request.into_body(), DISCARDED_BYTES_MAX).collect();
-        // Ignores errors: if the body was not read, the connection is closed.
+        // An error or timeout only means that the connection is closed instead of reused.
         let _ = tokio::time::timeout(DISCARD_TIMEOUT, body).await;
     }
 }
@@ -88,8 +88,8 @@ pub(crate) async fn body_within(
     body: Incoming,
     context: &Context,
 ) -> Result<bytes::Bytes, Failed> {
-    // If the declared length is too large, the body is not read. So a client that sent `Expect: 100-continue` gets no
-    // `100 Continue`.
+    // Check `Content-Length` before reading. Reading would send `100 Continue` to a client that waits for it, and the
+    // client would then upload the oversized body.
     if http_body::Body::size_hint(&body).lower() > bytes_max as u64 {
         return Err(Failed::BodyTooLarge(bytes_max));
     }

@@ -83,7 +83,7 @@ async fn route(inner: &Inner, request: Request<Incoming>) -> Response<Body> {
     let core = &inner.core;
     let path = request.uri().path().to_owned();
     if core.surfaces.health_as_etcd && request.method() == Method::OPTIONS && !cors::is_preflight(&request) {
-        // As in etcd, OPTIONS succeeds for any path. HAProxy's default health check is `OPTIONS /`.
+        // As in etcd, OPTIONS succeeds for any path, so that HAProxy's default health check (`OPTIONS /`) passes.
         return plain(200, "");
     }
     let (endpoint, parameter) = match table::find(request.method().as_str(), &path) {
@@ -105,7 +105,7 @@ async fn route(inner: &Inner, request: Request<Incoming>) -> Response<Body> {
         let urls = members.flat_map(|record| record.client_urls.iter().map(String::as_str));
         cors::caller(request.headers(), host(&request), &core.surfaces.cors, urls)
     };
-    // A websocket is opened with GET, but can be used to write.
+    // Treat a websocket handshake as a write: it is a GET request, but the websocket can then carry writes.
     let is_safe = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS)
         && !asks_for_websocket(request.headers());
     if caller == Caller::Foreign && !is_safe {
@@ -127,7 +127,7 @@ async fn route(inner: &Inner, request: Request<Incoming>) -> Response<Body> {
     };
     let mut response = match parameter {
         _ if origin.is_some() && cors::is_preflight(&request) => cors::preflight(&path),
-        // The gateway also handles the GET request of a websocket.
+        // Pass every HTTP method to the gateway: its routes use POST, but a websocket handshake uses GET.
         _ if endpoint == Endpoint::Gateway => inner.gateway.answer(&path, request).await,
         Some(parameter) => answer(core, endpoint, parameter, request).await,
         None => {
@@ -197,7 +197,7 @@ async fn answer(
         Endpoint::Batch => in_json(raft_kv_store::rest_batch(core, request).await),
         Endpoint::Status => in_json(raft_kv_store::rest_status(core, &request).await),
         Endpoint::Health => health(core, &query).await,
-        // `/livez/` and `/readyz/`: the name of the check is missing.
+        // `/livez/` and `/readyz/` return 404, because the name of a health check must follow the slash.
         Endpoint::Livez | Endpoint::Readyz if request.uri().path().ends_with('/') => dist_kv::no_such_page(),
         Endpoint::Livez => Probe::Livez.answer(core, parameter, &query).await,
         Endpoint::Readyz => Probe::Readyz.answer(core, parameter, &query).await,

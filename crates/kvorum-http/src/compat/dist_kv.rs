@@ -29,7 +29,7 @@ use super::NOT_UTF8;
 use crate::answers::{http_status, read_status, write_status};
 use crate::bodies::{Failed, decode_key, whole_body};
 
-/// The message of "dist-kv-store" if there is no leader.
+/// The error text that dist-kv-store returns when there is no leader.
 const NO_LEADER: &str = "Leader not ready yet!! please try later";
 const KEY_TOO_LONG: &str = "key size exceeded";
 const VALUE_TOO_LONG: &str = "value size exceeded";
@@ -75,7 +75,7 @@ pub(crate) fn no_such_page() -> Response<Body> {
     failure(404, "404 page not found").into_response()
 }
 
-/// Uses the same HTTP status codes as the other REST routes.
+/// Converts a gRPC status to an error response. The HTTP status is the same as on the other REST routes.
 impl From<Status> for Failure {
     fn from(status: Status) -> Failure {
         let text = match status.code() {
@@ -94,7 +94,7 @@ impl From<Failed> for Failure {
     fn from(failed: Failed) -> Failure {
         match failed {
             Failed::Status(status) => status.into(),
-            // Reported as a value that is too long, because that is the usual cause.
+            // An oversized body usually contains an oversized value, so the error names the value.
             Failed::BodyTooLarge(_) => failure(400, VALUE_TOO_LONG),
         }
     }
@@ -113,8 +113,8 @@ fn refused(error: &Error) -> Failure {
     }
 }
 
-/// Returns the string fields with these names from a JSON object. As in Go, the case of names does not matter, and a
-/// missing or null field is an empty string. `None` if the JSON is invalid or a field has another type.
+/// Extracts the string fields `names` from a JSON object. As in Go, names are case-insensitive, and a missing or null
+/// field is an empty string. Returns `None` if the JSON is invalid or one of these fields is not a string.
 fn strings<const N: usize>(body: &[u8], names: [&str; N]) -> Option<[String; N]> {
     let object: serde_json::Map<String, Value> = serde_json::from_slice(body).ok()?;
     let mut found = [const { String::new() }; N];
@@ -151,7 +151,7 @@ pub(crate) async fn create(core: &Core, request: Request<Incoming>) -> Answer {
 async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Context, PutRequest), Failure> {
     let (parts, body) = request.into_parts();
     let context = Context::of_http(&parts.headers, &parts.extensions, &core.handle)?;
-    // The audit record names no key, because the body is read only after this check.
+    // The key is in the body, which is still unread. A refusal therefore appears in the audit log without a key.
     core.require_token(&context, Subject::Nothing)?;
     let body = whole_body(core, body, &context).await?;
     let [key, value] =
@@ -273,9 +273,10 @@ pub(crate) fn hello() -> Response<Body> {
     plain(200, "world!")
 }
 
-/// `POST /register-follower`: adds a learner, which is promoted to a voter once it has caught up. If a member with that
-/// name exists, nothing changes unless `incarnation` differs. A new incarnation means that the member has lost its
-/// data, so the member is replaced.
+/// `POST /register-follower`: adds a learner, which is promoted to a voter once it has caught up.
+///
+/// The optional request field `incarnation` identifies the member's data directory. If an existing member registers
+/// with a different incarnation, it has lost its data and is replaced. Otherwise, registering again changes nothing.
 ///
 /// kvorum's own members join with `kvorum.v1.Kvorum/Join` instead, which also returns the member list.
 pub(crate) async fn register(core: &Core, request: Request<Incoming>) -> Answer {
@@ -301,7 +302,8 @@ pub(crate) async fn register(core: &Core, request: Request<Incoming>) -> Answer 
     Ok(plain(200, "registered"))
 }
 
-/// Decodes 32 hexadecimal digits to 16 bytes, and an empty text to no bytes.
+/// Decodes an incarnation (the ID of a member's data directory) from 32 hexadecimal digits. Empty input gives empty
+/// output.
 fn decode_incarnation(text: &str) -> Option<Bytes> {
     let is_legal = matches!(text.len(), 0 | 32) && text.bytes().all(|digit| digit.is_ascii_hexdigit());
     match text {

@@ -98,7 +98,7 @@ fn info(core: &Core) -> InfoResponse {
     }
 }
 
-/// Returns the [`info`] if the caller is authenticated.
+/// Returns this member's Raft state. Requires an authenticated caller if authentication is on.
 async fn info_for(core: &Core, context: Result<Context, Status>) -> Result<InfoResponse, Status> {
     let context = context?;
     core.require_token(&context, Subject::Nothing)?;
@@ -170,8 +170,8 @@ pub(crate) async fn rest_get(core: &Core, request: &HttpRequest<Incoming>, key: 
     Ok(json_response(StatusCode::OK, &json!({ "value": value })))
 }
 
-/// The body of `POST /kv`. As in protobuf's JSON, empty strings may be omitted, and unknown fields are ignored. But a
-/// body without `value` and with an unknown field is rejected: the name `value` is probably misspelt.
+/// The body of `POST /kv`. As in protobuf's JSON, empty strings may be omitted, and unknown fields are ignored.
+/// Exception: if `value` is missing, an unknown field is an error, because it is probably a misspelling of `value`.
 #[derive(Deserialize)]
 #[serde(expecting = "an object")]
 struct SetBody {
@@ -182,15 +182,15 @@ struct SetBody {
 }
 
 impl SetBody {
-    /// Returns the key, which must not be empty, and the value.
+    /// Parses the body into a key and a value. An empty key is an error.
     fn parse(body: &[u8]) -> Result<(String, String), Status> {
         let body: SetBody = serde_json::from_slice(body).map_err(|error| {
-            Status::invalid_argument(format!("the body is not JSON with key and value: {error}"))
+            Status::invalid_argument(format!("the body is not JSON with `key` and `value`: {error}"))
         })?;
         let key = body.key.filter(|key| !key.is_empty()).ok_or_else(empty_key)?;
         match (body.value, body.unknown.keys().next()) {
             (None, Some(unknown)) => Err(Status::invalid_argument(format!(
-                "there is no `value`, and `{unknown}` is unknown; write {{\"key\":…,\"value\":…}}"
+                "there is no `value` field, but an unknown field `{unknown}`; send {{\"key\":…,\"value\":…}}"
             ))),
             (value, _) => Ok((key, value.unwrap_or_default())),
         }

@@ -100,7 +100,8 @@ impl RaftKvStore {
     }
 }
 
-/// Creates the response. If the store refused the write, adds the metadata `kvorum-outcome`.
+/// Creates the response to a write. If the store refused the write, the metadata `kvorum-outcome` tells the client
+/// whether the write may have been applied.
 fn answer<T>(body: T, refusal: Option<&Error>) -> Response<T> {
     let mut response = Response::new(body);
     if let Some(error) = refusal {
@@ -123,7 +124,7 @@ fn cluster_status(core: &Core) -> pb::ClusterStatusResponse {
     }
 }
 
-/// Returns the [`cluster_status`] if the caller is authenticated.
+/// Returns the cluster status. Requires an authenticated caller if authentication is on.
 async fn status_for(
     core: &Core,
     context: Result<Context, Status>,
@@ -242,7 +243,8 @@ fn folded(body: &[u8]) -> Result<(usize, Vec<RequestOp>), Status> {
     Ok((count, ops.into_iter().map(|(_, op)| op).collect()))
 }
 
-/// `POST /batch`: executes all operations in one transaction. So all of them have the same log index.
+/// `POST /batch`: executes all operations in one transaction. The response lists that transaction's log index once per
+/// operation.
 pub(crate) async fn rest_batch(
     core: &Core,
     request: http::Request<Incoming>,
@@ -253,9 +255,9 @@ pub(crate) async fn rest_batch(
             txn_ops_max: Some(BATCH_OPERATIONS_MAX),
             ..Context::of_http(&parts.headers, &parts.extensions, &core.handle)?
         };
-        // The audit record names no keys, because the body is read only after this check.
+        // The keys are in the body, which is still unread. A refusal therefore appears in the audit log without keys.
         core.require_token(&context, Subject::Nothing)?;
-        // Base64 makes the values longer by a third. The factor 2 leaves enough space for that.
+        // Allow twice the request size limit, because base64 makes the values a third longer.
         let bytes_max = 2 * core.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
         let body = body_within(core, bytes_max, body, &context).await?;
         Ok((context, folded(&body)?))

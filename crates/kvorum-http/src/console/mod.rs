@@ -38,7 +38,7 @@ macro_rules! files {
     };
 }
 
-/// Path relative to the console, content type, and content.
+/// The embedded files, as (path relative to the console, content type, content).
 const FILES: &[(&str, &str, &[u8])] = files![
     "index.html" as HTML,
     "app.js" as SCRIPT,
@@ -58,8 +58,8 @@ pub struct Shown {
     pub name: String,
     /// `host:port`, for display.
     pub address: String,
-    /// The URL prefix for the console's requests to this member, normally the member's client URL. It is empty if this
-    /// member serves the console, and `/via/host:port` in `kvorum ui`.
+    /// The URL prefix for the console's requests to this member, normally the member's client URL. The member that
+    /// serves the console has an empty prefix. `kvorum ui` forwards all requests, and uses `/via/host:port`.
     pub base: String,
 }
 
@@ -70,7 +70,7 @@ pub fn file(path: &str) -> Option<Response<Body>> {
     let mut response = Response::new(Body::new(Full::new(Bytes::from_static(content))));
     let headers: [(HeaderName, &'static str); 5] = [
         (CONTENT_TYPE, kind),
-        // After an upgrade, the browser must not combine old and new files.
+        // Make the browser revalidate each file, so that it does not mix old and new files after an upgrade.
         (CACHE_CONTROL, "no-cache"),
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),

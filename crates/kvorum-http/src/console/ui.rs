@@ -1,8 +1,8 @@
-//! The server of `kvorum ui`. It serves the console at the root of its own port and forwards the page's requests to the
-//! members. So the members need not allow requests from other origins.
+//! The server of `kvorum ui`. It serves the console at `/` on its own port and forwards the console's requests to the
+//! members. The browser connects only to this server, so the members need no CORS configuration.
 //!
-//! Requests are forwarded only to the configured endpoints and to the members discovered through them. Requests from
-//! other origins are rejected, so a foreign page in a local browser cannot read or write through this server.
+//! Requests are forwarded only to the configured endpoints and to the members discovered through them. Cross-origin
+//! requests are rejected, so other websites in the user's browser cannot read or write through this server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -33,13 +33,13 @@ use crate::hosts::{host_name, is_of_this_machine};
 
 /// How long to wait until a member returns its name or the member list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for the response to a forwarded request. The page itself has a shorter timeout.
+/// How long to wait for the response to a forwarded request. The console's timeout in the browser is shorter.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of the body of a request or response, in bytes. This is enough for a large value in JSON.
 const BODY_MAX: usize = 4 << 20;
 /// The path prefix of forwarded requests.
 const VIA: &str = "/via/";
-/// The path at which the page exchanges a user and password for a token.
+/// The path that the console calls to exchange a user name and password for a token.
 const LOGIN: &str = "/v3/auth/authenticate";
 
 /// The server of `kvorum ui`. Cheap to clone.
@@ -52,9 +52,10 @@ struct Shared {
     endpoints: Vec<String>,
     /// The addresses that requests may be forwarded to: the endpoints and all discovered members.
     known: Mutex<BTreeSet<String>>,
-    /// Member name by endpoint, for endpoints whose address is not in the member list.
+    /// Maps an endpoint to the name of the member behind it. Holds only endpoints that the member list does not
+    /// contain.
     names: Mutex<BTreeMap<String, String>>,
-    /// Whether to fetch the member list from an endpoint and show those members, too.
+    /// Whether to show all members of the cluster, in addition to `endpoints`. The member list comes from an endpoint.
     discover: bool,
     calls: Calls,
 }
@@ -192,12 +193,12 @@ impl Shared {
         if !is_known {
             return plain(
                 403,
-                format!("{address} is not a known member; start `kvorum ui` with it in --endpoints\n"),
+                format!("{address} is not a known member; add it to --endpoints and restart `kvorum ui`\n"),
             );
         }
         let is_called = matches!(path, "/raft/info" | "/status" | "/kv" | LOGIN) || path.starts_with("/kv/");
         if !is_called {
-            return plain(404, "the console does not call this path\n");
+            return plain(404, "`kvorum ui` forwards only the paths that the console uses\n");
         }
         let (parts, body) = request.into_parts();
         let Ok(body) = Limited::new(body, BODY_MAX).collect().await else {
@@ -235,13 +236,13 @@ fn unreachable_member(why: &str) -> Response<Body> {
     response
 }
 
-/// Rejects requests from web pages of other servers. Such a page can use DNS rebinding to get around the browser's
-/// same-origin policy. So only requests to an IP address or `localhost` are served.
+/// Rejects requests from other websites: `Origin`, if present, must match `Host`. Also, `Host` must be an IP address or
+/// `localhost`, because DNS rebinding lets an attacker point any other name at this server.
 fn is_own_page(headers: &HeaderMap) -> Result<(), &'static str> {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = text(HOST).unwrap_or_default();
     if !is_of_this_machine(host_name(host)) {
-        return Err("open the console at an IP address or at localhost\n");
+        return Err("this host name is not allowed; open the console at an IP address or at localhost\n");
     }
     match text(ORIGIN) {
         Some(origin) if origin.strip_prefix("http://") != Some(host) => {
@@ -251,8 +252,8 @@ fn is_own_page(headers: &HeaderMap) -> Result<(), &'static str> {
     }
 }
 
-/// Adds `endpoints` to `members`. If an endpoint belongs to a member listed under another address, the endpoint
-/// replaces that address, because the endpoint is known to be reachable.
+/// Adds the configured `endpoints` to `members`. A member may already be listed under a different address. That address
+/// is then replaced by the endpoint, which is known to be reachable.
 fn merge(members: &mut Vec<Shown>, endpoints: &[String], names: &BTreeMap<String, String>) {
     let mut placed = BTreeSet::new();
     for endpoint in endpoints {

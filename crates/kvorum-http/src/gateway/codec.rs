@@ -11,7 +11,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Encodes any message, and decodes messages of the type in the descriptor.
+/// A gRPC codec for dynamic protobuf messages. The descriptor gives the message type to decode.
 #[derive(Clone, Debug)]
 pub(super) struct ByDescriptor(pub(super) MessageDescriptor);
 

@@ -2,7 +2,7 @@
 //! omits default values. It has 64-bit numbers as strings, bytes as base64, and enums by name. Input may also use camel
 //! case field names. Unknown fields are ignored.
 //!
-//! A duplicate field is rejected as ambiguous, even if it is spelled in two ways, such as `prev_kv` and `prevKv`.
+//! A field that appears twice is rejected as ambiguous. `prev_kv` and `prevKv` count as the same field.
 //!
 //! serde_json limits nesting to 128 levels. Unknown fields have no such limit, because they are skipped without
 //! recursion.
@@ -28,7 +28,7 @@ pub(super) fn read(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Dynami
     let mut deserializer = Deserializer::from_slice(json);
     let message = DynamicMessage::deserialize_with_options(descriptor.clone(), &mut deserializer, &options);
     let message = message.map_err(refused)?;
-    // The parser above uses the last value of a duplicate field, so duplicates are checked separately.
+    // The first pass silently keeps the last value of a duplicate field. This second pass rejects duplicates.
     let once = OnlyOnce(descriptor.clone()).deserialize(&mut Deserializer::from_slice(json));
     once.map_err(refused)?;
     Ok(message)
@@ -118,7 +118,7 @@ pub(super) struct Objects {
 }
 
 impl Objects {
-    /// Accepts objects of at most `bytes_max` bytes.
+    /// Creates a splitter that accepts JSON objects of at most `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> Self {
         Objects {
             waiting: BytesMut::new(),
@@ -178,7 +178,7 @@ impl Objects {
         }
     }
 
-    /// Whether no bytes are left except white space.
+    /// Whether the buffer is empty or contains only white space.
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.iter().all(u8::is_ascii_whitespace)
     }

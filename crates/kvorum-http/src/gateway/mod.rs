@@ -1,14 +1,14 @@
 //! The JSON gateway, `POST /v3/…`: etcd's gRPC services for clients that use HTTP and JSON.
 //!
-//! Each request is converted to a gRPC request to this member's own services, with the caller's metadata, and the
-//! response is converted back to JSON. So all checks of the services apply. The conversion uses the protobuf
-//! descriptors of the messages, so a new method needs only an entry in [`table`].
+//! The gateway converts each request to gRPC, calls this member's own service with the caller's metadata, and converts
+//! the response to JSON. A JSON request therefore passes the same checks as a gRPC request. The conversion uses
+//! protobuf descriptors, so a new method needs only an entry in [`table`].
 //!
 //! The format is that of etcd 3.6 (grpc-gateway 2); see [`json`] for messages. Each streamed response is a line
 //! `{"result":…}`, and a failed stream ends with a line `{"error":…}`. Streamed requests arrive as consecutive JSON
 //! objects in the body, or as websocket messages.
 //!
-//! The gateway rejects bodies that are not JSON, too large, too deeply nested, or incomplete. If a client disconnects,
+//! The gateway rejects a body that is too large, too deeply nested, incomplete, or not JSON. If a client disconnects,
 //! its call is cancelled.
 
 mod codec;
@@ -58,7 +58,7 @@ const BEARER: &str = "Bearer";
 struct Method {
     path: PathAndQuery,
     descriptor: MethodDescriptor,
-    /// Whether the method writes. If so, the response to a rejected request says that nothing was applied.
+    /// Whether the method writes. When the gateway rejects a write, the response marks the write as not applied.
     is_write: bool,
 }
 
@@ -215,8 +215,8 @@ impl Gateway {
         tonic::client::Grpc::new(Within(self.0.services.clone())).max_decoding_message_size(usize::MAX)
     }
 
-    /// Maximum size of the JSON for the largest allowed message, in bytes. The factor 2 leaves space for base64, which
-    /// adds a third, and for field names and white space.
+    /// Maximum size of a JSON request, in bytes. It is twice the limit for a protobuf request, to allow for field
+    /// names, white space and base64 (which adds a third).
     fn body_bytes_max(&self) -> usize {
         2 * (self.0.core.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES)
     }
@@ -225,8 +225,8 @@ impl Gateway {
 /// Size of the pieces in which a body is passed to the connection, in bytes.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// A response body that is sent in pieces. This keeps a large response counted against the memory budget until the
-/// client has received most of the body.
+/// A response body that is sent in pieces. A response counts against the memory budget until the connection takes its
+/// last piece. With small pieces, that happens only after the client has received most of the body.
 struct Pieces(bytes::Bytes);
 
 impl http_body::Body for Pieces {

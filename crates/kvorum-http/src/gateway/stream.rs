@@ -36,7 +36,7 @@ pub(super) enum Source {
 /// The responses of a stream as lines of JSON, without line ends.
 pub(super) struct Lines {
     answers: Streaming<DynamicMessage>,
-    /// Receives the error of an invalid request. `None` once all requests were read without error.
+    /// Receives an error if the client sends an invalid request. `None` once all requests have been read successfully.
     failed: Option<oneshot::Receiver<Status>>,
     is_over: bool,
 }
@@ -53,7 +53,7 @@ impl Stream for Lines {
             Some(Poll::Ready(Ok(status))) => Some(Err(status)),
             failed => {
                 if failed.is_some_and(|failed| failed.is_ready()) {
-                    // The requests ended without an error. More responses may still arrive.
+                    // The client has finished sending requests. The service may still send more responses.
                     self.failed = None;
                 }
                 match Pin::new(&mut self.answers).poll_next(context) {
@@ -74,8 +74,8 @@ pub(super) fn error_line(status: &Status) -> Bytes {
 }
 
 impl Gateway {
-    /// Starts a streaming call. Waits for the first response or error, because the HTTP status depends on it. Returns
-    /// the first line and the remaining ones.
+    /// Starts a streaming call and waits for the first response or error, which determines the HTTP status. Returns the
+    /// first response as a line of JSON, and a stream of the remaining responses.
     pub(super) async fn stream(
         &self,
         method: &Method,
@@ -99,7 +99,7 @@ impl Gateway {
                     let read = read(source, &input, bytes_max, &requests);
                     tokio::select! {
                         result = read => if let Err(status) = result {
-                            // Ignores a failed send: the stream has already ended.
+                            // Sending fails only if the response stream has already ended.
                             let _ = fail.send(status);
                         },
                         () = requests.closed() => {}

@@ -1,6 +1,6 @@
 //! All routes of the gateway: the path below `/v3/`, and the gRPC method behind it. All use POST.
 
-/// Path below `/v3/`, service and method, as in etcd's `.proto` files.
+/// The routes, as (path below `/v3/`, gRPC service, gRPC method). They match etcd's `.proto` files.
 pub(super) const TABLE: &[(&str, &str, &str)] = &[
     ("kv/range", KV, "Range"),
     ("kv/put", KV, "Put"),

@@ -37,7 +37,7 @@ pub(super) struct Upgrade {
 }
 
 impl Upgrade {
-    /// Parses a request to open a websocket. `None` if `request` is not such a request, `Err` if it is invalid.
+    /// Parses a websocket handshake. Returns `None` for an ordinary HTTP request, and `Err` for an invalid handshake.
     pub(super) fn of(request: &mut Request<Incoming>) -> Option<Result<Upgrade, Status>> {
         if !asks_for_websocket(request.headers()) {
             return None;
@@ -126,7 +126,7 @@ async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, soc
                 Message::Text(text) => text.into(),
                 Message::Binary(bytes) => bytes,
                 Message::Close(_) => return,
-                // The websocket library handles these.
+                // The websocket library handles pings, pongs and raw frames.
                 Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => continue,
             };
             if pieces.send(piece).await.is_err() {

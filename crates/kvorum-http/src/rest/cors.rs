@@ -1,8 +1,8 @@
 //! Cross-origin requests from web pages (CORS in the Fetch standard). A page served by any member is allowed, because
 //! the console and raft-kv's web UI call all members. Other origins are allowed only if `--cors` lists them.
 //!
-//! A browser sends some writes without a preflight request. So every route rejects writes from pages that are not
-//! allowed.
+//! A browser sends some writes without a preflight request, so CORS headers alone cannot stop them. Every route
+//! therefore checks the origin of a write itself.
 //!
 //! In a DNS rebinding attack, the attacker points a page's host name at this server, so that the browser treats the
 //! page's requests as same-origin. This server therefore counts a request as same-origin only if the host is an IP
@@ -23,19 +23,19 @@ const HEADERS: &str = "content-type, authorization, kvorum-session, kvorum-consi
 /// How long a browser may cache the response to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
 
-/// The kind of page that sent a request.
+/// Classifies a request by its `Origin` header.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Caller {
-    /// The request comes from a page of this server, or not from a web page at all.
+    /// The request is same-origin, or has no `Origin` header (as with clients other than browsers).
     Own,
-    /// The request comes from an allowed page. The response must contain this origin.
+    /// The request comes from another origin that is allowed. Holds the value for `Access-Control-Allow-Origin`.
     Allowed(HeaderValue),
-    /// The request comes from any other page.
+    /// The request comes from an origin that is not allowed.
     Foreign,
 }
 
-/// Determines which kind of page sent a request. `host` is the request's `Host` header, `allowed` lists the origins
-/// from `--cors`, and `members` yields the client URLs of all members.
+/// Classifies a request by its `Origin` header. `host` is the request's `Host` header, `allowed` lists the origins from
+/// `--cors`, and `members` yields the client URLs of all members.
 pub(super) fn caller<'a>(
     headers: &HeaderMap,
     host: Option<&str>,

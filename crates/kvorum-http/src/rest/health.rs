@@ -85,7 +85,7 @@ fn local_read(core: &Core) -> Result<(), String> {
         ..RangeRequest::default()
     };
     match core.handle.state().range(&read, usize::MAX) {
-        // With a CORRUPT alarm, reads are rejected although the store works. The alarm is checked separately.
+        // A read that is rejected because of a CORRUPT alarm passes this check. A separate check reports the alarm.
         Ok(_) | Err(StateError::Refused(Error::Corrupt)) => Ok(()),
         Err(error) => Err(error.to_string()),
     }
@@ -120,8 +120,8 @@ impl Probe {
         }
     }
 
-    /// Runs the check named `only`, or all checks if `only` is empty. Returns `ok`, or 503 with one line per check.
-    /// `?verbose` adds these lines to a successful response, and `?exclude=NAME` skips a check.
+    /// Runs the health checks. A non-empty `only` selects a single check by name. Responds with `ok`, or with 503 and
+    /// one line per check. `?verbose` lists the checks on success, too. `?exclude=NAME` skips a check.
     pub(super) async fn answer(self, core: &Core, only: &str, query: &str) -> Response<Body> {
         if !only.is_empty() && !self.checks().contains(&only) {
             return dist_kv::no_such_page();

@@ -31,15 +31,15 @@ impl Endpoint {
         matches!(self, KeyCreate | KeyGet | KeyDelete | Hello | RegisterFollower)
     }
 
-    /// Whether this is an endpoint of etcd outside the JSON gateway. Such endpoints return the errors "not found" and
-    /// "method not allowed" as plain text.
+    /// Whether this is one of etcd's monitoring endpoints, such as `/health`. These endpoints return the errors "not
+    /// found" and "method not allowed" as plain text.
     pub(super) fn is_of_etcd(self) -> bool {
         use Endpoint::*;
         matches!(self, Health | Livez | Readyz | Version | Metrics | DebugVars)
     }
 
-    /// Whether requests must wait until this member has caught up after startup, because they need the replicated
-    /// state. False for the JSON gateway, whose gRPC services do their own waiting.
+    /// Whether the endpoint needs the replicated state. After startup, its requests wait until this member has caught
+    /// up. False for the JSON gateway, because its requests wait in the gRPC services instead.
     pub(super) fn needs_state(self) -> bool {
         use Endpoint::*;
         matches!(
@@ -64,8 +64,8 @@ impl Endpoint {
     }
 }
 
-/// Method, path and handler. `{…}` at the end of a path matches the rest of the path, including slashes. GET routes
-/// also handle HEAD.
+/// The routes, as (HTTP method, path, handler). A final `{…}` matches the rest of the path, including slashes. GET
+/// routes also handle HEAD.
 pub(super) const TABLE: &[(&str, &str, Endpoint)] = &[
     ("GET", "/kv/{key}", Endpoint::KvGet),
     ("DELETE", "/kv/{key}", Endpoint::KvDelete),
@@ -95,7 +95,8 @@ pub(super) const TABLE: &[(&str, &str, Endpoint)] = &[
 pub(super) enum Found<'a> {
     /// The handler, and the part of the path that matches `{…}`.
     Endpoint(Endpoint, &'a str),
-    /// The path exists, but not with this method. Contains the handler of another method.
+    /// The path exists, but does not support the request's HTTP method. Holds the handler of a method that the path
+    /// supports.
     OtherMethods(Endpoint),
     /// The path does not exist.
     Nothing,
@@ -115,8 +116,8 @@ pub(super) fn find<'a>(method: &str, path: &'a str) -> Found<'a> {
     found
 }
 
-/// The method and path template of the route for a request. Gateway routes are excluded: they are identified by their
-/// gRPC method ([`crate::gateway::method_of`]).
+/// Returns the HTTP method and path template of the matching route. Returns `None` for gateway routes; use
+/// [`crate::gateway::method_of`] for those.
 pub(crate) fn route_of(method: &str, path: &str) -> Option<(&'static str, &'static str)> {
     let method = if method == "HEAD" { "GET" } else { method };
     let is_it = |route: &&(&str, &str, Endpoint)| {
