@@ -61,7 +61,7 @@ impl Survivor {
         for (name, to) in [("log", &log_dir), ("store", &store_dir)] {
             copy(&from.join(name), to).map_err(|error| {
                 format!(
-                    "cannot copy its `{name}`: {error} (if `{name}` is stored elsewhere, symlink it into this directory)"
+                    "cannot copy its `{name}`: {error} (if `{name}` is elsewhere, symlink it into this directory)"
                 )
             })?;
         }
