@@ -387,7 +387,7 @@ impl Load {
             records if records < call.keys => Err(format!("a range found {records} of {} keys", call.keys)),
             _ if revision <= 0 => Err("a get returned no revision".to_owned()),
             _ if revision < call.revision_min => Err(format!(
-                "a stale read: a range returned revision {revision}, but a key in it was already written at revision {}",
+                "a stale read: a range returned revision {revision}, but one of its keys was written at revision {}",
                 call.revision_min
             )),
             _ => Ok(()),
