@@ -31,13 +31,15 @@ pub struct Batch {
     place: Option<Place>,
 }
 
-/// Length of a write's records.
-pub fn write_bytes(write: &Write) -> usize {
-    let hard_state = write.hard_state.map_or(0, |_| HARD_STATE_RECORD_BYTES);
-    let reset = write.reset.as_ref().map_or(0, base_record_bytes);
-    let truncate = write.truncate_from.map_or(0, |_| TRUNCATE_RECORD_BYTES);
-    let entries: usize = write.entries.iter().map(entry_record_bytes).sum();
-    hard_state + reset + truncate + entries
+impl Write {
+    /// How many bytes it takes in a batch, for comparison with [`crate::Options::batch_bytes_max`].
+    pub fn encoded_bytes(&self) -> usize {
+        let hard_state = self.hard_state.map_or(0, |_| HARD_STATE_RECORD_BYTES);
+        let reset = self.reset.as_ref().map_or(0, base_record_bytes);
+        let truncate = self.truncate_from.map_or(0, |_| TRUNCATE_RECORD_BYTES);
+        let entries: usize = self.entries.iter().map(entry_record_bytes).sum();
+        hard_state + reset + truncate + entries
+    }
 }
 
 impl Batch {

@@ -23,6 +23,7 @@ mod error;
 mod format;
 mod frames;
 mod index;
+mod options;
 mod reader;
 mod recovery;
 mod replay;
@@ -34,9 +35,10 @@ mod wal;
 
 pub use disk::{Disk, DiskFile, RealDisk, SimDisk, replace_file_durably};
 pub use error::WalError;
+pub use options::Options;
 pub use reader::WalReader;
 pub use types::{
-    Appended, Base, Entry, HardState, KIND_CONFIGURATION, Options, Recovered, RecoveryReport, Space, Stats,
-    VoteCopy, Write,
+    Appended, Base, Entry, HardState, KIND_CONFIGURATION, Recovered, RecoveryReport, Space, Stats, VoteCopy,
+    Write,
 };
 pub use wal::Wal;

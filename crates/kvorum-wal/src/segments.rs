@@ -142,6 +142,11 @@ impl Spares {
         Ok(())
     }
 
+    /// Treats all spares as fresh space. Recovery gives back segments of which little more than the header was written.
+    pub fn assume_unwritten(&mut self) {
+        self.spares.iter_mut().for_each(|spare| spare.recycled = false);
+    }
+
     fn no_space(&self) -> WalError {
         WalError::NoSpace {
             dir: self.dir.clone(),

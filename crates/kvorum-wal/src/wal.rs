@@ -4,17 +4,18 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use crate::WalError;
-use crate::batch::{Batch, Place, write_bytes};
+use crate::batch::{Batch, Place};
 use crate::disk::{Disk, DiskFile, ListedFile, LockError, write_all_at};
 use crate::format::{
     HEAD_RECORD_BYTES, IDENTITY_BYTES_MAX, PAGE_BYTES, Record, base_record_bytes, frame_span,
 };
 use crate::index::Index;
+use crate::options::Options;
 use crate::reader::{SharedIndex, WalReader};
 use crate::recovery::{Found, recover};
 use crate::segments::{Active, SegmentFile, Spares, segment_number};
 use crate::state::LogState;
-use crate::types::{Appended, Base, HardState, Options, Recovered, Space, Stats, VoteCopy, Write};
+use crate::types::{Appended, Base, HardState, Recovered, Space, Stats, VoteCopy, Write};
 use crate::vote::VoteFile;
 
 /// The log of one member, open for writing. One thread writes; see [`Wal::reader`] for the others.
@@ -109,7 +110,7 @@ impl<D: Disk> Wal<D> {
         };
         wal.plan(std::slice::from_ref(initial))?;
         // The segment gets its name last: a file with a segment's name means a log.
-        wal.commit(write_bytes(initial), |batch| batch.write(initial))?;
+        wal.commit(initial.encoded_bytes(), |batch| batch.write(initial))?;
         wal.persist_vote()?;
         wal.claim_vote()?;
         wal.spares.install(&wal.disk, &spare, &wal.current)?;
@@ -148,6 +149,7 @@ impl<D: Disk> Wal<D> {
         spares.adopt(&disk, &files)?;
         let give_back = |segments: &[Arc<SegmentFile<D::File>>]| give_back_list(segments, &options);
         spares.give_back(&disk, &give_back(&found.unused), options.spare_segments_max)?;
+        spares.assume_unwritten();
         let tail_bytes = found.tail_bytes();
         claim_for_recovery(&disk, &mut spares, &options, &found, tail_bytes)?;
         let (spare, current) = spares.take(&disk, found.next_number, identity)?;
@@ -432,7 +434,7 @@ impl<D: Disk> Wal<D> {
                 self.check_base(base)?;
             }
             state.write(write).map_err(WalError::Invalid)?;
-            let (bytes, max) = (write_bytes(write), self.options.batch_bytes_max);
+            let (bytes, max) = (write.encoded_bytes(), self.options.batch_bytes_max);
             if bytes > max {
                 let why = format!("a write of {bytes} bytes, at most {max}: divide its entries");
                 return Err(WalError::Invalid(why));
@@ -661,6 +663,7 @@ impl<D: Disk> Wal<D> {
         self.spares
             .give_back(&self.disk, &files, self.options.spare_segments_max)?;
         self.drop_purged()?;
+        self.spares.assume_unwritten();
         self.claim_ahead()
     }
 }

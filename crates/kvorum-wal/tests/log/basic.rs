@@ -166,3 +166,20 @@ fn readers_beside_the_writer() {
     });
     assert!(wal.stats().segments_recycled > 100);
 }
+
+/// A sync of space that was never written has to change the file's extents, which takes much longer.
+#[test]
+fn segments_that_recovery_gave_back_are_filled_with_zeros_ahead() {
+    let disk = SimDisk::new(1);
+    create(&disk).prepare_next().unwrap();
+    let (mut wal, _) = crate::common::open(&disk).unwrap();
+    let mut fills = 0;
+    for i in 1..=20 {
+        let before = wal.stats();
+        wal.append(&[append(i, i, 1, 100)]).unwrap();
+        let after = wal.stats();
+        let has_zeros = after.bytes_written - before.bytes_written == Options::small().fill_bytes;
+        fills += usize::from(has_zeros && after.segments == before.segments);
+    }
+    assert_eq!(fills, 9, "three in each of three segments");
+}
