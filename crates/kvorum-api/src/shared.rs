@@ -108,7 +108,7 @@ impl Core {
     async fn check_and_propose(&self, context: &Context, command: &Command) -> Result<Applied, WriteError> {
         context.check_leader_for_write(&self.handle)?;
         let limits = context.limits(&self.handle);
-        let caller = self
+        let mut caller = self
             .permit_command(context, command)
             .await
             .map_err(WriteError::Refused)?;
@@ -135,9 +135,10 @@ impl Core {
             let again = self.permit_command(context, command).await;
             let again = again.map_err(WriteError::Refused)?;
             if again != caller {
+                caller = again;
                 result = self
                     .handle
-                    .propose(&limits, sized, again.as_ref(), session, deadline)
+                    .propose(&limits, sized, caller.as_ref(), session, deadline)
                     .await;
             }
         }

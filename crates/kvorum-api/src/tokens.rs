@@ -14,6 +14,8 @@ use kvorum_mvcc::AuthChange;
 const TOKENS_MAX: usize = 262_144;
 /// Minimum table size for a sweep of expired tokens.
 const TOKENS_FEW: usize = 1024;
+/// Minimum time between two sweeps of a full table.
+const FULL_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The simple tokens that this member accepts. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -38,6 +40,8 @@ struct Table {
     held: HashMap<String, Held>,
     /// Table size that triggers the next sweep of expired tokens.
     sweep_at: usize,
+    /// The time of the last sweep.
+    swept: Option<Instant>,
 }
 
 struct Held {
@@ -79,7 +83,12 @@ impl Tokens {
 
     fn grant(&self, token: String, user: &str, now: Instant) {
         let mut table = self.lock();
-        if table.held.len() >= table.sweep_at.max(TOKENS_FEW) {
+        let is_due = match table.held.len() {
+            TOKENS_MAX.. => table.swept.is_none_or(|swept| now >= swept + FULL_SWEEP_INTERVAL),
+            len => len >= table.sweep_at.max(TOKENS_FEW),
+        };
+        if is_due {
+            table.swept = Some(now);
             table.held.retain(|_, held| held.expires > now);
             table.sweep_at = 2 * table.held.len();
         }
@@ -185,5 +194,15 @@ mod tests {
         ] {
             assert_eq!(index_of(bad), None, "{bad}");
         }
+    }
+
+    #[test]
+    fn a_full_table_accepts_tokens_again_when_others_have_expired() {
+        let tokens = Tokens::new(Duration::from_secs(300));
+        let start = Instant::now();
+        (0..=TOKENS_MAX).for_each(|number| tokens.grant(number.to_string(), "me", start));
+        let later = start + Duration::from_secs(301);
+        tokens.grant("new.1".to_owned(), "me", later);
+        assert!(tokens.user_at("new.1", later).is_some());
     }
 }
