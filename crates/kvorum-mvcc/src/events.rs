@@ -9,8 +9,18 @@ use kvorum_model::{Event, Revision};
 pub struct RevisionEvents {
     /// The revision.
     pub revision: Revision,
-    /// Its changes in order, each with the record before it where there was one.
+    /// Its changes in order, each with the record before it where there was one. Puts lack that record if
+    /// [`crate::StateMachine::set_reads_previous`] says so.
     pub events: Arc<[Event]>,
+}
+
+impl RevisionEvents {
+    /// Whether a put replaced a record that its event does not have.
+    pub(crate) fn lacks_previous(&self) -> bool {
+        self.events
+            .iter()
+            .any(|event| event.kv.version > 1 && event.prev_kv.is_none())
+    }
 }
 
 /// The bytes that an event takes in a buffer.

@@ -16,7 +16,7 @@
 use kvorum_model::{Command, Setting};
 
 /// The newest feature level that this version can run.
-pub const FEATURE_LEVEL: u32 = 3;
+pub const FEATURE_LEVEL: u32 = 4;
 /// The level of a new cluster, and of those that were founded before there was another one.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 
@@ -35,6 +35,9 @@ pub(crate) const TERMS_KNOWN: u32 = 2;
 pub(crate) const JOIN_TOKENS: u32 = 3;
 /// but some versions propose such entries from this level on, so that all apply them there.
 pub(crate) const JOIN_TOKENS_APPLIED: u32 = 2;
+
+/// From this level on, members report how far their appliers lag. Earlier versions cannot read that message.
+pub(crate) const LAG_REPORTS: u32 = 4;
 
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {

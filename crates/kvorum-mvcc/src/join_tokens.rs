@@ -12,7 +12,7 @@ use bytes::Bytes;
 use kvorum_model::{Error, Secret, limits};
 
 use crate::layout::{META, corrupt};
-use crate::state::{Fields, Write, id_key, prefixed};
+use crate::records::{Fields, Write, id_key, prefixed};
 use crate::store::{StoreError, View};
 
 const JOIN_TOKEN: u8 = b'j';

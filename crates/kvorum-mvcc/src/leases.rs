@@ -14,7 +14,7 @@ use bytes::Bytes;
 use kvorum_model::{Error, LeaseProof, LeaseRemainder, limits};
 
 use crate::layout::{LEASE, corrupt};
-use crate::state::{Fields, prefixed};
+use crate::records::{Fields, prefixed};
 use crate::store::{StoreError, View};
 
 const GRANT: u8 = b'g';

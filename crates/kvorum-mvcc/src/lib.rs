@@ -22,6 +22,7 @@ mod leases;
 pub mod lsm;
 mod machine;
 mod read;
+mod records;
 mod samples;
 mod sessions;
 mod snapshot;
@@ -29,23 +30,25 @@ mod state;
 pub mod store;
 mod terms;
 pub mod watch;
-mod work;
 
 pub use auth::{AuthChange, AuthState};
 pub use features::FEATURE_LEVEL;
 pub use join_tokens::{JoinToken, JoinTokens};
+pub use keys::Metadata;
 pub use leases::{LeaseChange, LeaseRecord};
 pub use lsm::LsmStore;
 pub use machine::{
     Applied, ApplyEntry, ApplyOutcome, Fatal, Maintenance, OpenError, Options, Payload, RevisionEvents,
     SkipEntry, StateMachine,
 };
-pub use read::{HistoryPage, KeyspaceHash, Page, ReadError, ReadView, Reader, Reserve, Scan, Wanted};
+pub use read::{
+    HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Wanted,
+};
 pub use snapshot::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, SnapshotReader,
     SnapshotSink, frame_bytes,
 };
 pub use state::{ClusterState, HISTORY_MS, Settings};
+pub use store::work::walk_at_most;
 pub use store::{Batch, MemStore, MemView, SimStore, Store, StoreError, StoreItem, StoreIter, View};
 pub use terms::Terms;
-pub use work::walk_at_most;

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use kvorum_model::Revision;
 
 use crate::layout::corrupt;
-use crate::state::{Fields, SAMPLES_KEY};
+use crate::records::Fields;
+use crate::state::SAMPLES_KEY;
 use crate::store::StoreError;
 
 /// Entry time between two samples, in ms.

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use kvorum_model::{DecodeError, Error, Reply, ResponseOp, Revision, SessionRef, TxnResponse, limits};
 
 use crate::layout::{SESSION, corrupt, session_key, session_reply_key};
-use crate::state::{Fields, prefixed};
+use crate::records::{Fields, prefixed};
 use crate::store::{StoreError, View};
 
 /// What a kept outcome takes beside its bytes.

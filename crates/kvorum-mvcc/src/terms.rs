@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::layout::corrupt;
-use crate::state::{Fields, TERMS_KEY};
+use crate::records::Fields;
+use crate::state::TERMS_KEY;
 use crate::store::StoreError;
 
 /// Most runs that are kept: the newest.

@@ -27,7 +27,7 @@ use kvorum_model::{
 };
 
 use crate::layout::{AUTH, corrupt};
-use crate::state::{Fields, prefixed};
+use crate::records::{Fields, prefixed};
 use crate::store::{StoreError, View};
 use grants::Grants;
 

@@ -1,21 +1,14 @@
-//! What the applier knows of keys beside the store, so that applying a put needs no search in it and point gets need
-//! no read, or an exact one.
+//! The newest records of recently read keys, and a [`filter`] of the keys that the store may have.
 //!
-//! Three things, from the dearest to the cheapest: the newest records of recently used keys, hints where the newest
-//! versions of many more keys stand ([`hints`]), and which keys there may be at all ([`filter`]).
+//! A read adds a record, and a put only keeps it up to date: keys that nobody reads take no memory here.
 //!
-//! Invariant: a record or hint that stands here is its key's newest as far as the applier has come. The applier changes
-//! it before it publishes the revision that changed the key; a reader of revision R therefore may use what began at
-//! or before R, and must ignore what is younger.
-//!
-//! While a record stands here, the hint of its hash is not kept up to date, and not looked at; it is set anew when the
-//! record goes.
+//! Invariant: a cached record is the newest one that the applier has written for its key. The applier changes it before
+//! it publishes the revision. So a reader of revision R may use a record from R or before, and must ignore a newer one.
 //!
 //! A reader may add what it found in a view of revision R only if no key of the same shard was changed after R:
 //! otherwise its find could be stale, and would stand here as the newest.
 
 mod filter;
-mod hints;
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -25,13 +18,11 @@ use rustc_hash::FxHashMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use filter::KeyFilter;
-pub(crate) use hints::Hint;
-use hints::Hints;
 
 const SHARDS: usize = 16;
 /// What an entry takes beside its key and value: its slot, the index, and the allocator's rounding.
 const ENTRY_BYTES: usize = 144;
-/// Larger records get only a hint. Each fills a block of the store, which has its own cache.
+/// Larger records are not cached. Each fills a block of the store, which has its own cache.
 const RECORD_BYTES_MAX: usize = 4096;
 
 /// The newest state of a key.
@@ -81,27 +72,15 @@ impl Head {
     }
 }
 
-/// What is known of a key without the store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Known {
-    /// This is its newest state.
-    Head(Head),
-    /// This may be its newest change.
-    Hint(Hint),
-    /// Nothing.
-    Nothing,
-}
-
-/// The hash of a key for cache, hints and filter.
+/// The hash of a key for cache and filter.
 pub(crate) fn hash_of(key: &[u8]) -> u64 {
     xxh3_64(key)
 }
 
-/// Records and hints, shared by applier and readers.
+/// Records, shared by applier and readers.
 pub(crate) struct HeadCache {
     shards: Vec<Mutex<Shard>>,
     shard_bytes_max: usize,
-    shard_hint_bytes: usize,
 }
 
 /// Slots are evicted by the clock algorithm: a hand goes round, spares each used slot once.
@@ -111,7 +90,6 @@ struct Shard {
     slots: Vec<Slot>,
     hand: usize,
     bytes: usize,
-    hints: Hints,
     /// The revision of the applier's last change to a key of this shard.
     newest: Revision,
 }
@@ -123,8 +101,6 @@ struct Slot {
     /// The key, then the value.
     bytes: Box<[u8]>,
     key_len: u32,
-    /// The number of the change within its revision.
-    sub: u32,
     main: Revision,
     create_revision: Revision,
     version: i64,
@@ -156,8 +132,8 @@ impl Slot {
         })
     }
 
-    fn overwrite(&mut self, key: &[u8], head: &Head, sub: u32) {
-        (self.main, self.sub, self.key_len) = (head.main(), sub, key.len() as u32);
+    fn overwrite(&mut self, key: &[u8], head: &Head) {
+        (self.main, self.key_len) = (head.main(), key.len() as u32);
         self.is_live = matches!(head, Head::Live(_));
         if let Head::Live(kv) = head {
             (self.create_revision, self.version, self.lease) = (kv.create_revision, kv.version, kv.lease);
@@ -172,12 +148,11 @@ impl Slot {
 }
 
 impl HeadCache {
-    /// A cache of about `bytes_max` for records and at most `hint_bytes` for hints.
-    pub fn new(bytes_max: usize, hint_bytes: usize) -> Self {
+    /// A cache of about `bytes_max`.
+    pub fn new(bytes_max: usize) -> Self {
         HeadCache {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
             shard_bytes_max: bytes_max / SHARDS,
-            shard_hint_bytes: hint_bytes / SHARDS,
         }
     }
 
@@ -187,44 +162,33 @@ impl HeadCache {
             .expect("no holder of the lock panics")
     }
 
-    /// What is known of a key's state at `revision`; the applier asks for `Revision::MAX`.
-    pub fn get(&self, key: &[u8], hash: u64, revision: Revision) -> Known {
-        let known = self.shard(hash).get(hash, key);
-        match &known {
-            Known::Head(head) if head.main() > revision => Known::Nothing,
-            Known::Hint(hint) if hint.main > revision => Known::Nothing,
-            _ => known,
-        }
+    /// The state of a key at `revision`, if it is cached. The applier asks for `Revision::MAX`.
+    pub fn get(&self, key: &[u8], hash: u64, revision: Revision) -> Option<Head> {
+        self.shard(hash)
+            .get(hash, key)
+            .filter(|head| head.main() <= revision)
     }
 
-    /// What the applier changed or found: the newest state of a key, by its change number `sub`.
-    pub fn set(&self, key: &[u8], hash: u64, head: &Head, sub: u32) {
+    /// Takes in a write of the applier. A deletion is always added, because the index has only live keys.
+    pub fn update(&self, key: &[u8], hash: u64, head: &Head) {
         let mut shard = self.shard(hash);
         shard.newest = shard.newest.max(head.main());
-        shard.set(hash, key, head, sub, self.shard_bytes_max);
-    }
-
-    /// A record that a reader found in a view of `revision`, as the newest of its key.
-    pub fn offer(&self, kv: &KeyValue, hash: u64, sub: u32, revision: Revision) {
-        let mut shard = self.shard(hash);
-        if shard.newest <= revision && !shard.index.contains_key(&hash) {
-            shard.set(hash, &kv.key, &Head::Live(kv.clone()), sub, self.shard_bytes_max);
+        if matches!(head, Head::Deleted(_)) || shard.index.contains_key(&hash) {
+            shard.set(hash, key, head, self.shard_bytes_max);
         }
     }
 
-    /// A hint only, under the same condition.
-    pub fn offer_hint(&self, hash: u64, hint: Hint, revision: Revision) {
+    /// Adds the newest state of a key in a view of `revision`, unless the key may have changed since.
+    pub fn offer(&self, key: &[u8], hash: u64, head: &Head, revision: Revision) {
         let mut shard = self.shard(hash);
-        if shard.newest <= revision && !shard.index.contains_key(&hash) {
-            shard.hints.offer(hash, hint);
+        if shard.newest <= revision {
+            shard.set(hash, key, head, self.shard_bytes_max);
         }
     }
 
-    /// Makes room for the hints of this many keys, within the limit. Resizes one shard at most, to bound the pause of the
-    /// applier. Returns whether it did.
-    pub fn grow_hints(&self, keys: usize) -> bool {
-        let bytes = (keys * hints::BYTES_PER_KEY / SHARDS).min(self.shard_hint_bytes);
-        (0..SHARDS as u64).any(|shard| self.shard(shard << 60).hints.grow_to(bytes))
+    /// Whether a record with this hash can be added without evicting another one.
+    pub fn has_room(&self, hash: u64) -> bool {
+        self.shard(hash).bytes + ENTRY_BYTES + RECORD_BYTES_MAX <= self.shard_bytes_max
     }
 
     /// Forgets everything; readers of views before `revision` add nothing from now on.
@@ -253,27 +217,20 @@ pub(crate) fn detached(kv: &KeyValue) -> KeyValue {
 }
 
 impl Shard {
-    fn get(&mut self, hash: u64, key: &[u8]) -> Known {
-        let Some(at) = self.index.get(&hash) else {
-            return self.hints.get(hash).map_or(Known::Nothing, Known::Hint);
-        };
-        let slot = &mut self.slots[*at];
-        if slot.key() != key {
-            return Known::Nothing;
-        }
+    fn get(&mut self, hash: u64, key: &[u8]) -> Option<Head> {
+        let slot = &mut self.slots[*self.index.get(&hash)?];
         slot.used = true;
-        Known::Head(slot.head())
+        (slot.key() == key).then(|| slot.head())
     }
 
-    fn set(&mut self, hash: u64, key: &[u8], head: &Head, sub: u32, bytes_max: usize) {
+    fn set(&mut self, hash: u64, key: &[u8], head: &Head, bytes_max: usize) {
         // Of two keys with one hash, the later one is kept.
         let known = self.index.get(&hash).copied();
         if key.len() + head.value().len() > RECORD_BYTES_MAX.min(bytes_max / 4) {
             if let Some(at) = known {
                 self.remove(at);
             }
-            let main = head.main();
-            return self.hints.set(hash, Hint { main, sub });
+            return;
         }
         let at = known.unwrap_or(self.slots.len());
         if known.is_none() {
@@ -286,7 +243,7 @@ impl Shard {
         }
         let slot = &mut self.slots[at];
         self.bytes -= slot.memory_bytes();
-        slot.overwrite(key, head, sub);
+        slot.overwrite(key, head);
         slot.used = known.is_some();
         self.bytes += slot.memory_bytes();
         while self.bytes > bytes_max {
@@ -311,11 +268,6 @@ impl Shard {
 
     fn remove(&mut self, at: usize) {
         let slot = self.slots.swap_remove(at);
-        let hint = Hint {
-            main: slot.main,
-            sub: slot.sub,
-        };
-        self.hints.set(slot.hash, hint);
         self.index.remove(&slot.hash);
         self.bytes -= slot.memory_bytes();
         if let Some(moved) = self.slots.get(at) {
@@ -342,61 +294,53 @@ mod tests {
     }
 
     fn set(cache: &HeadCache, name: &str, head: Head) {
-        cache.set(name.as_bytes(), hash_of(name.as_bytes()), &head, 0);
+        cache.update(name.as_bytes(), hash_of(name.as_bytes()), &head);
+        cache.offer(name.as_bytes(), hash_of(name.as_bytes()), &head, Revision::MAX);
     }
 
-    fn get(cache: &HeadCache, name: &str, revision: Revision) -> Known {
+    fn get(cache: &HeadCache, name: &str, revision: Revision) -> Option<Head> {
         cache.get(name.as_bytes(), hash_of(name.as_bytes()), revision)
     }
 
     fn offer(cache: &HeadCache, kv: &KeyValue, revision: Revision) {
-        cache.offer(kv, hash_of(&kv.key), 0, revision);
+        cache.offer(&kv.key, hash_of(&kv.key), &Head::Live(kv.clone()), revision);
     }
 
     #[test]
     fn a_reader_never_sees_what_is_younger_than_its_view() {
-        let cache = HeadCache::new(1 << 20, 1 << 20);
+        let cache = HeadCache::new(1 << 20);
         set(&cache, "a", live("a", 7, 1));
-        assert_eq!(get(&cache, "a", 6), Known::Nothing);
-        assert_eq!(get(&cache, "a", 7), Known::Head(live("a", 7, 1)));
+        assert_eq!(get(&cache, "a", 6), None);
+        assert_eq!(get(&cache, "a", 7), Some(live("a", 7, 1)));
         set(&cache, "a", Head::Deleted(9));
-        assert_eq!(get(&cache, "a", 8), Known::Nothing);
-        assert_eq!(get(&cache, "a", 9), Known::Head(Head::Deleted(9)));
-        cache.shard(hash_of(b"a")).remove(0);
-        assert_eq!(get(&cache, "a", 8), Known::Nothing, "nor where it stands");
-        assert_eq!(get(&cache, "a", 9), Known::Hint(Hint { main: 9, sub: 0 }));
+        assert_eq!(get(&cache, "a", 8), None);
+        assert_eq!(get(&cache, "a", 9), Some(Head::Deleted(9)));
     }
 
     /// The applier changed the key and the entry was evicted; a reader that began before must not bring the old
     /// state in as the newest.
     #[test]
     fn a_reader_cannot_bring_in_a_stale_state() {
-        let cache = HeadCache::new(1 << 20, 0);
+        let cache = HeadCache::new(1 << 20);
         set(&cache, "a", live("a", 7, 1));
-        let forget = |cache: &HeadCache| {
-            let mut shard = cache.shard(hash_of(b"a"));
-            shard.remove(0);
-            shard.hints = Hints::default();
-        };
-        forget(&cache);
+        cache.shard(hash_of(b"a")).remove(0);
         offer(&cache, &record("a", 3, 1), 6);
-        cache.offer_hint(hash_of(b"a"), Hint { main: 3, sub: 0 }, 6);
-        assert_eq!(get(&cache, "a", 9), Known::Nothing);
+        assert_eq!(get(&cache, "a", 9), None);
         offer(&cache, &record("a", 7, 1), 7);
-        assert_eq!(get(&cache, "a", 9), Known::Head(live("a", 7, 1)));
+        assert_eq!(get(&cache, "a", 9), Some(live("a", 7, 1)));
         cache.clear(10);
         offer(&cache, &record("a", 7, 1), 9);
-        assert_eq!(get(&cache, "a", 11), Known::Nothing);
+        assert_eq!(get(&cache, "a", 11), None);
     }
 
     #[test]
     fn it_stays_within_its_budget_and_keeps_what_is_used() {
-        let cache = HeadCache::new(SHARDS * 20_000, 1 << 20);
+        let cache = HeadCache::new(SHARDS * 20_000);
         set(&cache, "hot", live("hot", 1, 10));
         for n in 1..5_000 {
             let name = format!("cold {n}");
             set(&cache, &name, live(&name, n, 300));
-            assert!(matches!(get(&cache, "hot", n), Known::Head(_)));
+            assert!(get(&cache, "hot", n).is_some());
         }
         for shard in &cache.shards {
             let shard = shard.lock().expect("nobody panicked");
@@ -411,31 +355,32 @@ mod tests {
             }
         }
         set(&cache, "hot", live("hot", 6_000, 19_000));
-        let hint = Hint { main: 6_000, sub: 0 };
         assert_eq!(
             get(&cache, "hot", 6_000),
-            Known::Hint(hint),
+            None,
             "too large to keep: the old state goes all the same"
         );
     }
 
-    /// Two keys share a hash. The first was evicted once, so an old hint is there; then the second takes the place of
-    /// its newer record. The old hint must not come to light again: it leads to an old version.
     #[test]
-    fn a_hint_that_was_not_kept_up_to_date_is_never_used() {
-        let cache = HeadCache::new(1 << 20, 1 << 20);
-        let set = |name: &str, main| cache.set(name.as_bytes(), 1, &live(name, main, 1), 0);
-        set("a", 5);
-        cache.shard(1).remove(0);
-        assert_eq!(cache.get(b"a", 1, 5), Known::Hint(Hint { main: 5, sub: 0 }));
-        set("a", 9);
-        set("b", 12);
-        assert_eq!(cache.get(b"a", 1, 20), Known::Nothing);
-        cache.shard(1).remove(0);
+    fn a_put_updates_a_record_but_adds_none() {
+        let cache = HeadCache::new(1 << 20);
+        let put = |revision| cache.update(b"a", hash_of(b"a"), &live("a", revision, 1));
+        put(5);
+        assert_eq!(get(&cache, "a", 5), None);
+        offer(&cache, &record("a", 5, 1), 5);
+        put(6);
+        assert_eq!(get(&cache, "a", 6), Some(live("a", 6, 1)));
+    }
+
+    #[test]
+    fn of_two_keys_with_one_hash_the_later_one_is_kept() {
+        let cache = HeadCache::new(1 << 20);
+        cache.offer(b"a", 1, &live("a", 5, 1), 5);
+        cache.update(b"b", 1, &live("b", 9, 1));
         assert_eq!(
-            cache.get(b"a", 1, 20),
-            Known::Hint(Hint { main: 12, sub: 0 }),
-            "a record of it says that it is b's"
+            (cache.get(b"a", 1, 9), cache.get(b"b", 1, 9)),
+            (None, Some(live("b", 9, 1)))
         );
     }
 }

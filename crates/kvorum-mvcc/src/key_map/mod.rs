@@ -11,6 +11,8 @@ use self::sorted::SortedKeys;
 const NODE_LEN_MAX: usize = if cfg!(test) { 8 } else { 64 };
 /// A leaf whose keys take more bytes is split, too, if it has at least two keys.
 const LEAF_BYTES_MAX: usize = 16 * 1024;
+/// The values of a leaf grow in steps of this size. Doubling would leave a third of their memory unused.
+const VALUES_GROWTH_BYTES: usize = 256;
 
 /// Invariant: all leaves have the same depth, and only the root can be empty.
 #[derive(Debug)]
@@ -51,7 +53,7 @@ impl<V> Default for KeyMap<V> {
     }
 }
 
-impl<V: Copy> KeyMap<V> {
+impl<V> KeyMap<V> {
     pub fn len(&self) -> usize {
         self.root.len
     }
@@ -85,11 +87,11 @@ impl<V: Copy> KeyMap<V> {
         Some(removed)
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<V> {
+    pub fn get(&self, key: &[u8]) -> Option<&V> {
         let mut node = &self.root;
         loop {
             match &node.items {
-                Items::Values(values) => return node.keys.find(key).ok().map(|at| values[at]),
+                Items::Values(values) => return node.keys.find(key).ok().map(|at| &values[at]),
                 Items::Children(children) => node = &children[child_of(&node.keys, key)],
             }
         }
@@ -107,7 +109,7 @@ impl<V: Copy> KeyMap<V> {
     }
 
     /// Skips `rank` keys, and visits the others in order until `visit` breaks.
-    pub fn each_from(&self, rank: usize, mut visit: impl FnMut(&[u8], V) -> ControlFlow<()>) {
+    pub fn each_from(&self, rank: usize, mut visit: impl FnMut(&[u8], &V) -> ControlFlow<()>) {
         let _ = self.root.each_from(rank, &mut Vec::new(), &mut visit);
     }
 }
@@ -155,6 +157,11 @@ impl<V> Node<V> {
                     Err(at) => at,
                 };
                 self.keys.insert(at, key);
+                if values.len() == values.capacity() {
+                    values.reserve_exact(
+                        (VALUES_GROWTH_BYTES / size_of::<V>().max(1)).min(NODE_LEN_MAX - values.len()),
+                    );
+                }
                 values.insert(at, value);
                 let is_large = values.len() > 1 && self.keys.key_bytes() > LEAF_BYTES_MAX;
                 (at, is_large || values.len() == NODE_LEN_MAX)
@@ -188,7 +195,11 @@ impl<V> Node<V> {
         let mut keys = self.keys.split_off(at);
         let separator = keys.key(0);
         let items = match &mut self.items {
-            Items::Values(values) => Items::Values(values.split_off(at)),
+            Items::Values(values) => {
+                let upper = values.split_off(at);
+                values.shrink_to_fit();
+                Items::Values(upper)
+            }
             Items::Children(children) => {
                 keys.remove(0);
                 Items::Children(children.split_off(at + 1))
@@ -232,18 +243,15 @@ impl<V> Node<V> {
         &self,
         mut rank: usize,
         key: &mut Vec<u8>,
-        visit: &mut impl FnMut(&[u8], V) -> ControlFlow<()>,
-    ) -> ControlFlow<()>
-    where
-        V: Copy,
-    {
+        visit: &mut impl FnMut(&[u8], &V) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
         match &self.items {
             Items::Values(values) => {
                 self.keys.prefix().clone_into(key);
                 for (at, value) in values.iter().enumerate().skip(rank) {
                     key.truncate(self.keys.prefix().len());
                     key.extend_from_slice(self.keys.suffix(at));
-                    visit(key, *value)?;
+                    visit(key, value)?;
                 }
             }
             Items::Children(children) => {
@@ -333,11 +341,11 @@ mod tests {
                 if step % 20 == 0 {
                     checked(&map.root);
                     let from = random_key(&mut random);
-                    assert_eq!(map.get(&from), model.get(&from).copied());
+                    assert_eq!(map.get(&from), model.get(&from));
                     assert_eq!(map.rank(&from), model.range(..from.clone()).count());
                     let mut expected = model.range(from.clone()..);
                     map.each_from(map.rank(&from), |key, value| {
-                        assert_eq!(Some((&key.to_vec(), &value)), expected.next());
+                        assert_eq!(Some((&key.to_vec(), value)), expected.next());
                         ControlFlow::Continue(())
                     });
                     assert_eq!(expected.next(), None);

@@ -1,13 +1,18 @@
-//! The live keys in order, in memory: how many lie in a range, and which come next.
+//! The live keys in order, in memory: how many lie in a range, which come next, and the metadata of their latest versions.
 //!
 //! The store has all versions of all keys, deleted ones included, so a search for the live ones can walk far. This index
 //! answers without a walk. It holds the newest state; a reader of an older revision corrects it by the changes since.
 //!
-//! Neither side waits for the other. Readers share a lock. If the applier finds it taken, it keeps its change and publishes it
-//! with the next view, until the lock is free.
+//! Neither side waits for the other. Readers share a lock, and the applier overwrites metadata under that shared lock, too.
+//! Only a creation or deletion needs the lock exclusively. If it is taken, the applier keeps the change and publishes it with
+//! the next view, until the lock is free.
+//!
+//! Invariant: metadata in the index describes the last applied change of its key.
 //!
 //! Answers never depend on the index: without it, the same reads walk over the store. That is so while the keys are gathered
 //! after a start, if they take more memory than allowed, and for revisions too old for [`RECENT_MAX`].
+
+mod latest;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -16,6 +21,8 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 use bytes::Bytes;
 use kvorum_model::{KeyRange, Revision};
 
+use self::latest::Latest;
+pub use self::latest::Metadata;
 use crate::key_map::KeyMap;
 
 /// Changes that are kept for readers of older revisions.
@@ -33,13 +40,26 @@ pub(crate) struct LifeChange {
     pub is_created: bool,
 }
 
+/// Creations and deletions that the index does not have yet, oldest first. A creation has the latest metadata of its key.
+pub(crate) type Waiting = Vec<(LifeChange, Option<Metadata>)>;
+
+/// A put or a deletion.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyWrite<'a> {
+    pub key: &'a [u8],
+    pub revision: Revision,
+    pub was_live: bool,
+    /// `None` for a deletion.
+    pub metadata: Option<Metadata>,
+}
+
 /// The index, shared by the applier and the readers. `None` until all keys are gathered.
 #[derive(Debug, Default)]
 pub(crate) struct LiveKeys(RwLock<Option<Gathered>>);
 
 #[derive(Debug)]
 struct Gathered {
-    set: KeyMap<()>,
+    set: KeyMap<Latest>,
     /// The last changes in `set`, the oldest first.
     recent: VecDeque<LifeChange>,
     recent_bytes: usize,
@@ -50,25 +70,30 @@ struct Gathered {
 /// The keys while they are gathered, in order: those below `end` are complete.
 #[derive(Debug, Default)]
 pub(crate) struct Gathering {
-    set: KeyMap<()>,
+    set: KeyMap<Latest>,
     /// A place in the store.
     pub end: Vec<u8>,
 }
 
 impl Gathering {
     /// Adds a key that the walk found.
-    pub fn found(&mut self, key: &[u8]) {
-        self.set.insert(key, ());
+    pub fn found(&mut self, key: &[u8], metadata: Metadata) {
+        self.set.insert(key, Latest::new(metadata));
     }
 
     /// Takes in a change by the applier. What lies beyond the walk is found later.
-    pub fn change(&mut self, stored: &[u8], change: &LifeChange) {
+    pub fn note(&mut self, stored: &[u8], write: KeyWrite<'_>) {
         if *stored < *self.end {
-            match change.is_created {
-                true => self.set.insert(&change.key, ()).is_none(),
-                false => self.set.remove(&change.key).is_some(),
+            match write.metadata {
+                Some(metadata) => self.set.insert(write.key, Latest::new(metadata)),
+                None => self.set.remove(write.key),
             };
         }
+    }
+
+    /// The metadata of a live key that the walk has passed.
+    pub fn latest(&self, key: &[u8]) -> Option<Metadata> {
+        self.set.get(key)?.at(Revision::MAX)
     }
 
     pub fn len(&self) -> usize {
@@ -83,6 +108,7 @@ impl Gathering {
 /// The index as a reader of one revision sees it.
 pub(crate) struct KeysAt<'a> {
     keys: RwLockReadGuard<'a, Option<Gathered>>,
+    revision: Revision,
     /// Keys of which the index says something else, and whether they lived.
     corrections: BTreeMap<Bytes, bool>,
 }
@@ -105,9 +131,13 @@ impl LiveKeys {
 
     /// About how much memory the keys take, in bytes; `None` if they are not known.
     pub fn memory_bytes(&self) -> Option<usize> {
-        let keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.read();
         let keys = keys.as_ref()?;
         Some(keys.set.memory_bytes() + keys.recent_bytes)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Option<Gathered>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(&self) -> std::sync::RwLockWriteGuard<'_, Option<Gathered>> {
@@ -117,11 +147,37 @@ impl LiveKeys {
     /// A reader that is in the applier's way.
     #[cfg(test)]
     pub fn busy(&self) -> impl Sized + '_ {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.read()
+    }
+
+    /// The metadata of a key at an applied revision. `None` tells nothing: the key may have changed since.
+    pub fn latest(&self, key: &[u8], revision: Revision) -> Option<Metadata> {
+        self.read().as_ref()?.set.get(key)?.at(revision)
+    }
+
+    /// Takes in a write of the applier. If that has to wait for readers, adds it to `waiting`.
+    pub fn note(&self, write: KeyWrite<'_>, waiting: &mut Waiting) {
+        if write.was_live != write.metadata.is_some() {
+            let change = LifeChange {
+                revision: write.revision,
+                key: Bytes::copy_from_slice(write.key),
+                is_created: !write.was_live,
+            };
+            waiting.push((change, write.metadata));
+            self.take_in(waiting);
+            if waiting.is_empty() {
+                return;
+            }
+        } else if let Some((_, created)) = waiting.iter_mut().rfind(|(change, _)| change.key == write.key) {
+            *created = write.metadata;
+        }
+        if let Some(latest) = self.read().as_ref().and_then(|keys| keys.set.get(write.key)) {
+            latest.set(write.metadata);
+        }
     }
 
     /// Takes in the changes that wait, if no reader is in the way.
-    pub fn take_in(&self, waiting: &mut Vec<LifeChange>) {
+    pub fn take_in(&self, waiting: &mut Waiting) {
         if waiting.is_empty() {
             return;
         }
@@ -132,15 +188,17 @@ impl LiveKeys {
         };
         let Some(mut keys) = keys else { return };
         match &mut *keys {
-            Some(keys) => waiting.drain(..).for_each(|change| keys.take_in(change)),
+            Some(keys) => waiting
+                .drain(..)
+                .for_each(|(change, created)| keys.take_in(change, created)),
             None => waiting.clear(),
         }
     }
 
     /// The keys that lie in a range and lived at a revision; `None` if the index does not know, or for a single key. `waiting`
     /// are the changes that the reader's view has and the index may not have.
-    pub fn at(&self, range: &KeyRange, revision: Revision, waiting: &[LifeChange]) -> Option<KeysAt<'_>> {
-        let keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
+    pub fn at(&self, range: &KeyRange, revision: Revision, waiting: &Waiting) -> Option<KeysAt<'_>> {
+        let keys = self.read();
         let known = keys.as_ref()?;
         if revision < known.since || range.is_point() {
             return None;
@@ -154,32 +212,39 @@ impl LiveKeys {
         for change in later.filter(|change| range.contains(&change.key)) {
             corrections.insert(change.key.clone(), !change.is_created);
         }
-        let waiting = waiting.iter().take_while(|change| change.revision <= revision);
+        let waiting = waiting
+            .iter()
+            .map(|(change, _)| change)
+            .take_while(|change| change.revision <= revision);
         for change in waiting.filter(|change| range.contains(&change.key)) {
             corrections.insert(change.key.clone(), change.is_created);
         }
         corrections.retain(|key, lived| known.set.get(key).is_some() != *lived);
-        Some(KeysAt { keys, corrections })
+        Some(KeysAt {
+            keys,
+            revision,
+            corrections,
+        })
     }
 }
 
 impl Gathered {
-    fn take_in(&mut self, change: LifeChange) {
-        let is_new = match change.is_created {
-            true => self.set.insert(&change.key, ()).is_none(),
-            false => self.set.remove(&change.key).is_some(),
+    fn take_in(&mut self, change: LifeChange, created: Option<Metadata>) {
+        let is_new = match created {
+            Some(metadata) => self.set.insert(&change.key, Latest::new(metadata)).is_none(),
+            None => self.set.remove(&change.key).is_some(),
         };
         assert!(
             is_new,
             "a key is created when it is missing, and deleted when it lives"
         );
         self.recent_bytes += change_bytes(&change);
-        self.recent.push_back(change);
-        while self.recent.len() > RECENT_MAX || self.recent_bytes > RECENT_BYTES_MAX {
+        while self.recent.len() >= RECENT_MAX || self.recent_bytes > RECENT_BYTES_MAX {
             let oldest = self.recent.pop_front().expect("there is one");
             self.recent_bytes -= change_bytes(&oldest);
             self.since = oldest.revision;
         }
+        self.recent.push_back(change);
     }
 }
 
@@ -188,7 +253,7 @@ fn change_bytes(change: &LifeChange) -> usize {
 }
 
 impl KeysAt<'_> {
-    fn set(&self) -> &KeyMap<()> {
+    fn set(&self) -> &KeyMap<Latest> {
         &self.keys.as_ref().expect("checked at the beginning").set
     }
 
@@ -209,34 +274,36 @@ impl KeysAt<'_> {
         let mut keys = Packed::default();
         // Of the corrections, those that are in the set did not live, and the others did.
         let mut corrections = self.corrections.keys().peekable();
-        self.set().each_from(self.set().rank(&range.key), |key, ()| {
+        self.set().each_from(self.set().rank(&range.key), |key, latest| {
             if !range.is_from_key() && *key >= *range.end {
                 return ControlFlow::Break(());
             }
             while keys.len() < keys_max
                 && let Some(missing) = corrections.next_if(|other| ***other < *key)
             {
-                keys.push(missing);
+                keys.push(missing, None);
             }
             if keys.len() == keys_max {
                 return ControlFlow::Break(());
             }
             if corrections.next_if(|other| ***other == *key).is_none() {
-                keys.push(key);
+                keys.push(key, latest.at(self.revision));
             }
             ControlFlow::Continue(())
         });
         let room = keys_max - keys.len();
-        corrections.take(room).for_each(|missing| keys.push(missing));
+        corrections
+            .take(room)
+            .for_each(|missing| keys.push(missing, None));
         keys
     }
 }
 
-/// Keys one after the other in one allocation.
+/// Keys one after the other in one allocation, each with its metadata if the index has that.
 #[derive(Debug, Default)]
 pub(crate) struct Packed {
     bytes: Vec<u8>,
-    ends: Vec<usize>,
+    ends: Vec<(usize, Option<Metadata>)>,
 }
 
 impl Packed {
@@ -244,14 +311,14 @@ impl Packed {
         self.ends.len()
     }
 
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
-        let start = |at: usize| at.checked_sub(1).map_or(0, |before| self.ends[before]);
-        (0..self.ends.len()).map(move |at| &self.bytes[start(at)..self.ends[at]])
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&[u8], Option<Metadata>)> {
+        let start = |at: usize| at.checked_sub(1).map_or(0, |before| self.ends[before].0);
+        (0..self.ends.len()).map(move |at| (&self.bytes[start(at)..self.ends[at].0], self.ends[at].1))
     }
 
-    fn push(&mut self, key: &[u8]) {
+    fn push(&mut self, key: &[u8], metadata: Option<Metadata>) {
         self.bytes.extend_from_slice(key);
-        self.ends.push(self.bytes.len());
+        self.ends.push((self.bytes.len(), metadata));
     }
 }
 
@@ -283,11 +350,12 @@ mod tests {
                     if !is_created {
                         state.remove(&key);
                     }
-                    waiting.push(LifeChange {
+                    let change = LifeChange {
                         revision: revision as Revision,
                         key,
                         is_created,
-                    });
+                    };
+                    waiting.push((change, is_created.then(Metadata::default)));
                 }
                 states.push(state);
                 // A reader is in the way now and then.
@@ -321,6 +389,7 @@ mod tests {
                     assert!(
                         first
                             .iter()
+                            .map(|(key, _)| key)
                             .eq(expected.iter().take(keys_max).map(|key| &key[..]))
                     );
                 }

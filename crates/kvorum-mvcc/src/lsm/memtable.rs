@@ -72,7 +72,7 @@ impl Memtable {
     /// The newest write of a key below `number`; `Some(None)` if that is a deletion.
     pub(super) fn get(&self, key: &[u8], number: SeqNo) -> Option<Option<Bytes>> {
         let entries = self.read();
-        Some(entries.visible(entries.keys.get(key)?, number)?.1)
+        Some(entries.visible(*entries.keys.get(key)?, number)?.1)
     }
 }
 
@@ -192,7 +192,7 @@ impl MemRange {
                 }
                 found.push((
                     keys.len()..keys.len() + key.len(),
-                    entries.visible(newest, self.number),
+                    entries.visible(*newest, self.number),
                 ));
                 keys.extend_from_slice(key);
                 ControlFlow::Continue(())

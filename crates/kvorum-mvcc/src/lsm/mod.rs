@@ -62,7 +62,7 @@ const MARK_KEY: &[u8] = b"\xff\xffmark";
 
 /// Level-0 runs at which the applier waits for the compaction. The tree counts them in a `u8` that overflows in
 /// silence, and each one costs every read.
-const L0_RUNS_MAX: usize = 20;
+const L0_RUNS_MAX: usize = 40;
 
 /// Sealed memtables that may wait for the flush before the applier waits.
 const SEALED_MAX: usize = 3;

@@ -22,8 +22,8 @@ use super::fault::{Fault, guarded};
 use super::graveyard::Graveyard;
 use super::layout::Generation;
 use super::shape::{Entries, Shape};
+use crate::store::work;
 use crate::store::{StoreError, StoreItem, StoreIter, View};
-use crate::work;
 
 /// What all views of one published state share.
 pub(super) struct ViewState {

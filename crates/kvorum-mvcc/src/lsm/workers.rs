@@ -45,13 +45,13 @@ const RECLAIM_BYTES_PER_SECOND: u64 = 32 << 20;
 /// and on average over the time until the next one may begin.
 const RECLAIM_BYTES_PER_SECOND_MEAN: u64 = 2 << 20;
 /// Level-0 runs at which such a merge gives up, long before writes would wait for the compaction.
-const CROWDED_L0_RUNS: usize = L0_RUNS_MAX / 2;
+const CROWDED_L0_RUNS: usize = L0_RUNS_MAX / 4;
 
-/// The delay for a write of `bytes`. It limits writes to 250 MB/s at the first run above [`CROWDED_L0_RUNS`], and to 3 MB/s at
+/// The delay for a write of `bytes`. It limits writes to 100 MB/s at the first run above [`CROWDED_L0_RUNS`], and to 3 MB/s at
 /// the last one below [`L0_RUNS_MAX`].
 pub(super) fn write_delay(l0_runs: usize, bytes: u64) -> Duration {
     let excess = l0_runs.saturating_sub(CROWDED_L0_RUNS) as u64;
-    Duration::from_nanos(4 * excess * excess * bytes)
+    Duration::from_nanos(10 * excess * bytes)
 }
 
 /// The memtables and tables that new views read.

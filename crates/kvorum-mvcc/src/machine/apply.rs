@@ -14,8 +14,9 @@ use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateM
 use crate::features::{FIRST_LEVEL, JOIN_TOKENS_APPLIED, SESSIONS_MAKE_ROOM, TERMS_KNOWN, asked_level};
 use crate::join_tokens::JoinTokens;
 use crate::read::ReadError;
+use crate::records::Write;
 use crate::sessions::{Admission, Ran};
-use crate::state::{CONFIGURATION_KEY, STATE_KEY, Write};
+use crate::state::{CONFIGURATION_KEY, STATE_KEY};
 use crate::store::{Batch, Store, StoreError, View};
 
 /// Memory for digests that is kept from entry to entry.

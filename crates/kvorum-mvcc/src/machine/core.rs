@@ -13,13 +13,13 @@ use kvorum_model::{
 
 use super::gaps::{Gaps, LiveScan};
 use crate::auth::{AuthChange, AuthState};
-use crate::cache::{Head, KeyFilter, Known, detached, hash_of};
+use crate::cache::{Head, KeyFilter, detached, hash_of};
 use crate::events::RevisionEvents;
 use crate::features::COMPACTION_FORGETS_DELETIONS;
-use crate::keys::{Gathering, LifeChange};
-use crate::layout::{REVISION_BYTES, read_record, record_sub, split_data_key, write_delete, write_put};
+use crate::keys::{Gathering, KeyWrite, Metadata, Waiting};
+use crate::layout::{REVISION_BYTES, read_record, split_data_key, write_delete, write_put};
 use crate::leases::{LeaseRecord, Leases};
-use crate::read::{Found, ReadError, Shared, Source, check_bounds, newest, point_at, scan_at};
+use crate::read::{Found, ReadError, Shared, Source, check_bounds, newest, scan_at};
 use crate::samples::Samples;
 use crate::sessions::Sessions;
 use crate::state::{ClusterState, State};
@@ -39,7 +39,9 @@ pub(super) struct Core<V> {
     /// The live keys while they are gathered.
     pub gathering: Option<Gathering>,
     /// Keys created and deleted that the shared index does not have yet.
-    pub life_changes: Vec<LifeChange>,
+    pub life_changes: Waiting,
+    /// Whether the event of a put has the previous record.
+    pub reads_previous: bool,
     pub state: State,
     pub configuration: Bytes,
     pub cluster: Arc<ClusterState>,
@@ -76,6 +78,7 @@ impl<V: View> Core<V> {
             next_filter: None,
             gathering: None,
             life_changes: Vec::new(),
+            reads_previous: true,
             state: State::default(),
             configuration: Bytes::new(),
             cluster: Arc::default(),
@@ -97,16 +100,20 @@ impl<V: View> Core<V> {
     /// The newest state of a key.
     pub fn head(&self, key: &Bytes) -> Result<Head, StoreError> {
         let hash = hash_of(key);
-        let hint = match self.shared.cache.get(key, hash, Revision::MAX) {
-            Known::Head(head) => return Ok(head),
-            Known::Hint(hint) => Some(hint),
-            Known::Nothing => None,
-        };
+        if let Some(head) = self.shared.cache.get(key, hash, Revision::MAX) {
+            return Ok(head);
+        }
         if let Some(head) = self.pending.get(key) {
             return Ok(head.clone());
         }
-        let Some((stored, record)) =
-            newest(&self.view, key, Revision::MAX, hash, self.filter.as_deref(), hint)?
+        let Some((stored, record)) = newest(
+            &self.view,
+            key,
+            Revision::MAX,
+            hash,
+            self.filter.as_deref(),
+            || self.latest(key),
+        )?
         else {
             return Ok(Head::Absent);
         };
@@ -115,15 +122,33 @@ impl<V: View> Core<V> {
             Some(kv) => Head::Live(detached(&kv)),
             None => Head::Deleted(split_data_key(&stored)?.1),
         };
-        self.shared.cache.set(key, hash, &head, record_sub(&record)?);
+        self.shared.cache.offer(key, hash, &head, Revision::MAX);
         Ok(head)
+    }
+
+    /// The metadata of a key's newest version, if the index has it.
+    fn latest(&self, key: &[u8]) -> Option<Metadata> {
+        match &self.gathering {
+            Some(gathering) => gathering.latest(key),
+            None => self.shared.keys.latest(key, Revision::MAX),
+        }
+    }
+
+    /// The state that a put replaces. Its value may be empty if neither the put nor a watcher needs it. That saves a read
+    /// of the store.
+    pub fn replaced_by(&self, put: &PutRequest) -> Result<Head, StoreError> {
+        let needs_value = self.reads_previous || put.prev_kv || put.ignore_value;
+        if !needs_value && let Some(metadata) = self.latest(&put.key) {
+            return Ok(Head::Live(metadata.without_value(put.key.clone())));
+        }
+        self.head(&put.key)
     }
 
     /// Decides a put. Refusals are etcd's, in its order.
     pub fn plan_put(&self, request: PutRequest) -> Result<(Planned, PutResponse), ReadError> {
         check_key(&request.key)?;
         self.check_lease(request.lease)?;
-        let old = self.head(&request.key)?;
+        let old = self.replaced_by(&request)?;
         plan_put(request, old).map_err(ReadError::from)
     }
 
@@ -234,21 +259,18 @@ impl<V: View> Core<V> {
                 .get_mut()
                 .created(stored.slice(..stored.len() - REVISION_BYTES));
         }
-        if prev_kv.is_none() || kind == EventKind::Delete {
-            let change = LifeChange {
-                revision: main,
-                // A copy: it is kept for long, and the key lies in the memory of the batch.
-                key: Bytes::copy_from_slice(&written.kv.key),
-                is_created: kind == EventKind::Put,
-            };
-            match &mut self.gathering {
-                Some(gathering) => gathering.change(stored, &change),
-                None => self.life_changes.push(change),
-            }
-            self.shared.keys.take_in(&mut self.life_changes);
+        let write = KeyWrite {
+            key: &planned.key,
+            revision: main,
+            was_live: prev_kv.is_some(),
+            metadata: (kind == EventKind::Put).then(|| Metadata::of(&written.kv)),
+        };
+        match &mut self.gathering {
+            Some(gathering) => gathering.note(stored, write),
+            None => self.shared.keys.note(write, &mut self.life_changes),
         }
         let key = written.kv.key.clone();
-        self.shared.cache.set(&key, hash, &head, sub);
+        self.shared.cache.update(&key, hash, &head);
         let before = self.pending.insert(key, head);
         assert!(
             before.is_none_or(|before| before.prev(0) != main),
@@ -261,7 +283,7 @@ impl<V: View> Core<V> {
         events.push(Event {
             kind,
             kv: written.kv,
-            prev_kv,
+            prev_kv: prev_kv.filter(|_| self.reads_previous || kind == EventKind::Delete),
         });
     }
 
@@ -314,7 +336,7 @@ impl<V: View> Core<V> {
         visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<(), StoreError> {
         let mut over = overlay.into_iter().peekable();
-        let records: Box<dyn Iterator<Item = _>> = match self.indexed(range) {
+        let records: Box<dyn Iterator<Item = _>> = match self.indexed(range, self.state.revision) {
             Some(records) => Box::new(records.map(|kv| kv.map(Found::Known))),
             None => Box::new(LiveScan::new(&self.view, &self.gaps, range)),
         };
@@ -356,7 +378,11 @@ impl<V: View> Core<V> {
         visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<(), StoreError> {
         self.assert_view_holds(at);
-        for found in scan_at(&self.view, range, at) {
+        let records: Box<dyn Iterator<Item = _>> = match self.indexed(range, at) {
+            Some(records) => Box::new(records.map(|kv| kv.map(Found::Known))),
+            None => Box::new(scan_at(&self.view, range, at)),
+        };
+        for found in records {
             if visit(found?)?.is_break() {
                 break;
             }
@@ -367,7 +393,8 @@ impl<V: View> Core<V> {
     /// A key at an older revision, for which the store's view must be new enough.
     pub fn point_at(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, StoreError> {
         self.assert_view_holds(at);
-        match point_at(&self.view, key, at)? {
+        let indexed = || self.shared.keys.latest(key, at);
+        match newest(&self.view, key, at, hash_of(key), self.filter.as_deref(), indexed)? {
             Some((stored, record)) => read_record(&stored, &record),
             None => Ok(None),
         }

@@ -17,37 +17,37 @@ impl<V: View> Core<V> {
         Some(self.shared.keys.at(range, at, &self.life_changes)?.count(range) as u64)
     }
 
-    /// The newest records of a range in key order; `None` if there is no index.
+    /// The records of a range at a revision, in key order; `None` if the index does not know.
     pub(super) fn indexed(
         &self,
         range: &KeyRange,
+        at: Revision,
     ) -> Option<impl Iterator<Item = Result<KeyValue, StoreError>>> {
-        let portions = std::iter::successors(Some(self.first_keys(range)?), |keys| {
+        let portions = std::iter::successors(Some(self.first_keys(range, at)?), move |keys| {
             let rest = KeyRange {
                 key: [&keys.get(KEYS_AT_ONCE - 1)?[..], &[0]].concat().into(),
                 end: range.end.clone(),
             };
             Some(
-                self.first_keys(&rest)
+                self.first_keys(&rest, at)
                     .expect("only the applier changes the index"),
             )
         });
-        Some(portions.flatten().map(|key| {
-            self.head(&key)?
-                .into_live()
-                .ok_or_else(|| corrupt("a live key has no record"))
+        Some(portions.flatten().map(move |key| {
+            let record = match at == self.state.revision {
+                true => self.head(&key)?.into_live(),
+                false => self.point_at(&key, at)?,
+            };
+            record.ok_or_else(|| corrupt("a live key has no record"))
         }))
     }
 
-    fn first_keys(&self, range: &KeyRange) -> Option<Vec<Bytes>> {
-        let keys = self
-            .shared
-            .keys
-            .at(range, self.state.revision, &self.life_changes)?;
+    fn first_keys(&self, range: &KeyRange, at: Revision) -> Option<Vec<Bytes>> {
+        let keys = self.shared.keys.at(range, at, &self.life_changes)?;
         Some(
             keys.first(range, KEYS_AT_ONCE)
                 .iter()
-                .map(Bytes::copy_from_slice)
+                .map(|(key, _)| Bytes::copy_from_slice(key))
                 .collect(),
         )
     }

@@ -52,9 +52,9 @@ const VIEW_RENEW_MS: u64 = 1000;
 /// Settings of one state machine. They influence nothing that is replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Memory for the newest records of recently used keys, in bytes.
+    /// Memory for the newest records of recently read keys, in bytes.
     pub cache_bytes: usize,
-    /// Most memory for hints where the newest records of other keys stand, in bytes; 32 a key.
+    /// Memory for the metadata in the index of live keys, in bytes. It is added to `key_index_bytes`.
     pub hint_bytes: usize,
     /// Most memory for the index of live keys, in bytes. If the keys take more, ranges walk over the store.
     pub key_index_bytes: usize,
@@ -300,7 +300,7 @@ impl<S: Store> StateMachine<S> {
                 filter: None,
                 life_changes: Vec::new(),
             })),
-            cache: HeadCache::new(options.cache_bytes, options.hint_bytes),
+            cache: HeadCache::new(options.cache_bytes),
             keys: LiveKeys::default(),
         });
         let core = Core {
@@ -327,6 +327,12 @@ impl<S: Store> StateMachine<S> {
             stopped: false,
             renewed_ms: None,
         })
+    }
+
+    /// Sets whether the events of later puts have the previous record, as they do by default. Without it, most puts need
+    /// no read of the store. Pass [`crate::watch::Hub::wants_previous`]. Replies and digests do not depend on it.
+    pub fn set_reads_previous(&mut self, reads_previous: bool) {
+        self.core.reads_previous = reads_previous;
     }
 
     /// In which terms the applied entries were written.
@@ -434,6 +440,7 @@ impl<S: Store> StateMachine<S> {
         self.core = Core {
             shared: Arc::clone(&self.shared),
             life_changes: Vec::new(),
+            reads_previous: self.core.reads_previous,
             ..with.core
         };
         self.store = with.store;
@@ -452,8 +459,11 @@ impl<S: Store> StateMachine<S> {
         let compacted = self.core.state.compacted;
         let mut removed = 0;
         let view = self.store.view();
-        self.warmup
-            .step(&mut self.core, &view, self.options.key_index_bytes)?;
+        let index_bytes = self
+            .options
+            .key_index_bytes
+            .saturating_add(self.options.hint_bytes);
+        self.warmup.step(&mut self.core, &view, index_bytes)?;
         let forgotten = self.core.deletions_forgotten();
         if let Some(mut step) = self.removal.step(&view, compacted, forgotten, records_max)? {
             let writes = std::mem::take(&mut step.writes);

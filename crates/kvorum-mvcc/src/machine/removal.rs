@@ -13,7 +13,8 @@ use bytes::Bytes;
 use kvorum_model::{EventKind, Revision};
 
 use crate::layout::{data_key, history_key, read_change};
-use crate::state::{Fields, REMOVAL_KEY};
+use crate::records::Fields;
+use crate::state::REMOVAL_KEY;
 use crate::store::{StoreError, View};
 
 /// Most records of one step, whatever the rate limit allows.

@@ -112,7 +112,7 @@ impl<V: View> Run<'_, V> {
             responses.push(match op {
                 RequestOp::Range(range) => ResponseOp::Range(answer_range(self, &range, &|_| usize::MAX)?),
                 RequestOp::Put(put) => {
-                    let old = self.core.head(&put.key)?;
+                    let old = self.core.replaced_by(&put)?;
                     let (planned, response) = plan_put(put, old)?;
                     self.plan(planned)?;
                     ResponseOp::Put(response)

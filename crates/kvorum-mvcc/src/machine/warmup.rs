@@ -1,5 +1,5 @@
-//! Gathering the keys of the store after a start, in bounded steps: into the index of live keys, into the filter, and hints
-//! where their newest records stand. Nothing waits for it; without it ranges walk, and look-ups search.
+//! Gathers the keys of the store after a start, in bounded steps, into the index of live keys and into the filter. Nothing
+//! waits for it: until it is done, ranges walk and look-ups search.
 //!
 //! The filter is gathered again whenever the keys have outgrown it.
 
@@ -7,17 +7,15 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::core::Core;
-use crate::cache::{Hint, KeyFilter, hash_of};
-use crate::keys::Gathering;
-use crate::layout::{DATA, after, is_live, raw_key, record_sub, split_data_key};
+use crate::cache::{KeyFilter, hash_of};
+use crate::keys::{Gathering, Metadata};
+use crate::layout::{DATA, after, raw_key, read_record, split_data_key};
 use crate::store::{StoreError, View};
 
 /// Records that one step walks over: well below a millisecond.
 const STEP_RECORDS: usize = 256;
 /// Further records for each key created since the last step, so that the walk ends even under a steady load.
 const RECORDS_PER_NEW_KEY: usize = 4;
-/// The room for hints is checked each time the store has this many more keys.
-const HINTED_KEYS_STEP: usize = 4096;
 
 /// Where the walk is. The applier adds to what it fills, too: so no key is missed, whether it is written before or behind the
 /// walk.
@@ -27,8 +25,6 @@ pub(super) struct Warmup {
     from: Vec<u8>,
     /// There is no index: the live keys take more memory than allowed, or their number contradicts the state.
     is_too_large: bool,
-    /// The number of keys for whose hints the cache has room.
-    hinted_keys: usize,
     /// The number of live keys at the last step.
     live_keys: Option<u64>,
     /// The number of keys, live or deleted, that the last walk found.
@@ -53,7 +49,6 @@ impl Warmup {
         key_index_bytes: usize,
     ) -> Result<(), StoreError> {
         self.check_memory(core, key_index_bytes);
-        self.grow_hints(core);
         let before = self.live_keys.replace(core.state.live_keys);
         let new_keys = before.map_or(0, |before| core.state.live_keys.saturating_sub(before)) as usize;
         if !self.is_pending(core) {
@@ -69,11 +64,11 @@ impl Warmup {
                 core.life_changes.clear();
             }
         }
-        let is_done = self.walk(core, view, STEP_RECORDS + RECORDS_PER_NEW_KEY * new_keys)?;
+        let is_done = self.walk(core, view, STEP_RECORDS + RECORDS_PER_NEW_KEY * new_keys);
         if let Some(gathering) = &mut core.gathering {
             gathering.end.clone_from(&self.from);
         }
-        if is_done {
+        if is_done? {
             self.from.clear();
             if let Some(filter) = core.next_filter.take() {
                 self.stored_keys = filter.added();
@@ -90,13 +85,6 @@ impl Warmup {
             }
         }
         Ok(())
-    }
-
-    fn grow_hints<V>(&mut self, core: &Core<V>) {
-        let keys = (core.state.live_keys as usize + 1).next_multiple_of(HINTED_KEYS_STEP);
-        if keys > self.hinted_keys && !core.shared.cache.grow_hints(keys) {
-            self.hinted_keys = keys;
-        }
     }
 
     fn check_memory<V>(&mut self, core: &mut Core<V>, bytes_max: usize) {
@@ -122,29 +110,20 @@ impl Warmup {
                 return Ok(false);
             }
             let (stored, record) = item?;
-            let (prefix, main) = split_data_key(&stored)?;
+            let (prefix, _) = split_data_key(&stored)?;
             let next = after(prefix.to_vec());
             if next == self.from {
                 continue;
             }
             self.from = next;
-            let key = raw_key(&stored)?;
-            let hash = hash_of(&key);
             if let Some(filter) = &core.next_filter {
-                filter.add(hash);
+                filter.add(hash_of(&raw_key(&stored)?));
             }
-            if let Some(gathering) = core
-                .gathering
-                .as_mut()
-                .filter(|_| matches!(is_live(&record), Ok(true)))
+            if let Some(gathering) = &mut core.gathering
+                && let Some(kv) = read_record(&stored, &record)?
             {
-                gathering.found(&key);
+                gathering.found(&kv.key, Metadata::of(&kv));
             }
-            let hint = Hint {
-                main,
-                sub: record_sub(&record)?,
-            };
-            core.shared.cache.offer_hint(hash, hint, core.state.revision);
         }
         Ok(true)
     }

@@ -117,6 +117,12 @@ pub(super) fn takes_first(request: &RangeRequest) -> bool {
     request.limit > 0 && request.sort_order == SortOrder::None && !is_filtered(request)
 }
 
+/// Returns true if the answer consists of the first records of the range, unchanged and in key order.
+pub(super) fn is_plain(request: &RangeRequest) -> bool {
+    let is_in_key_order = request.sort_target == SortTarget::Key && request.sort_order != SortOrder::Descend;
+    is_in_key_order && !is_filtered(request) && !request.keys_only && !request.count_only
+}
+
 fn is_filtered(request: &RangeRequest) -> bool {
     let filters = [
         request.min_mod_revision,

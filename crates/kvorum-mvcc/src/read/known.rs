@@ -2,14 +2,14 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use kvorum_model::{KeyRange, Revision};
+use kvorum_model::{KeyRange, KeyValue, Revision};
 
 use super::{Found, ReadView};
-use crate::cache::{Head, Known, hash_of};
+use crate::cache::{Head, hash_of};
 use crate::keys::Packed;
-use crate::layout::{DATA, corrupt, data_key, push_data_prefix, split_data_key};
+use crate::layout::{DATA, corrupt, data_key, push_data_prefix, read_record, split_data_key};
+use crate::store::work;
 use crate::store::{Store, StoreError, StoreIter, View};
-use crate::work;
 
 /// Keys that are taken from the index at once: few at first, as most ranges have a limit, then twice as many each time.
 const KEYS_FIRST: usize = 128;
@@ -27,17 +27,27 @@ impl<S: Store> ReadView<S> {
         at: Revision,
         visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<Option<KeyRange>, StoreError> {
+        self.each_portion(range, at, |keys| self.each_of(keys, at, visit))
+    }
+
+    /// Like [`Self::each_known`], for portions of keys. The index is not locked during `visit`.
+    pub(super) fn each_portion(
+        &self,
+        range: &KeyRange,
+        at: Revision,
+        mut visit: impl FnMut(&Packed) -> Result<ControlFlow<()>, StoreError>,
+    ) -> Result<Option<KeyRange>, StoreError> {
         let (published, shared) = self.shared();
         let (mut rest, mut keys_max) = (range.clone(), KEYS_FIRST);
         loop {
-            let Some(keys) = shared.keys.at(&rest, at, &published.life_changes) else {
+            let locked = shared.keys.at(&rest, at, &published.life_changes);
+            let Some(keys) = locked.map(|keys| keys.first(&rest, keys_max)) else {
                 return Ok(Some(rest));
             };
-            let keys = keys.first(&rest, keys_max);
-            if self.each_of(&keys, at, visit)?.is_break() || keys.len() < keys_max {
+            if visit(&keys)?.is_break() || keys.len() < keys_max {
                 return Ok(None);
             }
-            let last = keys.iter().next_back().expect("the range goes on after a key");
+            let (last, _) = keys.iter().next_back().expect("the range goes on after a key");
             rest.key = [last, &[0]].concat().into();
             keys_max = (2 * keys_max).min(KEYS_MAX);
         }
@@ -51,21 +61,28 @@ impl<S: Store> ReadView<S> {
     ) -> Result<ControlFlow<()>, StoreError> {
         let mut walk = Walk::new(self.store_view(), at);
         let (mut walked_keys, cache) = (0, &self.shared().1.cache);
-        for key in keys.iter() {
+        let mut fills_cache = at == self.revision();
+        for (key, _) in keys.iter() {
             work::step()?;
             // Records come from the cache until it lacks one. Then the walk takes over, unless it turns out to be slow.
             let found = if walked_keys == 0
-                && let Known::Head(Head::Live(kv)) = cache.get(key, hash_of(key), at)
+                && let Some(Head::Live(kv)) = cache.get(key, hash_of(key), at)
             {
-                Some(Found::Known(kv))
+                Some(kv)
             } else if walk.steps > (walked_keys + 4) * STEPS_AVERAGE_MAX {
-                self.look_up(key, at)?.map(Found::Known)
+                self.look_up(key, at)?
             } else {
                 walked_keys += 1;
-                walk.to(key)?
+                let kv = walk.to(key)?;
+                // A range evicts nothing, or one long list would replace all frequently read records.
+                fills_cache = fills_cache && cache.has_room(hash_of(key));
+                if let Some(kv) = kv.as_ref().filter(|_| fills_cache) {
+                    cache.offer(key, hash_of(key), &Head::Live(kv.clone()), at);
+                }
+                kv
             };
             let found = found.ok_or_else(|| corrupt("a live key has no record"))?;
-            if visit(found)?.is_break() {
+            if visit(Found::Known(found))?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -95,7 +112,7 @@ impl<'a, V: View> Walk<'a, V> {
     }
 
     /// The record of a key, which lies behind the last one.
-    fn to(&mut self, key: &[u8]) -> Result<Option<Found>, StoreError> {
+    fn to(&mut self, key: &[u8]) -> Result<Option<KeyValue>, StoreError> {
         push_data_prefix(&mut self.prefix, key);
         let mut steps = 0;
         loop {
@@ -117,7 +134,7 @@ impl<'a, V: View> Walk<'a, V> {
                 return Ok(None);
             }
             if *other == *self.prefix && main <= self.at {
-                return Ok(Some(Found::Stored { key: stored, record }));
+                return read_record(&stored, &record);
             }
         }
     }

@@ -3,6 +3,7 @@
 mod answer;
 mod hash;
 mod known;
+mod listing;
 mod scan;
 mod view;
 
@@ -11,8 +12,9 @@ use kvorum_model::{Error, KeyRange, KeyValue, Revision, limits};
 use answer::takes_first;
 pub(crate) use answer::{answer_range, holds};
 pub use hash::KeyspaceHash;
+pub use listing::{Listing, Measure};
 pub use scan::Scan;
-pub(crate) use scan::{Found, RawScan, Source, newest, point_at, scan_at, scan_between};
+pub(crate) use scan::{Found, RawScan, Source, newest, scan_at, scan_between};
 pub use view::{HistoryPage, Page, ReadView, Reader, Wanted};
 pub(crate) use view::{Published, Shared};
 

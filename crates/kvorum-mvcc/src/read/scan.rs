@@ -5,12 +5,11 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
 
-use crate::cache::{Hint, KeyFilter};
-use crate::layout::{
-    after, data_bounds, data_key, data_prefix, is_live, read_record, record_sub, split_data_key,
-};
+use crate::cache::KeyFilter;
+use crate::keys::Metadata;
+use crate::layout::{after, data_bounds, data_key, data_prefix, is_live, read_record, split_data_key};
+use crate::store::work;
 use crate::store::{StoreError, StoreIter, View};
-use crate::work;
 
 /// Versions of one key that are walked over before the rest of them is jumped over. A jump opens the range anew, which
 /// costs as much as about this many steps (measured: 70 us against 0.75 us): at worst, twice the better of the two.
@@ -56,39 +55,33 @@ pub(crate) trait Source {
 }
 
 /// One key at a revision: the version's key and record in the store, live or not.
-pub(crate) fn point_at(
-    view: &impl View,
-    key: &[u8],
-    at: Revision,
-) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+fn point_at(view: &impl View, key: &[u8], at: Revision) -> Result<Option<(Bytes, Bytes)>, StoreError> {
     let to = after(data_prefix(key));
     view.range(Bound::Included(data_key(key, at)), Bound::Excluded(to.into()))
         .next()
         .transpose()
 }
 
-/// The newest version of a key up to `at`, as [`point_at`] finds it; without a search if the filter has not seen the
-/// key's hash, or if the hint is right. The hint must not be newer than `at`.
+/// Like [`point_at`], but without a search if the filter has not seen the key's hash, or if `indexed` names the version.
 pub(crate) fn newest(
     view: &impl View,
     key: &[u8],
     at: Revision,
     hash: u64,
     filter: Option<&KeyFilter>,
-    hint: Option<Hint>,
+    indexed: impl FnOnce() -> Option<Metadata>,
 ) -> Result<Option<(Bytes, Bytes)>, StoreError> {
     if filter.is_some_and(|filter| !filter.may_contain(hash)) {
         return Ok(None);
     }
-    if let Some(hint) = hint {
-        let stored = data_key(key, hint.main);
-        if let Some(record) = view.get(&stored)?
-            && record_sub(&record)? == hint.sub
-        {
-            return Ok(Some((stored, record)));
-        }
-    }
-    point_at(view, key, at)
+    let Some(metadata) = indexed() else {
+        return point_at(view, key, at);
+    };
+    let stored = data_key(key, metadata.mod_revision);
+    let record = view
+        .get(&stored)?
+        .ok_or_else(|| crate::layout::corrupt("a live key has no record"))?;
+    Ok(Some((stored, record)))
 }
 
 /// All live keys of a range at a revision.
@@ -196,47 +189,5 @@ impl<V: View> Iterator for Scan<'_, V> {
 
     fn next(&mut self) -> Option<Self::Item> {
         Some(self.0.next()?.and_then(Found::into_kv))
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-    use crate::cache::hash_of;
-    use crate::layout::write_put;
-    use crate::store::{Batch, MemStore, Store};
-
-    fn put(key: &str, main: Revision, sub: u32) -> Vec<(Bytes, Option<Bytes>)> {
-        let key = Bytes::copy_from_slice(key.as_bytes());
-        let kv = KeyValue {
-            key,
-            mod_revision: main,
-            version: 1,
-            ..KeyValue::default()
-        };
-        let (stored, record) = write_put(&kv, sub, 0).data;
-        vec![(stored, Some(record))]
-    }
-
-    /// Two keys share a hash and a revision, and the hint is the other one's: it must not lead to an old version.
-    #[test]
-    fn a_hint_of_another_key_is_seen_through() {
-        let store = MemStore::new();
-        let writes = [put("a", 5, 0), put("b", 5, 1), put("a", 9, 0)].concat();
-        store.write(Batch { writes, mark: 1 }).unwrap();
-        let view = store.view();
-        let newest_of = |filter: Option<&KeyFilter>, hint| {
-            let found = newest(&view, b"a", Revision::MAX, hash_of(b"a"), filter, hint).unwrap();
-            found.map(|(stored, _)| split_data_key(&stored).unwrap().1)
-        };
-        for (main, sub) in [(5, 1), (9, 7), (9, 0), (3, 0)] {
-            assert_eq!(newest_of(None, Some(Hint { main, sub })), Some(9));
-        }
-        assert_eq!(newest_of(None, None), Some(9));
-        let filter = KeyFilter::new(0);
-        assert_eq!(newest_of(Some(&filter), None), None);
-        filter.add(hash_of(b"a"));
-        assert_eq!(newest_of(Some(&filter), None), Some(9));
     }
 }

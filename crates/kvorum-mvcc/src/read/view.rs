@@ -14,9 +14,9 @@ use super::{
 };
 use super::{check_revision_in_txn, newest, scan_at, takes_first};
 use crate::auth::AuthState;
-use crate::cache::{HeadCache, KeyFilter, Known, detached, hash_of};
-use crate::keys::{LifeChange, LiveKeys};
-use crate::layout::{Change, data_key, history_key, read_change, read_record, record_sub};
+use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
+use crate::keys::{LiveKeys, Waiting};
+use crate::layout::{Change, data_key, history_key, read_change, read_record};
 use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
 use crate::state::{ClusterState, State};
 use crate::store::{Store, StoreError, View};
@@ -33,7 +33,7 @@ pub(crate) struct Published<V> {
     /// All keys of the view, once they are gathered.
     pub filter: Option<Arc<KeyFilter>>,
     /// Keys created and deleted up to this state that the index did not have when it was published.
-    pub life_changes: Vec<LifeChange>,
+    pub life_changes: Waiting,
 }
 
 /// What the applier and the readers share.
@@ -334,19 +334,24 @@ impl<S: Store> ReadView<S> {
     /// The record of a key at a revision. The cache serves older revisions, too, if the key has not changed since.
     pub(super) fn look_up(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, StoreError> {
         let (published, hash) = (&*self.published, hash_of(key));
-        let hint = match self.shared.cache.get(key, hash, at) {
-            Known::Head(head) => return Ok(head.into_live()),
-            Known::Hint(hint) => Some(hint),
-            Known::Nothing => None,
-        };
-        let Some((stored, record)) =
-            newest(&published.view, key, at, hash, published.filter.as_deref(), hint)?
+        if let Some(head) = self.shared.cache.get(key, hash, at) {
+            return Ok(head.into_live());
+        }
+        let indexed = || self.shared.keys.latest(key, at);
+        let Some((stored, record)) = newest(
+            &published.view,
+            key,
+            at,
+            hash,
+            published.filter.as_deref(),
+            indexed,
+        )?
         else {
             return Ok(None);
         };
         let kv = read_record(&stored, &record)?;
         if let Some(kv) = kv.as_ref().filter(|_| at == self.revision()) {
-            self.shared.cache.offer(kv, hash, record_sub(&record)?, at);
+            self.shared.cache.offer(key, hash, &Head::Live(kv.clone()), at);
         }
         Ok(kv)
     }

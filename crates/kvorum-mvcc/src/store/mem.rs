@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuar
 use bytes::Bytes;
 
 use super::{Batch, Store, StoreError, StoreItem, StoreIter, View};
-use crate::work;
+use crate::store::work;
 
 /// Records that an iterator fetches under one lock.
 const PAGE_RECORDS: usize = 64;

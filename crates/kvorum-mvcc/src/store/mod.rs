@@ -18,6 +18,7 @@ use bytes::Bytes;
 #[cfg(test)]
 pub(crate) mod contract;
 mod mem;
+pub(crate) mod work;
 
 pub use mem::{MemStore, MemView, SimStore};
 

@@ -8,6 +8,9 @@
 //! published. Where its stream has too much waiting, or it starts in the past, it is not: [`Hub::catch_up`] reads
 //! for it from the ring of recent events, else from history. Only a compaction cancels a watcher.
 //!
+//! While no watcher wants previous records, the applier may leave them out ([`Hub::wants_previous`]). A later watcher
+//! that wants them reads those revisions from history.
+//!
 //! Faults survived: a stream that is not read costs its limit and one revision at most, and slows nobody.
 
 mod index;
@@ -155,6 +158,10 @@ pub struct Hub {
     next_stream: u64,
     index: Index,
     lagging: BTreeSet<WatcherId>,
+    /// The watchers that want previous records.
+    with_previous: BTreeSet<WatcherId>,
+    /// The last published revision that lacks a previous record.
+    last_incomplete: Revision,
     ready: BTreeSet<StreamId>,
     /// Streams that may owe an answer to a progress request.
     asking: BTreeSet<StreamId>,
@@ -172,6 +179,8 @@ impl Hub {
             next_stream: 0,
             index: Index::default(),
             lagging: BTreeSet::new(),
+            with_previous: BTreeSet::new(),
+            last_incomplete: 0,
             ready: BTreeSet::new(),
             asking: BTreeSet::new(),
             round: 0,
@@ -189,6 +198,11 @@ impl Hub {
             self.streams.values().map(|stream| stream.watchers.len()).sum(),
             self.lagging.len(),
         )
+    }
+
+    /// Whether a watcher wants the previous record with each event.
+    pub fn wants_previous(&self) -> bool {
+        !self.with_previous.is_empty()
     }
 
     /// Events that wait to be taken, all streams together.
@@ -228,6 +242,7 @@ impl Hub {
             let watcher_id = WatcherId { stream: id, watch };
             self.index.remove(&watcher.range, watcher_id);
             self.lagging.remove(&watcher_id);
+            self.with_previous.remove(&watcher_id);
         }
         self.ready.remove(&id);
         self.asking.remove(&id);
@@ -263,6 +278,9 @@ impl Hub {
         self.index.insert(&watcher.range, watcher_id);
         if !watcher.is_synced {
             self.lagging.insert(watcher_id);
+        }
+        if watcher.prev_kv {
+            self.with_previous.insert(watcher_id);
         }
         stream.watchers.insert(watch, watcher);
     }
@@ -327,12 +345,33 @@ impl Hub {
         let Some(last) = revisions.last() else { return };
         for revision in revisions {
             self.ring.push(revision);
+            if revision.lacks_previous() {
+                self.note_incomplete(revision.revision);
+            }
             if self.index.is_empty() {
                 continue;
             }
             self.deliver(&revision.events, last.revision, |watcher| watcher.is_synced);
         }
         self.answer_progress();
+    }
+
+    /// Makes the watchers that want previous records read a revision from history.
+    fn note_incomplete(&mut self, revision: Revision) {
+        self.last_incomplete = revision;
+        for id in self.with_previous.clone() {
+            let watcher = self.watcher(id);
+            if watcher.is_synced && watcher.next <= revision {
+                (watcher.is_synced, watcher.next) = (false, revision);
+                self.lagging.insert(id);
+            }
+        }
+    }
+
+    /// Whether the ring has everything that a watcher needs to catch up.
+    fn is_near(&self, id: WatcherId) -> bool {
+        let next = self.next_of(id);
+        next >= self.ring.first() && (next > self.last_incomplete || !self.with_previous.contains(&id))
     }
 
     /// The state machine was replaced by a snapshot of this revision: what lies between is read from its history.
@@ -370,9 +409,7 @@ impl Hub {
         let view = reader.view();
         let with_room = self.lagging_with_room();
         let served = self.cancel_compacted(with_room, view.compacted());
-        let first = self.ring.first();
-        let (near, far): (BTreeSet<_>, BTreeSet<_>) =
-            served.into_iter().partition(|id| self.next_of(*id) >= first);
+        let (near, far): (BTreeSet<_>, BTreeSet<_>) = served.into_iter().partition(|id| self.is_near(*id));
         if !near.is_empty() {
             self.catch_up_near(near, view.compacted(), budget);
         }
@@ -442,6 +479,7 @@ impl Hub {
         let Some(watcher) = watcher else { return false };
         self.index.remove(&watcher.range, id);
         self.lagging.remove(&id);
+        self.with_previous.remove(&id);
         true
     }
 
@@ -510,12 +548,12 @@ impl Hub {
 
     /// Cancels those of the watchers whose history is gone; returns the others.
     fn cancel_compacted(&mut self, ids: BTreeSet<WatcherId>, compacted: Revision) -> BTreeSet<WatcherId> {
-        let first = self.ring.first();
         ids.into_iter()
             .filter(|id| {
+                let is_near = self.is_near(*id);
                 let watcher = self.watcher(*id);
                 // A new watcher may not start below the compaction, even if the ring still holds the events.
-                let needs_history = watcher.is_new || watcher.next < first;
+                let needs_history = watcher.is_new || !is_near;
                 watcher.is_new = false;
                 let is_gone = needs_history && watcher.next < compacted;
                 if is_gone {

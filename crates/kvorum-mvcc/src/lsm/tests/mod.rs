@@ -19,8 +19,8 @@ use tempfile::TempDir;
 use super::fault::Fault;
 use super::{L0_RUNS_MAX, LsmStore, MARK_KEY, Options, SEALED_MAX, lock};
 use crate::store::contract::{self, Harness};
+use crate::store::work::walk_at_most;
 use crate::store::{Batch, Store, StoreError, View};
-use crate::work::walk_at_most;
 use kvorum_testkit::Random;
 
 pub(super) type Model = BTreeMap<Bytes, Bytes>;
@@ -319,7 +319,7 @@ fn the_applier_waits_for_flush_and_compaction() {
 fn a_start_catches_up_with_many_short_lives() {
     let dir = tempfile::tempdir().unwrap();
     drop(LsmStore::create(dir.path(), small()).unwrap());
-    for mark in 1..=30 {
+    for mark in 1..=50 {
         let store = LsmStore::open(dir.path(), small()).unwrap();
         fill(&store, mark..=mark);
         store.flush().unwrap();
@@ -327,7 +327,7 @@ fn a_start_catches_up_with_many_short_lives() {
     let store = LsmStore::open(dir.path(), small()).unwrap();
     assert!(store.shared.tree.l0_run_count() < L0_RUNS_MAX);
     let mut model = Model::new();
-    replay(&mut model, 1..=30);
+    replay(&mut model, 1..=50);
     assert_eq!(all(&store).unwrap(), model);
 }
 
@@ -464,7 +464,7 @@ fn writes_slow_down_before_level_0_is_full() {
     use super::workers::write_delay;
     let memtable = Options::default().memtable_bytes;
     let until_full: Duration = (0..L0_RUNS_MAX).map(|runs| write_delay(runs, memtable)).sum();
-    assert!(until_full > Duration::from_secs(30));
+    assert!(until_full > Duration::from_secs(120));
     assert!(write_delay(L0_RUNS_MAX, 1 << 20) < Duration::from_secs(1));
-    assert_eq!(write_delay(L0_RUNS_MAX / 2, memtable), Duration::ZERO);
+    assert_eq!(write_delay(L0_RUNS_MAX / 4, memtable), Duration::ZERO);
 }

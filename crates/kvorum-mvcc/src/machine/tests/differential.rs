@@ -1,12 +1,13 @@
 //! Random commands: the machine against the model, against itself after crashes, and against a snapshot of itself.
 
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 use kvorum_model::{Command, CommandLimits, Event, RangeRequest, Reply, Revision, Setting};
 
 use super::model::Model;
 use super::{entry, open, open_with, random};
 use crate::features::COMPACTION_FORGETS_DELETIONS;
+use crate::keys::Metadata;
 use crate::machine::{ApplyEntry, StateMachine};
 use crate::read::{ReadError, Wanted};
 use crate::snapshot::SnapshotSink;
@@ -22,6 +23,8 @@ struct Run {
     /// The digest after each entry at which a slice ended.
     digests: Vec<(u64, u128)>,
     now_ms: u64,
+    /// The number of records in all listings.
+    listed: usize,
     cache_bytes: usize,
     /// The cluster's feature level is such that compaction forgets deletions at its own revision.
     forgets: bool,
@@ -36,6 +39,7 @@ impl Run {
             log: Vec::new(),
             digests: Vec::new(),
             now_ms: 0,
+            listed: 0,
             cache_bytes,
             forgets: seed % 2 == 1,
         };
@@ -64,7 +68,17 @@ impl Run {
             expected.push((index, self.model.revision(), result));
             entries.push(entry(index, command));
         }
+        let reads_previous = self.rng.below(2) == 0;
+        self.machine.set_reads_previous(reads_previous);
+        for event in events.iter_mut().flatten() {
+            event
+                .prev_kv
+                .take_if(|_| !reads_previous && event.kind == kvorum_model::EventKind::Put);
+        }
+        let shared = std::sync::Arc::clone(&self.machine.shared);
+        let reader_in_the_way = (self.rng.below(2) == 0).then(|| shared.keys.busy());
         let outcome = self.machine.apply(&entries).unwrap();
+        drop(reader_in_the_way);
         let replies: Vec<_> = outcome
             .replies
             .iter()
@@ -104,12 +118,17 @@ impl Run {
                 (Err(ReadError::Request(got)), Err(expected)) => assert_eq!(got, expected),
                 (got, expected) => panic!("{request:?}: {got:?}, not {expected:?}"),
             }
+            self.list(&request);
             let plain = RangeRequest {
                 range: request.range,
                 revision: request.revision,
                 ..RangeRequest::default()
             };
             if let Ok(expected) = self.model.range(&plain) {
+                self.list(&RangeRequest {
+                    limit: request.limit,
+                    ..plain.clone()
+                });
                 let page = view.page(&plain.range, plain.revision, 3, usize::MAX).unwrap();
                 let (first, rest) = expected.kvs.split_at(expected.kvs.len().min(3));
                 assert_eq!(page.kvs, first, "{plain:?}");
@@ -120,6 +139,33 @@ impl Run {
             let changes_max = 1 + self.rng.below(20) as usize;
             self.read_history(changes_max);
         }
+    }
+
+    /// A listing has the model's records, and has measured exactly those.
+    fn list(&mut self, request: &RangeRequest) {
+        let measure = |key_bytes: usize, metadata: &Metadata| {
+            crate::cache::hash_of(format!("{key_bytes} {metadata:?}").as_bytes()) as u32 as usize
+        };
+        let Ok(Some(listing)) = self.machine.reader().view().list(request, measure) else {
+            return;
+        };
+        let expected = self.model.range(request).unwrap();
+        let bytes = expected
+            .kvs
+            .iter()
+            .map(|kv| measure(kv.key.len(), &Metadata::of(kv)));
+        assert_eq!(
+            (listing.count, listing.more, listing.bytes),
+            (expected.count, expected.more, bytes.sum())
+        );
+        let mut kvs = Vec::new();
+        let keep = |kv| {
+            kvs.push(kv);
+            ControlFlow::Continue(())
+        };
+        listing.read(keep).unwrap();
+        assert_eq!(kvs, expected.kvs, "{request:?}");
+        self.listed += kvs.len();
     }
 
     fn read_history(&mut self, changes_max: usize) {
@@ -250,7 +296,7 @@ fn run(seed: u64, cache_bytes: usize) {
         run.step();
     }
     run.finish();
-    assert!(run.model.revision() > 500 && run.model.compacted > 300);
+    assert!(run.model.revision() > 500 && run.model.compacted > 300 && run.listed > 100);
 }
 
 #[test]
@@ -258,7 +304,7 @@ fn the_machine_is_the_model() {
     (0..6).for_each(|seed| run(seed, 16 * 3000));
 }
 
-/// No record is cached: the filter must know every key, and hints must lead to the newest version or nowhere.
+/// No record is cached: the filter must know every key, and the index must name the newest version.
 #[test]
 fn the_machine_without_a_cache_is_the_model() {
     (6..12).for_each(|seed| run(seed, 0));
@@ -280,6 +326,22 @@ fn keys_written_after_the_warm_up_are_found() {
         let kv = view.get(format!("{n}").as_bytes()).unwrap().unwrap();
         assert_eq!(kv.value.as_ref(), format!("{}", 1_000 + n).as_bytes());
         assert_eq!(view.get(format!("missing {n}").as_bytes()), Ok(None));
+    }
+}
+
+/// The test removes the stored record, so that any read of it fails.
+#[test]
+fn a_put_reads_the_previous_record_only_if_it_is_wanted() {
+    for reads_previous in [false, true] {
+        let mut machine = open_with(MemStore::new(), 0);
+        machine.maintenance(0).unwrap();
+        machine.apply(&[entry(1, super::put("a", "1"))]).unwrap();
+        let writes = vec![(crate::layout::data_key(b"a", 2), None)];
+        machine.store().write(crate::Batch { writes, mark: 1 }).unwrap();
+        machine.set_reads_previous(reads_previous);
+        let applied = machine.apply(&[entry(2, super::put("a", "2"))]);
+        let version = applied.ok().map(|outcome| outcome.events[0].events[0].kv.version);
+        assert_eq!(version, (!reads_previous).then_some(2));
     }
 }
 

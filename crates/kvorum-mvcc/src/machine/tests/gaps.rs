@@ -6,7 +6,7 @@ use kvorum_model::{
 };
 
 use super::*;
-use crate::work;
+use crate::store::work;
 
 /// What etcd's clients ask in the transaction that puts their key: the oldest one of the queue. And how many records the
 /// applier walked over for it.
@@ -81,4 +81,25 @@ fn with_the_index_no_deleted_key_or_old_version_is_walked_over() {
     let (found, walked) = oldest(&mut machine);
     assert_eq!(found.unwrap(), "queue/1");
     assert!(walked <= 1, "{walked}");
+}
+
+#[test]
+fn with_the_index_an_older_revision_is_not_walked_over_either() {
+    let mut machine = open(MemStore::new());
+    machine.maintenance(0).unwrap();
+    for n in 0..300 {
+        apply(&mut machine, put(&(n % 3).to_string(), "1"));
+    }
+    let request = RangeRequest {
+        range: KeyRange::prefix(b""),
+        revision: 150,
+        ..RangeRequest::default()
+    };
+    let txn = TxnRequest {
+        success: vec![RequestOp::Range(request)],
+        ..TxnRequest::default()
+    };
+    let before = work::walked();
+    apply(&mut machine, Command::Txn(txn)).result.unwrap();
+    assert_eq!(work::walked() - before, 3);
 }

@@ -61,11 +61,10 @@ pub(crate) fn open(store: MemStore) -> StateMachine<MemStore> {
     open_with(store, 16 * 3000)
 }
 
-/// With so much memory for records; with none, every look-up goes by filter, hint or search.
+/// With so much memory for records; with none, every look-up goes by filter, index or search.
 fn open_with(store: MemStore, cache_bytes: usize) -> StateMachine<MemStore> {
     let options = Options {
         cache_bytes,
-        hint_bytes: 16 * 200,
         ..Options::default()
     };
     StateMachine::open(store, options).unwrap()

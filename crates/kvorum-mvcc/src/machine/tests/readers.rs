@@ -92,6 +92,24 @@ fn cached_records_count_towards_the_bound_of_a_read() {
         ..Default::default()
     };
     let read = |bound| crate::walk_at_most(bound, || machine.reader().view().range(&all));
+    read(u64::MAX).unwrap();
     assert_eq!(read(20).unwrap().count, 20);
     assert_eq!(read(19), Err(crate::StoreError::TooFar.into()));
+}
+
+#[test]
+fn a_range_does_not_lock_the_index_while_it_reads_records() {
+    let mut machine = open(MemStore::new());
+    machine.maintenance(0).unwrap();
+    apply(&mut machine, put("a", "1"));
+    let mut visited = 0;
+    let view = machine.reader().view();
+    crate::read::Source::each(&view, &KeyRange::prefix(b""), None, &mut |_| {
+        apply(&mut machine, put("b", "1"));
+        assert!(machine.core.life_changes.is_empty());
+        visited += 1;
+        Ok(std::ops::ControlFlow::Continue(()))
+    })
+    .unwrap();
+    assert_eq!(visited, 1);
 }

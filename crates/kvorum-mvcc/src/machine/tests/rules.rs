@@ -800,8 +800,8 @@ fn removal_takes_a_large_revision_in_steps() {
         now_ms += 1000;
     }
     let left = machine.store().view();
-    let versions = crate::state::prefixed(&left, b"d").count();
-    let history = crate::state::prefixed(&left, b"r").count();
+    let versions = crate::records::prefixed(&left, b"d").count();
+    let history = crate::records::prefixed(&left, b"r").count();
     assert_eq!((versions, history), (1, 1));
 }
 
@@ -822,7 +822,7 @@ fn nothing_is_left_of_what_a_compaction_finds_deleted() {
     apply(&mut machine, Command::DeleteRange(everything));
     apply(&mut machine, Command::Compact(5)).result.unwrap();
     assert!(!machine.maintenance(1000).unwrap().pending);
-    assert_eq!(crate::state::prefixed(&machine.store().view(), b"d").count(), 0);
+    assert_eq!(crate::records::prefixed(&machine.store().view(), b"d").count(), 0);
     // Who watches from there on hears of the deletions all the same.
     let page = machine.reader().view();
     let page = page

@@ -165,7 +165,7 @@ fn an_idle_session_is_removed_by_the_log_only() {
     assert_eq!(client.machine.sessions(), 0);
     assert_eq!(client.write(2, put("a", "2")).result, Err(Error::SessionExpired));
     assert_eq!(
-        crate::state::prefixed(&client.machine.store().view(), b"s").count(),
+        crate::records::prefixed(&client.machine.store().view(), b"s").count(),
         0
     );
 }

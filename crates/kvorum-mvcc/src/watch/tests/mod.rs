@@ -30,6 +30,7 @@ impl World {
 
     fn apply(&mut self, command: Command) -> Vec<RevisionEvents> {
         let index = self.machine.applied().1 + 1;
+        self.machine.set_reads_previous(self.hub.wants_previous());
         self.machine.apply(&[entry(index, command)]).unwrap().events
     }
 
@@ -601,4 +602,41 @@ fn an_installed_snapshot_leaves_no_gap() {
     let mut sorted = seen;
     sorted.sort();
     assert_eq!(sorted, expected);
+}
+
+#[test]
+fn the_first_watcher_of_previous_records_gets_those_that_the_applier_left_out() {
+    for start_revision in [0, 3] {
+        let mut world = World::new(HubOptions::default());
+        world.run(put("a", "2"));
+        world.run(put("a", "3"));
+        let on_the_way = world.apply(put("a", "4"));
+        assert!(on_the_way[0].lacks_previous());
+        let stream = world.hub.open();
+        world.hub.create(
+            stream,
+            WatchRequest {
+                prev_kv: true,
+                ..from("a", start_revision)
+            },
+        );
+        world.hub.publish(&on_the_way);
+        world.catch_up();
+        world.run(put("a", "5"));
+        let events = world
+            .hub
+            .take(stream)
+            .into_iter()
+            .flat_map(|output| match output {
+                WatchOutput::Events { events, .. } => events,
+                _ => Vec::new(),
+            });
+        let previous: Vec<_> = events.map(|event| event.prev_kv.unwrap().value).collect();
+        assert_eq!(previous, ["2", "3", "4"][usize::from(start_revision == 0)..]);
+        match start_revision {
+            0 => world.hub.cancel(stream, 0),
+            _ => world.hub.close(stream),
+        }
+        assert!(!world.hub.wants_previous());
+    }
 }

@@ -1,0 +1,92 @@
+//! Ranges whose size is known before their values are read, so that a server can send an answer while it reads it.
+
+use std::ops::ControlFlow;
+
+use kvorum_model::{KeyValue, RangeRequest};
+
+use super::answer::is_plain;
+use super::{ReadError, ReadView, Source, check_bounds, check_revision};
+use crate::keys::Metadata;
+use crate::layout::corrupt;
+use crate::store::{Store, StoreError};
+
+/// Computes the encoded size of a record from the size of its key and its metadata, in bytes.
+pub type Measure = fn(usize, &Metadata) -> usize;
+
+type Visit<'a> = dyn FnMut(KeyValue) -> ControlFlow<()> + 'a;
+type Read = dyn FnOnce(&mut Visit<'_>) -> Result<(), StoreError> + Send;
+
+/// The answer to a range, with records that are not read yet. It keeps a view open, so read or drop it soon.
+pub struct Listing {
+    /// The number of keys in the range, regardless of the limit.
+    pub count: i64,
+    /// Whether the limit leaves records out.
+    pub more: bool,
+    /// The number of records.
+    pub records: usize,
+    /// The sum of the sizes of the records, according to the [`Measure`].
+    pub bytes: usize,
+    read: Box<Read>,
+}
+
+impl Listing {
+    /// Visits the records in key order, until `visit` breaks.
+    pub fn read(self, mut visit: impl FnMut(KeyValue) -> ControlFlow<()>) -> Result<(), StoreError> {
+        (self.read)(&mut visit)
+    }
+}
+
+impl<S: Store> ReadView<S> {
+    /// Measures the answer to a validated request with the index of live keys. Returns `None` if the request sorts,
+    /// filters or omits values, or if the index does not cover it.
+    pub fn list(&self, request: &RangeRequest, measure: Measure) -> Result<Option<Listing>, ReadError> {
+        let range = request.range.clone();
+        check_bounds(&range)?;
+        let at =
+            check_revision(request.revision, self.revision(), self.compacted())?.unwrap_or(self.revision());
+        let Some(count) = self.count(&range, Some(at)).filter(|_| is_plain(request)) else {
+            return Ok(None);
+        };
+        let records = match request.limit {
+            ..=0 => count,
+            limit => count.min(limit.unsigned_abs()),
+        } as usize;
+        let (mut bytes, mut left) = (0, records);
+        let unindexed = self.each_portion(&range, at, |keys| {
+            for (key, metadata) in keys.iter().take(left) {
+                let metadata = match metadata {
+                    Some(metadata) => Some(metadata),
+                    None => self.look_up(key, at)?.as_ref().map(Metadata::of),
+                };
+                bytes += measure(
+                    key.len(),
+                    &metadata.ok_or_else(|| corrupt("a live key has no record"))?,
+                );
+                left -= 1;
+            }
+            Ok(break_if(left == 0))
+        })?;
+        let view = self.clone();
+        let read = move |visit: &mut Visit<'_>| {
+            let mut left = records;
+            view.each(&range, Some(at), &mut |found| {
+                left -= 1;
+                Ok(break_if(visit(found.into_kv()?).is_break() || left == 0))
+            })
+        };
+        Ok(unindexed.is_none().then(|| Listing {
+            count: count as i64,
+            more: (records as u64) < count,
+            records,
+            bytes,
+            read: Box::new(read),
+        }))
+    }
+}
+
+fn break_if(is_done: bool) -> ControlFlow<()> {
+    match is_done {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
+    }
+}
