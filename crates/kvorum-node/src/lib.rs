@@ -5,7 +5,7 @@
 //! server, inline with scheduled completions in the simulator, the same code in both. Only recovery
 //! ([`recovery`]) reads directly.
 //!
-//! Rooms: `writes` (proposals, forwarding, outcomes), `reads` (the read gate), `leases`
+//! Modules: `writes` (proposals, forwarding, outcomes), `pacing` (backpressure), `reads` (the read gate), `leases`
 //! (renewals and questions) with `lessor` (when leases end), `readiness` (what may be answered after a start),
 //! `membership` (changes, records, promotion), `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
 //! [`peers`] (what members decide about each other, beside the replica).
@@ -20,6 +20,7 @@ mod lessor;
 mod log_driver;
 mod membership;
 mod node;
+mod pacing;
 pub mod peers;
 mod readiness;
 mod reads;

@@ -14,6 +14,7 @@ use crate::interface::{
 };
 use crate::leases::LeaseRoom;
 use crate::membership::Membership;
+use crate::pacing::Pacing;
 use crate::readiness::CatchUp;
 use crate::reads::Reads;
 use crate::wire::{PeerBody, PeerMessage};
@@ -58,7 +59,7 @@ impl Context<'_> {
 
 /// One replica. Deterministic: the same options, inputs and times give the same effects.
 ///
-/// Invariants: a caller's write is in at most one of held, proposed, forwarded, in the log; `applied` never
+/// Invariants: a caller's write is in at most one of delayed, held, proposed, forwarded, in the log; `applied` never
 /// falls; nothing is sent that the core has not released.
 #[derive(Debug)]
 pub struct Node {
@@ -66,6 +67,7 @@ pub struct Node {
     pub(crate) raft: Raft,
     pub(crate) clock: ClusterClock,
     pub(crate) writes: Writes,
+    pub(crate) pacing: Pacing,
     pub(crate) reads: Reads,
     pub(crate) leases: LeaseRoom,
     pub(crate) membership: Membership,
@@ -137,6 +139,7 @@ impl Node {
             raft,
             clock: ClusterClock::new(time_ms, now),
             writes: Writes::default(),
+            pacing: Pacing::default(),
             reads: Reads::default(),
             leases,
             membership: Membership::default(),
@@ -198,7 +201,11 @@ impl Node {
     /// When the shell must call [`Node::step`] with [`Input::Tick`] at the latest.
     pub fn next_deadline(&self) -> Micros {
         let rest = self.leases.lessor.rests_until().filter(|at| *at > self.now);
-        let due = self.raft.next_deadline().min(self.next_sweep);
+        let due = self
+            .raft
+            .next_deadline()
+            .min(self.next_sweep)
+            .min(self.pacing.next_deadline());
         rest.map_or(due, |at| due.min(at))
     }
 
@@ -213,7 +220,7 @@ impl Node {
         match input {
             Input::Tick => self.step_raft(context, kvorum_raft::Input::Tick),
             Input::Peer(message) => self.peer_message(context, message),
-            Input::Propose(proposals) => self.propose(context, proposals),
+            Input::Propose(proposals) => self.admit(context, proposals),
             Input::Read(reads) => self.read(context, reads),
             Input::Leases(calls) => self.lease_calls(context, calls),
             Input::Admin {
@@ -262,15 +269,20 @@ impl Node {
                 self.forwards_unsent(context, &unsent);
                 self.forwards_lost(context, peer, handed);
                 self.lease_calls_lost(peer);
+                self.pacing.note_report(peer, 0, self.now);
                 self.step_raft(context, kvorum_raft::Input::Unreachable(peer));
             }
-            Input::Stopping => self.stop_holding(context),
+            Input::Stopping => {
+                self.stop_delaying(context);
+                self.stop_holding(context);
+            }
             Input::Space { exhausted } => {
                 self.space_exhausted = exhausted;
                 self.step_raft(context, kvorum_raft::Input::CanWrite(!exhausted));
             }
             Input::Housekeeping(found) => self.propose_removals(context, found),
         }
+        self.release_delayed(context);
         self.follow_role(context);
         if self.now >= self.next_sweep {
             self.next_sweep = self.now + SWEEP_INTERVAL;
@@ -307,6 +319,7 @@ impl Node {
             PeerBody::ForwardAccepted { id, term, first } => self.forward_accepted(id, term, first),
             PeerBody::ForwardRefused { id, why } => self.forward_refused(context, from, id, why),
             PeerBody::Digest { index, digest } => self.digest_heard(context, from, index, digest),
+            PeerBody::Lag(lag) => self.pacing.note_report(from, lag, self.now),
             PeerBody::LeaseCalls { id, calls } => self.lease_calls_heard(context, from, id, &calls),
             PeerBody::LeaseAnswers { id, answers } => self.lease_answers_heard(context, id, answers),
             PeerBody::LeaseRefused { id } => self.lease_calls_refused(id),
@@ -364,6 +377,7 @@ impl Node {
         self.note_digests(context, report.digests);
         self.settle_removal(context);
         self.settle_catch_up();
+        self.report_lag(context);
     }
 
     fn follow_role(&mut self, context: &mut Context<'_>) {
@@ -393,6 +407,7 @@ impl Node {
         self.expire_held(context);
         self.release_held(context);
         self.expire_forwards(context);
+        self.refresh_pacing();
         self.refresh_reads(context);
         self.refresh_leases(context);
         self.expire_changes(context);
@@ -538,7 +553,8 @@ impl Node {
             Core::Conflict { peer, why } => context.out.push(Effect::PeerConflicts { peer, why }),
             Core::Removed => self.removed(context),
             Core::Fatal(why) => context.out.push(Effect::Fatal(why)),
-            Core::Role { .. } | Core::Config { .. } | Core::Committed(_) => {}
+            Core::Committed(index) => self.note_commit(index),
+            Core::Role { .. } | Core::Config { .. } => {}
         }
     }
 }

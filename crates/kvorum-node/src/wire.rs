@@ -1,4 +1,4 @@
-//! What members say to each other: consensus messages, forwarded writes, questions about leases, and digests.
+//! What members say to each other: consensus messages, forwarded writes, questions about leases, digests and lags.
 //!
 //! One byte of version, one of kind, the IDs of sender and receiver, then the body; little-endian. A newer
 //! version or kind is refused with a message that says so. Decoders take untrusted bytes.
@@ -15,6 +15,7 @@ const DIGEST: u8 = 5;
 const LEASE_CALLS: u8 = 6;
 const LEASE_ANSWERS: u8 = 7;
 const LEASE_REFUSED: u8 = 8;
+const LAG: u8 = 9;
 const HEADER_BYTES: usize = 2 + 8 + 8;
 
 /// A message between two members.
@@ -82,6 +83,8 @@ pub enum PeerBody {
         /// The message.
         id: u64,
     },
+    /// The time since the sender's oldest unapplied entry was committed. 0 withdraws an earlier report.
+    Lag(Micros),
 }
 
 /// What a caller asks about a lease.
@@ -161,6 +164,7 @@ impl PeerMessage {
                 _ => Lane::Control,
             },
             PeerBody::Digest { .. }
+            | PeerBody::Lag(_)
             | PeerBody::LeaseCalls { .. }
             | PeerBody::LeaseAnswers { .. }
             | PeerBody::LeaseRefused { .. } => Lane::Control,
@@ -180,6 +184,7 @@ impl PeerMessage {
             PeerBody::LeaseCalls { .. } => LEASE_CALLS,
             PeerBody::LeaseAnswers { .. } => LEASE_ANSWERS,
             PeerBody::LeaseRefused { .. } => LEASE_REFUSED,
+            PeerBody::Lag(_) => LAG,
         };
         out.extend_from_slice(&[VERSION, kind]);
         out.extend_from_slice(&self.from.to_le_bytes());
@@ -226,6 +231,7 @@ impl PeerMessage {
                     out.extend_from_slice(&answer.granted_s.to_le_bytes());
                 }
             }
+            PeerBody::Lag(lag) => out.extend_from_slice(&lag.to_le_bytes()),
             PeerBody::LeaseRefused { id } => out.extend_from_slice(&id.to_le_bytes()),
         }
         out.into()
@@ -283,6 +289,7 @@ impl PeerMessage {
                 id: take_u64(&mut bytes)?,
                 answers: take_lease_answers(&mut bytes)?,
             },
+            LAG => PeerBody::Lag(take_u64(&mut bytes)?),
             LEASE_REFUSED => PeerBody::LeaseRefused {
                 id: take_u64(&mut bytes)?,
             },
@@ -414,6 +421,7 @@ mod tests {
             answers: vec![(0, answer), (u32::MAX, LeaseAnswer::default())],
         });
         check(PeerBody::LeaseRefused { id: 8 });
+        check(PeerBody::Lag(70_000));
     }
 
     #[test]

@@ -429,6 +429,7 @@ impl Node {
             Gathered::Peer { .. } => 0,
         });
         self.writes.held.len()
+            + self.pacing.delayed_writes()
             + gathered.sum::<usize>()
             + self
                 .writes

@@ -52,6 +52,7 @@ impl Display for Brief<'_, PeerMessage> {
             PeerBody::ForwardRefused { id, why } => write!(f, "forward #{id} refused: {why:?}"),
             PeerBody::LeaseCalls { id, calls } => write!(f, "lease calls #{id} {calls:?}"),
             PeerBody::LeaseAnswers { id, answers } => write!(f, "lease answers #{id} {answers:?}"),
+            PeerBody::Lag(lag) => write!(f, "lag of {lag} µs"),
             PeerBody::LeaseRefused { id } => write!(f, "lease calls #{id} refused"),
             PeerBody::Digest { index, digest } => write!(f, "digest {digest:032x} at {index}"),
         }

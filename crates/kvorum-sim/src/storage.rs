@@ -338,6 +338,11 @@ impl Process {
                 entry.data = data.into();
             }
         }
+        // Members differ in this, and must still reach the same digests.
+        self.replica
+            .apply
+            .machine_mut()
+            .set_reads_previous(self.id.is_multiple_of(2));
         let Applications {
             replies,
             events,

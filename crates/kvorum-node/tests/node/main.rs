@@ -5,3 +5,4 @@ mod common;
 mod forwards;
 mod founding;
 mod join_tokens;
+mod pacing;

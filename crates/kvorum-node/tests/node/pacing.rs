@@ -1,0 +1,244 @@
+//! Three replicas with instant disks and network. Member 3 has a slow applier, and clients write to member 1.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use kvorum_model::{Command, Envelope, MemberRecord, Origin, PutRequest};
+use kvorum_mvcc::{ClusterState, FEATURE_LEVEL};
+use kvorum_node::{ApplyReport, Effect, Input, Node, PeerBody, PeerMessage, Proposal, WriteFailure};
+use kvorum_raft::{Entry, LogId, Micros, Raft, Restored, founders_entry};
+
+use crate::common::options;
+
+const MS: Micros = 1000;
+
+#[derive(Default)]
+struct Cluster {
+    nodes: Vec<Node>,
+    /// For each member, the entries that wait for its applier, and since when.
+    backlogs: [VecDeque<(Entry, Micros)>; 3],
+    /// The unanswered writes by their numbers, with the times at which they began.
+    in_flight: BTreeMap<u64, Micros>,
+    now: Micros,
+    writes: u64,
+    reports: usize,
+    /// The longest time that a write took.
+    latency: Micros,
+    /// The longest time that an entry waited for an applier.
+    lag: Micros,
+}
+
+impl Cluster {
+    fn new(feature_level: u32) -> Cluster {
+        let node = |id| {
+            let mut restored = Restored {
+                entries: vec![founders_entry([1, 2, 3])],
+                ..Restored::default()
+            };
+            restored.hard_state.term = 1;
+            let mut options = options(MemberRecord {
+                id,
+                ..MemberRecord::default()
+            });
+            (options.raft.seed, options.raft.cache_bytes_max) = (id, 1 << 30);
+            // Ten writes in 50 ms are a light load.
+            options.forward_bytes_max = 64 * 1024;
+            let raft = Raft::new(options.raft.clone(), restored, 0).unwrap();
+            let cluster = Arc::new(ClusterState {
+                feature_level,
+                ..ClusterState::default()
+            });
+            Node::new(options, raft, ApplyReport::default(), cluster, 0, 0)
+        };
+        let mut cluster = Cluster {
+            nodes: (1..=3).map(node).collect(),
+            ..Cluster::default()
+        };
+        cluster.run(5000, 0, 10);
+        cluster
+    }
+
+    /// Runs for `ms` with this many writes in flight. Each ms, member 3 applies `slow` entries, and the others ten.
+    fn run(&mut self, ms: u64, clients: usize, slow: usize) {
+        for _ in 0..ms {
+            self.now += MS;
+            let writes = (self.in_flight.len()..clients).map(|_| self.write()).collect();
+            self.step(0, Input::Propose(writes));
+            for (at, entries) in [10, 10, slow].into_iter().enumerate() {
+                if self.now >= self.nodes[at].next_deadline() {
+                    self.step(at, Input::Tick);
+                }
+                (0..entries).for_each(|_| self.apply(at));
+            }
+        }
+    }
+
+    fn write(&mut self) -> Proposal {
+        self.writes += 1;
+        let seq = self.writes;
+        self.in_flight.insert(seq, self.now);
+        let envelope = Envelope {
+            time_ms: 0,
+            origin: Origin {
+                seq,
+                ..Origin::default()
+            },
+            session: None,
+            caller: None,
+            command: Command::Put(PutRequest {
+                key: vec![1; 50].into(),
+                ..PutRequest::default()
+            }),
+        };
+        Proposal {
+            seq,
+            command: envelope.encode(),
+            deadline: self.now + 5000 * MS,
+        }
+    }
+
+    fn apply(&mut self, at: usize) {
+        let Some((
+            Entry {
+                term, index, data, ..
+            },
+            since,
+        )) = self.backlogs[at].pop_front()
+        else {
+            return;
+        };
+        self.lag = self.lag.max(self.now - since);
+        if at == 0
+            && let Some(begun) = self
+                .in_flight
+                .remove(&Envelope::peek_origin(&data).unwrap_or_default().seq)
+        {
+            assert!(
+                self.in_flight.values().all(|other| *other >= begun),
+                "a write overtook another"
+            );
+            self.latency = self.latency.max(self.now - begun);
+        }
+        let applied = LogId { term, index };
+        self.step(
+            at,
+            Input::Applied(ApplyReport {
+                applied,
+                ..ApplyReport::default()
+            }),
+        );
+    }
+
+    fn step(&mut self, at: usize, input: Input) {
+        let mut inputs = VecDeque::from([(at, input)]);
+        while let Some((at, input)) = inputs.pop_front() {
+            let mut effects = Vec::new();
+            self.nodes[at].step(self.now, input, &mut effects);
+            for effect in effects {
+                match effect {
+                    Effect::Persist(persist) => inputs.push_back((at, Input::Persisted(persist.seq))),
+                    Effect::Send(message) => {
+                        self.reports += usize::from(matches!(message.body, PeerBody::Lag(_)));
+                        inputs.push_back((message.to as usize - 1, Input::Peer(message)));
+                    }
+                    Effect::Apply(entries) => {
+                        self.backlogs[at].extend(entries.into_iter().map(|entry| (entry, self.now)))
+                    }
+                    Effect::WritesFailed {
+                        seqs,
+                        why: WriteFailure::Stopping,
+                    } => self.in_flight.retain(|seq, _| !seqs.contains(seq)),
+                    Effect::WritesFailed { .. } | Effect::Fatal(_) => panic!("{effect:?}"),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    fn report(&mut self, lag: Micros) {
+        let body = PeerBody::Lag(lag);
+        self.step(0, Input::Peer(PeerMessage { from: 3, to: 1, body }));
+    }
+}
+
+#[test]
+fn a_heavy_load_runs_at_the_speed_of_the_slowest_applier() {
+    let mut cluster = Cluster::new(FEATURE_LEVEL);
+    // Uses up the credit.
+    cluster.run(500, 10, 10);
+    let before = cluster.writes;
+    cluster.run(3000, 50, 2);
+    assert!(
+        cluster.lag < 250 * MS && cluster.latency < 250 * MS,
+        "{} {}",
+        cluster.lag,
+        cluster.latency
+    );
+    assert!(
+        (5400..6600).contains(&(cluster.writes - before)),
+        "{}",
+        cluster.writes
+    );
+}
+
+#[test]
+fn older_members_get_no_reports_and_the_lag_grows() {
+    let mut cluster = Cluster::new(3);
+    cluster.run(3000, 50, 2);
+    assert_eq!(cluster.reports, 0);
+    assert!(cluster.lag > 1000 * MS, "{}", cluster.lag);
+}
+
+#[test]
+fn a_member_that_stalls_or_is_far_behind_delays_nothing() {
+    let mut cluster = Cluster::new(FEATURE_LEVEL);
+    cluster.run(100, 50, 2);
+    assert!(cluster.reports > 0);
+    cluster.run(400, 50, 0);
+    let before = cluster.writes;
+    cluster.run(3000, 50, 0);
+    cluster.run(1000, 50, 1);
+    assert!(cluster.writes - before > 39_000, "{}", cluster.writes - before);
+}
+
+#[test]
+fn a_light_load_is_not_delayed() {
+    let mut cluster = Cluster::new(FEATURE_LEVEL);
+    cluster.report(3000 * MS);
+    for _ in 0..100 {
+        cluster.run(1, 1, 10);
+        assert!(cluster.in_flight.is_empty());
+        cluster.run(9, 0, 10);
+    }
+}
+
+#[test]
+fn a_delay_ends_with_the_lag_the_connection_the_member_or_halfway_to_the_deadline() {
+    let ends: [fn(&mut Cluster); 4] = [
+        |cluster| cluster.report(0),
+        |cluster| {
+            cluster.step(
+                0,
+                Input::Unreachable {
+                    peer: 3,
+                    handed: 0,
+                    unsent: Vec::new(),
+                },
+            )
+        },
+        |cluster| cluster.step(0, Input::Stopping),
+        |cluster| cluster.run(2200, 0, 10),
+    ];
+    for end in ends {
+        let mut cluster = Cluster::new(FEATURE_LEVEL);
+        // Uses up the credit.
+        cluster.run(500, 10, 10);
+        cluster.report(3000 * MS);
+        cluster.run(1, 2000, 10);
+        cluster.run(300, 0, 10);
+        assert!(cluster.in_flight.len() > 1800);
+        end(&mut cluster);
+        cluster.run(220, 0, 10);
+        assert!(cluster.in_flight.is_empty());
+    }
+}
