@@ -17,6 +17,8 @@ class Row(NamedTuple):
     in_flight: int | None = None
     # Whether its keys are one byte longer than those of the suite, so that they do not exist yet.
     has_new_keys: bool = False
+    # Minimum warm-up, in seconds. The first reads need that long to fill the caches of all members.
+    warmup_min: int = 0
 
 
 class Suite(NamedTuple):
@@ -31,7 +33,7 @@ class Suite(NamedTuple):
     value_bytes: int = 256
     # How often each key is written before the first pair. With 0, each pair gets new, empty clusters.
     versions: int = 0
-    # Whether each pair ends with a kill -9 and a restart of one member.
+    # Whether the restart of a killed member is measured, too.
     restarts: bool = False
     # The other side: "etcd", or "empty" for a new kvorum cluster in each pair.
     against: str = "etcd"
@@ -45,7 +47,7 @@ SUITES = [
             Row("a lone put, to the leader", "put", "put", by_latency=True, in_flight=1),
             Row("puts", "put", "put"),
             Row("puts, 1,000 in flight", "put", "put", in_flight=1000),
-            Row("linearizable gets", "get", "get"),
+            Row("linearizable gets", "get", "get", warmup_min=10),
             Row("serializable gets", "get --serializable", "get"),
             Row("mixed, half of each", "mixed --reads 50", "put"),
             Row("puts in transactions of 10", "txn --txn-puts 10", "txn"),

@@ -210,7 +210,7 @@ impl BenchArgs {
             sequential: self.keys == Keys::Sequential,
             serializable: self.serializable,
             // Two minutes more than the measurement: the leases outlive the run, and expire soon after it.
-            lease_ttl_s: self.seconds + 120,
+            lease_ttl_s: self.warmup.as_secs() + self.seconds + 120,
         }
     }
 
