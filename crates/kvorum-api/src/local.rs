@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_model::{Alarm, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse};
 use kvorum_mvcc::{
-    AuthState, ClusterState, KeyspaceHash, LeaseRecord, Page, ReadError, ReadView, Reader, Reserve,
-    SnapshotReader, Store, StoreError, View,
+    AuthState, ClusterState, KeyspaceHash, LeaseRecord, Listing, Measure, Page, ReadError, ReadView, Reader,
+    Reserve, SnapshotReader, Store, StoreError, View,
 };
 use kvorum_raft::Configuration;
 
@@ -41,6 +41,15 @@ pub struct AtRevision<T> {
     pub revision: Revision,
     /// The answer.
     pub answer: T,
+}
+
+impl<T> AtRevision<T> {
+    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> AtRevision<U> {
+        AtRevision {
+            revision: self.revision,
+            answer: convert(self.answer),
+        }
+    }
 }
 
 /// The former name of [`AtRevision`].
@@ -78,8 +87,8 @@ pub trait SnapshotFrames: Send {
 
 /// Read access to this member's state machine. Methods may read from the disk unless they are documented as cheap.
 ///
-/// Each call reads from one view: a consistent, point-in-time version of the store. Only [`LocalState::snapshot`] keeps
-/// its view open after the call.
+/// Each call reads from one view: a consistent, point-in-time version of the store. Only a snapshot and a listing keep
+/// their view open after the call.
 pub trait LocalState: Send + Sync {
     /// A summary of the current state; cheap.
     fn facts(&self) -> StateSummary;
@@ -113,6 +122,15 @@ pub trait LocalState: Send + Sync {
     /// cheap.
     fn records_of(&self, _request: &RangeRequest) -> Option<u64> {
         None
+    }
+
+    /// Computes the size of a range's answer without reading the values; see [`ReadView::list`].
+    fn list(
+        &self,
+        _request: &RangeRequest,
+        _measure: Measure,
+    ) -> Result<Option<AtRevision<Listing>>, StateError> {
+        Ok(None)
     }
 
     /// Runs a transaction that only reads. Fails if the answer takes more than `bytes_max` bytes of memory.
@@ -221,6 +239,15 @@ impl<S: Store> LocalState for Reader<S> {
         reserve: &Reserve<'_>,
     ) -> Result<AtRevision<TxnResponse>, StateError> {
         on_sound_view(self, |view| view.txn_reserving(txn, reserve))
+    }
+
+    fn list(
+        &self,
+        request: &RangeRequest,
+        measure: Measure,
+    ) -> Result<Option<AtRevision<Listing>>, StateError> {
+        let AtRevision { revision, answer } = on_sound_view(self, |view| view.list(request, measure))?;
+        Ok(answer.map(|answer| AtRevision { revision, answer }))
     }
 
     fn records_of(&self, request: &RangeRequest) -> Option<u64> {

@@ -113,6 +113,8 @@ struct State<X> {
     asleep: bool,
     /// The task that waits in [`Mailbox::poll_take`].
     waker: Option<Waker>,
+    /// The last thread that has spawned a task to wake `waker`.
+    waking_thread: Option<std::thread::ThreadId>,
 }
 
 impl<X> Mailbox<X> {
@@ -123,6 +125,7 @@ impl<X> Mailbox<X> {
             batch: Batch::default(),
             asleep: false,
             waker: None,
+            waking_thread: None,
         };
         Mailbox {
             state: Mutex::new(state),
@@ -171,7 +174,7 @@ impl<X> Mailbox<X> {
         assert!(into.is_empty(), "the last batch was not processed");
         let mut state = self.lock();
         if state.batch.is_empty() {
-            state.waker = Some(context.waker().clone());
+            (state.waker, state.waking_thread) = (Some(context.waker().clone()), None);
             return Poll::Pending;
         }
         std::mem::swap(&mut state.batch, into);
@@ -180,6 +183,20 @@ impl<X> Mailbox<X> {
 
     fn lock(&self) -> MutexGuard<'_, State<X>> {
         self.state.lock().expect("no holder of the lock panics")
+    }
+
+    /// Wakes the receiver after the other ready tasks of this thread have run, so that their requests join the batch.
+    fn signal_later(&self, mut state: MutexGuard<'_, State<X>>) {
+        let thread = Some(std::thread::current().id());
+        if state.waking_thread == thread {
+            return;
+        }
+        let (Some(waker), Ok(runtime)) = (state.waker.clone(), tokio::runtime::Handle::try_current()) else {
+            return self.signal(state);
+        };
+        state.waking_thread = thread;
+        drop(state);
+        runtime.spawn(async move { waker.wake() });
     }
 
     fn signal(&self, mut state: MutexGuard<'_, State<X>>) {
@@ -204,7 +221,7 @@ impl<X: Send> Submit for Mailbox<X> {
             return Err(Full);
         }
         state.batch.writes.push(write);
-        self.signal(state);
+        self.signal_later(state);
         Ok(())
     }
 
@@ -214,7 +231,7 @@ impl<X: Send> Submit for Mailbox<X> {
             return Err(Full);
         }
         state.batch.reads.push(read);
-        self.signal(state);
+        self.signal_later(state);
         Ok(())
     }
 
@@ -224,7 +241,7 @@ impl<X: Send> Submit for Mailbox<X> {
             return Err(Full);
         }
         state.batch.leases.push(lease);
-        self.signal(state);
+        self.signal_later(state);
         Ok(())
     }
 
@@ -350,5 +367,27 @@ mod tests {
         let mut batch = Batch::<u64>::default();
         Mailbox::new(1, unlimited()).take(&mut batch, Instant::now() + Duration::from_millis(5));
         assert!(batch.is_empty());
+    }
+
+    #[tokio::test]
+    async fn requests_wake_the_receiver_once_and_only_after_the_running_task() {
+        struct Wakes(Mutex<usize>);
+        impl std::task::Wake for Wakes {
+            fn wake(self: std::sync::Arc<Self>) {
+                *self.0.lock().unwrap() += 1;
+            }
+        }
+        let wakes = std::sync::Arc::new(Wakes(Mutex::new(0)));
+        let (waker, mailbox) = (wakes.clone().into(), Mailbox::<()>::new(8, WriteBudget::new(100)));
+        for round in 0..2 {
+            let (mut batch, mut context) = (Batch::default(), Context::from_waker(&waker));
+            assert!(mailbox.poll_take(&mut batch, &mut context).is_pending());
+            let deadline = Instant::now();
+            (0..3).for_each(|id| mailbox.read(Read { id, deadline }).unwrap());
+            assert_eq!(*wakes.0.lock().unwrap(), round);
+            tokio::task::yield_now().await;
+            assert_eq!(*wakes.0.lock().unwrap(), round + 1);
+            assert!(mailbox.poll_take(&mut batch, &mut context).is_ready());
+        }
     }
 }

@@ -33,7 +33,7 @@ thread_local! {
     static WORKER: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Makes this thread the worker of a shard. Callers on this thread then register in that shard.
+/// Selects the shard of [`Pending`] in which requests on this thread wait for their answers.
 pub fn set_worker(shard: usize) {
     WORKER.set(shard);
 }

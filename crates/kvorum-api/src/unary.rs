@@ -4,7 +4,7 @@
 //! This module avoids copying a single-frame request, and encodes a large response in pieces while the client reads.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderValue};
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt;
 use prost::Message;
+use tokio_stream::Stream;
 use tonic::body::Body;
 use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
@@ -119,16 +120,20 @@ pub(crate) fn respond(result: Result<Response<Encoded>, Status>) -> http::Respon
 pub struct Encoded {
     /// Size of the whole message, in bytes.
     length: usize,
+    /// Number of bytes sent, including the prefix.
+    sent: usize,
     /// The prefix and the first bytes of the message. Empty once they are sent.
     first: Vec<u8>,
     /// The remaining pieces of the message. `None` once the trailers are sent.
-    rest: Option<Box<dyn Iterator<Item = Vec<u8>> + Send>>,
+    rest: Option<Pin<Box<Pieces>>>,
 }
+
+type Pieces = dyn Stream<Item = Result<Vec<u8>, Status>> + Send;
 
 impl Encoded {
     /// Encodes a message into a single buffer.
     pub fn whole(message: impl Message) -> Self {
-        let mut encoded = Encoded::in_pieces(message.encoded_len(), std::iter::empty());
+        let mut encoded = Encoded::streamed(message.encoded_len(), tokio_stream::empty());
         encoded.first.reserve_exact(encoded.length);
         message.encode_raw(&mut encoded.first);
         encoded
@@ -136,10 +141,19 @@ impl Encoded {
 
     /// A message of `length` bytes that is encoded lazily. `pieces` is advanced when the connection can take more data.
     pub fn in_pieces(length: usize, pieces: impl Iterator<Item = Vec<u8>> + Send + 'static) -> Self {
+        Encoded::streamed(length, tokio_stream::iter(pieces.map(Ok)))
+    }
+
+    /// A message of `length` bytes whose pieces come from a stream. An error in the stream becomes the call's status.
+    pub fn streamed(
+        length: usize,
+        pieces: impl Stream<Item = Result<Vec<u8>, Status>> + Send + 'static,
+    ) -> Self {
         Encoded {
             length,
+            sent: 0,
             first: vec![0; PREFIX_BYTES],
-            rest: Some(Box::new(pieces)),
+            rest: Some(Box::pin(pieces)),
         }
     }
 }
@@ -150,20 +164,30 @@ impl HttpBody for Encoded {
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
+        context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let first = std::mem::take(&mut self.first);
         let piece = match &mut self.rest {
             None => return Poll::Ready(None),
-            Some(rest) if first.is_empty() => rest.next(),
-            Some(_) => Some(first),
+            Some(rest) if first.is_empty() => ready!(rest.as_mut().poll_next(context)),
+            Some(_) => Some(Ok(first)),
         };
         Poll::Ready(Some(Ok(match piece {
-            Some(piece) => Frame::data(piece.into()),
-            None => {
+            Some(Ok(piece)) => {
+                self.sent += piece.len();
+                Frame::data(piece.into())
+            }
+            end => {
                 self.rest = None;
                 let mut trailers = HeaderMap::with_capacity(1);
-                trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+                match end {
+                    Some(Err(status)) => status.add_header(&mut trailers)?,
+                    _ if self.sent != PREFIX_BYTES + self.length => {
+                        Status::internal("kvorum: the response does not have its announced size")
+                            .add_header(&mut trailers)?
+                    }
+                    _ => drop(trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"))),
+                }
                 Frame::trailers(trailers)
             }
         })))
@@ -217,5 +241,26 @@ mod tests {
             received(b"\x01\0\0\0\0", 5, "gzip").await,
             Err(Code::Unimplemented)
         );
+    }
+
+    #[tokio::test]
+    async fn an_error_between_two_pieces_becomes_the_status() {
+        let pieces = tokio_stream::iter([Ok(vec![1]), Err(Status::unavailable("no")), Ok(vec![2])]);
+        let body = Encoded::streamed(2, pieces).collect().await.unwrap();
+        let status = Status::from_header_map(body.trailers().unwrap()).unwrap();
+        assert_eq!(
+            (status.code(), body.to_bytes().len()),
+            (tonic::Code::Unavailable, PREFIX_BYTES + 1)
+        );
+    }
+
+    #[tokio::test]
+    async fn a_message_that_ends_early_is_an_error() {
+        let body = Encoded::streamed(2, tokio_stream::once(Ok(vec![1])))
+            .collect()
+            .await
+            .unwrap();
+        let status = Status::from_header_map(body.trailers().unwrap()).unwrap();
+        assert_eq!(status.code(), tonic::Code::Internal);
     }
 }

@@ -71,6 +71,7 @@ struct Shared {
     queue: Mutex<Queue>,
     arrived: Condvar,
     next_stream: AtomicU64,
+    wants_previous: AtomicBool,
 }
 
 impl Shared {
@@ -100,6 +101,11 @@ impl Shared {
 pub struct WatchHandle(Arc<Shared>);
 
 impl WatchHandle {
+    /// Whether any watcher has set `prev_kv`. If not, the applier may omit previous records from events.
+    pub fn wants_previous(&self) -> bool {
+        self.0.wants_previous.load(Ordering::Acquire)
+    }
+
     /// Publishes new revisions to watchers. Pass each revision once and in order. Call this after reads can see the
     /// revisions, but before the writes are acknowledged.
     pub fn publish(&self, revisions: Vec<RevisionEvents>) {
@@ -317,6 +323,9 @@ impl<S: Store> WatchDriver<S> {
             for (id, request) in std::mem::take(&mut queue.requests) {
                 self.handle(id, request);
             }
+            self.shared
+                .wants_previous
+                .store(self.hub.wants_previous(), Ordering::Release);
             self.notify_due();
             match self.hub.catch_up(&self.reader, CatchUpBudget::default()) {
                 // `ViewExpired` is harmless: the next iteration opens a new read view of the store.

@@ -94,7 +94,7 @@ impl Lease {
     async fn grant(client: &Client, ttl_s: i64) -> Result<Lease, Failure> {
         let renewed = Instant::now();
         let granted = match client.lease_grant(ttl_s, 0).await {
-            // Treat an unknown outcome as "nothing changed": at worst, a lease without keys exists until it expires.
+            // Report an unknown outcome as `Unavailable`. If the lease was granted, it has no keys and will expire.
             Err(Error::Unknown { message }) => Err(Error::Unavailable { message }),
             result => result,
         }?;

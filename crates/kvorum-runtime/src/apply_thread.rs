@@ -168,6 +168,9 @@ impl Applier {
             std::thread::park_timeout(SPACE_RETRY);
             self.maintain()?;
         }
+        self.driver
+            .machine_mut()
+            .set_reads_previous(self.watch.wants_previous());
         let started = Instant::now();
         let done = self.driver.apply(entries).map_err(|error| error.to_string())?;
         self.metrics.note_apply(started.elapsed());

@@ -31,7 +31,7 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// clients.
 ///
 /// # Errors
-/// The reason, and what to do, in one line.
+/// The member cannot start, or fails while running. The error's message gives the cause and the remedy.
 pub fn run(
     mut options: ServeOptions,
     make_routes: MakeRoutes,

@@ -9,8 +9,8 @@ use kvorum_proto::{Outcome, Rejected, refused, status_of};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::{Context, Streamed, requires_leader};
-use kvorum_api::access::reads::Answered;
+use crate::{Context, Streamed, range_encoding, requires_leader};
+use kvorum_api::access::reads::{Answered, Listed};
 use kvorum_api::handle::WriteError;
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
@@ -59,10 +59,11 @@ impl EtcdKv {
         }
     }
 
-    pub(crate) async fn read(
+    /// Validates a range request. For a linearizable request, also waits for the read barrier.
+    async fn prepare(
         &self,
         request: Request<pb::RangeRequest>,
-    ) -> Result<Response<pb::RangeResponse>, Status> {
+    ) -> Result<(Context, model::RangeRequest), Status> {
         let context = Context::of(&request, &self.0.handle)?;
         let request = request.into_inner();
         let is_local = request.serializable;
@@ -77,6 +78,32 @@ impl EtcdKv {
             self.0.barrier(&context).await?;
         }
         self.0.metrics.ranges.add_one();
+        Ok((context, request))
+    }
+
+    /// Serves the method `Range`. The result is the input of [`range_encoding::encode`].
+    pub(crate) async fn list(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<(pb::ResponseHeader, Listed)>, Status> {
+        let call = self.0.metrics.begin(Method::Range);
+        call.end(
+            async {
+                let (context, request) = self.prepare(request).await?;
+                let Answered { seen, held } = self.0.list(&context, request, range_encoding::measure).await?;
+                let mut response = Response::new((self.0.header(seen.revision), seen.answer));
+                response.extensions_mut().extend(held_extension(held));
+                Ok(response)
+            }
+            .await,
+        )
+    }
+
+    pub(crate) async fn read(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<pb::RangeResponse>, Status> {
+        let (context, request) = self.prepare(request).await?;
         let Answered { seen, held } = self.0.range(&context, request).await?;
         let mut response = Response::new(range_response(seen.answer, self.0.header(seen.revision)));
         response.extensions_mut().extend(held_extension(held));
@@ -345,7 +372,9 @@ impl Kv for EtcdKv {
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        self.0.counted(Method::Put, self.put(request)).await
+        // `Core::counted` would double the size of this future, which is copied for each call.
+        let call = self.0.metrics.begin(Method::Put);
+        call.end(self.put(request).await.map(Response::new))
     }
 
     async fn delete_range(

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use kvorum_model::{Command, Error, Reply};
-use kvorum_mvcc::Applied;
 use kvorum_node::LeaseAsk;
 use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::{self as pb, lease_server::Lease};
@@ -38,10 +37,6 @@ impl EtcdLease {
     /// Creates the service.
     pub fn new(core: Core) -> Self {
         EtcdLease { core }
-    }
-
-    async fn write(&self, context: &Context, command: Command) -> Result<Applied, Status> {
-        self.core.write(context, command).await.map_err(Status::from)
     }
 
     /// Generates a positive lease ID that is probably unused. In a client session, the ID is derived from the session
@@ -80,7 +75,10 @@ impl EtcdLease {
         loop {
             tries -= 1;
             let id = if asked == 0 { self.choose(&context) } else { asked };
-            let applied = self.write(&context, Command::LeaseGrant { id, ttl_s }).await?;
+            let applied = self
+                .core
+                .write(&context, Command::LeaseGrant { id, ttl_s })
+                .await?;
             let header = Some(self.core.header_of(&applied));
             match applied.result {
                 Ok(Reply::LeaseGranted { id, ttl_s: ttl }) => {
@@ -104,6 +102,7 @@ impl EtcdLease {
         let context = Context::of(&request, &self.core.handle)?;
         let id = request.into_inner().id;
         let applied = self
+            .core
             .write(&context, Command::LeaseRevoke { id, expiry: None })
             .await?;
         let header = Some(self.core.header_of(&applied));

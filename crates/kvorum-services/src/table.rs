@@ -40,7 +40,11 @@ pub fn add(builder: RoutesBuilder, core: &Core, watch: &WatchHandle) -> RoutesBu
 
 fn kv(kv: EtcdKv) -> Service<EtcdKv> {
     Service::new("etcdserverpb.KV", kv)
-        .unary_encoded("Range", |kv, request| kv.range(request), range_encoding::encode)
+        .unary_encoded(
+            "Range",
+            |kv, request| Box::pin(kv.list(request)),
+            range_encoding::encode,
+        )
         .stream("RangeStream", |kv, request| kv.range_stream(request))
         .write("Put", |kv, request| kv.put(request))
         .write("DeleteRange", |kv, request| kv.delete_range(request))

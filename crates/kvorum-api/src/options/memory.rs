@@ -8,14 +8,14 @@ pub const MEMORY_BUDGET: usize = 2 << 30;
 /// Sizes of the caches and indexes that are derived from the memory budget, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryParts {
-    /// Cache of the newest records of recently used keys.
+    /// Cache of the newest records of recently read keys.
     pub records: usize,
-    /// Limit on the table that maps each key to its latest revision.
+    /// Memory for the metadata in the index of live keys.
     pub places: usize,
     /// Cache of the newest log entries, for replication and apply. Can become twice as large while entries wait to be
     /// applied.
     pub log_tail: usize,
-    /// Limit on the index of live keys.
+    /// Memory for the keys in the index of live keys. The index is limited to `key_index + places`.
     pub key_index: usize,
 }
 

@@ -90,8 +90,8 @@ impl Core {
         context.audit.user(&user, Proof::Token);
         Ok(Some(Caller {
             user: user.as_ref().to_owned(),
-            // Use the auth revision from before the token lookup. If the user's account has changed since then, the
-            // outdated revision causes the request to be refused.
+            // `auth` was read before the token lookup on purpose. If the account has changed since, the request must be
+            // refused, and the old revision ensures that.
             auth_revision: auth.revision(),
         }))
     }
@@ -252,6 +252,19 @@ impl Core {
     ) -> Result<Answered<RangeResponse>, Status> {
         let passed = self.may_read(context, &request.range).await?;
         let answered = self.reads.range_within_budget(request).await?;
+        self.confirm(context, passed).map_err(|error| status_of(&error))?;
+        Ok(answered)
+    }
+
+    /// Like [`Core::range`], but may leave the records of a large answer for the caller to read.
+    pub async fn list(
+        &self,
+        context: &Context,
+        request: RangeRequest,
+        measure: kvorum_mvcc::Measure,
+    ) -> Result<Answered<reads::Listed>, Status> {
+        let passed = self.may_read(context, &request.range).await?;
+        let answered = self.reads.list(request, measure).await?;
         self.confirm(context, passed).map_err(|error| status_of(&error))?;
         Ok(answered)
     }
@@ -458,7 +471,6 @@ fn caller_while_off(command: &Command) -> Option<Caller> {
             | Command::LeaseRevoke { .. }
             | Command::Register
             | Command::Auth(_)
-            | Command::CreateJoinToken { .. }
     );
     (!is_of_clients).then(Caller::default)
 }

@@ -10,7 +10,7 @@ use kvorum_proto::Outcome;
 use kvorum_proto::authpb::permission::Type;
 use kvorum_proto::etcdserverpb::auth_client::AuthClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient, lease_client::LeaseClient};
-use kvorum_proto::kvorum::v1::{RegisterSessionRequest, kvorum_client::KvorumClient};
+use kvorum_proto::kvorum::v1::{JoinTokenCreateRequest, RegisterSessionRequest, kvorum_client::KvorumClient};
 use kvorum_server::operations::Operations;
 use kvorum_server::options::{AuthOptions, BCRYPT_COST_MIN, JwtOptions, SignMethod};
 use tonic::{Code, Request, Status};
@@ -611,6 +611,24 @@ async fn a_write_that_authentication_overtook_is_tried_as_who_sent_it() {
     auth.auth_disable(request).await.unwrap();
     server.set(|behaviour| behaviour.ahead = [vec![by_root(AuthCommand::Enable)]].into());
     let nobody = kv.put(put("a")).await;
+    check(nobody, Code::InvalidArgument, "etcdserver: user name is empty");
+}
+
+#[tokio::test]
+async fn a_join_token_that_authentication_overtook_is_refused() {
+    let server = Server::start();
+    let mut auth = AuthClient::new(server.channel().await);
+    add_user(&mut auth, "root").await;
+    let grant = pb::AuthUserGrantRoleRequest {
+        user: "root".to_owned(),
+        role: "root".to_owned(),
+    };
+    auth.user_grant_role(grant).await.unwrap();
+    let mut client = KvorumClient::new(server.channel().await);
+    let request = JoinTokenCreateRequest { valid_ms: 1000 };
+    client.join_token_create(request).await.unwrap();
+    server.set(|behaviour| behaviour.ahead = [vec![by_root(AuthCommand::Enable)]].into());
+    let nobody = client.join_token_create(request).await;
     check(nobody, Code::InvalidArgument, "etcdserver: user name is empty");
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kvorum_model::{
     KeyRange, KeyValue, RangeRequest, RangeResponse, ResponseOp, Revision, TxnRequest, TxnResponse,
 };
-use kvorum_mvcc::{LeaseRecord, Page, Reserve, StoreError, walk_at_most};
+use kvorum_mvcc::{LeaseRecord, Listing, Measure, Page, Reserve, StoreError, walk_at_most};
 use tonic::Status;
 
 pub use crate::blocking::blocking;
@@ -39,6 +39,14 @@ pub struct Answered<T> {
     pub held: Option<Held>,
 }
 
+/// The answer to a range request.
+pub enum Listed {
+    /// All records are in memory.
+    Read(RangeResponse),
+    /// The answer is large. Its size is known, but its records are not read yet.
+    Unread(Listing),
+}
+
 impl Reads {
     /// Reads the state of this replica. Large answers reserve memory in `budget`.
     pub fn new(handle: ReplicaHandle, budget: Budget) -> Self {
@@ -51,14 +59,37 @@ impl Reads {
         request: RangeRequest,
     ) -> Result<Answered<RangeResponse>, Status> {
         let state = self.handle.state().clone();
-        let records = match request.range.is_point() {
-            true => 1,
-            false => state.records_of(&request).unwrap_or(state.facts().keys),
-        };
-        let may_be_short = records <= SHORT_WALK_KEYS;
+        let may_be_short = may_be_short(&*state, &request);
         let read =
             move |state: &dyn LocalState, reserve: &Reserve<'_>| state.range_reserving(&request, reserve);
         self.within_budget(state, may_be_short, read, range_bytes).await
+    }
+
+    /// Reads a range. If the answer is large, computes only its size where that is possible.
+    pub(super) async fn list(
+        &self,
+        request: RangeRequest,
+        measure: Measure,
+    ) -> Result<Answered<Listed>, Status> {
+        let state = self.handle.state();
+        if may_be_short(&**state, &request)
+            && let Some(seen) = if_short(|| state.range(&request, SMALL_ANSWER_BYTES))
+        {
+            let seen = seen.map_err(state_status)?.map(Listed::Read);
+            return Ok(Answered { seen, held: None });
+        }
+        let read = move |state: &dyn LocalState, reserve: &Reserve<'_>| match state.list(&request, measure)? {
+            Some(seen) if reserve(listing_bytes(&seen.answer)) < listing_bytes(&seen.answer) => {
+                Err(StateError::TooLarge)
+            }
+            Some(seen) => Ok(seen.map(Listed::Unread)),
+            None => Ok(state.range_reserving(&request, reserve)?.map(Listed::Read)),
+        };
+        let bytes = |listed: &Listed| match listed {
+            Listed::Read(answer) => range_bytes(answer),
+            Listed::Unread(listing) => listing_bytes(listing),
+        };
+        self.within_budget(state.clone(), false, read, bytes).await
     }
 
     /// Runs a transaction that only reads.
@@ -163,6 +194,11 @@ pub fn state_status(error: StateError) -> Status {
     }
 }
 
+fn may_be_short(state: &dyn LocalState, request: &RangeRequest) -> bool {
+    request.range.is_point()
+        || state.records_of(request).unwrap_or_else(|| state.facts().keys) <= SHORT_WALK_KEYS
+}
+
 fn touches_only_points(txn: &TxnRequest) -> bool {
     let is_point = |op: &kvorum_model::RequestOp| match op {
         kvorum_model::RequestOp::Range(request) => request.range.is_point(),
@@ -178,6 +214,10 @@ fn kv_bytes(kv: &KeyValue) -> usize {
 
 fn range_bytes(answer: &RangeResponse) -> usize {
     answer.kvs.iter().map(kv_bytes).sum()
+}
+
+fn listing_bytes(listing: &Listing) -> usize {
+    listing.bytes + listing.records * size_of::<KeyValue>()
 }
 
 fn txn_bytes(answer: &TxnResponse) -> usize {
