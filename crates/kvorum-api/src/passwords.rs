@@ -1,5 +1,5 @@
-//! Hashes and compares passwords. The member that receives a request hashes the password, so the log contains only the
-//! hash. Hashes are computed on blocking threads, only a few at a time, so that login attempts do not starve other
+//! Hashes and compares passwords. The member that receives a request hashes the password, so the Raft log contains only
+//! the hash. Hashes are computed on blocking threads, only a few at a time, so that login attempts do not starve other
 //! requests.
 
 use std::sync::{Arc, OnceLock};
@@ -41,7 +41,7 @@ impl Passwords {
         let place = self.places.clone().acquire_owned().await;
         let place = place.expect("the semaphore is never closed");
         blocking(move || {
-            // The permit is held until the hash is computed, even if the caller has stopped waiting.
+            // Hold the semaphore permit in this task, because hashing continues even if the request is cancelled.
             let _place = place;
             work()
         })

@@ -71,7 +71,7 @@ pub struct Plan {
     pub keys_read: u64,
     /// Number of keys per page.
     pub page_keys: u64,
-    /// Number of keys.
+    /// Number of distinct keys that calls choose from.
     pub key_space: u64,
     /// Size of a key, in bytes.
     pub key_size: usize,
@@ -126,14 +126,14 @@ pub struct Load {
     plan: Plan,
     random: fastrand::Rng,
     sequence: u64,
-    /// The number of puts sent so far to write the initial keys. A run with `--keys sequential` then reuses this field
-    /// for the index of the most recently used key.
+    /// The position in the key sequence. While the store is being filled, it counts the puts sent. Afterwards, with
+    /// `--keys sequential`, it is the index of the key used last.
     fill_next: u64,
     /// The current time. The caller updates it before it starts calls, and before it handles responses.
     pub now: Instant,
     /// The highest acknowledged revision.
     acknowledged: i64,
-    /// For each key, its highest acknowledged revision.
+    /// For each key, the revision of its newest acknowledged write. A linearizable read must not return an older one.
     revisions_min: Vec<i64>,
     base_revision: i64,
     /// IDs of the granted leases.
@@ -155,7 +155,7 @@ impl Load {
     pub fn new(plan: Plan, base_revision: i64, seed: u64, now: Instant) -> Self {
         Load {
             random: fastrand::Rng::with_seed(seed),
-            // Start from the seed, so that different runs write different values.
+            // Derive the first sequence number from the seed, so that different runs write different values.
             sequence: seed << 32,
             fill_next: 0,
             now,

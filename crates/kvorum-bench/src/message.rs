@@ -45,7 +45,7 @@ pub fn is_value(value: &[u8], key: u64, size: usize) -> bool {
 }
 
 const KEY_PREFIX: &[u8] = b"bench/";
-/// Minimum size of a key, in bytes: the prefix and 14 digits.
+/// Minimum size of a key, in bytes: `bench/` and 14 digits.
 pub const KEY_SIZE_MIN: usize = 20;
 
 /// Appends a key of `size` bytes: `bench/` followed by the zero-padded index `key`.

@@ -8,7 +8,7 @@ pub fn id(id: u64) -> String {
     format!("{id:016x}")
 }
 
-/// True if the members use TLS for clients.
+/// True if any member has an `https://` client URL.
 pub fn is_secure(members: &[v1::Member]) -> bool {
     let is_url = |url: &String| url.starts_with("https://");
     members.iter().any(|member| member.client_urls.iter().any(is_url))

@@ -62,7 +62,7 @@ pub(crate) fn lengthen_queue(listener: &impl AsFd) -> io::Result<()> {
     Ok(net::listen(listener, i32::MAX)?)
 }
 
-/// A listening socket that is not registered with a runtime yet.
+/// A listening socket that is not registered with a Tokio runtime yet.
 #[derive(Debug)]
 pub enum Socket {
     /// A TCP port.
@@ -99,7 +99,8 @@ impl Socket {
         }
     }
 
-    /// Duplicates the listening socket, so that a temporary server can use the port until the member starts.
+    /// Duplicates the listening socket. A starting member uses the duplicate to answer peers while it discovers its
+    /// cluster. Fails for a Unix socket.
     pub fn once_more(&self) -> io::Result<Socket> {
         match self {
             Socket::Tcp(listener) => listener.try_clone().map(Socket::Tcp),
@@ -111,7 +112,8 @@ impl Socket {
     /// Opens a Unix socket. As in etcd, an existing file at this path is replaced, even if another program created it.
     ///
     /// # Errors
-    /// One line that names the path and says what to do.
+    /// Fails if `path` is a directory, the existing file cannot be removed, or the socket cannot be opened. The
+    /// one-line message names `option` and `path`, and suggests a fix.
     pub fn open_unix(option: &str, path: &Path) -> Result<Socket, String> {
         let fail = |error: io::Error| {
             let path = path.display();
@@ -142,7 +144,7 @@ impl Socket {
         }
     }
 
-    /// Registers the socket with the runtime of this thread.
+    /// Registers the socket with this thread's Tokio runtime.
     pub(crate) fn into_acceptor(self) -> io::Result<Acceptor> {
         Ok(match self {
             Socket::Tcp(listener) => Acceptor::Tcp(TcpListener::from_std(listener)?),
@@ -175,7 +177,7 @@ impl Acceptor {
     }
 }
 
-/// An accepted connection that is not registered with a worker's runtime yet.
+/// An accepted connection that is not registered with a worker thread's Tokio runtime yet.
 pub(crate) enum Accepted {
     Tcp(StdTcpStream),
     Tls(StdTcpStream, Handshake),
@@ -192,7 +194,8 @@ impl Accepted {
         u64::try_from(number).expect("an open descriptor is not negative")
     }
 
-    /// Moves the connection to the lowest free file descriptor, if that is lower than the current one.
+    /// Moves the connection to the lowest free file descriptor, if that is lower than the current one. The server
+    /// compares the descriptor's number with a limit when it decides whether to admit the connection.
     pub(crate) fn with_lowest_number(self) -> io::Result<Accepted> {
         let lowest = |stream: OwnedFd| -> io::Result<OwnedFd> {
             let other = rustix::io::fcntl_dupfd_cloexec(&stream, 0)?;
@@ -209,8 +212,8 @@ impl Accepted {
         })
     }
 
-    /// Registers the connection with the runtime of this thread, and performs the TLS handshake if there is one.
-    /// `at_most` limits the time of the handshake.
+    /// Registers the connection with this thread's Tokio runtime. On a TLS port, also performs the handshake, with
+    /// `at_most` as the timeout.
     pub(crate) async fn into_connection(self, at_most: Duration) -> io::Result<Connection> {
         Ok(match self {
             Accepted::Tcp(stream) => Connection::Tcp(tuned(stream)?),
@@ -246,7 +249,7 @@ pub(crate) enum Connection {
 }
 
 impl Connection {
-    /// Information about the client from TLS. `None` without TLS.
+    /// The client's TLS identity: the user in its certificate, if any. `None` without TLS.
     pub(crate) fn secured(&self) -> Option<Secured> {
         match self {
             Connection::Tls(stream) => Some(stream.secured.clone()),

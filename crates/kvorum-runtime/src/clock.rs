@@ -1,5 +1,5 @@
-//! The replica's monotonic clock. On Linux it keeps counting while the machine is suspended (CLOCK_BOOTTIME), so a
-//! leader that resumes detects that its lease has expired.
+//! The replica's monotonic clock. On Linux it keeps counting while the machine is suspended (CLOCK_BOOTTIME). After a
+//! suspend, a leader therefore does not serve reads under an expired leader lease.
 
 use std::time::{Duration, Instant};
 

@@ -9,7 +9,8 @@ use kvorum_model::MemberRecord;
 use crate::ending::StartError;
 use crate::identity::Identity;
 
-/// How often the remaining TTL of long leases is checkpointed, in µs (etcd's default).
+/// Interval between checkpoints of a lease's remaining TTL, in µs (etcd's default). A lease that expires within one
+/// interval gets no checkpoint.
 const LEASE_CHECKPOINT_INTERVAL: u64 = 300_000_000;
 const MIB: usize = 1024 * 1024;
 
@@ -64,7 +65,7 @@ pub(super) fn node_options(
     })
 }
 
-/// A random time in [`at_least`, 2 * `at_least`).
+/// A random duration from `at_least` up to, but not including, `2 * at_least`.
 pub(super) fn drawn(at_least: Duration) -> Result<Duration, StartError> {
     let micros = at_least.as_micros().max(1);
     Ok(at_least + Duration::from_micros((random()? % micros) as u64))

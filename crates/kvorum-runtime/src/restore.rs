@@ -1,13 +1,14 @@
-//! Creates a data directory from a saved snapshot, or from the data directory of a member whose cluster is lost. The
-//! result is the first member of a new cluster. It has the keys, history and sessions of the old cluster, but none of
-//! its members.
+//! Creates the data directory for the first member of a new cluster. The source is a saved snapshot, or the data
+//! directory of a member whose cluster is lost. The new cluster has the keys, history and sessions of the old cluster,
+//! but none of its members.
 //!
 //! The data is written to a temporary sibling directory, which is renamed at the end. No member can therefore start
 //! from an interrupted restore. If the target is an existing empty directory, such as a mounted volume, the temporary
 //! directory is created inside the target. The files are then moved up one level, `identity` last.
 //!
-//! The log is created as for the first start of an initial member. The store contains an [`InstallRecord`] with the
-//! index and term of the snapshot. On its first start, the member resets the log to that position.
+//! The Raft log starts from scratch, so it does not match the restored store yet. The store has an
+//! [`InstallRecord`] with the snapshot's index and term. On its first start, the member resets the log to that
+//! position.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -29,9 +30,9 @@ use crate::ending::StartError;
 use crate::identity::IdentityError;
 use crate::survivor::Survivor;
 
-/// Length of the hash that may follow the snapshot, in bytes.
+/// Length of the optional SHA-256 checksum at the end of a snapshot file, in bytes.
 const HASH_BYTES: usize = 32;
-/// Maximum number of zeros between the snapshot and the hash.
+/// Maximum padding before the checksum of a snapshot file. The snapshot is padded to a multiple of 512 bytes.
 const PADDING_BYTES_MAX: usize = 511;
 
 /// Why a restore failed. Each message is one line.
@@ -59,7 +60,7 @@ pub enum RestoreError {
     /// The file is damaged, or is not a snapshot.
     #[error("invalid snapshot: {0}; save it again")]
     Snapshot(#[from] SnapshotError),
-    /// The hash after the snapshot does not match.
+    /// The checksum at the end of the snapshot file does not match the file's content.
     #[error("invalid snapshot: its checksum does not match; save it again")]
     Hash,
     /// The store cannot be written.
@@ -68,7 +69,7 @@ pub enum RestoreError {
     /// The log cannot be written.
     #[error("{0}")]
     Log(#[from] WalError),
-    /// The identity cannot be written.
+    /// The file `identity` cannot be written.
     #[error("{0}")]
     Identity(#[from] IdentityError),
     /// The options do not describe a valid member.
@@ -76,7 +77,7 @@ pub enum RestoreError {
     Start(#[from] StartError),
 }
 
-/// The content of a restored store.
+/// A summary of a restored store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restored {
     /// The newest revision.
@@ -85,7 +86,7 @@ pub struct Restored {
     pub keys: u64,
 }
 
-/// The content of a saved snapshot.
+/// A summary of a saved snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotSummary {
     /// The newest revision.
@@ -101,7 +102,7 @@ pub struct SnapshotSummary {
 /// The result of a restore from a member's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rescued {
-    /// The restored content.
+    /// The revision and key count of the restored store.
     pub restored: Restored,
     /// Number of entries at the end of the log that may not have been committed. Their writes are part of the restored
     /// state, although the old cluster may have reported some of them as failed.
@@ -111,7 +112,8 @@ pub struct Rescued {
 /// Fills `options.data_dir`, which must be empty or not exist, from a snapshot. Blocks.
 ///
 /// # Errors
-/// The reason in one line. The new directory is removed.
+/// Fails if `options` or the snapshot is invalid, the target is not empty, or a read or write fails. The temporary
+/// directory with the partly restored data is then removed.
 pub fn restore(options: &ServeOptions, snapshot: &mut impl Read) -> Result<Restored, RestoreError> {
     make(options, |partial| fill(options, partial, snapshot))
 }
@@ -119,7 +121,7 @@ pub fn restore(options: &ServeOptions, snapshot: &mut impl Read) -> Result<Resto
 /// Checks that a saved snapshot is complete and undamaged. Blocks.
 ///
 /// # Errors
-/// The reason in one line.
+/// Fails if the snapshot is unreadable, incomplete or damaged.
 pub fn inspect(snapshot: &mut impl Read) -> Result<SnapshotSummary, RestoreError> {
     let mut check = SnapshotCheck::default();
     let (sha256, bytes) = read_frames(snapshot, |frame| {
@@ -139,7 +141,8 @@ pub fn inspect(snapshot: &mut impl Read) -> Result<SnapshotSummary, RestoreError
 /// is not changed. Blocks, and temporarily needs space for two copies of the data.
 ///
 /// # Errors
-/// The reason in one line. The new directory is removed.
+/// Fails if `options` is invalid, `from` is not a usable data directory, the target is not empty, or a read or write
+/// fails. The temporary directory with the partly restored data is then removed.
 pub fn restore_member(options: &ServeOptions, from: &Path) -> Result<Rescued, RestoreError> {
     make(options, |partial| {
         let work = partial.join("survivor");
@@ -210,7 +213,7 @@ fn make<T>(
     result
 }
 
-/// Whether a directory contains no data.
+/// Whether a directory is empty, apart from `lost+found`, hidden entries, sockets and empty subdirectories.
 fn is_empty(path: &Path) -> bool {
     std::fs::read_dir(path).is_ok_and(|mut entries| {
         entries.all(|entry| entry.is_ok_and(|entry| directory::holds_nothing(&entry.path())))
@@ -225,7 +228,7 @@ fn move_content(from: &Path, to: &Path) -> std::io::Result<()> {
         .collect::<std::io::Result<Vec<_>>>()?;
     names.sort_by_key(|name| name == "identity");
     for name in names {
-        // `rename` replaces an empty directory of the same name.
+        // `to` may already have an empty subdirectory with this name. That is harmless: `rename` replaces it.
         std::fs::rename(from.join(&name), to.join(&name))?;
     }
     std::fs::File::open(to)?.sync_all()?;

@@ -12,10 +12,10 @@ use crate::inbox::InputSender;
 /// The parts of a member that need disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// The log, when it preallocates segments.
+    /// Preallocation of new log segments.
     Log,
     Store,
-    /// The log, when it writes into preallocated segments. This fails only on copy-on-write file systems.
+    /// Writes into preallocated log segments. They can run out of space only on a copy-on-write file system.
     Claimed,
 }
 

@@ -10,12 +10,12 @@ use std::path::PathBuf;
 pub enum Origin {
     /// kvorum's default.
     Default,
-    /// A default taken from a replaced system, or derived from the host name. Messages show the string as the source,
-    /// as in "default from raft-kv".
+    /// A default taken from a replaced system, or derived from the host name. Holds the source's name for messages,
+    /// such as `raft-kv` in "default from raft-kv".
     Family(&'static str),
-    /// The default for a machine with this much memory, in bytes.
+    /// A default derived from the machine's memory. Holds the memory size, in bytes.
     Memory(u64),
-    /// The default for a memory budget of this size, in bytes.
+    /// A default derived from the memory budget. Holds the budget, in bytes.
     Budget(u64),
     /// The configuration file.
     File {
@@ -35,7 +35,7 @@ pub enum Origin {
     },
     /// The environment variable of this name.
     Environment(String),
-    /// A command-line flag. The text is its name without the leading `--`.
+    /// A command-line flag. Holds the flag's name without the leading `--`.
     Flag(&'static str),
 }
 

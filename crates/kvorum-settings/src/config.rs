@@ -34,7 +34,7 @@ use crate::start::{self, StoreFlags, Variables};
 /// All settings of `kvorum serve`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Options of the member itself.
+    /// The options that are passed to the server: addresses, directories, timeouts and so on.
     pub serve: ServeOptions,
     /// Destinations, format and level of the log.
     pub log: LogOptions,
@@ -60,7 +60,7 @@ pub struct Sources<'a> {
 /// The merged configuration.
 #[derive(Debug)]
 pub struct Config {
-    /// The effective values, validated as a whole.
+    /// The effective values. They are valid, both individually and in combination.
     pub settings: Settings,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
@@ -89,7 +89,7 @@ impl GivenNames {
     /// settings that were translated from a replaced system.
     pub fn substitute(&self, text: &str) -> String {
         let mut keys: Vec<&'static str> = TABLE.iter().map(|setting| setting.key).collect();
-        // Replace longer keys first: a shorter key may be the beginning of a longer one.
+        // Replace longer setting names first: `listen-client` is a prefix of `listen-client-optional`.
         keys.sort_unstable_by_key(|key| std::cmp::Reverse(key.len()));
         let mut text = text.to_owned();
         for key in keys {
@@ -117,7 +117,8 @@ impl GivenNames {
             Origin::Environment(name) | Origin::EnvFile { name, .. } if !name.starts_with("KVORUM_") => {
                 Some(name.clone())
             }
-            // raft-kv-store's `--id` also sets `data-dir`, but errors about the directory should not name `--id`.
+            // `data-dir` keeps its name: it may be derived from raft-kv-store's `--id`, which would be a confusing name
+            // in an error about a directory.
             Origin::Flag(flag) if *flag != key && key != "data-dir" => Some(format!("--{flag}")),
             _ => None,
         }

@@ -1,4 +1,4 @@
-//! Creates, lists and deletes join tokens for administrators.
+//! Handles administrators' requests to create, list and delete join tokens.
 
 use kvorum_model::{Command, Error, Reply, limits};
 use kvorum_mvcc::Applied;
@@ -13,7 +13,7 @@ use crate::join_token::{JoinToken, hash_of};
 
 /// Callers must check [`Core::require_admin`] first.
 impl Core {
-    /// Creates a token.
+    /// Creates a join token that expires after `valid_ms` milliseconds.
     pub async fn create_join_token(&self, context: &Context, valid_ms: u64) -> Result<JoinToken, Status> {
         if !(1..=limits::JOIN_TOKEN_MS_MAX).contains(&valid_ms) {
             let days = limits::JOIN_TOKEN_MS_MAX / (24 * 60 * 60 * 1000);
@@ -60,7 +60,7 @@ impl Core {
 
     /// Fails if any member may still run a version without support for join tokens.
     pub(crate) async fn require_join_tokens(&self, context: &Context) -> Result<(), Status> {
-        // Catch up first: stale state may not show that all members have been upgraded.
+        // Catch up with the leader first: this member may not have applied the entry that enables join tokens yet.
         let barrier = self.barrier(context).await;
         barrier.map_err(|error| Outcome::NotApplied.mark(error.into()))?;
         match self.handle.state().cluster().has_join_tokens() {

@@ -290,8 +290,8 @@ impl Printer {
         }
     }
 
-    /// Prints the response to a membership change or a leadership transfer. `text` is the output in the simple format.
-    /// `more` has the JSON fields that follow the header.
+    /// Prints the response to a membership change or a leadership transfer. The simple format prints `text`, and the
+    /// protobuf format prints `message`. JSON prints the response header (`of`), then the fields in `more`.
     pub fn change(
         &mut self,
         text: &str,

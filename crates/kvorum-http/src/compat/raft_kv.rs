@@ -170,8 +170,9 @@ pub(crate) async fn rest_get(core: &Core, request: &HttpRequest<Incoming>, key: 
     Ok(json_response(StatusCode::OK, &json!({ "value": value })))
 }
 
-/// The body of `POST /kv`. As in protobuf's JSON, empty strings may be omitted, and unknown fields are ignored.
-/// Exception: if `value` is missing, an unknown field is an error, because it is probably a misspelling of `value`.
+/// The body of `POST /kv`. As in protobuf's JSON, a missing field means an empty string, and unknown fields are
+/// ignored. Exception: if `value` is missing, an unknown field is an error, because it is probably a misspelling of
+/// `value`.
 #[derive(Deserialize)]
 #[serde(expecting = "an object")]
 struct SetBody {

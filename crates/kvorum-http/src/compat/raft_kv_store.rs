@@ -100,8 +100,8 @@ impl RaftKvStore {
     }
 }
 
-/// Creates the response to a write. If the store refused the write, the metadata `kvorum-outcome` tells the client
-/// whether the write may have been applied.
+/// Creates the response to a write. If `refusal` is set, adds the metadata `kvorum-outcome: not-applied`. For an
+/// expired session the outcome is `unknown`, because an earlier attempt may have been applied.
 fn answer<T>(body: T, refusal: Option<&Error>) -> Response<T> {
     let mut response = Response::new(body);
     if let Some(error) = refusal {
@@ -255,9 +255,9 @@ pub(crate) async fn rest_batch(
             txn_ops_max: Some(BATCH_OPERATIONS_MAX),
             ..Context::of_http(&parts.headers, &parts.extensions, &core.handle)?
         };
-        // The keys are in the body, which is still unread. A refusal therefore appears in the audit log without keys.
+        // Require a token before reading the body. The keys are not known yet, so the audit subject is `Nothing`.
         core.require_token(&context, Subject::Nothing)?;
-        // Allow twice the request size limit, because base64 makes the values a third longer.
+        // Allow twice the request size limit, to leave room for JSON syntax and base64 (which adds a third).
         let bytes_max = 2 * core.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
         let body = body_within(core, bytes_max, body, &context).await?;
         Ok((context, folded(&body)?))

@@ -225,8 +225,9 @@ impl Gateway {
 /// Size of the pieces in which a body is passed to the connection, in bytes.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// A response body that is sent in pieces. A response counts against the memory budget until the connection takes its
-/// last piece. With small pieces, that happens only after the client has received most of the body.
+/// A response body that is passed to the connection in small pieces, so that the memory budget covers slow clients. A
+/// response leaves the budget when the connection takes its last piece. A body in one piece would leave the budget at
+/// once, while it still occupies memory.
 struct Pieces(bytes::Bytes);
 
 impl http_body::Body for Pieces {
@@ -318,7 +319,7 @@ fn refusal(status: Status) -> Response<Body> {
     response
 }
 
-/// Adds the headers that describe a failed call.
+/// Adds the header `kvorum-outcome` for a failed write, and `WWW-Authenticate` for an authentication error.
 fn note_status(response: &mut Response<Body>, status: &Status) {
     let headers = response.headers_mut();
     if let Some(outcome) = Outcome::of(status) {

@@ -2,7 +2,7 @@
 //! response is a text message.
 //!
 //! An authentication token is sent as `Sec-WebSocket-Protocol: Bearer, TOKEN`, because a web page cannot set other
-//! headers when it opens a websocket. [`crate::rest`] has already rejected requests from pages of foreign origins.
+//! headers when it opens a websocket. [`crate::rest`] checks the `Origin` header before a request reaches this module.
 
 use bytes::Bytes;
 use futures_util::stream::SplitSink;
@@ -146,7 +146,7 @@ async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, soc
             code: CloseCode::Normal,
             reason: "".into(),
         };
-        // Ignores errors: the call is over, even if the client does not receive the close frame.
+        // The call has already ended, so a failure to send the close frame is harmless.
         let _ = client.0.send(Message::Close(Some(close))).await;
     };
     tokio::select! {
@@ -159,13 +159,13 @@ async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, soc
 struct Client(SplitSink<Socket, Message>);
 
 impl Client {
-    /// Sends a line. Returns whether the connection is still open.
+    /// Sends one line of JSON as a text message. Returns whether the connection is still open.
     async fn send(&mut self, line: Bytes) -> bool {
         let text = String::from_utf8(line.into()).expect("JSON is UTF-8");
         self.0.send(Message::text(text)).await.is_ok()
     }
 
-    /// Sends all responses, until the call ends or the connection closes.
+    /// Calls `method` and sends its responses to the client, until the call ends or the connection closes.
     async fn answer(
         &mut self,
         gateway: &Gateway,

@@ -113,8 +113,8 @@ pub fn sockets(values: &Values, serve: &mut ServeOptions, notes: &mut Vec<String
     Ok(())
 }
 
-/// Checks the schemes of the peer URLs. With `https://`, connections between members use TLS, and this member needs a
-/// certificate. With `http://`, they use plaintext, and a given certificate is ignored.
+/// Checks that `--listen-peer-urls` does not mix TLS and plaintext. `https://` requires a peer certificate. With
+/// `http://`, members connect in plaintext even if a peer certificate is configured.
 fn peers_speak(listen: &[Url], serve: &mut ServeOptions, notes: &mut Vec<String>) -> Result<(), String> {
     let has_certificate = serve.peer_tls.is_on();
     let (secure, plain): (Vec<&Url>, Vec<&Url>) = listen.iter().partition(|url| url.scheme == Scheme::Https);
@@ -137,8 +137,8 @@ fn peers_speak(listen: &[Url], serve: &mut ServeOptions, notes: &mut Vec<String>
     }
 }
 
-/// The URLs to advertise, from the flag `name`. The flag's default has the host `localhost`. If this member listens on
-/// `0.0.0.0`, the default has the IP address from [`default_host`] instead.
+/// The URLs to advertise, from the flag `name`. If the flag has its default value (a `localhost` URL) and this member
+/// listens on `0.0.0.0`, returns `listen` with the IP address from [`default_host`] instead.
 fn advertised(values: &Values, name: &str, listen: &Url) -> Result<Vec<Url>, String> {
     let is_explicit = matches!(
         values.place("listen-client-urls"),

@@ -43,10 +43,10 @@ pub struct Plan {
     pub until_stdin_closes: bool,
 }
 
-/// Translates the values. `base` has the settings for which etcd has no flags.
+/// Translates the values of etcd's flags into kvorum's settings. Settings that have no etcd flag come from `base`.
 ///
 /// # Errors
-/// The first invalid value or combination of flags, in one line.
+/// Fails at the first invalid or unsupported value, or at flags that contradict each other. The message is one line.
 pub fn plan(mut values: Values, base: Settings, is_initialized: IsInitialized) -> Result<Plan, String> {
     let mut plan = Plan {
         settings: base,
@@ -405,7 +405,7 @@ fn tls(values: &Values, serve: &mut ServeOptions) -> Result<(), String> {
 /// Sets the type and lifetime of authentication tokens, and the cost of password hashes.
 fn auth(values: &Values, plan: &mut Plan) -> Result<(), String> {
     let token = values.text("auth-token");
-    // As in etcd, options of simple tokens are ignored.
+    // Parse `--auth-token` only if the token type is not `simple`. As in etcd, options after `simple` are ignored.
     if !matches!(token.split(',').next(), Some("simple" | "")) {
         let token = auth_token::read(token).map_err(|why| format!("--auth-token: {why}"))?;
         plan.settings.serve.auth_token = token;
