@@ -17,7 +17,7 @@ pub fn minor_version(version: &str) -> &str {
     version.rsplit_once('.').map_or(version, |(minor, _)| minor)
 }
 
-/// etcd's type of an alarm.
+/// Converts an alarm to etcd's protobuf enum.
 pub fn alarm_type(alarm: Alarm) -> AlarmType {
     match alarm {
         Alarm::NoSpace => AlarmType::Nospace,
@@ -30,7 +30,7 @@ pub fn alarm_name(alarm: Alarm) -> &'static str {
     alarm_type(alarm).as_str_name()
 }
 
-/// `follower`, `candidate` or `leader`.
+/// This member's Raft role as text: `follower`, `candidate` or `leader`.
 pub fn state_name(status: &NodeStatus) -> &'static str {
     match status.role {
         Role::Follower => "follower",
@@ -39,7 +39,8 @@ pub fn state_name(status: &NodeStatus) -> &'static str {
     }
 }
 
-/// A member's published name. Falls back to the name in `initial_members`, then to the ID in hexadecimal.
+/// A member's name from the replicated member list. Falls back to the name in `initial_members`, then to the ID in
+/// hexadecimal.
 pub fn member_name(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, id: u64) -> String {
     name_of(status.cluster.members.get(&id), initial_members.get(&id), id)
 }

@@ -1,4 +1,4 @@
-//! Options of a member: plain data, without command line, environment or files.
+//! Options of a member, as plain data. This module does not read the command line, the environment or files.
 //!
 //! The binary merges defaults, a file, the environment and flags into one [`ServeOptions`], and reports the source of
 //! an invalid value. Consistency checks are in [`ServeOptions::validate`], so a program that embeds kvorum gets the
@@ -193,12 +193,11 @@ pub struct ServeOptions {
     pub name: String,
     /// The data directory; created with mode 0700 if it is missing.
     pub data_dir: PathBuf,
-    /// The directory of the Raft log; `None`: `<data_dir>/log`. Even if this option is set, a second copy of the Raft
-    /// vote is kept in `data_dir`.
+    /// The directory of the Raft log; `None`: `<data_dir>/log`. The Raft vote is stored both here and in `data_dir`.
     pub log_dir: Option<PathBuf>,
     /// The directory of the store; `None`: `<data_dir>/store`.
     pub store_dir: Option<PathBuf>,
-    /// Distinguishes clusters whose members have equal names.
+    /// Distinguishes two clusters that use the same member names.
     pub cluster_token: String,
     /// The members to create the cluster with, including this member; empty for a one-member cluster. After a restart,
     /// this list only supplies peer addresses until the replicated member list is available.
@@ -250,7 +249,7 @@ pub struct ServeOptions {
     /// Heartbeat interval of a leader, at most a fifth of the election timeout.
     pub heartbeat_interval: Duration,
     /// How long a leader waits for answers from a majority before it steps down; zero: two election timeouts. A nonzero
-    /// value is multiplied at startup by a random factor between 1 and 2.
+    /// value is a minimum: at startup, the member picks a random time of up to twice this value.
     pub check_quorum: Duration,
     /// Timeout of each attempt to open the peer connection for votes and heartbeats. Zero: four seconds.
     pub vote_timeout: Duration,
@@ -286,15 +285,15 @@ pub struct ServeOptions {
     pub write_bytes_max: usize,
     /// Maximum number of open client connections.
     pub connections_max: usize,
-    /// Memory limit for large responses to non-streaming reads, in bytes.
+    /// Limit on the total memory of all large responses to non-streaming reads, in bytes.
     pub range_bytes_max: usize,
     /// Limit on the recent events that are kept in memory for watchers, in bytes.
     pub watch_ring_bytes: usize,
     /// Limit on the unsent events of one watch stream, in bytes. Further events are not buffered: the stream's watchers
     /// read them from the store later.
     pub watch_stream_bytes_max: usize,
-    /// Total memory for caches and buffers, in bytes. [`ServeOptions::memory_parts`] derives cache sizes from this
-    /// value. `kvorum-settings` also uses it to compute the defaults of options such as `cache_bytes`.
+    /// Total memory for caches and buffers, in bytes. Determines the sizes in [`ServeOptions::memory_parts`], and the
+    /// defaults that `kvorum-settings` computes for options such as `cache_bytes`.
     pub memory_budget: usize,
     /// Size of the store's memtable, in bytes. A full memtable is flushed.
     pub memtable_bytes: usize,
@@ -302,7 +301,8 @@ pub struct ServeOptions {
     pub cache_bytes: usize,
     /// Limit on the log entries that the store has not flushed yet, in bytes. A restart replays at most this much.
     pub log_bytes_max: usize,
-    /// Log entries to skip because applying them would stop the member. Every member must skip the same entries.
+    /// Log entries to skip instead of applying, to recover from an entry that crashes the member. Every member must
+    /// skip the same entries.
     pub skip_entries: Vec<SkipEntry>,
     /// Options of the APIs of other key-value stores that kvorum replaces.
     pub surfaces: CompatOptions,
@@ -493,7 +493,8 @@ impl ServeOptions {
     /// Checks that the options are valid and consistent.
     ///
     /// # Errors
-    /// The first invalid value, in one line that names the option and the remedy.
+    /// Fails if an option is invalid or conflicts with another. The error describes the first such option and how to
+    /// fix it, in one line.
     pub fn validate(&self) -> Result<(), OptionsError> {
         check_name("name", &self.name)?;
         self.validate_token()?;

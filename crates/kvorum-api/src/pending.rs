@@ -25,11 +25,11 @@ use crate::errors::{ReadError, WriteError};
 
 /// How often deadlines are checked while callers wait.
 const TICK: Duration = Duration::from_millis(20);
-/// Number of ticks without waiting callers after which the dispatcher stops ticking.
+/// A shard stops its deadline timer after this many consecutive ticks in which no caller waits.
 const IDLE_TICKS: u32 = 50;
 
 thread_local! {
-    /// The shard of this worker thread.
+    /// Index of the shard of [`Pending`] that requests on this thread use.
     static WORKER: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -148,7 +148,8 @@ impl Pending {
     /// Registers the calling task for an answer. The returned [`Wait`] has a nonzero ID that is unique in this process.
     ///
     /// # Errors
-    /// `full` if too many callers of this kind wait, `closed` after [`Self::close`].
+    /// Returns the argument `full` if too many callers of this kind already wait, and the argument `closed` if
+    /// [`Self::close`] has been called.
     pub(crate) fn register<E>(
         &self,
         kind: Kind,
@@ -241,8 +242,8 @@ impl Pending {
     }
 
     fn deliver(&self, answers: impl IntoIterator<Item = (u64, Answer)>) {
-        // Lock all inboxes, always in the same order. The cost is low: there is one inbox per processor, and the locks
-        // are held briefly.
+        // Lock all inboxes once for the whole batch, in a fixed order to avoid deadlocks. This is cheap: there is only
+        // one inbox per worker thread, and the locks are held briefly.
         let mut inboxes: Vec<_> = self.shards.iter().map(|shard| (shard.inbox(), false)).collect();
         for (id, answer) in answers {
             let (inbox, used) = &mut inboxes[(id % self.shards.len() as u64) as usize];
@@ -257,7 +258,8 @@ impl Pending {
         }
     }
 
-    /// Delivers the answers of one shard, and never returns. Must be the first task on the shard's worker.
+    /// Delivers the answers of one shard, and never returns. Also assigns the current worker thread to that shard, so
+    /// it must start before any request runs on the thread.
     pub async fn dispatch(&self, shard: usize) {
         set_worker(shard);
         let shard = &self.shards[shard];
@@ -330,7 +332,7 @@ impl Shard {
     }
 }
 
-/// The future of one caller's answer. Dropping it removes the caller from the table.
+/// A future that resolves to one caller's answer. Dropping it removes the caller from [`Pending`].
 #[derive(Debug)]
 pub(crate) struct Wait<'a> {
     shard: &'a Shard,

@@ -12,9 +12,9 @@ use crate::write_budget::Arriving;
 
 /// The body of a gRPC request, by its source.
 pub enum Received {
-    /// From a client.
+    /// From a client. The bytes do not count against the memory limit for writes.
     Wire(Incoming),
-    /// From a client, for a method that writes.
+    /// From a client, for a method that writes. The bytes count against the memory limit for writes.
     Write(Arriving<Incoming>),
     /// From this member itself, for example from the JSON gateway.
     Within(Body),

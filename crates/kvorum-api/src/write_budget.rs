@@ -103,8 +103,8 @@ impl AsRef<[u8]> for Held {
 /// The body of an incoming write request. Received bytes count against the budget until the body is dropped.
 ///
 /// If the budget runs out, the remaining data is read and discarded, and then the body fails with
-/// `etcdserver: too many requests`. Resetting the HTTP/2 stream instead would make each later frame count as an error,
-/// and too many errors close the connection.
+/// `etcdserver: too many requests`. Failing at once would reset the stream while the client is still sending. The
+/// HTTP/2 library counts each frame on a reset stream as an error, and closes the connection after too many.
 pub struct Arriving<B> {
     body: B,
     budget: WriteBudget,
@@ -126,7 +126,7 @@ impl<B> Arriving<B> {
         }
     }
 
-    /// Reserves memory for `bytes` newly received bytes. Returns false if they do not fit the budget.
+    /// Reserves memory for newly received data of length `bytes`. Returns false if the data does not fit the budget.
     fn count(&mut self, bytes: usize) -> bool {
         let free = bytes.min(self.uncounted);
         self.uncounted -= free;

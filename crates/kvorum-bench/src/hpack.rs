@@ -76,7 +76,7 @@ impl Huffman {
                 (code, length) = (0, 0);
             }
         }
-        // The remaining bits must be padding: at most seven ones.
+        // The remaining bits must be padding: at most seven bits, all set to 1.
         if length < 8 && code == (1 << length) - 1 {
             Ok(())
         } else {
@@ -214,7 +214,8 @@ enum Name {
 /// Encodes the header blocks of one connection.
 pub struct Encoder {
     fields: Vec<(Name, String)>,
-    /// Index of the first `:path` field in `fields`. The fields before it are part of every request.
+    /// Index in `fields` where the `:path` fields begin, one per gRPC method. A request sends one of them, plus all
+    /// fields before this index.
     first_path: usize,
     inserted: Vec<usize>,
     indexing: bool,

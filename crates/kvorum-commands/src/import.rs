@@ -153,7 +153,7 @@ struct Import {
     keys: HashSet<Bytes>,
     /// Number of written records.
     records: u64,
-    /// True if the outcome of a write is unknown.
+    /// True if the import failed and may have written more records than `records` counts.
     in_doubt: bool,
     progress: ProgressBar,
 }

@@ -31,10 +31,10 @@ impl NewFile {
         })
     }
 
-    /// Syncs the file, moves it to its path, and syncs the directory.
+    /// Syncs the temporary file, renames it to the final path, and syncs the directory.
     ///
     /// # Errors
-    /// The file could not be written, synced or renamed. The temporary file is deleted.
+    /// Fails if writing, syncing or renaming fails. No temporary file is left behind.
     pub fn commit(self) -> Result<(), Failure> {
         let path = &self.path;
         let partial = self.partial.into_inner().map_err(io::IntoInnerError::into_error);

@@ -101,7 +101,7 @@ fn leader_first(answers: &[Answer], endpoints: &[String]) -> Vec<String> {
     leader.iter().chain(others).cloned().collect()
 }
 
-/// Reports progress: on a terminal with a bar, otherwise with lines.
+/// Shows a progress bar on a terminal. Without a terminal, prints progress as lines of text.
 struct Progress {
     total: u64,
     bar: ProgressBar,

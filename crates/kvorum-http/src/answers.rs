@@ -12,8 +12,9 @@ use tonic::{Code, Status};
 
 use crate::bodies::Failed;
 
-/// Converts a write error to a gRPC status for the APIs of the replaced systems. A missing leader is `Unavailable`, and
-/// a timeout is `DeadlineExceeded`. Unlike in etcd, the message for an oversized request states the size limit.
+/// Converts a write error to a gRPC status for the APIs of the replaced systems. A timeout becomes `Unavailable` if no
+/// leader is known, and `DeadlineExceeded` otherwise. Unlike in etcd, the message for an oversized request states the
+/// size limit.
 pub(crate) fn write_status(core: &Core, error: WriteError) -> Status {
     match error {
         WriteError::TimedOut if core.handle.leader() == 0 => {
@@ -27,8 +28,8 @@ pub(crate) fn write_status(core: &Core, error: WriteError) -> Status {
     }
 }
 
-/// Converts a read error to a gRPC status for the APIs of the replaced systems. A missing leader is `Unavailable`, and
-/// a timeout is `DeadlineExceeded`.
+/// Converts a read error to a gRPC status for the APIs of the replaced systems. A timeout becomes `Unavailable` if no
+/// leader is known, and `DeadlineExceeded` otherwise.
 pub(crate) fn read_status(core: &Core, error: ReadError) -> Status {
     match error {
         ReadError::TimedOut if core.handle.leader() == 0 => ReadError::NoLeader.into(),

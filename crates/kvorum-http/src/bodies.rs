@@ -14,7 +14,7 @@ use tonic::Status;
 /// Maximum number of bytes that [`discard_body`] reads from the body of a rejected request.
 const DISCARDED_BYTES_MAX: usize = 64 * 1024;
 
-/// How long to wait for the body of a rejected request.
+/// Maximum time that [`discard_body`] spends reading the body of a rejected request.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a request failed.
@@ -31,11 +31,11 @@ impl From<Status> for Failed {
 }
 
 impl Failed {
-    /// Records in the error whether the write was applied.
+    /// Attaches the outcome of the failed write (not applied, or unknown) to the error.
     pub(crate) fn mark(self, outcome: Outcome) -> Self {
         match self {
             Failed::Status(status) => Failed::Status(outcome.mark(status)),
-            // Nothing to record: a write with an oversized body is always reported as not applied.
+            // `BodyTooLarge` needs no outcome: it is always reported as not applied.
             too_large => too_large,
         }
     }

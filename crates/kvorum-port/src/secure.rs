@@ -19,7 +19,8 @@ use crate::origin;
 const HANDSHAKE: u8 = 0x16;
 /// How long a rejected connection stays open, so that the client can read the error.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The response to a client that uses plaintext. Clients recognize this text, so it must not change.
+/// The error text for a plaintext connection to a TLS port. `kvorum-client` and other members match on this text, so it
+/// must not change.
 pub const REFUSAL: &str = "this port speaks TLS: write https:// in place of http://";
 
 /// A request extension that is set if the request came over TLS.

@@ -10,8 +10,8 @@ use tonic::Status;
 
 use crate::identity::Identity;
 
-/// Builds this member's Hello, with the addresses from `record`. `boot` is the random ID of this process. Pass 0 as
-/// `boot` if the connection will carry no Raft messages.
+/// Builds this member's Hello, with the addresses from `record`. `boot` is the random ID of this process; peers use it
+/// to detect two processes that run as the same member. Pass 0 if the connection will carry no Raft messages.
 pub(super) fn own_hello(identity: &Identity, boot: u64, record: &MemberRecord) -> Hello {
     Hello {
         version: PROTOCOL,

@@ -101,8 +101,8 @@ impl SnapshotSender {
         Err(last)
     }
 
-    /// Makes one transfer attempt, and gives the reader back so that the next attempt can resume. The inner error can
-    /// be retried; the outer error ends the transfer.
+    /// Makes one transfer attempt. Returns its result together with `reader`, so that a failed attempt can be resumed.
+    /// Returns `Err` only if the local snapshot cannot be read, which ends the transfer.
     async fn try_once(
         &self,
         address: &str,
@@ -229,7 +229,7 @@ struct Staging {
 }
 
 impl Stage {
-    /// Stages a snapshot and returns an ID that is unique within this process.
+    /// Keeps a received snapshot until [`Self::take`] is called. Returns an ID for it, unique within this process.
     fn put(&self, machine: StateMachine<LsmStore>) -> Staged {
         let mut staging = self.0.lock().expect("no panic while held");
         staging.last += 1;
@@ -243,7 +243,7 @@ impl Stage {
     }
 }
 
-/// Receives snapshots from peers and stages them.
+/// Receives snapshots from peers, and keeps them until the Raft core decides whether to install them.
 #[derive(Clone)]
 pub struct SnapshotReceiver {
     shared: Arc<ReceiverShared>,
@@ -255,7 +255,7 @@ struct ReceiverShared {
     machine_options: kvorum_mvcc::Options,
     stage: Stage,
     inbox: InputSender,
-    /// The received part of an interrupted transfer. `None` while [`ReceiverShared::load`] continues the transfer.
+    /// The received part of an interrupted transfer, if any. [`ReceiverShared::load`] takes it out to resume.
     partial: Mutex<Option<Partial>>,
 }
 
@@ -286,8 +286,8 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Receives one snapshot stream. The first chunk holds the offer, which contains the snapshot's ID. If no other
-    /// chunk follows, the sender is only asking where to resume, and the response gives that chunk number.
+    /// Receives one snapshot stream. `first` carries the snapshot's ID. If no other chunk follows, the sender is only
+    /// asking where to resume, and the response gives the number of the next chunk that this member needs.
     pub(crate) async fn receive(
         &self,
         first: SnapshotChunk,
@@ -317,7 +317,7 @@ impl SnapshotReceiver {
         let load = tokio::task::spawn_blocking(move || shared.load(id, receiver));
         let mut chunk = Some(first);
         while let Some(some) = chunk {
-            // If the loader failed, its error is returned below.
+            // Sending fails only if the `load` task has ended. Its result is returned below.
             if frames.send(some).await.is_err() {
                 break;
             }
@@ -338,8 +338,8 @@ impl ReceiverShared {
             .map_or(0, |partial| partial.sink.next_chunk())
     }
 
-    /// Loads frames until the last chunk, which contains the sender's Raft message. If the stream ends earlier, the
-    /// received part is kept for the next attempt.
+    /// Loads the chunks from `frames` into a new store. The final chunk carries the sender's Raft message and completes
+    /// the snapshot. If the stream ends before that chunk, the received part is kept for the next attempt.
     fn load(&self, id: Bytes, mut frames: mpsc::Receiver<SnapshotChunk>) -> Result<SnapshotDone, Status> {
         let kept = self.partial.lock().expect("no panic while held").take();
         let mut partial = match kept.filter(|partial| partial.id == id) {

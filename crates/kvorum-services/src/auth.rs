@@ -115,7 +115,8 @@ impl AuthService {
         Ok((context, state.auth(), Some(header)))
     }
 
-    /// Like [`Self::ask`], but the caller must be an administrator.
+    /// Waits for a read barrier and checks that the caller is an administrator. Returns the auth state and the header
+    /// for the response.
     async fn ask_as_admin<T>(
         &self,
         request: &Request<T>,
@@ -125,7 +126,8 @@ impl AuthService {
         Ok((auth, header))
     }
 
-    /// Like [`Self::ask`], but the caller must be an administrator or a user for whom `is_own` returns `true`.
+    /// Like [`Self::ask_as_admin`], but also lets users query their own account or roles. `is_own` receives the
+    /// caller's user name and decides whether the request is such a query.
     async fn ask_about_own<T>(
         &self,
         request: &Request<T>,
@@ -142,8 +144,8 @@ impl AuthService {
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<pb::AuthenticateResponse, Status> {
         let mut context = Context::of(&request, &self.0.handle)?;
-        // A login needs no token, so any token in the request is ignored. The client session is ignored too: it would
-        // cache the response for retries, and the new token must not be cached.
+        // Ignore any old token in the request, because a login needs none. Ignore the client session too: a session
+        // caches responses for retries, and this response contains the new token, which must not be cached.
         (context.token, context.session) = (None, None);
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         self.0.barrier(&context).await?;
@@ -255,8 +257,8 @@ impl AuthService {
         Ok(pb::AuthUserChangePasswordResponse { header })
     }
 
-    /// Checks that the caller is an administrator. Must be called before a password is hashed, because hashing is
-    /// expensive.
+    /// Checks that the caller is an administrator. Call this before hashing a password, so that unauthorized callers
+    /// cannot make this member compute expensive hashes.
     async fn check_first<T>(&self, request: &Request<T>, subject: Subject<'_>) -> Result<(), Status> {
         let context = Context::of(request, &self.0.handle)?;
         let permitted = self.0.require_admin(&context, subject).await;

@@ -93,7 +93,7 @@ impl MaintenanceService {
                 alarms.retain(|(alarm, _)| wanted.is_none_or(|wanted| wanted == *alarm));
                 alarms
             }
-            // The request sets or clears the alarm type `NONE`. As in etcd, the response is an empty list.
+            // Setting or clearing the alarm type `NONE` does nothing. As in etcd, the response is an empty list.
             (_, None) => Vec::new(),
             (action, Some(alarm)) => {
                 let raised = action == AlarmAction::Activate;

@@ -1,5 +1,5 @@
-//! The method tables of the native gRPC services. For a method registered with `write`, each error states whether the
-//! write was applied.
+//! The method tables of the gRPC services. Errors of a method registered with `write` carry the outcome of the write:
+//! `not-applied` or `unknown`.
 
 use kvorum_proto::etcdserverpb::auth_server::Auth;
 use kvorum_proto::etcdserverpb::cluster_server::Cluster;
@@ -21,7 +21,7 @@ use kvorum_api::service::Service;
 use kvorum_api::shared::Core;
 use kvorum_api::watching::WatchHandle;
 
-/// Adds the native services to `builder`. Routing searches them in order, so the most used come first.
+/// Adds this crate's gRPC services to `builder`. Routing searches them in order, so the most used come first.
 pub fn add(builder: RoutesBuilder, core: &Core, watch: &WatchHandle) -> RoutesBuilder {
     let (core, watch) = (|| core.clone(), || watch.clone());
     let bytes_max = core().wire_bytes_max();

@@ -36,7 +36,7 @@ impl Audit {
     /// Opens the audit log with these options.
     ///
     /// # Errors
-    /// The output cannot be opened. The message is one line.
+    /// Returns a one-line message if `options.output` cannot be opened.
     pub fn start(options: &AuditOptions, member: &str) -> Result<Audit, String> {
         let Some(output) = &options.output else {
             return Ok(Audit::default());
@@ -66,7 +66,8 @@ impl Audit {
         Some(RequestAudit::begin(log.clone(), method, client))
     }
 
-    /// Waits until all lines are written or lost. Returns false if the deadline passes first.
+    /// Waits until each queued line has been written, or dropped because the output failed. Returns false if the
+    /// deadline passes first.
     pub fn wait_until_written(&self, deadline: Instant) -> bool {
         let log = self.0.as_ref();
         log.is_none_or(|log| log.writer.wait_until_written(deadline))

@@ -33,7 +33,8 @@ use crate::hosts::{host_name, is_of_this_machine};
 
 /// How long to wait until a member returns its name or the member list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for the response to a forwarded request. The console's timeout in the browser is shorter.
+/// How long to wait for the response to a forwarded request. Longer than the console's own timeout, so the browser
+/// gives up first.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of the body of a request or response, in bytes. This is enough for a large value in JSON.
 const BODY_MAX: usize = 4 << 20;
@@ -52,8 +53,7 @@ struct Shared {
     endpoints: Vec<String>,
     /// The addresses that requests may be forwarded to: the endpoints and all discovered members.
     known: Mutex<BTreeSet<String>>,
-    /// Maps an endpoint to the name of the member behind it. Holds only endpoints that the member list does not
-    /// contain.
+    /// Member names by endpoint. Used to recognize a member whose endpoint is not an address in the member list.
     names: Mutex<BTreeMap<String, String>>,
     /// Whether to show all members of the cluster, in addition to `endpoints`. The member list comes from an endpoint.
     discover: bool,
@@ -84,7 +84,7 @@ impl Ui {
     /// Like [`Ui::new`], for members that use TLS.
     ///
     /// # Errors
-    /// A certificate file cannot be used. The message is one line.
+    /// Returns a one-line message if a certificate or key file in `tls` is unreadable or invalid.
     pub fn over_tls(endpoints: Vec<String>, discover: bool, tls: &ClientOptions) -> Result<Self, String> {
         let Ui(shared) = Ui::new(endpoints, discover);
         let shared = Arc::into_inner(shared).expect("nobody else has it yet");
@@ -252,8 +252,8 @@ fn is_own_page(headers: &HeaderMap) -> Result<(), &'static str> {
     }
 }
 
-/// Adds the configured `endpoints` to `members`. A member may already be listed under a different address. That address
-/// is then replaced by the endpoint, which is known to be reachable.
+/// Adds the configured `endpoints` to `members`. If `names` shows that an endpoint belongs to a listed member, the
+/// endpoint replaces that member's address, because this server has already reached the member there.
 fn merge(members: &mut Vec<Shown>, endpoints: &[String], names: &BTreeMap<String, String>) {
     let mut placed = BTreeSet::new();
     for endpoint in endpoints {

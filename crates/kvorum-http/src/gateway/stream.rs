@@ -33,7 +33,7 @@ pub(super) enum Source {
     Pieces(mpsc::Receiver<Bytes>),
 }
 
-/// The responses of a stream as lines of JSON, without line ends.
+/// The responses of a stream, each as one line of JSON without a trailing newline.
 pub(super) struct Lines {
     answers: Streaming<DynamicMessage>,
     /// Receives an error if the client sends an invalid request. `None` once all requests have been read successfully.

@@ -18,7 +18,7 @@ pub const USAGE: &str = "Usage:
     Path to the server configuration file. Note that if a configuration file is provided, other command line flags and environment variables will be ignored.
 ";
 
-/// The output of `--version`: etcd's first line, then the version of kvorum.
+/// The output of `--version`. The first line has etcd's format; kvorum's version and the platform follow.
 pub fn version() -> String {
     format!(
         "etcd Version: {}\nkvorum Version: {}\nOS/Arch: {}/{}\n",

@@ -20,7 +20,7 @@ impl Host {
     }
 
     fn from_hosts(node: &str, hosts: &[u8]) -> Host {
-        // Comments in `/etc/hosts` may have any encoding.
+        // Tolerate invalid UTF-8, because comments in `/etc/hosts` may have any encoding.
         let hosts = String::from_utf8_lossy(hosts);
         let name = node.split('.').next().unwrap_or_default().to_owned();
         let is_full = |word: &str| {

@@ -13,7 +13,7 @@ use super::variables::{Variable, Variables};
 /// Name of the replaced system in messages.
 pub const FAMILY: &str = "raft-kv";
 
-/// If any of these variables is set, kvorum reads raft-kv's configuration: these variables and `LOG_LEVEL`.
+/// Setting any of these variables makes kvorum read raft-kv's configuration. `LOG_LEVEL` is then read, too.
 pub const VARIABLES: [&str; 13] = [
     "RAFT_ID",
     "RAFT_CLUSTER",
@@ -30,7 +30,7 @@ pub const VARIABLES: [&str; 13] = [
     "BADGER_STATE_PATH",
 ];
 
-/// The port on which raft-kv serves HTTP. The port in `RAFT_CLUSTER` serves gRPC.
+/// The port on which raft-kv serves HTTP. For gRPC, it uses the member's port from `RAFT_CLUSTER`.
 const HTTP_PORT: u16 = 7000;
 /// The port on which raft-kv serves administrative requests.
 const ADMIN_PORT: u16 = 6000;
@@ -206,8 +206,8 @@ fn milliseconds<'a>(
     }
 }
 
-/// Sets the directories from the `BADGER_*_PATH` variables. `BADGER_STATE_PATH` maps to `data-dir` because both hold
-/// the Raft vote: kvorum keeps a copy of the vote in `data-dir`, with the member's identity.
+/// Sets the directories from the `BADGER_*_PATH` variables. raft-kv stores its Raft vote in `BADGER_STATE_PATH`, so
+/// that variable maps to `data-dir`, where kvorum stores a copy of its vote and the member's identity.
 fn directories(translation: &mut Translation, variables: &Variables) -> Result<(), Failure> {
     let paths = [
         ("BADGER_STATE_PATH", "data-dir", "/data/state"),
