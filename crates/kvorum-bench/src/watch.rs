@@ -351,7 +351,7 @@ pub fn run(args: &BenchArgs, access: &Access) -> Result<(), Failure> {
     .print(args.json)
 }
 
-/// Watches all keys on a new connection. The watcher stalls because the caller never reads from the connection.
+/// Simulates a stalled client for `--stalled`: watches all keys on a new connection, which the caller must not read.
 fn stalled_watcher(endpoint: &str, access: &Access, args: &BenchArgs) -> Result<Connection<Call>, Failure> {
     let mut connection = access.open(endpoint)?;
     let stream = connection.open_stream(WATCH, Call::Watchers { first: 0 });

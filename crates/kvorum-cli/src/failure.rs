@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use kvorum_client::Error;
 
-/// The exit code of a failed command. `lock` and `elect` can also exit with code 6 (see [`HELP`]).
+/// The exit code of a failed command. Code 6 has no variant: `lock` and `elect` use it if another client holds the lock
+/// or election until `--timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     /// The request was refused or failed. If the command changed anything before the error, its output says so.
@@ -45,7 +46,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// A silent error with an arbitrary exit code, such as a child process's.
+    /// An error that prints nothing and exits with `code`. Used, for example, to pass on a child process's exit code.
     pub fn of_command(code: u8) -> Self {
         Failure {
             of_command: Some(code),
@@ -201,13 +202,13 @@ fn advice_on(words: &str) -> Option<&'static str> {
     found.map(|(_, advice)| *advice)
 }
 
-/// Adapts a server's error message to the command line. Strips the prefixes `rpc error: …` and `kvorum:`. If the server
-/// asks for an auth token, suggests `--user` instead.
+/// Adapts a server's error message to the command line. Strips the prefixes `rpc error: …` and `kvorum:`. Replaces a
+/// message about a missing auth token with the advice to use `--user`.
 pub fn user_message(message: &str) -> &str {
     if message.contains("authentication is on; send a token") {
         return "authentication is enabled: use --user NAME";
     }
-    // If a watch is refused, the text has the format of Go's gRPC errors: `rpc error: code = … desc = …`.
+    // The error of a refused watch has the form `rpc error: code = … desc = TEXT`. Keep only TEXT.
     let message = match message.split_once(" desc = ") {
         Some((code, words)) if code.starts_with("rpc error: ") => words,
         _ => message,
@@ -262,7 +263,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Converts the result of printing the help or the version. A closed pipe (as with `| head`) is not an error.
+/// Fails if the help or version text could not be printed. A closed pipe (as with `| head`) counts as success.
 pub fn printed(outcome: io::Result<()>) -> Result<(), Failure> {
     match outcome {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),

@@ -10,7 +10,7 @@ pub const EVERY_INTERFACE: &str = "*";
 /// A `host:port`. The host is a name, an IPv4 address, an IPv6 address in brackets, or `*` for all interfaces.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address {
-    /// The host, without brackets.
+    /// The host. An IPv6 address is stored without its brackets.
     pub host: String,
     /// The port. For 0, the system chooses a free port.
     pub port: u16,
@@ -48,8 +48,8 @@ impl Address {
         self.port == other.port && self.port != 0 && (all || same)
     }
 
-    /// Resolves the host with the system's resolver. Blocks. For `*`, returns two addresses to try in this order:
-    /// `[::]`, which includes IPv4, and `0.0.0.0` for systems without IPv6.
+    /// Resolves the host with a blocking call to the system's resolver. For `*`, returns two addresses to try in this
+    /// order: `[::]`, which includes IPv4, and `0.0.0.0` for systems without IPv6.
     pub fn resolve(&self) -> std::io::Result<Vec<SocketAddr>> {
         if self.host == EVERY_INTERFACE {
             let both = [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];

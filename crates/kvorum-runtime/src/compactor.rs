@@ -16,9 +16,9 @@ use kvorum_model::{Command, Error, Revision};
 const HOUR: Duration = Duration::from_secs(3600);
 /// Number of compaction checks per period, or per hour if the period is longer than an hour.
 const LOOKS_PER_PERIOD: u32 = 10;
-/// Interval between two checks in revision mode.
+/// How often to check whether a compaction is due, in revision mode.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
-/// Minimum interval between two checks.
+/// Minimum time between two checks for a due compaction.
 const LOOK_MIN: Duration = Duration::from_millis(10);
 
 /// Decides when to compact, and to which revision.
@@ -26,11 +26,11 @@ const LOOK_MIN: Duration = Duration::from_millis(10);
 enum Schedule {
     Periodic {
         period: Duration,
-        /// The store's revision at each of the last checks, oldest first. The list covers one period.
+        /// Samples of the store's revision over the last `period`, oldest first. Each call of `look` adds one.
         revisions: VecDeque<Revision>,
-        /// The revision and time of the last compaction. Before the first compaction: 0 and the time of the start.
+        /// The revision and time of the last compaction. Initially 0 and the time when the schedule was created.
         last: (Revision, Instant),
-        /// Minimum time between compactions. Starts as `period`, and is capped at one hour after the first compaction.
+        /// Minimum wait before the next compaction: `period` for the first one, then `min(period, HOUR)`.
         pause: Duration,
     },
     Revisions {
@@ -57,7 +57,7 @@ impl Schedule {
         }
     }
 
-    /// The interval between two checks.
+    /// How often to check whether a compaction is due.
     fn interval(&self) -> Duration {
         match self {
             Schedule::Periodic { period, .. } => ((*period).min(HOUR) / LOOKS_PER_PERIOD).max(LOOK_MIN),

@@ -38,8 +38,8 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Waits for `event` while there is no connection. Drops the messages that arrive meanwhile, and reports them to
-    /// the replica. Returns `None` if the peer was removed or its address changed.
+    /// Waits for `event` while there is no connection. Drops any message that is queued meanwhile, and reports the peer
+    /// as unreachable. Returns `None` if the peer was removed or its address changed.
     async fn closed_until<T>(&mut self, event: impl Future<Output = T>) -> Option<T> {
         let mut event = pin!(event);
         loop {
@@ -53,8 +53,8 @@ impl Outbox {
 
     /// Drops `message` and all queued messages, and reports to the replica that the peer is unreachable.
     ///
-    /// The report lists the dropped forwarded writes. It also contains `handed`, the ID of the last forwarded write
-    /// that may have reached the peer.
+    /// The report lists the forwarded writes that were never sent. It also contains `handed`, the ID of the last
+    /// forwarded write that may have reached the peer.
     fn report_unreachable(&mut self, message: Option<PeerMessage>) {
         let waiting = std::iter::from_fn(|| self.messages.try_recv().ok());
         let unsent: Vec<PeerMessage> = message.into_iter().chain(waiting).collect();
@@ -70,7 +70,7 @@ impl Outbox {
 }
 
 impl Drop for Outbox {
-    /// Runs when the peer was removed, its address changed, or this member stops.
+    /// Reports unsent writes to the replica. Runs when the peer is removed, its address changes, or this member stops.
     fn drop(&mut self) {
         self.report_unreachable(None);
     }
@@ -133,7 +133,7 @@ impl Drop for Open {
     }
 }
 
-/// An open stream to a peer. `answers` ends when the connection closes.
+/// An open stream to a peer. `frames` sends to the peer. `answers` is read only to detect a closed connection.
 struct Opened {
     frames: mpsc::Sender<Frame>,
     answers: Streaming<Frame>,
@@ -181,14 +181,14 @@ struct Ask {
 
 /// Limits how long a peer may take to respond to log entries.
 pub(super) struct ResponseTimeout {
-    /// Zero: no limit.
+    /// The time limit for each response; zero means no limit.
     pub(super) at_most: Duration,
     pub(super) answers: Arc<Answers>,
 }
 
 impl ResponseTimeout {
-    /// The deadline for the response to `message`, which is about to be sent. `None` if it is not an append, or if
-    /// there is no time limit.
+    /// The deadline for the response to `message`, which is about to be sent. `None` if `message` is not an append, or
+    /// if there is no time limit.
     fn after(&self, message: &PeerMessage) -> Option<Ask> {
         let PeerBody::Raft(raft) = &message.body else {
             return None;
@@ -204,8 +204,8 @@ impl ResponseTimeout {
     }
 }
 
-/// Tracks the response deadlines of appends with a single timer. `watched` is the append that the timer is set for.
-/// `newest` is the most recently sent append.
+/// Tracks the response deadlines of appends with a single timer. The timer runs for `watched`, and then for `newest`,
+/// the last append sent. The appends in between need no timer, because a response also counts for all earlier appends.
 #[derive(Default)]
 struct Unanswered {
     watched: Option<Ask>,
@@ -218,8 +218,8 @@ impl Unanswered {
         self.watched = self.watched.or(ask);
     }
 
-    /// Called when the timer expires. Returns `true` if the `watched` append has no response. Otherwise, sets the timer
-    /// for the `newest` append if it still needs a response.
+    /// Called at the deadline of the `watched` append. Returns `true` if the peer has not responded to that append.
+    /// Otherwise, `newest` becomes `watched`, unless the peer has responded to both.
     fn is_over(&mut self, answers: &Answers) -> bool {
         if self.watched.take().is_some_and(|ask| !answers.include(&ask)) {
             return true;
@@ -240,13 +240,13 @@ async fn pump(mut stream: Opened, outbox: &mut Outbox, timeout: &ResponseTimeout
                 None => std::future::pending().await,
             }
         };
-        // A message leaves the outbox only if the connection has capacity for it.
+        // Reserve capacity on the connection first, so that cancelling this future cannot lose a message.
         let next = async {
             let place = stream.frames.reserve().await.ok()?;
             Some((place, outbox.messages.recv().await))
         };
         tokio::select! {
-            // `biased` checks for a closed connection before taking the next message from the outbox.
+            // Check for a closed connection before taking the next message, which can then still be reported as unsent.
             biased;
             () = deadline => {
                 if unanswered.is_over(&timeout.answers) {

@@ -1,5 +1,5 @@
-//! Checks at startup that this process may read and write all files in the data directory. For example, an earlier run
-//! as root leaves files that belong to root. Without this check, the permission error would be reported as disk damage.
+//! Checks at startup that this process may read and write all files in the data directory. Access can be missing after
+//! an earlier run as root, for example. Without this check, the permission error would be reported as disk damage.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ const DEPTH_MAX: usize = 4;
 /// Checks that this process may read and write `path` and the files below it.
 ///
 /// # Errors
-/// A message with the inaccessible path and a remedy.
+/// Access to a file or directory is denied. The message names the path and a remedy.
 pub(super) fn check(path: &Path) -> Result<(), String> {
     check_below(path, DEPTH_MAX, &|path, wanted| {
         accessat(CWD, path, wanted, AtFlags::EACCESS)
@@ -32,7 +32,7 @@ fn check_below(path: &Path, depth: usize, ask: &dyn Fn(&Path, Access) -> Allowed
     if !is_dir || depth == 0 {
         return Ok(());
     }
-    // Files that disappear meanwhile are ignored. `lost+found` belongs to the file system.
+    // Ignore listing errors: files may disappear during the check. Skip `lost+found`, which the file system owns.
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let mut own = entries.filter(|entry| entry.file_name() != "lost+found");
     own.try_for_each(|entry| check_below(&entry.path(), depth - 1, ask))

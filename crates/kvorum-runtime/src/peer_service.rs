@@ -37,7 +37,7 @@ use crate::snapshots::SnapshotReceiver;
 /// How often a draining member checks whether requests are still pending.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 
-/// Creates the gRPC service for peers from its implementation.
+/// Routes each gRPC method of `kvorum.v1.Peer` to its handler in `service`.
 pub(super) fn methods<S: Peer>(service: S) -> Service<S> {
     Service::new("kvorum.v1.Peer", service)
         .message_bytes_max(FRAME_BYTES_MAX)
@@ -64,8 +64,8 @@ pub struct PeerService {
 
 /// Tells a draining member when to close the peer streams on a port that peers share with clients.
 ///
-/// Peers never close these streams themselves, and an open stream blocks the drain. But pending client requests need
-/// the peers to complete, so the signal fires only after the last request is done.
+/// The drain waits for all open streams, and peers never close theirs, so this member must close them. Pending client
+/// requests still depend on those streams, so the signal fires only after the last request is done.
 #[derive(Clone)]
 pub(crate) struct DrainSignal {
     pub(crate) phase: watch::Receiver<Phase>,
@@ -74,7 +74,7 @@ pub(crate) struct DrainSignal {
 
 impl DrainSignal {
     async fn wait(mut self) {
-        // An error means that the server has ended already.
+        // `wait_for` fails only if the server has already stopped, so the error can be ignored.
         let _ = self.phase.wait_for(|phase| *phase >= Phase::Draining).await;
         while !self.pending.is_empty() {
             tokio::time::sleep(DRAIN_POLL).await;
@@ -83,8 +83,8 @@ impl DrainSignal {
 }
 
 impl PeerService {
-    /// Whether `id` is a member of the cluster. The replicated member list does not contain an initial member until it
-    /// has published its name, so the Raft configuration is checked, too.
+    /// Whether `id` is a member of the cluster. Checks both the replicated member list and the Raft configuration,
+    /// because an initial member enters the list only after it has written its name to the log.
     fn is_member(&self, id: u64) -> bool {
         self.net.is_member(id) || self.handle.status().configuration.contains(id)
     }
@@ -197,11 +197,11 @@ impl PeerService {
     }
 }
 
-/// Applies the memory limit to forwarded writes. Returns the message if it fits, or a refusal to send back. No write of
-/// a refused message reaches the log. Other kinds of messages always pass.
+/// Applies the memory limit to a message with forwarded writes. Returns the message if it fits. Otherwise, returns a
+/// refusal to send back, and none of the writes reaches the log. Other kinds of messages always pass.
 ///
-/// The decoded writes share the buffer `payload`. The whole buffer therefore counts against the limit until the
-/// leader's log has accepted the writes.
+/// `payload` is the encoded message. The decoded writes point into it and keep it allocated, so all of `payload` counts
+/// against the limit until the leader's log has accepted the writes.
 fn admitted(
     message: PeerMessage,
     payload: Bytes,
@@ -289,8 +289,8 @@ impl Peer for PeerService {
                 "only members can forward join requests",
             ));
         }
-        // A non-member cannot authenticate on the peer port, so it may join only while authentication is disabled. The
-        // read barrier ensures that the check below uses the current setting.
+        // A joining process cannot authenticate on the peer port, so it may add itself only while authentication is
+        // disabled. Wait for a read barrier, so that the `is_enabled` check below is not stale.
         if !from_member {
             let deadline = self.handle.deadline(None);
             self.handle.read_barrier(deadline).await?;

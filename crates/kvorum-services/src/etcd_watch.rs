@@ -63,7 +63,7 @@ impl Watch for EtcdWatch {
     }
 }
 
-/// Forwards the client's requests until the stream ends or this member stops.
+/// Forwards the client's requests to the watch hub until the stream ends or this member stops.
 async fn listen(
     core: Core,
     context: Context,

@@ -13,7 +13,7 @@ use prost::{Message, length_delimiter_len};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-/// Target size of an encoded piece, in bytes. The last record of a piece may exceed the target.
+/// Target size of one piece of a large response, in bytes. Records are never split, so a piece can be larger.
 const PIECE_BYTES: usize = 128 * 1024;
 
 /// Size of a record in an encoded `RangeResponse`, in bytes.
@@ -39,8 +39,8 @@ pub(crate) fn encode((header, listed): (ResponseHeader, Listed)) -> Encoded {
 
 /// Reads the records on another thread, while the connection encodes and sends them.
 ///
-/// The thread holds a view of the store open, so it must not wait for a slow client. The channel is therefore
-/// unbounded. The request has already reserved memory for the whole response.
+/// The thread holds a view of the store open, so it must not wait for a slow client. It therefore sends into an
+/// unbounded channel. That is safe, because the request has already reserved memory for the whole response.
 fn encode_while_reading(header: ResponseHeader, listing: Listing) -> Encoded {
     let mut part = RangeResponse {
         header: Some(header),
@@ -77,7 +77,7 @@ fn encode_while_reading(header: ResponseHeader, listing: Listing) -> Encoded {
     Encoded::streamed(length, pieces)
 }
 
-/// The number of records in the next piece.
+/// The number of records in the next piece of the response: just enough to reach [`PIECE_BYTES`], or all that remain.
 fn fitting(records: &[KeyValue]) -> usize {
     let mut bytes = 0;
     let last = records.iter().position(|kv| {

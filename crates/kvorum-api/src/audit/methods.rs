@@ -30,16 +30,16 @@ const STREAMS_OF_REQUESTS: [&str; 2] = ["etcdserverpb.Watch/Watch", "etcdserverp
 /// Services that are never audited: health checks access no stored data, and `Peer` serves only other members.
 const NEVER: [&str; 2] = ["grpc.health.v1.Health/", "kvorum.v1.Peer/"];
 
-/// Maximum length of a method name, in bytes. Requests with a longer name are not recorded, because no such method
-/// exists.
+/// Maximum length of a method name, in bytes. No existing method has a longer name, so a request with one is not
+/// audited.
 const NAME_BYTES_MAX: usize = 100;
 
 /// Whether a method reads or writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Reads. Lease renewals belong to this kind, because they change no data.
+    /// Only reads. A lease renewal counts as a read, because it changes no data.
     Read,
-    /// Writes data, administers the cluster, or copies the whole state.
+    /// Writes data, administers the cluster, or downloads a snapshot.
     Change,
     /// Reads or writes, depending on the request.
     ByContent,
@@ -48,7 +48,7 @@ pub(super) enum Kind {
 /// A method that the audit log can record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Method {
-    /// `package.Service/Method`, or method and path of a REST route.
+    /// For gRPC, `package.Service/Method`. For a REST route, the HTTP method and the path.
     pub(super) name: String,
     pub(super) kind: Kind,
     pub(super) is_grpc: bool,
@@ -57,7 +57,7 @@ pub(crate) struct Method {
 }
 
 impl Method {
-    /// The method of a request that is not gRPC; `None` if the method is never recorded.
+    /// Classifies a call to the REST API or the JSON gateway. Returns `None` if the call is never audited.
     pub(crate) fn of(asked: HttpCall) -> Option<Method> {
         match asked {
             HttpCall::Method(service, method) => Method::grpc(&format!("{service}/{method}"), false),

@@ -23,13 +23,13 @@ use kvorum_metrics::Counter;
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Pause after a failed write, before the next attempt to write the same lines.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Minimum time between two log messages about failures.
+/// Minimum time between two messages in the server's log about failures of the audit log.
 const FAILURES_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// Receives true when a line was written, or false when the attempt failed.
 pub(super) type Written = oneshot::Receiver<bool>;
 
-/// The sending side of the queue. Dropping it ends the thread.
+/// The sending side of the audit queue. Dropping this value stops the writer thread.
 #[derive(Debug)]
 pub(super) struct Writer(Arc<Queue>);
 
@@ -55,7 +55,7 @@ struct Batch {
     count: u64,
     /// Requests that wait until their lines are written.
     callers: Vec<oneshot::Sender<bool>>,
-    /// Number of lines dropped because the queue was full. The count is logged after this batch's lines.
+    /// Number of lines dropped because the queue was full. This number is written to the audit log after the batch.
     refused: u64,
     /// Whether this is the last attempt to write the batch, because the queue has been closed.
     is_last_try: bool,
@@ -105,7 +105,7 @@ impl Queue {
 
     /// Puts a failed batch back at the front of the queue, then waits for [`RETRY_PAUSE`] or until the queue closes.
     ///
-    /// If `batch.is_last_try` is set, only returns the batch, so that the caller can count its lines as lost.
+    /// If `batch.is_last_try` is set, returns the batch at once instead. The caller then counts its lines as lost.
     fn put_back(&self, mut batch: Batch) -> Option<Batch> {
         let retry_at = Instant::now() + RETRY_PAUSE;
         let mut waiting = self.waiting();
@@ -251,7 +251,8 @@ impl Thread {
         }
     }
 
-    /// Writes a batch. If lines were lost before or after the batch, inserts a line with their count at that position.
+    /// Writes a batch. If lines were lost before or after the batch, an extra line marks each gap and gives the number
+    /// of lost lines.
     fn write(&mut self, batch: &Batch) -> io::Result<()> {
         if self.unreported + batch.refused == 0 {
             return self.output.write(&batch.lines);

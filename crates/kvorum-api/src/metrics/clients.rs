@@ -7,11 +7,11 @@ use super::{Counter, Exposition};
 /// Maximum number of distinct version labels; further versions count as `other`. The limit is needed because a client
 /// can send any text as its version.
 const VERSIONS_MAX: usize = 16;
-/// Maximum length of a version that is counted separately, in bytes.
+/// Maximum length of a version label, in bytes. A longer client version counts as `other`.
 const VERSION_BYTES_MAX: usize = 32;
 const KINDS: [&str; 2] = ["unary", "stream"];
 
-/// Requests to etcd's services, by kind and client version. Counting takes no lock.
+/// Counts requests to etcd's services, by kind (unary or stream) and client version. Counting takes no lock.
 #[derive(Debug, Default)]
 pub struct ClientRequests {
     versions: [(OnceLock<String>, [Counter; 2]); VERSIONS_MAX],
@@ -19,7 +19,7 @@ pub struct ClientRequests {
 }
 
 impl ClientRequests {
-    /// Counts a request. `version` is the client's metadata `client-api-version`.
+    /// Counts a request. `version` is the value of `client-api-version` in the request's gRPC metadata.
     pub fn note(&self, version: Option<&str>, is_stream: bool) {
         self.of(version.unwrap_or("unknown"))[usize::from(is_stream)].add_one();
     }

@@ -18,7 +18,7 @@ pub struct Transfers {
 }
 
 impl Transfers {
-    /// Runs a transfer and counts it. A transfer that is dropped before its end counts as failed.
+    /// Runs a snapshot transfer and records it in the metrics. A cancelled transfer counts as failed.
     #[allow(clippy::disallowed_methods)] // metrics may read the clock: no replicated state depends on them
     pub async fn count<T, E>(&self, transfer: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         struct Running<'a>(&'a Transfers, bool);
@@ -105,7 +105,7 @@ impl Peers {
         all.retain(|peer, _| is_peer(*peer));
     }
 
-    /// Adds the metrics of all peers to the page. `own` is this member's ID.
+    /// Adds the metrics of all peers to the output of `/metrics`. `own` is this member's ID.
     pub(super) fn render(&self, page: &mut Exposition, own: u64) {
         let all = self.0.lock().expect("no holder of the lock panics").clone();
         let (own, ids): (String, Vec<String>) = (

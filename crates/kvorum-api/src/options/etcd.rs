@@ -1,5 +1,5 @@
-//! Options for running as a drop-in replacement for etcd: plain data, like [`crate::options`]. The defaults suit a
-//! member that does not replace etcd.
+//! Options for running as a drop-in replacement for etcd. They are plain data, like those in [`crate::options`]. A
+//! member that does not replace etcd can leave them at their defaults.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub struct EtcdOptions {
     pub slow_request: Duration,
     /// Include the durations of RPCs, by method, in the metrics.
     pub rpc_durations: bool,
-    /// Maximum number of learners, not counting those that are promoted automatically (etcd's `--max-learners`).
+    /// etcd's `--max-learners`: the maximum number of learners. Automatically promoted learners do not count.
     pub learners_max: usize,
     /// Refuse membership changes that would leave too few running members for a quorum.
     pub strict_reconfiguration: bool,
@@ -78,19 +78,20 @@ impl Default for EtcdOptions {
     }
 }
 
-/// The peer URLs from etcd's flags. As in etcd, these URLs and the cluster token determine the IDs of the cluster and
-/// the initial members.
+/// The peer URLs from etcd's flags. As in etcd, the cluster ID and each initial member's ID are computed from these
+/// URLs and the cluster token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdIdentity {
     /// `(name, peer URLs)` of each initial member. Each has at least one URL: `http://host:port` or
     /// `https://host:port`.
     pub founders: Vec<(String, Vec<String>)>,
-    /// This member's configured peer addresses. The addresses in the replicated member record, if any, take precedence.
+    /// This member's configured peer addresses. If the replicated member list has addresses for this member, those are
+    /// used instead.
     pub advertise_peer: Vec<Address>,
 }
 
 impl EtcdIdentity {
-    /// The peer URLs of an initial member; empty for any other name.
+    /// The peer URLs of the initial member `name`; empty if no initial member has that name.
     pub fn urls(&self, name: &str) -> &[String] {
         let found = self
             .founders
@@ -149,10 +150,10 @@ pub enum Compaction {
     Revisions(u64),
 }
 
-/// Checks that a version is `X.Y.Z` in plain numbers, because clients parse it.
+/// Checks the format of the etcd version that this member reports. The format matters because clients parse it.
 ///
 /// # Errors
-/// The text has another form.
+/// `text` is not `X.Y.Z`, where each part has 1 to 4 digits and no leading zero.
 pub fn check_version(text: &str) -> Result<(), OptionsError> {
     let parts: Vec<&str> = text.split('.').collect();
     let is_number = |part: &&str| {
@@ -170,8 +171,8 @@ pub fn check_version(text: &str) -> Result<(), OptionsError> {
 }
 
 impl EtcdOptions {
-    /// The additional TCP addresses to listen on, each with the name of its option. Client addresses with TLS are left
-    /// out.
+    /// The additional TCP listen addresses, each with the name of its option. Callers use them to find unencrypted
+    /// ports, so client addresses with TLS are left out.
     pub fn addresses(&self) -> impl Iterator<Item = (&'static str, &Address)> {
         let clients = self.listeners.iter().filter_map(|listener| match &listener.at {
             Endpoint::Tcp(address) if listener.serves == Serves::Metrics => Some(("listen-metrics", address)),
@@ -185,10 +186,10 @@ impl EtcdOptions {
         clients.chain(peers)
     }
 
-    /// Checks each value, independently of the others.
+    /// Checks each option, independently of the others.
     ///
     /// # Errors
-    /// The first invalid value, in one line.
+    /// `version` is not `X.Y.Z`, or `txn_ops_max` or `streams_max` is 0.
     pub(crate) fn validate(&self) -> Result<(), OptionsError> {
         check_version(&self.version)?;
         let positive = [
@@ -227,8 +228,8 @@ impl ServeOptions {
         }
     }
 
-    /// Checks the cluster token. With etcd's flags, the token may be any single line of up to [`NAME_BYTES_MAX`] bytes
-    /// without control characters.
+    /// Checks the cluster token. With etcd's flags, any text of up to [`NAME_BYTES_MAX`] bytes without control
+    /// characters is valid. Otherwise, the stricter rules of [`check_name`] apply.
     pub(crate) fn validate_token(&self) -> Result<(), OptionsError> {
         let token = &self.cluster_token;
         if self.etcd.identity.is_none() {

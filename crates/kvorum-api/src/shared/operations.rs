@@ -40,7 +40,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Prefix of the error that a non-leader returns for a membership change.
 const NOT_LEADER: &str = "etcdserver: not leader";
 
-/// The future of an answer.
+/// The future that an async callback in [`Operations`] returns.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send>>;
 /// Forwards a membership change to the leader. The first argument is the ID of the leader.
 pub type ForwardChange = Arc<dyn Fn(u64, PeerChangeRequest) -> Answer<PeerChangeResponse> + Send + Sync>;
@@ -49,8 +49,8 @@ pub type ForwardWrite = Arc<dyn Fn(u64, PeerWriteRequest) -> Answer<PeerWriteRes
 /// Removes compacted data and frees its space.
 pub type Defragment = Arc<dyn Fn() -> Answer<()> + Send + Sync>;
 
-/// Options for the services, and callbacks into other components. The default suits a one-member cluster whose store
-/// needs no defragmentation.
+/// Options for the services, and callbacks into other components. The default is for a one-member cluster: forwarding
+/// to a leader fails, and `defragment` does nothing.
 #[derive(Clone)]
 pub struct Operations {
     /// Forwards a membership change to the leader.
@@ -63,13 +63,15 @@ pub struct Operations {
     pub describe_peers: Arc<dyn Fn() -> String + Send + Sync>,
     /// The limit on the store's size.
     pub quota: Quota,
-    /// Maximum number of learners, not counting those that are promoted automatically (etcd's `--max-learners`).
+    /// etcd's `--max-learners`: the maximum number of learners. Automatically promoted learners do not count.
     pub learners_max: usize,
-    /// Whether membership changes through etcd's API must pass etcd's `strict-reconfig-check`.
+    /// Whether etcd's API refuses membership changes that would leave too few running members for a quorum. Set by
+    /// `--strict-reconfig-check`.
     pub strict_reconfiguration: bool,
     /// The source of IDs for added members.
     pub ids: MemberIds,
-    /// The configured initial members, by ID. Supplies the name and address of a member that has never published them.
+    /// The configured initial members, by ID. Used to look up a member whose name and address are not in the replicated
+    /// member list yet.
     pub founders: BTreeMap<u64, InitialMember>,
     /// Accepted host names in HTTP requests; empty accepts all.
     pub hosts: Vec<String>,
@@ -84,7 +86,7 @@ pub struct Operations {
 /// The source of the ID of an added member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberIds {
-    /// The leader assigns the next value of a replicated counter.
+    /// The leader takes the ID from a replicated counter.
     #[default]
     Counted,
     /// Computed as in etcd, from the member's peer URLs and the time.
@@ -138,12 +140,12 @@ impl fmt::Debug for Operations {
 }
 
 impl Core {
-    /// The configuration and the members' records, both as of the last entry that this member applied.
+    /// The Raft configuration and the replicated member list, both as of the last entry that this member applied.
     pub fn membership(&self) -> (Configuration, Arc<ClusterState>) {
         let (configuration, cluster) = self.handle.state().membership();
         match configuration {
             Some(configuration) => (configuration, cluster),
-            // No entry is applied yet.
+            // No entry has been applied yet, so fall back to the replica's status.
             None => {
                 let status = self.handle.status();
                 (status.configuration.clone(), status.cluster.clone())
@@ -151,7 +153,7 @@ impl Core {
         }
     }
 
-    /// Records the new peer addresses of a member.
+    /// Changes the peer addresses of member `id` in the replicated member list.
     pub async fn move_member(
         &self,
         context: &Context,
@@ -230,10 +232,10 @@ fn is_not_leader(status: &Status) -> bool {
 ///
 /// Retries in two cases:
 ///
-/// - While another change is in progress, until the deadline. The leader stays busy briefly after each change, and
-///   etcd's clients do not retry.
-/// - While the member to replace appears to be running, for up to two election timeouts plus one second. That member
-///   may have just stopped.
+/// - Another change is in progress. This is common right after a change, and etcd's clients do not retry by themselves.
+///   Retries end at the deadline.
+/// - The member to replace appears to be running. It may have just stopped, which takes time to detect. Retries end
+///   after at most two election timeouts plus one second.
 pub(crate) async fn at_leader(
     handle: &ReplicaHandle,
     request: AdminRequest,
@@ -253,8 +255,8 @@ pub(crate) async fn at_leader(
     }
 }
 
-/// Whether there is time for a pause and another attempt. A retry that times out would turn a definite refusal into an
-/// unknown outcome.
+/// Whether there is time for a pause and another attempt. Near the deadline, it is better to return the last refusal:
+/// if the retry timed out, the client could not tell whether the change was applied.
 fn may_retry(deadline: Instant) -> bool {
     Instant::now() + 3 * PAUSE < deadline
 }

@@ -17,7 +17,7 @@ use super::command::{given, number_of, text_of};
 use super::print::Format;
 use super::{Failed, Global, go};
 
-/// Delay before a range is deleted. During this time, the user can interrupt the command.
+/// How long `del KEY RANGE_END` waits before deleting, so that the user can interrupt it. `--range` skips the wait.
 const SECOND_THOUGHTS: Duration = Duration::from_secs(2);
 
 fn bytes(word: &OsString) -> Bytes {
@@ -33,7 +33,7 @@ pub fn is_serializable(matches: &ArgMatches) -> Result<bool, Failed> {
     }
 }
 
-/// The key and range end that KEY, RANGE_END, `--prefix` and `--from-key` select.
+/// Computes `(key, range_end)` from the arguments KEY and RANGE_END and the flags `--prefix` and `--from-key`.
 fn range(matches: &ArgMatches, words: &[&OsString]) -> Result<(Bytes, Bytes), Failed> {
     let (is_prefix, is_from) = (matches.get_flag("prefix"), matches.get_flag("from-key"));
     if is_prefix && is_from {
@@ -94,8 +94,8 @@ pub async fn get(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
             return Err(Failed::feature(format!("bad sort target {target}")));
         }
     };
-    // The server returns keys in ascending order anyway, so do not request that sort. For any other `--sort-by`, the
-    // default order is ascending, as in etcd.
+    // An ascending sort by key is the server's default, so it need not be requested. A sort by any other field is
+    // ascending unless `--order` says otherwise, as in etcd.
     let order = match (target, order) {
         (SortTarget::Key, SortOrder::Ascend) => SortOrder::None,
         (SortTarget::Key, order) => order,
@@ -218,7 +218,7 @@ pub async fn del(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     out.end()
 }
 
-/// Discards history.
+/// Discards the history before the given revision.
 pub async fn compaction(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     let words = given(matches);
     let [revision] = words.as_slice() else {

@@ -1,4 +1,4 @@
-//! Health checks: `/health`, and `/livez` and `/readyz` as in etcd.
+//! The health endpoints: `/health`, and etcd's `/livez` and `/readyz`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -85,7 +85,7 @@ fn local_read(core: &Core) -> Result<(), String> {
         ..RangeRequest::default()
     };
     match core.handle.state().range(&read, usize::MAX) {
-        // A read that is rejected because of a CORRUPT alarm passes this check. A separate check reports the alarm.
+        // The CORRUPT alarm has its own health check, so a read refused because of that alarm is no failure here.
         Ok(_) | Err(StateError::Refused(Error::Corrupt)) => Ok(()),
         Err(error) => Err(error.to_string()),
     }
@@ -107,7 +107,7 @@ pub(super) enum Probe {
 }
 
 impl Probe {
-    /// The checks of this endpoint. `/livez` never depends on the quorum.
+    /// The names of the checks that this endpoint runs. `/livez` runs only a local check, so it needs no quorum.
     fn checks(self) -> &'static [&'static str] {
         match self {
             Probe::Livez => &["serializable_read"],

@@ -25,7 +25,7 @@ pub(super) enum Endpoint {
 }
 
 impl Endpoint {
-    /// Whether the endpoint's errors are plain text, as in "dist-kv-store".
+    /// Whether the endpoint belongs to the API of dist-kv-store, which returns errors as plain text.
     pub(super) fn answers_in_text(self) -> bool {
         use Endpoint::*;
         matches!(self, KeyCreate | KeyGet | KeyDelete | Hello | RegisterFollower)
@@ -38,8 +38,8 @@ impl Endpoint {
         matches!(self, Health | Livez | Readyz | Version | Metrics | DebugVars)
     }
 
-    /// Whether the endpoint needs the replicated state. After startup, its requests wait until this member has caught
-    /// up. False for the JSON gateway, because its requests wait in the gRPC services instead.
+    /// Whether requests to this endpoint must wait after startup until this member has caught up with the cluster.
+    /// False for the JSON gateway, because the gRPC services that it calls already wait.
     pub(super) fn needs_state(self) -> bool {
         use Endpoint::*;
         matches!(
@@ -93,10 +93,10 @@ pub(super) const TABLE: &[(&str, &str, Endpoint)] = &[
 /// The result of a route lookup.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Found<'a> {
-    /// The handler, and the part of the path that matches `{…}`.
+    /// The handler, and the value of the path parameter, such as `{key}` in `/kv/{key}`.
     Endpoint(Endpoint, &'a str),
-    /// The path exists, but does not support the request's HTTP method. Holds the handler of a method that the path
-    /// supports.
+    /// The path exists, but does not support the request's HTTP method. Holds one of the path's handlers, which
+    /// determines the format of the error response.
     OtherMethods(Endpoint),
     /// The path does not exist.
     Nothing,

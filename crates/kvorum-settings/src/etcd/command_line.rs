@@ -29,10 +29,10 @@ pub enum UsageError {
 /// The `ETCD_*` variables that have no corresponding flag.
 const NO_FLAGS: [&str; 1] = ["ETCD_UNSUPPORTED_ARCH"];
 
-/// Parses the arguments, without the program's name.
+/// Parses `arguments`, which must not include the program's name.
 ///
 /// # Errors
-/// The first error in the arguments, in the wording of Go and etcd.
+/// An argument is not a known flag, or a flag's value is missing or invalid. The message uses etcd's wording.
 pub fn read(arguments: &[OsString]) -> Result<Invocation, UsageError> {
     let mut values = Values::default();
     let mut rest = arguments.iter();
@@ -101,7 +101,7 @@ fn no_flag(argument: &OsStr) -> UsageError {
     })
 }
 
-/// Returns the name if it is a flag that etcd accepts and ignores.
+/// Looks up `name` among the obsolete flags, which etcd still accepts but ignores.
 fn forgotten(name: &str) -> Option<&'static str> {
     FORGOTTEN.into_iter().find(|known| *known == name)
 }

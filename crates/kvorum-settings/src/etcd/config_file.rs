@@ -49,7 +49,7 @@ const SECTIONS: [(&str, &[(&str, &str)]); 2] = [
     ),
 ];
 
-/// Reads the file.
+/// Reads etcd's configuration file.
 ///
 /// # Errors
 /// The file cannot be read, is not YAML, or has an invalid value.
@@ -98,7 +98,8 @@ fn parse(text: &str) -> Result<Values, String> {
 /// Warns about an unknown key, as etcd does.
 ///
 /// # Errors
-/// The key looks like a known key, but has an invisible or non-ASCII character. Such a typo is hard to spot.
+/// The key looks like a known key, but contains an invisible or non-ASCII character. Such a typo is hard to spot, so a
+/// warning is not enough.
 fn ignore(
     values: &mut Values,
     section: &str,
@@ -154,8 +155,8 @@ fn read_section(
     Ok(())
 }
 
-/// kvorum does not support discovery. If the section `discovery-config` is not empty, this function sets the flag
-/// `discovery-endpoints`, so that [`super::plan`] refuses the configuration.
+/// Sets the flag `discovery-endpoints` if the section `discovery-config` is not empty. [`super::plan`] then refuses the
+/// configuration, because kvorum does not support discovery.
 fn refuse_discovery(values: &mut Values, value: &Yaml) -> Result<(), String> {
     let flag = flag_of("discovery-endpoints").expect("a flag of the table");
     match value {
@@ -205,7 +206,7 @@ fn as_in_go(kind: Kind, text: String) -> String {
     }
 }
 
-/// Formats a scalar as on the command line; `None` for other types.
+/// Converts a YAML scalar to the text of a flag value; `None` if `value` has another type, such as a list.
 fn scalar(value: &Yaml) -> Option<String> {
     match value {
         Yaml::String(text) | Yaml::Real(text) => Some(text.clone()),

@@ -16,12 +16,12 @@ use crate::budget::{Budget, Held};
 use crate::handle::ReplicaHandle;
 use crate::local::{AtRevision, LocalState, StateError};
 
-/// Ranges with more records than this are never read on the caller's thread.
+/// A range request that may read more keys than this always runs on a blocking thread.
 const SHORT_WALK_KEYS: u64 = 1024;
-/// Maximum number of records that a read may scan on the caller's thread, where it delays other calls. Deleted keys and
-/// old versions count, so even a read of a few live keys can exceed the limit.
+/// Maximum number of records that a read may scan on the caller's thread. A longer scan would delay other requests.
+/// Deleted keys and old versions count, so even a read of a few live keys can exceed the limit.
 const SHORT_WALK_RECORDS: u64 = 4 * SHORT_WALK_KEYS;
-/// Answers up to this size, in bytes, reserve no memory in the budget.
+/// Answers up to this size, in bytes, need no memory reservation from the [`Budget`].
 const SMALL_ANSWER_BYTES: usize = 1024 * 1024;
 
 /// Async access to the local state.
@@ -48,12 +48,12 @@ pub enum Listed {
 }
 
 impl Reads {
-    /// Reads the state of this replica. Large answers reserve memory in `budget`.
+    /// Creates a reader for the state of this replica. Large answers reserve memory in `budget`.
     pub fn new(handle: ReplicaHandle, budget: Budget) -> Self {
         Reads { handle, budget }
     }
 
-    /// Reads a range.
+    /// Reads a range, and reserves memory if the answer is large.
     pub(super) async fn range_within_budget(
         &self,
         request: RangeRequest,
@@ -65,7 +65,8 @@ impl Reads {
         self.within_budget(state, may_be_short, read, range_bytes).await
     }
 
-    /// Reads a range. If the answer is large, computes only its size where that is possible.
+    /// Reads a range. For a large answer, only computes the size and returns [`Listed::Unread`], so that the caller can
+    /// stream the records. If the key index cannot supply the size, as for a filtered range, reads all records now.
     pub(super) async fn list(
         &self,
         request: RangeRequest,
@@ -92,7 +93,7 @@ impl Reads {
         self.within_budget(state.clone(), false, read, bytes).await
     }
 
-    /// Runs a transaction that only reads.
+    /// Runs a read-only transaction, and reserves memory if the answer is large.
     pub(super) async fn txn_within_budget(&self, txn: TxnRequest) -> Result<Answered<TxnResponse>, Status> {
         let state = self.handle.state().clone();
         let may_be_short = state.facts().keys <= SHORT_WALK_KEYS || touches_only_points(&txn);
@@ -101,7 +102,7 @@ impl Reads {
         self.within_budget(state, may_be_short, read, txn_bytes).await
     }
 
-    /// Reads the first records of a range on a thread that may block.
+    /// Reads one page from the start of `range`, limited by `records_max` and `bytes_max`. Runs on a blocking thread.
     pub(super) async fn page(
         &self,
         range: KeyRange,
