@@ -13,7 +13,7 @@ use kvorum_raft::Configuration;
 /// Why a read of the local state failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// The state does not permit this read. For example, the requested revision is compacted.
+    /// The state machine rejects the read, for example because the requested revision is compacted.
     #[error(transparent)]
     Refused(#[from] Error),
     /// The answer exceeds the caller's size limit.
@@ -87,8 +87,8 @@ pub trait SnapshotFrames: Send {
 
 /// Read access to this member's state machine. Methods may read from the disk unless they are documented as cheap.
 ///
-/// Each call reads from one view: a consistent, point-in-time version of the store. Only a snapshot and a listing keep
-/// their view open after the call.
+/// Each call reads from one view: a consistent, point-in-time version of the store. Only the results of
+/// [`Self::snapshot`] and [`Self::list`] keep their view open after the call.
 pub trait LocalState: Send + Sync {
     /// A summary of the current state; cheap.
     fn facts(&self) -> StateSummary;
@@ -136,8 +136,8 @@ pub trait LocalState: Send + Sync {
     /// Runs a transaction that only reads. Fails if the answer takes more than `bytes_max` bytes of memory.
     fn read_txn(&self, txn: &TxnRequest, bytes_max: usize) -> Result<AtRevision<TxnResponse>, StateError>;
 
-    /// Reads the first records of a range at a revision (0: the newest). Returns at most `records_max` records, and
-    /// stops when they take `bytes_max` bytes. Returns at least one record if the range is not empty.
+    /// Reads the first records of a range at revision `at` (0: the newest). Stops at `records_max` records or
+    /// `bytes_max` bytes, but returns at least one record if the range is not empty.
     fn page(
         &self,
         range: &KeyRange,
@@ -171,8 +171,8 @@ pub trait LocalState: Send + Sync {
     fn snapshot(&self) -> Box<dyn SnapshotFrames>;
 }
 
-/// Runs `ask` on a new read view of the store. If the store discards the view's versions during the read
-/// (`ViewExpired`), retries up to twice with a fresh view.
+/// Runs `ask` on a new read view of the store. Retries up to twice with a fresh view on `ViewExpired`, which means that
+/// the store no longer keeps the data of a view that old.
 fn on_view<S: Store, T>(
     reader: &Reader<S>,
     ask: impl Fn(&ReadView<S>) -> Result<T, ReadError>,

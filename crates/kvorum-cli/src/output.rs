@@ -130,10 +130,10 @@ pub fn standard(stream: Stream) -> Option<&'static Queue> {
     })
 }
 
-/// Checks that every `println!` succeeded. Lines that were queued are not checked.
+/// Checks that every `println!` succeeded. Lines printed after [`in_background`] are queued and not checked.
 ///
 /// # Errors
-/// The error of the first failed write.
+/// Fails if any write to standard output has failed, and returns the first such error.
 pub fn printed() -> io::Result<()> {
     match FAILED.get() {
         None => Ok(()),

@@ -100,8 +100,8 @@ fn joining(token: &str, members: &[v1::Member]) -> String {
     let peer = members
         .iter()
         .find_map(|member| member.peer_addresses.first().and_then(address));
-    // If the cluster listens on loopback, the new member shares its machine and the user must pick free ports.
-    // Otherwise, suggest the ports that the existing members use.
+    // Suggest the ports that the existing members use, unless those members listen on loopback. In that case the new
+    // member runs on the same machine, so the user must pick other ports.
     let own = match (running.first(), peer) {
         (Some(client), Some(peer)) if !client.is_loopback() => format!(
             "--listen-client HOST:{} --listen-peer HOST:{}{}",

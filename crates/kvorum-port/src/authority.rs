@@ -22,9 +22,9 @@ const PRIORITY: u8 = 0x20;
 /// The index of `:authority` in HPACK's static table. RFC 7541, appendix A.
 const AUTHORITY: usize = 1;
 
-/// `http://` and its replacement.
+/// The prefix that makes an `:authority` invalid, and a valid replacement of the same length.
 const PLAIN: (&[u8; 7], &[u8; 7]) = (b"http://", b"httpx--");
-/// The strings of `PLAIN` in HPACK's Huffman code (RFC 7541, appendix B). Each has 41 bits, followed by 7 zero bits.
+/// The two strings of `PLAIN` in HPACK's Huffman code (RFC 7541, appendix B): 41 bits each, zero-padded to 6 bytes.
 const CODED: (u64, u64) = (0x9d29_aee3_0c00, 0x9d29_afca_cb00);
 const CODED_BYTES: usize = 6;
 const CODED_MASK: u64 = 0xffff_ffff_ff80;
@@ -77,7 +77,7 @@ impl AuthorityRepair {
         self.clean = self.held.len();
     }
 
-    /// Returns the bytes that may be read now, at most `bytes_max`.
+    /// Consumes and returns up to `bytes_max` of the buffered bytes that are ready for the server.
     pub(crate) fn read(&mut self, bytes_max: usize) -> &[u8] {
         let from = self.taken;
         self.taken = self.clean.min(from.saturating_add(bytes_max));
@@ -141,7 +141,7 @@ fn integer(frame: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize> {
     if value < most {
         return Some(value);
     }
-    // Three continuation bytes of seven bits are enough for any length in a frame.
+    // Reads at most three continuation bytes. Their 21 bits can hold any length that fits in a frame.
     for shift in [0, 7, 14] {
         let byte = *frame.get(*at)?;
         *at += 1;

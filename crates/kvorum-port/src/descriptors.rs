@@ -10,7 +10,7 @@ use rustix::process::{Resource, getrlimit};
 const FILES_MAX: u64 = 1024;
 /// Maximum number of connections from peers. A member opens only a few connections to each other member.
 const PEERS_MAX: u64 = 256;
-/// Minimum number of descriptors for peer connections. Capped at a quarter of the free descriptors.
+/// Peer connections get at least this many descriptors, but never more than a quarter of the free ones.
 const PEERS_MIN: u64 = 16;
 
 /// Selects which share of the process's file descriptors a server uses: the clients' or the peers'.
@@ -27,8 +27,8 @@ pub enum Share {
 pub(crate) struct Capacity {
     /// Maximum number of connections.
     pub(crate) connections: usize,
-    /// A new connection's file descriptor must be below this number. Descriptors from this number up are reserved for
-    /// files. The OS assigns the lowest free descriptor, so it reaches the reserve only when all others are in use.
+    /// A new connection's file descriptor must be below this number; the rest are reserved for files. The OS always
+    /// assigns the lowest free descriptor, so a connection hits this limit only when all lower descriptors are in use.
     pub(crate) below: u64,
 }
 
@@ -36,8 +36,8 @@ impl Share {
     /// Computes the limits of this share from the descriptors that are free now.
     pub(crate) fn capacity(self) -> Capacity {
         let all = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        // A newly opened file gets the lowest free descriptor, so its number approximates how many descriptors are in
-        // use. If the file cannot be opened, all descriptors count as in use.
+        // Estimates the number of descriptors in use by opening a file, which gets the lowest free descriptor. If the
+        // open fails, all descriptors count as in use.
         let next = File::open("/dev/null").map(|file| file.as_raw_fd());
         let in_use = next.ok().and_then(|number| u64::try_from(number).ok());
         self.of(all, in_use.unwrap_or(all).min(all))

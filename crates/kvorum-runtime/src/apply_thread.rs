@@ -49,7 +49,7 @@ pub(crate) enum ApplyWork {
     },
     /// Remove compacted revisions, flush, and reply with a closure that rewrites the store.
     Defragment(oneshot::Sender<Rewrite>),
-    /// Publish the store's metrics now, and confirm.
+    /// Publish the store's metrics now, then reply on the channel.
     Metrics(oneshot::Sender<()>),
     Stop,
 }
@@ -71,8 +71,8 @@ pub(crate) struct Applier {
     pub(crate) full: bool,
     /// Bytes of entries applied since the disk became full.
     pub(crate) since_full: usize,
-    /// Maximum bytes of entries to apply between two maintenance steps. The limit is a fraction of the memtable size,
-    /// because applied entries stay in memory if the disk is full.
+    /// Maximum bytes of entries to apply between two maintenance steps; a fraction of the memtable size. This limits
+    /// how much unflushed data builds up in memory before maintenance detects a full disk.
     pub(crate) piece_bytes: usize,
     pub(crate) space: Arc<SpaceWatch>,
     /// Pending defragmentation requests.
@@ -83,7 +83,8 @@ impl Applier {
     /// Runs until [`ApplyWork::Stop`], or until all senders are gone.
     ///
     /// # Errors
-    /// An error that makes it impossible to apply further entries. The member must stop.
+    /// Fails if an entry cannot be applied, a snapshot cannot be built or installed, or store maintenance fails. The
+    /// member must then stop.
     pub(crate) fn run(mut self, work: &Receiver<ApplyWork>) -> Result<(), String> {
         let mut pending = None;
         loop {
@@ -142,8 +143,8 @@ impl Applier {
         }
     }
 
-    /// Applies entries in pieces of about `piece_bytes`. Maintenance runs between the pieces to detect a full disk
-    /// early. Otherwise, unflushed data could exceed the store's memory limit and stop the member.
+    /// Applies entries in pieces of about `piece_bytes`, and runs maintenance between the pieces to detect a full disk.
+    /// Otherwise, a large batch that cannot be flushed could exceed the store's memory limit and stop the member.
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), String> {
         let mut piece = Vec::new();
         let mut bytes = 0;
@@ -158,8 +159,8 @@ impl Applier {
         self.apply_piece(piece, bytes)
     }
 
-    /// Applies one piece of a batch. While the disk is full, at most `piece_bytes` of entries are applied in total,
-    /// because they stay in memory. Beyond that limit, this call blocks until the disk has space.
+    /// Applies one piece of a batch. While the disk is full, applied entries cannot be flushed and stay in memory. If
+    /// this piece would bring their total above `piece_bytes`, the call first blocks until the disk has space.
     fn apply_piece(&mut self, entries: Vec<Entry>, bytes: usize) -> Result<(), String> {
         if self.full {
             self.since_full += bytes;
@@ -177,8 +178,8 @@ impl Applier {
         self.metrics.note_applied(&done.replies);
         self.note_skipped(&done.replies)?;
         self.port.note_auth(done.auth);
-        // Publishes events before replying. Otherwise, a client could get the reply to a write, create a watch, and
-        // still receive the events of that write.
+        // Publishes events before replying. Otherwise, a watch that a client creates after its write has returned could
+        // wrongly receive the events of that write.
         if !done.events.is_empty() {
             self.watch.publish(done.events);
         }
@@ -189,7 +190,7 @@ impl Applier {
     }
 
     /// If the option `skip-entry` made the applier skip entries, flushes the store and logs the last skipped entry.
-    /// After the flush, the next start does not need the option.
+    /// A restart does not replay flushed entries, so the next start no longer needs the option.
     fn note_skipped(&self, replies: &[Applied]) -> Result<(), String> {
         let is_skipped = |reply: &&Applied| matches!(reply.result, Err(Error::Skipped));
         let Some(last) = replies.iter().rfind(is_skipped) else {

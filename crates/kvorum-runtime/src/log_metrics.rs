@@ -38,7 +38,7 @@ impl LogMetrics {
             .sample(&[], self.bytes.load(Ordering::Relaxed));
     }
 
-    /// Creates the metrics and registers them with `metrics`.
+    /// Creates the log writer's metrics and adds them to the member's metrics page.
     pub(crate) fn on(metrics: &Metrics) -> Arc<LogMetrics> {
         let log_metrics = Arc::new(LogMetrics::default());
         let shown = log_metrics.clone();
@@ -47,7 +47,7 @@ impl LogMetrics {
     }
 }
 
-/// Counts a message exchanged with a peer.
+/// Updates the metrics for a peer message: counts appends and vote requests, and records the time of a heartbeat.
 pub(crate) fn note_message(metrics: &Metrics, message: &PeerMessage) {
     let PeerBody::Raft(message) = &message.body else {
         return;

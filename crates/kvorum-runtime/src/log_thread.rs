@@ -19,7 +19,7 @@ use crate::space::{Part, SpaceWatch};
 
 /// Pause between two attempts to write to a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(250);
-/// Maximum number of writes in a batch, not counting the first one.
+/// Maximum number of queued writes that the writer adds to a batch after receiving the first write.
 const WRITES_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -40,7 +40,8 @@ pub(crate) struct FetchWork {
 /// Runs the writer until [`LogWork::Stop`] or an error.
 ///
 /// # Errors
-/// The error that made the log unusable. The replica has been informed.
+/// Fails if the log cannot be written, purged or closed. A write to a full disk is retried instead. Unless the error
+/// comes from closing the log, the replica also receives `Input::PersistFailed`.
 pub(crate) fn run_writer<D: Disk>(
     mut log: LogDriver<D>,
     work: &Receiver<LogWork>,
@@ -101,8 +102,8 @@ pub(crate) fn run_writer<D: Disk>(
     }
 }
 
-/// Retries the preallocation at intervals, starting at `try_at`. Returns `None` once it succeeds. If new work arrives
-/// first, returns that work without postponing the next attempt.
+/// Tries to preallocate a log segment at `try_at`, then every [`SPACE_RETRY`]. Returns `None` on success.
+/// If work arrives first, returns that work. `try_at` keeps the time of the next attempt for the next call.
 fn retry_claim<D: Disk>(
     log: &mut LogDriver<D>,
     work: &Receiver<LogWork>,
@@ -167,7 +168,7 @@ fn fatal_to_replica<T>(result: Result<T, WalError>, inbox: &InputSender) -> Resu
     result
 }
 
-/// Runs the reader until all senders are gone.
+/// Runs the log reader until all senders of `work` are dropped.
 pub(crate) fn run_reader<D: Disk>(log: &LogReader<D>, work: &Receiver<FetchWork>, inbox: &InputSender) {
     while let Ok(FetchWork {
         id,
@@ -177,7 +178,7 @@ pub(crate) fn run_reader<D: Disk>(log: &LogReader<D>, work: &Receiver<FetchWork>
     }) = work.recv()
     {
         let entries = log.fetch(from, to, bytes_max).unwrap_or_else(|error| {
-            // A failed read returns no entries. If the Raft core still needs the entries, it stops the member.
+            // Reports a failed read as an empty result. If the Raft core still needs the entries, the member stops.
             tracing::warn!(
                 "cannot read entries {from} to {to} from the log; a snapshot may have replaced them: {error}"
             );

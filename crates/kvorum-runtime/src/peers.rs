@@ -47,8 +47,7 @@ use crate::refusals::refusal;
 
 /// Maximum number of messages that are queued for one stream to a peer.
 const LANE_MESSAGES_MAX: usize = 8192;
-/// When a peer connects, this member may check whether a second process runs with a copy of that peer's data. This is
-/// the timeout of the check.
+/// Timeout of the check whether a second process runs with a copy of a connecting peer's data.
 const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Manages the outgoing connections to peers and validates the incoming ones.
@@ -110,8 +109,8 @@ impl PeerNet {
         PeerNet { shared }
     }
 
-    /// Updates the connections after a change of the replicated member list. Returns the cluster's UUID if it is new to
-    /// this member.
+    /// Updates the connections after a change of the replicated member list. Returns the cluster's UUID if this member
+    /// did not have the UUID before.
     pub(super) fn learn(&self, cluster: &ClusterState) -> Option<u128> {
         let mut links = self.shared.links();
         let named = links.learn(clock::now(), cluster);
@@ -166,7 +165,8 @@ impl PeerNet {
     /// Checks the Hello of a process that opens a connection. Returns the Hello to respond with.
     ///
     /// # Errors
-    /// The process is rejected.
+    /// Fails if [`Self::judge`] rejects the Hello, if another process runs with the same data, or if the sender has no
+    /// member ID and the cluster does not expect it to join.
     pub(super) async fn receive(&self, hello: &Hello) -> Result<Hello, Status> {
         self.judge(hello)?;
         let duplicate = self.find_duplicate(hello).await;
@@ -183,7 +183,7 @@ impl PeerNet {
         Ok(answer)
     }
 
-    /// Looks for a second process that runs with the same data as the sender of `hello`. Returns its address.
+    /// Returns the address of another process that runs with the same data as the sender of `hello`, if one is found.
     async fn find_duplicate(&self, hello: &Hello) -> Option<String> {
         let mut questions = JoinSet::new();
         {
@@ -208,21 +208,22 @@ impl PeerNet {
         None
     }
 
-    /// Checks the Hello of a snapshot, a join request or a forwarded request.
+    /// Checks the Hello that comes with a snapshot, a join request or a forwarded request.
     ///
     /// # Errors
-    /// The Hello is rejected.
+    /// Fails if, for example, the sender belongs to another cluster, was removed or has lost its data; see
+    /// [`Rejection`].
     pub(super) fn judge(&self, hello: &Hello) -> Result<(), Status> {
         let mut links = self.shared.links();
         let judged = links.judge(hello);
         judged.map_err(|rejection| refusal(&rejection, links.own().member))
     }
 
-    /// Checks that member `from` may still send on an open connection. The member may have been removed or replaced
-    /// since the handshake.
+    /// Checks that member `from` may still send on an open connection. `boot` identifies the sending process.
     ///
     /// # Errors
-    /// The process is rejected.
+    /// Fails if, since the handshake, the member was removed, another process replaced it, or its log or data directory
+    /// turned out not to match the cluster's.
     pub(super) fn check(&self, from: u64, boot: u64) -> Result<(), Status> {
         let links = self.shared.links();
         let checked = links.check(clock::now(), from, boot);
@@ -234,7 +235,7 @@ impl PeerNet {
         self.shared.links().is_member(id)
     }
 
-    /// This member's Hello for the peer `to`. 0 stands for any member.
+    /// Builds this member's Hello for the peer with ID `to`, or for any peer if `to` is 0.
     pub(super) fn hello(&self, to: u64) -> Hello {
         self.shared.links().hello(to)
     }

@@ -1,15 +1,15 @@
 //! Converts a handshake rejection ([`kvorum_node::peers::Rejection`]) to and from a gRPC status. The rejected member
 //! uses the status to decide whether it must stop.
 //!
-//! The text of a rejection is part of the peer protocol, because earlier kvorum versions send no metadata. The status
-//! code alone cannot identify a rejection: a 403 from any HTTP server also arrives as `PermissionDenied`.
+//! The message text is part of the peer protocol: earlier kvorum versions send no metadata, so their rejections are
+//! recognized by the text. The status code is not enough: a 403 from any HTTP server also becomes `PermissionDenied`.
 
 use kvorum_node::peers::{BootstrapRefusals, OTHER_CLUSTER, OTHER_HISTORY, Rejection, Responder, Verdict};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-/// Metadata key for the rejecting member's cluster UUID. Sent only on a cluster mismatch, because earlier versions
-/// treat the presence of the key as a mismatch.
+/// Metadata key for the rejecting member's cluster UUID. Send it only on a cluster mismatch: receivers, including
+/// earlier versions, read any rejection with this key as a mismatch.
 const CLUSTER_UUID: &str = "kvorum-cluster-uuid-bin";
 /// Metadata key for the ID of the rejecting member.
 const MEMBER_ID: &str = "kvorum-member-id-bin";
@@ -42,8 +42,8 @@ fn responder(refusal: &Status, address: &str) -> Responder {
     }
 }
 
-/// Parses a rejection from `address`. Returns the sender and the reason: this member (ID `own`) was removed, belongs to
-/// another cluster, or has a conflicting log. Returns `None` for any other error.
+/// Parses a rejection from `address`. Returns the sender and its verdict if the rejection states that this member
+/// (ID `own`) was removed, belongs to another cluster, or has a conflicting log. Otherwise returns `None`.
 pub(super) fn parse_refusal(refusal: &Status, address: &str, own: u64) -> Option<(Responder, Verdict)> {
     Some((responder(refusal, address), verdict(refusal, own)?))
 }
@@ -68,8 +68,8 @@ pub(super) fn forbids(beginning: &mut BootstrapRefusals, refusal: &Status, addre
         return false;
     }
     let knows_it = refusal.message().starts_with(&format!("member {own:016x} "));
-    // Normally, a majority must report a cluster mismatch. With two initial members, one report is enough, because this
-    // member cannot form a majority without its only peer.
+    // A cluster mismatch normally prevents the bootstrap only if a majority reports it. With two initial members, one
+    // report is enough, because this member cannot form a majority without its only peer.
     let is_of_another_cluster = beginning.founders() == 2 && refusal.message().starts_with(OTHER_CLUSTER);
     beginning.refused(responder(refusal, address), knows_it) || is_of_another_cluster
 }

@@ -47,8 +47,8 @@ pub(crate) enum JoinEndpoint {
 }
 
 impl JoinEndpoint {
-    /// The endpoints to try: first the client ports in `options.join_through`, then `callers`, the peer addresses that
-    /// [`crate::running_cluster`] found.
+    /// The endpoints to try: first the client ports in `options.join_through`, then the peer addresses in `callers`
+    /// (found by [`crate::running_cluster`]).
     pub(crate) fn all(options: &ServeOptions, callers: Vec<String>) -> Vec<JoinEndpoint> {
         let configured = options.join_through.iter().cloned().map(JoinEndpoint::Client);
         configured
@@ -66,11 +66,13 @@ impl fmt::Display for JoinEndpoint {
     }
 }
 
-/// Sends join requests until a member accepts one, all addresses have refused permanently, the join timeout has passed,
-/// or `stopped` is set.
+/// Sends join requests to the endpoints in turn until a member accepts one.
 ///
 /// # Errors
-/// `Refused`, `NotJoined`, `Stopped`; `Other` if the file with the join token cannot be read.
+/// - `Refused` if every endpoint has returned a permanent error.
+/// - `NotJoined` if the join timeout expires.
+/// - `Stopped` if `stopped` becomes true.
+/// - `Other` if the join token file cannot be read or contains no valid token.
 pub(crate) async fn join(
     options: &ServeOptions,
     calls: &Calls,
@@ -163,8 +165,8 @@ impl Joiner<'_> {
         let id = answer.member.as_ref().map_or(0, |member| member.id);
         let mut last = Status::unavailable("the response lists no other member of the cluster");
         let others = answer.members.iter().filter(|member| member.id != id);
-        // A join token contains the cluster's UUID. The Hello carries this UUID, so that members of other clusters
-        // reject it. A peer without a UUID cannot compare it, so the loop below also checks the UUID in each response.
+        // Sends the join token's cluster UUID in the Hello, so that members of other clusters reject the handshake. A
+        // peer that has no UUID yet cannot make that check, so the loop below also checks the UUID in each response.
         let cluster = self.token.as_ref().map(|token| token.cluster);
         let own = Hello {
             cluster_uuid: cluster.unwrap_or(0),
@@ -193,8 +195,8 @@ impl Joiner<'_> {
                 Err(status) => last = status,
             }
         }
-        // The join was accepted, but no member has confirmed the new ID yet. `Unavailable` makes the caller retry,
-        // because a member that is behind or down may confirm it later.
+        // The join was accepted, but no member has confirmed the new ID yet. A member that is behind or down may still
+        // confirm the ID later, so return `Unavailable`, which the caller retries.
         Err(Status::unavailable(last.message()))
     }
 
@@ -241,7 +243,7 @@ impl Joiner<'_> {
     }
 }
 
-/// Whether a retry would return the same error.
+/// Whether an error with this code is permanent, so that a retry at the same address is pointless.
 fn is_final(code: Code) -> bool {
     matches!(
         code,

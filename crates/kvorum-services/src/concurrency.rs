@@ -165,7 +165,7 @@ fn standing(key: &Bytes, lease: i64, value: Bytes) -> pb::TxnRequest {
     }
 }
 
-/// The first record in the transaction's response at index `at`. `None` if that response is not from a read.
+/// The first record returned by the transaction's operation `at`. `None` if that operation read no record.
 fn found(answer: &pb::TxnResponse, at: usize) -> Option<KeyValue> {
     match &answer.responses.get(at)?.response {
         Some(pb::response_op::Response::ResponseRange(range)) => range.kvs.first().cloned(),
@@ -232,8 +232,8 @@ impl Queues {
         Ok(self.lease.grant(caller.request(request)).await?.id)
     }
 
-    /// Creates the caller's key. The write runs in a separate task, which deletes the key again if the caller has
-    /// disconnected.
+    /// Adds the caller's key to the queue of the lock or election `name`. The write runs in a separate task. If the
+    /// caller disconnects, that task finishes the write and then deletes the key.
     pub(crate) async fn join(
         &self,
         caller: &Caller,
@@ -252,7 +252,8 @@ impl Queues {
                 Err(_) => Err(Status::unavailable("etcdserver: server stopped")),
             }
         };
-        // If the caller disconnects here, the task continues and then drops the [`QueueEntry`], which deletes the key.
+        // If the caller disconnects here, `joining` still finishes. Its [`QueueEntry`] is then dropped, which deletes
+        // the key.
         self.within(caller, joined).await
     }
 
@@ -263,7 +264,7 @@ impl Queues {
         lease: i64,
         value: Bytes,
     ) -> Result<QueueEntry, Status> {
-        // The caller may have to watch older keys while it waits. Checks its watch permission before writing its key.
+        // Waiting in the queue requires a watch on older keys, so check the watch permission before writing the key.
         let context = Context::of(&caller.request(()), &self.core.handle)?;
         let passed = self.core.may_watch(&context, &below(&prefix)).await;
         passed.map_err(|error| status_of(&error))?;
@@ -285,7 +286,8 @@ impl Queues {
             is_first: false,
             is_kept: false,
         };
-        // This member has already applied the transaction, so a local read is sufficient.
+        // A local read is enough to find the oldest key: this member has already applied the transaction above, and
+        // therefore the creation of every older key.
         let oldest = pb::RangeRequest {
             serializable: true,
             ..end_of_queue(&place.prefix, None)
@@ -320,7 +322,7 @@ impl Queues {
         Ok(self.kv.transact(request).await?.into_inner())
     }
 
-    /// Deletes a key, if it still has the create revision in `request`.
+    /// `request` holds a key and a create revision. Deletes the key if it still has that create revision.
     pub(crate) async fn resign(&self, request: Request<(Bytes, i64)>) -> Result<pb::TxnResponse, Status> {
         let (metadata, extensions, (key, revision)) = request.into_parts();
         let compare = vec![created_at(&key, revision)];
@@ -370,7 +372,8 @@ impl Queues {
             match watching.next().await? {
                 Some((_, events)) if events.iter().any(is_delete) => return Ok(()),
                 Some(_) => {}
-                // Compaction ended the watch. [`QueueEntry::wait_until_first`] reads the keys again.
+                // Compaction ended the watch. The key may still exist, so [`QueueEntry::wait_until_first`] checks
+                // again.
                 None => return Ok(()),
             }
         }
@@ -407,7 +410,7 @@ pub(crate) fn is_delete(event: &kvorum_model::Event) -> bool {
     event.kind == kvorum_model::EventKind::Delete
 }
 
-/// The changes of one watched range.
+/// An open watch on one key range.
 pub(crate) struct Watching {
     /// Not used, but keeps the request side of the watch stream open.
     _requests: StreamRequests,
@@ -450,13 +453,13 @@ pub(crate) struct QueueEntry {
     pub(crate) header: Option<pb::ResponseHeader>,
     /// The record of the caller's key, if an earlier request with the same lease had already created the key.
     pub(crate) earlier: Option<KeyValue>,
-    /// Whether the key was the oldest one when this `QueueEntry` was created.
+    /// Whether the caller's key was the oldest in the queue when this `QueueEntry` was created.
     pub(crate) is_first: bool,
     is_kept: bool,
 }
 
 impl QueueEntry {
-    /// Waits until there is no older key.
+    /// Waits until the queue contains no key that is older than the caller's key.
     pub(crate) async fn wait_until_first(&self) -> Result<(), Status> {
         let wait = async {
             loop {
@@ -518,7 +521,7 @@ impl QueueEntry {
         if std::mem::replace(&mut self.is_kept, true) {
             return None;
         }
-        // The tokio runtime is missing only while the process exits. The key then remains until its lease expires.
+        // `try_current` fails only while the process exits. The key then remains until its lease expires.
         let runtime = tokio::runtime::Handle::try_current().ok()?;
         let (queues, caller, key) = (self.queues.clone(), self.caller.clone(), self.key.clone());
         Some(runtime.spawn(withdraw(queues, caller, key, self.revision)))

@@ -100,7 +100,7 @@ pub(super) struct LogFile {
 }
 
 fn open_file(path: &Path) -> io::Result<File> {
-    // Opening a named pipe only for writing would block until another process opens it for reading.
+    // Opens a named pipe for reading as well. A write-only open would block until the pipe has a reader.
     let is_pipe = std::fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo());
     OpenOptions::new()
         .create(true)

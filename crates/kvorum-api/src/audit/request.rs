@@ -59,8 +59,8 @@ struct Notes {
     has_steps: bool,
     /// Whether the request tried to change the state.
     has_changes: bool,
-    /// Whether the request has been answered. From then on, each audited operation gets a separate line. A method with
-    /// a request stream starts with this flag set.
+    /// Whether the request has been answered. Once this is set, each audited operation gets its own audit line. For a
+    /// client-streaming method it is set from the start, so that operations on the stream are logged one by one.
     is_answered: bool,
     has_line: bool,
 }
@@ -92,7 +92,7 @@ impl RequestAudit {
         self.0.is_some()
     }
 
-    /// Records the user.
+    /// Records the user's name and how the user was authenticated.
     pub(crate) fn user(&self, name: &str, proof: Proof) {
         if let Some(entry) = &self.0 {
             let mut notes = entry.notes();
@@ -123,7 +123,7 @@ impl RequestAudit {
         self.step(subject, false, refusal, None);
     }
 
-    /// Records the start of a write, so that the line contains the keys even if the write fails.
+    /// Records the start of a write, so that the audit line lists the write's keys even if the write fails.
     pub(crate) fn writes(&self, command: &Command) {
         if let Some(entry) = &self.0
             && !entry.notes().is_answered
@@ -278,8 +278,8 @@ impl Entry {
         notes.revision = step.revision.or(notes.revision);
     }
 
-    /// Ends the request, and queues its audit line if one is required. If the record has no error yet, calls `failure`
-    /// to check for one.
+    /// Marks the request as answered, and queues its audit line if required. If no error has been recorded yet, records
+    /// the error that `failure` returns, if any.
     ///
     /// Returns a receiver if the response must wait until the line is written.
     fn end(&self, failure: impl FnOnce() -> Option<Refusal>) -> Option<Written> {

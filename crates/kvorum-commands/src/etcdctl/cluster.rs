@@ -87,8 +87,8 @@ async fn health(global: &Global, endpoints: Vec<String>) -> Result<(), Failed> {
     for endpoint in endpoints {
         let client = global.client_of(vec![endpoint.clone()])?;
         let start = Instant::now();
-        // Probe with a linearizable read. `PermissionDenied` counts as healthy, because the server checks permissions
-        // only after it has obtained a read index.
+        // Probe with a linearizable read. `PermissionDenied` also counts as healthy: the server checks permissions only
+        // after it has obtained a read index, which proves that it can reach a leader with a quorum.
         let served = match client.get("health").await {
             Ok(_) => Ok(()),
             Err(Error::Rejected {
@@ -180,7 +180,7 @@ fn peer_urls(matches: &ArgMatches) -> Result<Vec<String>, Failed> {
     }
 }
 
-/// Lists and changes the members.
+/// Runs the `member` subcommand `what`: `list`, `add`, `remove`, `update` or `promote`.
 pub async fn member(global: &Global, what: &str, matches: &ArgMatches) -> Result<(), Failed> {
     let mut out = global.printer();
     match what {
@@ -287,7 +287,7 @@ async fn add(global: &Global, matches: &ArgMatches, out: &mut Printer) -> Result
     out.line("ETCD_INITIAL_CLUSTER_STATE=\"existing\"")
 }
 
-/// Lists and disarms alarms.
+/// Runs `alarm list` or `alarm disarm`.
 pub async fn alarm(global: &Global, what: &str, matches: &ArgMatches) -> Result<(), Failed> {
     if !given(matches).is_empty() {
         return Err(Failed::arguments(format!(
@@ -341,7 +341,7 @@ pub async fn move_leader(global: &Global, matches: &ArgMatches) -> Result<(), Fa
     )))
 }
 
-/// Saves and checks backups.
+/// Runs `snapshot save` or `snapshot status`. `snapshot restore` fails with a hint to use `kvorum restore`.
 pub async fn snapshot(global: &Global, what: &str, matches: &ArgMatches) -> Result<(), Failed> {
     let words = given(matches);
     if what == "restore" {

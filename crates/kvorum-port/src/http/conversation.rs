@@ -29,7 +29,7 @@ use crate::traffic::{Plaintext, Traffic};
 
 /// Why the server closes a connection.
 enum Leave {
-    /// The server drains. Requests in progress are finished first.
+    /// The server is shutting down gracefully. Requests in progress are finished first.
     Drain,
     /// The connection is idle, and the server closes it to accept a new one.
     MakeRoom,
@@ -129,8 +129,8 @@ pub(super) async fn serve_connection(
 /// Path prefixes of health checks and metrics.
 const PROBES: [&str; 4] = ["/livez", "/readyz", "/health", "/metrics"];
 
-/// Serves one request on a connection above the connection limit. Only health checks and metrics are answered. Other
-/// requests, and HTTP/2 connections, are refused.
+/// Serves one request on a connection that arrived after the connection limit was reached. Answers only health checks
+/// and metrics over HTTP/1.1, and refuses everything else.
 pub(super) async fn answer_probe(
     stream: sockets::Accepted,
     service: AnyService,

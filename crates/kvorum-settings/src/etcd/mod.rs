@@ -40,7 +40,8 @@ pub const NAME: &str = "etcd";
 
 /// The action that the arguments request.
 pub enum Start {
-    /// Print the first text, if any, to standard error, then the second one to standard output.
+    /// Print text, such as the help or the version. The optional first field goes to standard error, then the second
+    /// field goes to standard output.
     Text(Option<&'static str>, String),
     /// Run a member.
     Member(Box<Plan>),
@@ -75,7 +76,7 @@ pub fn read_file(path: &Path, is_initialized: IsInitialized) -> Result<(Given, P
     Ok((given, planned(values, is_initialized)?))
 }
 
-/// Translates the values and validates the settings as a whole.
+/// Translates the values of etcd's flags into kvorum's settings, and validates the combined result.
 fn planned(values: Values, is_initialized: IsInitialized) -> Result<Plan, Failure> {
     let plan = plan::plan(values, base()?, is_initialized).map_err(Failure::error)?;
     let valid = plan.settings.serve.validate();
@@ -93,7 +94,8 @@ fn usage_failure(usage_error: UsageError) -> Failure {
     }
 }
 
-/// Returns the values of the configuration file if one is given, else those of the command line and the environment.
+/// Returns the flag values to use. If a configuration file is given, they come from that file. Otherwise, they come
+/// from the command line (`values`) and the environment.
 fn with_file_or_environment(mut values: Values) -> Result<Values, Failure> {
     let variable = std::env::var(command_line::variable("config-file")).unwrap_or_default();
     let path = match values.text("config-file") {
@@ -109,7 +111,7 @@ fn with_file_or_environment(mut values: Values) -> Result<Values, Failure> {
         "loaded server configuration, other configuration command line flags and environment variables will be \
          ignored if provided: {path}"
     ));
-    // Keep `--until-stdin-closes`, although the file replaces all other flags. This flag is not a member setting: it
+    // The configuration file replaces all flags except `--until-stdin-closes`. That flag is not a member setting: it
     // only makes the process exit with its parent.
     if let Some(value) = values.take("until-stdin-closes") {
         read.put("until-stdin-closes", value);

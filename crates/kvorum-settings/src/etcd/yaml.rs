@@ -15,7 +15,7 @@ const ALIASED_MAX: usize = 10_000;
 /// Parses the first document of a text. An empty document is `Yaml::Null`.
 ///
 /// # Errors
-/// The text is not YAML, or exceeds a limit.
+/// The text is not valid YAML, is nested deeper than `DEPTH_MAX`, or its aliases expand beyond `ALIASED_MAX` values.
 pub fn first_document(text: &str) -> Result<Yaml, String> {
     let mut parser = Parser::new(text.chars());
     let mut tree = Tree::default();

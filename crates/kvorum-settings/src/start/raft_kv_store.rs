@@ -48,7 +48,7 @@ pub struct StoreFlags {
 }
 
 impl StoreFlags {
-    /// The name of the first flag that is given.
+    /// The name of the first raft-kv-store flag that is set, in the order below; `None` if none is set.
     pub fn first(&self) -> Option<&'static str> {
         let given = [
             ("id", self.id.is_some()),
@@ -187,7 +187,7 @@ fn cluster(
     Ok(())
 }
 
-/// The content of `--peers`.
+/// The parsed value of `--peers`.
 #[derive(Debug, Default)]
 struct Peers {
     /// This member's own address, if the list has it.
@@ -239,8 +239,8 @@ fn read_peers(list: &str, id: &str, port: u16) -> Result<Peers, Failure> {
 
 /// Guesses this member's address if `--peers` has no entry with its ID.
 ///
-/// The real address may be among the `unnamed` addresses. At startup, this member contacts each of them. If one turns
-/// out to be its own address, that address replaces the guess.
+/// The guess may be corrected at startup: this member contacts each `unnamed` address, and if it reaches itself at one
+/// of them, it uses that address instead.
 fn own_address(others: &[InitialMember], unnamed: &[Address], id: &str, port: u16, host: &Host) -> Address {
     let mut addresses = others
         .iter()
