@@ -14,7 +14,7 @@ pub enum WriteError {
     Refused(Error),
     /// No leader is known. Returned at the deadline, or at once if the caller requires a leader.
     NoLeader,
-    /// Too many requests wait on this member or on the leader.
+    /// This member or the leader has too many pending requests.
     Overloaded,
     /// The leader changed, and another entry replaced the write in the log.
     LeaderChanged,
@@ -22,7 +22,8 @@ pub enum WriteError {
     Stopped,
     /// This member stopped while the write was in progress.
     StoppedInFlight,
-    /// The write was forwarded to the leader, but contact or leadership was lost before the result arrived.
+    /// The write was forwarded to the leader, which became unreachable or lost its leadership before the result
+    /// arrived.
     LeaderLost,
     /// The deadline of the write passed.
     TimedOut,
@@ -71,7 +72,7 @@ impl From<WriteFailure> for WriteError {
     }
 }
 
-/// The status has etcd's code and text. Its metadata contains the outcome of the write.
+/// Uses etcd's status code and text. The metadata `kvorum-outcome` says whether the write may have been applied.
 impl From<WriteError> for Status {
     fn from(error: WriteError) -> Status {
         let status = match &error {

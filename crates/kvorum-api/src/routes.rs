@@ -1,8 +1,8 @@
 //! Routes each request to its service, and adapts the errors that tonic creates itself.
 //!
 //! gRPC requests are routed by the service's name, REST requests by the path. If tonic refuses a request before a
-//! handler receives it, the error gets the code and text that etcd's clients expect. An oversize message is
-//! `ResourceExhausted` as in grpc-go, and one that cannot be decoded is `InvalidArgument`. If the method writes, the
+//! handler receives it, the error gets the code and text that etcd's clients expect. An oversize message fails with
+//! `ResourceExhausted`, as in grpc-go. An undecodable message fails with `InvalidArgument`. For a write request, the
 //! error also says that the write was not applied.
 
 use std::convert::Infallible;
@@ -152,7 +152,7 @@ pub struct Services(Arc<Offer>);
 struct Offer {
     entries: Vec<Entry>,
     metrics: Option<Arc<Metrics>>,
-    /// The replica whose state the services read.
+    /// The local replica. Its role, leader and readiness decide whether a request is served, delayed or rejected.
     replica: Option<ReplicaHandle>,
     /// Limits the memory for write requests that are being received.
     writes: Option<WriteBudget>,
@@ -221,8 +221,9 @@ impl Services {
         })
     }
 
-    /// Handles an internal gRPC request. The response's extensions may contain a memory reservation
-    /// ([`Held`](crate::budget::Held)). The caller must keep that reservation while it uses the response data.
+    /// Handles an in-process gRPC request from the JSON gateway. The response's extensions may contain a memory
+    /// reservation ([`Held`](crate::budget::Held)). The caller must keep that reservation while it uses the response
+    /// data.
     pub fn call_within(&self, request: Request<Body>) -> GrpcAnswering {
         let (service, method) = method_of(request.uri().path());
         let found = self
@@ -266,7 +267,7 @@ const OF_LEARNERS: [&str; 4] = ["Status", "Snapshot", "Range", "RangeStream"];
 /// The streaming methods of etcd's services.
 const STREAMS: [&str; 5] = ["Watch", "LeaseKeepAlive", "Snapshot", "RangeStream", "Observe"];
 /// Methods that stream changes. After a start, these methods wait until this member has caught up with the leader.
-/// Otherwise clients would receive old changes as if they were new.
+/// Otherwise the old changes that the member is still applying would reach clients as new events.
 const LIVE: [&str; 2] = ["Watch", "Observe"];
 /// The method that fails at once, instead of waiting, if this member is not ready.
 const AT_ONCE: &str = "Status";
@@ -309,7 +310,8 @@ impl RoutesBuilder {
     }
 
     /// Adds a tonic-generated service, so that a program that embeds kvorum can serve its own API on the same port.
-    /// `writes` lists the service's write methods.
+    /// `writes` names the methods that change data. Their errors get `kvorum-outcome: not-applied`, unless the service
+    /// sets that header itself.
     pub fn grpc<S: GeneratedService>(mut self, service: S, writes: &'static [&'static str]) -> Self {
         self.grpc.entries.push(Entry {
             name: S::NAME,

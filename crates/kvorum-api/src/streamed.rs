@@ -1,5 +1,5 @@
-//! Wraps response streams to count them in the metrics. If the caller requires a leader, the stream ends after a
-//! prolonged loss of the leader.
+//! Wraps response streams to count them in the metrics. If the caller requires a leader, the stream ends after three
+//! election timeouts without a leader.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::errors::ReadError;
 use crate::metrics::{Method, Metrics};
 use crate::shared::Core;
 
-/// Number of election timeouts without a leader after which require-leader streams end (etcd's `maxNoLeaderCnt`).
+/// A stream that requires a leader ends after this many election timeouts without one (etcd's `maxNoLeaderCnt`).
 const LEADERLESS_ELECTION_TIMEOUTS: u32 = 3;
 
 /// A response stream. Dropping it early counts the RPC as canceled.
@@ -22,7 +22,8 @@ pub struct Streamed<S> {
     metrics: Arc<Metrics>,
     method: Method,
     started: Instant,
-    /// Completes when no leader has been known for too long. `None` if the caller does not require a leader.
+    /// Completes when no leader has been known for three election timeouts. `None` if the caller does not require a
+    /// leader.
     leaderless: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     is_over: bool,
 }

@@ -98,8 +98,8 @@ fn read_password(prompt: &str) -> Result<String, Failure> {
     }
 }
 
-/// Decodes a password line and strips its line ending and any byte order mark. A password piped from a file may start
-/// with such a mark, which the user would not type when logging in.
+/// Decodes a password line and strips its line ending and any byte order mark. A password piped from a file then equals
+/// the same password typed at a prompt.
 fn typed(line: Vec<u8>) -> Result<String, Failure> {
     let line =
         text::decode(line).map_err(|why| Failure::usage(format!("cannot read the password: {why}")))?;

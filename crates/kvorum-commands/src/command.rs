@@ -74,7 +74,7 @@ pub enum Command {
 /// Runs a command.
 ///
 /// # Errors
-/// The error of the command.
+/// The command fails, or its runtime cannot be started.
 pub fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Etcdctl(args) => block_on(crate::etcdctl::run(args)),
@@ -113,8 +113,8 @@ fn client(args: ClientArgs, command: impl Future<Output = Result<(), Failure>>) 
     block_on(crate::diagnosis::run_with_diagnosis(args, Box::pin(command)))
 }
 
-/// Runs a command that acts as a server, such as `ui`. Output is written by a background thread, so that a slow reader
-/// cannot block the server.
+/// Runs a command that acts as a server, such as `ui`. Output is written by a background thread, so that a full output
+/// pipe cannot block the server.
 pub fn in_background(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let notice = |lines: u64, reason: &str| format!("lost {lines} lines of output: {reason}\n");
     output::in_background(notice).map_err(cannot_start)?;

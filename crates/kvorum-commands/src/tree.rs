@@ -133,7 +133,7 @@ impl Tree {
         Ok(write!(out, "{comma}\n{:width$}{{{name}", "", width = 2 * depth)?)
     }
 
-    /// Closes the directories deeper than `depth`.
+    /// Shortens the current path to `depth` directories. In JSON mode, closes the object of each removed directory.
     fn leave(&mut self, out: &mut impl Write, depth: usize) -> Result<(), Failure> {
         while self.directories.len() > depth {
             self.directories.pop();

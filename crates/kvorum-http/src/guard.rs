@@ -15,7 +15,7 @@ use kvorum_port::plain;
 /// The path prefix of etcd's JSON gateway.
 const GATEWAY: &str = "/v3/";
 
-/// Passes allowed requests to another handler.
+/// Wraps a handler. Rejects requests with an unknown host name, and requests to the JSON gateway if it is disabled.
 pub struct Guard<R> {
     inner: R,
     hosts: Vec<String>,
@@ -43,7 +43,8 @@ impl<R: Rest> Rest for Guard<R> {
         let header = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let host = header.or(request.uri().authority().map(|authority| authority.as_str()));
         let host = without_port(host.unwrap_or_default());
-        // TLS connections skip the host check, because the browser verifies the host name against the certificate.
+        // Skip the host check over TLS. DNS rebinding fails there, because the attacker's host name is not in this
+        // server's certificate.
         let is_secured = request.extensions().get::<Secured>().is_some();
         if !is_secured && !self.is_listed(host) {
             let text = misdirected(host);

@@ -3,7 +3,7 @@
 //! etcd and raft-kv-store.
 //!
 //! [`table`] lists all routes. The response to a failed write has the header `kvorum-outcome`, which says whether the
-//! write was applied.
+//! write may have been applied.
 
 mod cors;
 mod health;

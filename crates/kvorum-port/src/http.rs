@@ -1,8 +1,8 @@
-//! The HTTP server for clients and peers. Each port serves gRPC over HTTP/2, and REST over HTTP/1.1 and HTTP/2. Clients
-//! that use HTTP/2 without TLS need prior knowledge: a connection cannot change from HTTP/1.1 to HTTP/2.
+//! The HTTP server for clients and peers. Each port serves gRPC over HTTP/2, and REST over HTTP/1.1 and HTTP/2. Without
+//! TLS, an HTTP/2 client must use HTTP/2 from the first byte: upgrading from HTTP/1.1 is not supported.
 //!
 //! Each connection is served by one worker, a thread with its own single-threaded runtime. Each worker can also run a
-//! background task. A member uses that task to deliver the replica's replies, so a request never changes threads.
+//! background task. A member uses that task to deliver the replica's replies on the thread that received the request.
 //!
 //! The server protects itself against overload and faulty clients:
 //! - When connections or file descriptors run out, new connections replace idle ones (see [`crate::connections`]).
@@ -43,7 +43,8 @@ mod sniffed_stream;
 
 pub use self::service::Serve;
 
-/// At the connection limit, how long a new connection waits for the evicted idle connection to close.
+/// At the connection limit, a new connection evicts an idle one and waits at most this long for it to close. Also the
+/// timeout for the TLS handshake and the first bytes of a connection above the limit ([`Ticket::Probe`]).
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limits on the resources that clients can use.
@@ -51,7 +52,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct HttpLimits {
     /// Maximum number of open connections.
     pub connections_max: usize,
-    /// The share of the process's file descriptors that the connections can use.
+    /// Selects the file descriptor quota that the connections count against: the clients' or the peers'.
     pub share: Share,
     /// Minimum idle time after which the server may close a connection to accept a new one.
     pub idle_min: Duration,
@@ -77,18 +78,17 @@ pub struct HttpLimits {
     pub stream_window_bytes: u32,
     /// HTTP/2 flow control: the maximum number of unread body bytes on all streams of a connection together.
     ///
-    /// This window also limits the number of small unread messages. The HTTP/2 library counts an overhead of `256 -
-    /// length` bytes for each unread DATA frame under 256 bytes. If the total overhead exceeds half of the window, the
+    /// This window also limits the number of small unread messages. For each unread DATA frame under 256 bytes, the
+    /// HTTP/2 library counts `256 - length` bytes of overhead. If the total overhead exceeds half of the window, the
     /// library closes the connection (`too_many_data_frames`).
     ///
-    /// The default is large enough to keep the connection open when a client fills one stream's window with 15-byte
-    /// lease renewals.
+    /// With the default, a client can fill one stream's window with 15-byte lease renewals without being disconnected.
     pub connection_window_bytes: u32,
     /// Whether each request gets the [`ClientAddress`] as an extension.
     pub names_clients: bool,
 }
 
-/// Address and port of a client, or the path of the Unix socket that it uses.
+/// A client's address and port. For a connection over a Unix socket, the socket's path.
 #[derive(Clone, Debug, Default)]
 pub struct ClientAddress(pub Arc<str>);
 
@@ -128,7 +128,8 @@ pub enum Phase {
 /// Opens a listening socket.
 ///
 /// # Errors
-/// One line that names the address and says what to do.
+/// The host name cannot be resolved, or the address cannot be bound. The one-line message names the address and
+/// `option`, the flag that set it.
 pub fn listen(option: &str, address: &Address) -> Result<StdListener, String> {
     let fail = |error: io::Error| match error.kind() {
         io::ErrorKind::AddrInUse => format!(
@@ -157,9 +158,9 @@ type Background = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Where a worker runs.
 enum Host {
-    /// On a dedicated thread. The closure creates the worker's background task.
+    /// The worker has its own thread. The closure creates the worker's background task.
     Thread(Box<dyn FnOnce() -> Background + Send>),
-    /// On an existing runtime.
+    /// The worker is a task on an existing runtime.
     Task(Handle),
 }
 
@@ -213,7 +214,7 @@ struct Accepted {
 enum Ticket {
     /// All requests.
     Full(Slot),
-    /// A single health check or metrics request. For connections above the connection limit.
+    /// The connection is above the connection limit, and may send only one health check or metrics request.
     Probe(OwnedSemaphorePermit),
 }
 
@@ -231,7 +232,7 @@ pub struct HttpServer {
 impl HttpServer {
     /// Starts the server with `workers` threads. `listeners` pairs each socket (see [`listen`]) with its service.
     ///
-    /// `background` creates the background task of a worker from the worker's index.
+    /// Besides serving connections, each worker runs the task that `background(worker_index)` returns.
     ///
     /// # Errors
     /// The system has no threads or file descriptors left.

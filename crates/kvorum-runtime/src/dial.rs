@@ -22,7 +22,7 @@ use crate::handshake::{decode, encode};
 
 /// How long to wait for a connection, and for the peer's Hello.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_micros(PATIENCE);
-/// Maximum size of a frame. Only an append with a single, very large entry comes close to it.
+/// Maximum size of a gRPC message between members. Only an append with one very large entry approaches this limit.
 pub(crate) const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Size of the flow-control windows of an HTTP/2 connection between members, in bytes.
 pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
@@ -40,20 +40,20 @@ pub(crate) struct PeerTimeouts {
 /// Opens connections to other members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Calls {
-    /// `None`: connections use plaintext.
+    /// TLS configuration for connections to peer ports. `None` means plaintext.
     tls: Option<Arc<PeerTls>>,
     /// TLS options for connections to the client ports of other members. `None`: the same options as for peer ports.
     to_client_ports: Option<ClientOptions>,
     allow_plaintext: bool,
     pub(crate) timeouts: PeerTimeouts,
-    /// Addresses that were last reached in plaintext although this member uses TLS.
+    /// Addresses whose last connection fell back from TLS to plaintext. Used to warn only once per address.
     in_plaintext: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Calls {
     pub(crate) fn new(options: &ServeOptions, tls: Option<Arc<PeerTls>>) -> Self {
-        // Chooses the certificate to present to other members' client ports: peer-cert-file if set, otherwise
-        // cert-file.
+        // Connections to other members' client ports normally use the peer TLS configuration, `tls`. If there is none,
+        // they use the certificate and CA of this member's own client port.
         let own = &options.tls;
         let to_client_ports = (tls.is_none() && own.is_on()).then(|| ClientOptions {
             ca_file: own.trusted_ca_file.clone(),
@@ -96,7 +96,7 @@ impl Calls {
     /// Opens a connection to another member. With allow-plaintext, falls back to plaintext if the TLS handshake fails.
     ///
     /// # Errors
-    /// The error of the system or of TLS.
+    /// The address is invalid or unreachable, or the TLS handshake fails and plaintext is not allowed.
     pub(crate) async fn open(&self, endpoint: &Endpoint, address: &str) -> Result<Channel, String> {
         let tls = self.tls.as_ref();
         let tls = tls.map(|tls| (tls.calls(), tls.port().takes_plaintext()));
@@ -225,7 +225,7 @@ pub(super) fn speaks_tls(status: &Status) -> bool {
         .is_some_and(|error| cause(error).contains(kvorum_port::REFUSAL))
 }
 
-/// Replaces the message of a failed connection by its root cause.
+/// Converts a transport error to an `Unavailable` status that names the root cause. Other errors are unchanged.
 fn explained(status: Status) -> Status {
     let Some(why) = status.source().map(cause) else {
         return status;

@@ -7,11 +7,11 @@
 //! store/      the state machine's LSM tree (kvorum-mvcc)
 //! ```
 //!
-//! The log and the store can be placed in other directories. The file `vote` is a second copy of the Raft vote. It is
-//! in `log/` by default, and next to `identity` if the log is placed elsewhere.
+//! The log and the store can be placed in other directories. The Raft vote is stored twice: in the log and in the file
+//! `vote`. That file is in `log/` by default, and next to `identity` if the log is placed elsewhere.
 //!
-//! Bootstrap settings are used only while the log does not exist. If the identity says that a log was created and the
-//! log is missing, the member has lost its data and does not start.
+//! Options that start or join a cluster are used only until the log has been created. If the identity says that a log
+//! was created and the log is missing, the member has lost its data and does not start.
 
 use std::path::{Path, PathBuf};
 
@@ -57,8 +57,8 @@ pub(crate) struct Directory {
 impl Directory {
     /// Opens or creates the data directory.
     ///
-    /// `callers` holds the peer addresses that [`crate::running_cluster`] found, if any. A member without data rejoins
-    /// its cluster through these addresses.
+    /// `callers` holds the addresses of any peers that connected during startup (see [`crate::running_cluster`]). A
+    /// member that has lost its data rejoins its cluster through these peers.
     pub(crate) fn open(
         options: &ServeOptions,
         calls: &Calls,
@@ -72,7 +72,7 @@ impl Directory {
             dir: path.clone(),
             why,
         };
-        // The directory may belong to another program, so its content is checked before anything is modified.
+        // Reject a directory with another program's files before changing its mode or creating the lock file.
         let is_known = ["lock", "identity"].iter().any(|own| path.join(own).exists());
         if !is_known && std::fs::read_dir(&path).is_ok() {
             refuse_strange_content(options, Some(&path)).map_err(directory_error)?;
@@ -253,8 +253,8 @@ impl Directory {
         (log, store)
     }
 
-    /// The log's options. Segments are half the default size to save disk space: a member preallocates four segments
-    /// before its first write.
+    /// The log's options. Even an empty log preallocates four segments, so segments are half the default size to save
+    /// disk space.
     fn log_options(&self) -> kvorum_wal::Options {
         kvorum_wal::Options {
             segment_bytes: 32 << 20,
@@ -322,7 +322,7 @@ fn replace_it(name: &str) -> String {
 /// Sets the directory's mode to 0700 if it grants any access to "others". A mode such as 0750 is assumed to be
 /// deliberate and is kept.
 ///
-/// In two cases, only logs a warning:
+/// Keeps the mode and logs a warning in two cases:
 /// - The directory is shared by all users, like `/tmp`.
 /// - Another user owns the directory, like a root-owned Kubernetes volume with `fsGroup`.
 fn restrict(path: &Path) -> std::io::Result<()> {
@@ -371,7 +371,7 @@ fn refuse_strange_content(options: &ServeOptions, path: Option<&PathBuf>) -> Res
         return Ok(());
     };
     let unreadable = |error: std::io::Error| format!("{} cannot be read: {error}", path.display());
-    // A new member's directory may contain leftovers of an interrupted start, the configured log and store directories
+    // Allowed in a new member's directory: leftovers of an interrupted start, the configured log and store directories
     // (or their parents), and anything that holds no data.
     let is_own = |entry: &Path| {
         let name = entry.file_name().unwrap_or_default();
@@ -437,7 +437,7 @@ pub(super) fn holds_nothing(entry: &Path) -> bool {
 /// The member name or cluster token in the options differs from the stored identity.
 fn recognise(mut identity: Identity, options: &ServeOptions) -> Result<Identity, String> {
     if options.etcd.identity.is_some() && identity.started {
-        // As in etcd, an existing member can be renamed, and the configured cluster token is ignored.
+        // With etcd's flags, follow etcd: accept a new member name and ignore the configured cluster token.
         tracing::info!(
             "the data directory has data: --initial-cluster, --initial-cluster-state and --initial-cluster-token are ignored"
         );
@@ -529,8 +529,8 @@ fn join(
     Err(StartError::Refused(last.message().to_owned()))
 }
 
-/// Before the first start, asks the other initial members whether this member has run before. Fails if it has, because
-/// the empty directory then means that its data was lost.
+/// Detects data loss when an initial member starts with an empty directory. Asks the other initial members whether this
+/// member has run before, and fails if so.
 fn ask_peers(
     options: &ServeOptions,
     calls: &Calls,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::space::mebibytes;
 
-/// Why a member does not start. Each message is one line.
+/// The reason why a member failed to start. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The directory cannot be used.
@@ -21,7 +21,7 @@ pub enum StartError {
     InUse {
         /// The directory.
         dir: PathBuf,
-        /// The process ID.
+        /// The ID of the process that has locked the directory.
         pid: u32,
     },
     /// The disk is full.
@@ -89,11 +89,11 @@ pub enum End {
     Stopped,
     /// The member was removed from the cluster.
     Removed,
-    /// Most peers belong to a different cluster than this member's data. Contains the message for the user.
+    /// The data directory belongs to one cluster, and most peers to another. Contains the message for the user.
     Stranger(String),
     /// An invariant was violated, or the disk or the store failed. Contains the error message.
     Fatal(String),
 }
 
-/// Called if the peers' responses mean that this member must stop.
+/// Callback that stops this member when it turns out to be removed, or to belong to a different cluster than its peers.
 pub(crate) type OnEnd = Arc<dyn Fn(End) + Send + Sync>;

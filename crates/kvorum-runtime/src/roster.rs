@@ -1,4 +1,4 @@
-//! The addresses of the peers. At the start, they come from the options. The replicated member list adds others later.
+//! Tracks peer addresses. They come from the options at startup, and later also from the replicated member list.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -41,7 +41,7 @@ pub(super) fn cluster_watcher(
     })
 }
 
-/// The peer addresses of the initial members in the options, by member ID. Includes this member.
+/// The configured peer addresses of the initial members, by member ID. Includes this member.
 pub(super) fn initial_members(options: &ServeOptions, identity: &Identity) -> BTreeMap<u64, Vec<String>> {
     let initial_members = options.initial_members().into_iter().map(|initial_member| {
         let id = configured_member_id(options, &identity.token, &initial_member.name);
@@ -52,8 +52,8 @@ pub(super) fn initial_members(options: &ServeOptions, identity: &Identity) -> BT
         .collect()
 }
 
-/// Sends Hellos to `addresses` until this member has received the cluster's configuration. The Hellos give the peers
-/// this member's real address, in case it was added with a wrong one.
+/// Sends Hellos to `addresses` until this member has received the cluster's configuration. Each Hello carries this
+/// member's real address, so that the peers can connect even if `member add` was given a wrong address.
 async fn greet(net: PeerNet, addresses: Vec<String>) {
     let (mut backoff, mut refusals) = (Backoff::default(), BTreeMap::new());
     while net.shared.replica.status().configuration.is_empty() && !addresses.is_empty() {

@@ -201,12 +201,13 @@ impl EtcdKv {
     }
 }
 
-/// Reads the range of a `RangeStream` in pages. All pages are read at the same revision.
+/// Serves a `RangeStream`: reads the range in pages and returns each page as one chunk. All pages are read at the same
+/// revision.
 struct Streaming {
     core: Core,
     context: Context,
     request: model::RangeRequest,
-    /// The revision at which all pages are read. 0 means "current", and is replaced by the revision of the first page.
+    /// The revision at which all pages are read. If 0, reading the first page sets it to the current revision.
     revision: i64,
     /// The part of the range that has not been read yet.
     rest: model::KeyRange,
@@ -268,7 +269,8 @@ impl Streaming {
         }
         match page.next {
             Some(next) if page_goes_on(self.request.limit, self.sent) => {
-                // The next page starts at `next` and keeps the range's end. A single-key range never has a next page.
+                // Move the start of the remaining range to `next`. Its end stays valid, because a range without an end
+                // (a single key) never has a second page.
                 self.rest.key = next;
                 let kvs = kvs.into_iter().map(Into::into).collect();
                 Ok(pb::RangeResponse {
@@ -331,8 +333,8 @@ fn is_serializable(txn: &pb::TxnRequest) -> bool {
         })
 }
 
-/// Converts an unexpected command result to a gRPC error. An `Ok` result holds a reply of the wrong kind, which is a
-/// bug.
+/// Converts an unexpected command result to a gRPC error. `Err` is an ordinary failure of the command. `Ok` means that
+/// the reply's type does not match the command, and is reported as an internal error.
 pub(crate) fn unexpected(result: Result<Reply, model::Error>) -> Status {
     match result {
         Err(error) => refused(&error),
@@ -372,7 +374,8 @@ impl Kv for EtcdKv {
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        // `Core::counted` would double the size of this future, which is copied for each call.
+        // Record the metrics directly. Using `Core::counted` would double the size of this future, and the future is
+        // copied on every put.
         let call = self.0.metrics.begin(Method::Put);
         call.end(self.put(request).await.map(Response::new))
     }

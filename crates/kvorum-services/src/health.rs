@@ -12,7 +12,7 @@ use crate::{Streamed, requires_leader};
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
 
-/// The services whose health can be queried.
+/// The services whose health can be queried. The empty name means the whole server.
 const SERVICES: [&str; 10] = [
     "",
     "etcdserverpb.KV",

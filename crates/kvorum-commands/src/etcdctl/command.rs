@@ -61,7 +61,7 @@ fn switch(name: &'static str, help: &'static str) -> Arg {
         .help(help)
 }
 
-/// Any number of positional arguments. The commands check them and report errors in etcd's wording.
+/// Accepts any number of positional arguments. Each command validates its own, so that errors have etcd's wording.
 fn words(names: &'static str) -> Arg {
     Arg::new("words")
         .num_args(0..)
@@ -183,7 +183,8 @@ fn group(name: &'static str, about: &'static str) -> Command {
         .arg_required_else_help(true)
 }
 
-/// `snapshot restore` accepts any flags and always fails. Its error refers to `kvorum restore`.
+/// A stub for the unsupported `snapshot restore`. It accepts any flags, so that the user gets an error that points to
+/// `kvorum restore` instead of a usage error.
 fn restore() -> Command {
     let words = words("FILE").trailing_var_arg(true).allow_hyphen_values(true);
     Command::new("restore").hide(true).arg(words)

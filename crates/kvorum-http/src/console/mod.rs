@@ -59,7 +59,8 @@ pub struct Shown {
     /// `host:port`, for display.
     pub address: String,
     /// The URL prefix for the console's requests to this member, normally the member's client URL. The member that
-    /// serves the console has an empty prefix. `kvorum ui` forwards all requests, and uses `/via/host:port`.
+    /// serves the console has an empty prefix. With `kvorum ui`, which proxies all requests, the prefix is
+    /// `/via/host:port`.
     pub base: String,
 }
 

@@ -1,6 +1,6 @@
 //! Messages in protobuf's JSON format, as in etcd's gateway. Output uses the field names of the `.proto` files and
-//! omits default values. It has 64-bit numbers as strings, bytes as base64, and enums by name. Input may also use camel
-//! case field names. Unknown fields are ignored.
+//! omits default values. 64-bit integers are written as strings, bytes as base64, and enums by name. Input may also use
+//! camel case field names. Unknown fields are ignored.
 //!
 //! A field that appears twice is rejected as ambiguous. `prev_kv` and `prevKv` count as the same field.
 //!
@@ -28,7 +28,7 @@ pub(super) fn read(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Dynami
     let mut deserializer = Deserializer::from_slice(json);
     let message = DynamicMessage::deserialize_with_options(descriptor.clone(), &mut deserializer, &options);
     let message = message.map_err(refused)?;
-    // The first pass silently keeps the last value of a duplicate field. This second pass rejects duplicates.
+    // The parser above accepts duplicate fields, so scan the JSON again to reject them.
     let once = OnlyOnce(descriptor.clone()).deserialize(&mut Deserializer::from_slice(json));
     once.map_err(refused)?;
     Ok(message)
@@ -56,7 +56,7 @@ impl<'de> Visitor<'de> for OnlyOnce {
         Ok(())
     }
 
-    /// Checks the elements of a repeated field.
+    /// Checks each message in a JSON array for duplicate fields.
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
         while elements.next_element_seed(OnlyOnce(self.0.clone()))?.is_some() {}
         Ok(())
@@ -134,10 +134,10 @@ impl Objects {
         self.waiting.extend_from_slice(bytes);
     }
 
-    /// Returns the next complete object. Its content is not validated.
+    /// Returns the next complete object without validating its content, or `None` if more input is needed.
     ///
     /// # Errors
-    /// The next value is not an object, or is too long.
+    /// The next value is not an object, or is still incomplete after more than `bytes_max` bytes.
     pub(super) fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if self.looked_at == 0 {
             let space = self

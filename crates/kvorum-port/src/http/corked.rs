@@ -1,7 +1,7 @@
 //! Sends the frames of many HTTP/2 responses with one system call.
 //!
 //! The HTTP/2 library writes and flushes after each DATA frame of 256 bytes or more. [`Corked`] collects these writes.
-//! [`Corked::drive`] sends them as soon as the connection has nothing more to do, so no response waits for a timer.
+//! [`Corked::drive`] sends them as soon as the connection has nothing more to do. It never waits for more responses.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -16,13 +16,14 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 /// Maximum size of the buffer that an idle connection keeps, in bytes.
 const IDLE_BYTES_MAX: usize = 4096;
 
-/// A stream that buffers writes and ignores flushes. Clones share the stream and are used by a single task.
+/// A stream that batches writes: a flush does nothing, and [`Corked::drive`] sends the buffered bytes. Clones share the
+/// stream and are used by a single task.
 pub(super) struct Corked<S>(Arc<Mutex<Buffered<S>>>);
 
 struct Buffered<S> {
     stream: S,
     buffer: Vec<u8>,
-    /// Number of bytes of `buffer` that the stream has accepted.
+    /// Number of bytes at the start of `buffer` that are already written to `stream`.
     sent: usize,
 }
 

@@ -10,7 +10,7 @@ const OPTIONS: &str = "write sign-method, priv-key, pub-key or ttl";
 /// Parses the value of `auth-token`.
 ///
 /// # Errors
-/// The value is invalid. The error says why.
+/// The token type is unknown, an option is unknown, repeated or invalid, or `jwt` has no `sign-method`.
 pub fn read(text: &str) -> Result<AuthToken, String> {
     let mut parts = text.split(',').map(str::trim);
     match parts.next() {

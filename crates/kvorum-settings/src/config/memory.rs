@@ -3,8 +3,8 @@
 //! The budget is `--memory-budget`, or half of the memory available to this process. The default sizes are chosen for a
 //! budget of 2 GiB. With a smaller budget, each size shrinks in proportion, down to its own minimum.
 //!
-//! The caches, buffers and key index fit into any budget of 128 MiB or more, even if the store holds its maximum of
-//! five memtables.
+//! With a budget of 128 MiB or more, the limits of the caches, buffers and key index add up to at most the budget. This
+//! holds even if the store has its maximum of five memtables.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ const SHARES: [(&str, u64, u64); 5] = [
     ("range-bytes-max", 512 << 20, 32 << 20),
     ("watch-ring-bytes", 4 << 20, 1 << 20),
 ];
-/// The settings whose defaults keep growing if the user sets a budget above [`MEMORY_BUDGET`]. The other settings do
+/// The settings whose defaults also scale up if the user sets a budget above [`MEMORY_BUDGET`]. The other settings do
 /// not benefit from more memory.
 const GROWING: [&str; 2] = ["cache-bytes", "range-bytes-max"];
 
@@ -56,7 +56,7 @@ fn cgroup_limit(own: &str, root: &Path) -> Option<u64> {
             _ => return Vec::new(),
         };
         // `path` may be the host's cgroup path, which does not exist inside a container. The container's limit is then
-        // in `base`, so search all ancestors up to `base`.
+        // at the cgroup mount point, `base`, so search all ancestors up to there.
         let own: PathBuf = base.join(path.trim_start_matches('/'));
         let parents = own.ancestors().take_while(|dir| dir.starts_with(&base));
         parents.map(|dir| dir.join(file)).collect()

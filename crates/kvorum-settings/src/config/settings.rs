@@ -58,7 +58,7 @@ pub(super) enum Kind {
 
 /// One setting.
 pub(super) struct Setting {
-    /// Name of the flag and of the key in the file.
+    /// The setting's name, used both as the flag and as the key in the configuration file.
     pub(super) key: &'static str,
     /// Placeholder for the value in the help text.
     pub(super) hint: &'static str,

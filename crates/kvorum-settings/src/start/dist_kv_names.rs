@@ -20,7 +20,7 @@ pub const COMMON: [&str; 2] = ["SERVER_ADDRESS", "SERVER_SHUTDOWN_TIMEOUT"];
 
 pub const PREFIXES: [&str; 3] = ["SERVER_", "ROUTER_", "SERVICE_"];
 
-/// True if the name begins with a prefix of dist-kv-store. Only such variables are read from the default `.env`.
+/// True if the name begins with one of [`PREFIXES`]. Only such variables are read from the default `.env`.
 pub fn owns(name: &str) -> bool {
     PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }

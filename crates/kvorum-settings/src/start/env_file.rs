@@ -6,8 +6,8 @@ use std::collections::HashMap;
 
 /// Maximum number of lines in one quoted value.
 const VALUE_LINES_MAX: usize = 200;
-/// Maximum total size that the `$NAME` references in one file may expand to, in bytes. Nested references can expand
-/// exponentially.
+/// Maximum total size that the `$NAME` references in one file may expand to, in bytes. Without a limit, nested
+/// references could grow exponentially and exhaust memory.
 const REFERENCED_BYTES_MAX: usize = 1 << 20;
 
 /// The parsed content of a `.env` file.
@@ -22,8 +22,8 @@ pub struct Parsed {
 
 /// Parses the text of a file. A variable that is defined twice is returned twice; the caller must use the last value.
 ///
-/// `$NAME` and `${NAME}` expand to the value from an earlier line, or else to `outside(NAME)`. Any other `$` is
-/// literal.
+/// `$NAME` and `${NAME}` expand to the value from an earlier line, or else to `outside(NAME)`, which looks up variables
+/// defined outside this file. Any other `$` is literal.
 pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
     let mut parsed = Parsed::default();
     let mut values: HashMap<String, String> = HashMap::new();
@@ -36,7 +36,8 @@ pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
         let known = |name: &str| {
             let value = values.get(name).cloned().or_else(|| outside(name))?;
             referenced.set(referenced.get() + value.len());
-            // Stop expanding references once they exceed the size limit. The line is then reported as malformed.
+            // Stop expanding once the file's expanded references exceed the size limit. This assignment and all later
+            // ones are then reported as malformed.
             Some(value).filter(|_| referenced.get() <= REFERENCED_BYTES_MAX)
         };
         let content = line.trim().trim_start_matches('\u{feff}');
