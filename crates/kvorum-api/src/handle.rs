@@ -56,9 +56,11 @@ pub type StoreFigures = StoreMetrics;
 /// Options of a [`ReplicaHandle`].
 #[derive(Clone, Copy, Debug)]
 pub struct HandleOptions {
-    /// Number of threads that serve the client port. Each of them runs [`Pending::dispatch`] for its own shard.
+    /// Number of threads that serve the client port. Each thread has one shard of the table of waiting callers, and
+    /// runs [`Pending::dispatch`] for that shard.
     pub shards: usize,
-    /// Maximum number of requests that wait for the replica, per request kind.
+    /// Maximum number of requests that wait for the replica. Writes, reads, lease requests and admin requests are
+    /// counted separately.
     pub requests_max: usize,
     /// Maximum size of an encoded command, in bytes.
     pub request_bytes_max: usize,
@@ -89,12 +91,13 @@ struct Shared {
     leader: AtomicU64,
     is_learner: AtomicBool,
     key_bytes_max: AtomicU64,
-    /// `(readiness, is_stranded)`. A member is stranded if it needs a leader to catch up but has found none for a long
-    /// time.
+    /// `(readiness, is_stranded)`. A member is stranded if it needs a leader to catch up after its start, and has had
+    /// none for four election timeouts. [`ReplicaHandle::ready_for`] then returns at once.
     standing: watch::Sender<(Readiness, bool)>,
     /// Whether this member is [`Readiness::Ready`].
     is_ready: AtomicBool,
-    /// Highest `(index, term)` of the writes applied so far. Updated before the callers receive their results.
+    /// The highest `(index, term)` of all applied writes. Updated before those writes are answered, so that
+    /// [`ReplicaHandle::status_after_answers`] covers every answered write.
     answered: (AtomicU64, AtomicU64),
 }
 
@@ -256,27 +259,27 @@ impl ReplicaHandle {
         &self.0.tokens
     }
 
-    /// Hashes and compares passwords.
+    /// The hasher and verifier of passwords.
     pub fn passwords(&self) -> &Passwords {
         &self.0.passwords
     }
 
-    /// The term as last published.
+    /// The term in the replica's last published status.
     pub fn term(&self) -> u64 {
         self.0.term.load(Ordering::Relaxed)
     }
 
-    /// The ID of the leader as last published; 0 if none is known.
+    /// The leader's ID in the replica's last published status; 0 if no leader is known.
     pub fn leader(&self) -> u64 {
         self.0.leader.load(Ordering::Relaxed)
     }
 
-    /// Whether this member is a learner, as last published.
+    /// Whether the replica's last published status shows this member as a learner.
     pub fn is_learner(&self) -> bool {
         self.0.is_learner.load(Ordering::Relaxed)
     }
 
-    /// Whether this member has caught up since its start and may answer all requests.
+    /// Whether this member has caught up with the cluster after starting, and may therefore answer all requests.
     pub fn is_ready(&self) -> bool {
         self.0.is_ready.load(Ordering::Acquire)
     }
@@ -286,11 +289,11 @@ impl ReplicaHandle {
         self.is_ready() || self.0.standing.borrow().0 >= wanted
     }
 
-    /// Waits until this member's readiness is at least `wanted`. Requests must wait after a restart, because keys and
-    /// users may be older than before the restart until the member has caught up.
+    /// Waits until this member's readiness is at least `wanted`. Until a restarted member has caught up, its keys and
+    /// users may be older than those it served before, so requests must wait.
     ///
     /// # Errors
-    /// The deadline passed, or no leader was found for too long.
+    /// `Unavailable` if `deadline` passes, or this member needs a leader and has had none for four election timeouts.
     pub async fn ready_for(&self, wanted: Readiness, deadline: Instant) -> Result<(), Status> {
         let mut standing = self.0.standing.subscribe();
         let settled = standing.wait_for(|(readiness, is_stranded)| *readiness >= wanted || *is_stranded);
@@ -342,11 +345,12 @@ impl ReplicaHandle {
         Instant::now() + wanted.map_or(limit, |wanted| wanted.min(limit))
     }
 
-    /// Proposes a write, and waits until this member has applied it. `caller` is `None` for an internal write.
+    /// Proposes a write, and waits until this member has applied it. `caller` is `None` for an internal write. Dropping
+    /// the future does not cancel the write.
     ///
     /// # Errors
-    /// If the error's [`WriteError::outcome`] is unknown, the write may have been applied. Dropping the future does not
-    /// cancel the write.
+    /// The write is refused, too many requests wait, the leader is missing or changes, this member stops, or `deadline`
+    /// passes. If [`WriteError::outcome`] is unknown, the write may still take effect.
     pub async fn write(
         &self,
         command: Command,

@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 
 use kvorum_mvcc::AuthChange;
 
-/// Maximum number of tokens. At the limit, new tokens are dropped until others expire.
+/// Maximum number of stored tokens, which bounds their memory. At the limit, new tokens are not stored, so this member
+/// rejects them. Space becomes free as stored tokens expire.
 const TOKENS_MAX: usize = 262_144;
-/// Minimum table size for a sweep of expired tokens.
+/// Minimum number of stored tokens for a sweep, which removes all expired tokens.
 const TOKENS_FEW: usize = 1024;
-/// Minimum time between two sweeps of a full table.
+/// Minimum time between two sweeps of expired tokens while [`TOKENS_MAX`] tokens are stored.
 const FULL_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The simple tokens that this member accepts. Cheap to clone.
@@ -38,7 +39,7 @@ impl std::fmt::Debug for Shared {
 #[derive(Default)]
 struct Table {
     held: HashMap<String, Held>,
-    /// Table size that triggers the next sweep of expired tokens.
+    /// Number of stored tokens that triggers the next sweep of expired tokens.
     sweep_at: usize,
     /// The time of the last sweep.
     swept: Option<Instant>,

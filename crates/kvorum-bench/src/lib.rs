@@ -37,7 +37,8 @@ use self::message::{KEY_SIZE_MIN, VALUE_HEAD, delimited, header_revision, text_f
 use self::process::usage;
 use self::report::{Measured, Measuring, Report};
 
-/// How long to wait for outstanding responses after the measurement, and for the login and the first revision read.
+/// How long to wait for outstanding responses after the measurement. Also the timeout of each setup call, such as the
+/// login.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a lost connection is opened again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
@@ -209,7 +210,8 @@ impl BenchArgs {
             value_size: self.value_size,
             sequential: self.keys == Keys::Sequential,
             serializable: self.serializable,
-            // Two minutes more than the measurement: the leases outlive the run, and expire soon after it.
+            // Two minutes longer than warmup plus measurement, so that the leases expire soon after the run, not during
+            // it.
             lease_ttl_s: self.warmup.as_secs() + self.seconds + 120,
         }
     }
@@ -401,8 +403,8 @@ fn ask(
 
 /// Requests an authentication token. Returns `None` if `--user` is not set or authentication is disabled.
 ///
-/// The token is never renewed. If the server keeps its tokens in memory (simple tokens), calls fail after the server
-/// restarts.
+/// Limit: the whole run uses this one token. A server that restarts loses its simple (in-memory) tokens, so later calls
+/// to that server fail.
 fn log_in(args: &BenchArgs, access: &Access) -> Result<Option<String>, Failure> {
     let Some(user) = &args.user else { return Ok(None) };
     let endpoint = args.endpoints[0].trim();
@@ -418,7 +420,8 @@ fn log_in(args: &BenchArgs, access: &Access) -> Result<Option<String>, Failure> 
 
 /// Reads the current revision of the store. This also checks that the server answers reads.
 fn current_revision(endpoint: &str, access: &Access) -> Result<i64, Failure> {
-    // Any key gives the revision, even a missing key. Read `bench/`, because the user needs access to it anyway.
+    // Every response header has the revision, even if the key does not exist. Read `bench/`, because the benchmark
+    // already needs permission for that prefix.
     let answer = ask(endpoint, access, RANGE, &delimited(1, b"bench/"))?;
     let revision = answer.and_then(|answer| header_revision(&answer));
     revision.map_err(|what| Failure::error(format!("cannot read from {endpoint}: {what}")))

@@ -17,7 +17,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Reads a file and converts its line endings to LF. `option` is the flag that set `path`, for error messages.
 ///
 /// # Errors
-/// One line that names the file, the cause and the remedy.
+/// The file cannot be read, is larger than 1 MiB, or is refused by [`decode`]. The message is one line that names the
+/// file, the cause and the remedy.
 pub fn read(path: &Path, option: &str) -> Result<String, String> {
     let refused = |why: String| format!("cannot read {}: {why}", path.display());
     let mut bytes = Vec::new();
@@ -38,7 +39,8 @@ pub fn read(path: &Path, option: &str) -> Result<String, String> {
 /// Decodes text and removes its byte order mark. Line ends stay unchanged.
 ///
 /// # Errors
-/// The bytes are not valid text. The message gives the cause and the remedy.
+/// The bytes are neither UTF-8 nor UTF-16 with a byte order mark, or the text contains a NUL. The message gives the
+/// cause and the remedy.
 pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let text = match bytes.as_slice() {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest.to_vec())?,

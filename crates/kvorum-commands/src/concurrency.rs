@@ -28,9 +28,10 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::record::{ExportLine, Record, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes};
 
-/// Exit code when `--timeout` expires while another process holds the lock or leadership. [`Code`] has codes 1 to 5.
+/// Exit code when `--timeout` expires while another process holds the lock or leadership. It is 6 because [`Code`]
+/// already uses 1 to 5.
 const NOT_ACQUIRED: u8 = 6;
-/// Time limit for looking up the holder of a lock, which the timeout error names.
+/// Time limit for looking up the holder of a lock after `--timeout` has expired. The error message names the holder.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between attempts to revoke a lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -94,7 +95,8 @@ impl Lease {
     async fn grant(client: &Client, ttl_s: i64) -> Result<Lease, Failure> {
         let renewed = Instant::now();
         let granted = match client.lease_grant(ttl_s, 0).await {
-            // Report an unknown outcome as `Unavailable`. If the lease was granted, it has no keys and will expire.
+            // An unknown outcome is harmless here: even if the lease was granted, it has no keys and will expire. So
+            // report a plain `Unavailable`.
             Err(Error::Unknown { message }) => Err(Error::Unavailable { message }),
             result => result,
         }?;
@@ -214,8 +216,8 @@ impl AcquireTimeout {
         let holder = match timeout(LOOKUP_TIMEOUT, holder(client, name)).await {
             Ok(Ok(Some(key))) if key != own => format!("key `{}` holds it", String::from_utf8_lossy(&key)),
             Ok(Ok(None) | Err(Error::Rejected { .. })) => "others held it".to_owned(),
-            // The lookup failed, or it found this process's own key (the response to the lock request is late). In both
-            // cases, report an unavailable cluster, not a busy lock.
+            // Either the lookup failed, or this process holds the lock but has not received the response yet. Neither
+            // shows that another process holds the lock, so report an unavailable cluster.
             Ok(Ok(Some(_)) | Err(_)) | Err(_) => {
                 let why = client.trouble().map(|trouble| trouble.message);
                 let why = why.unwrap_or("the servers did not answer in time".to_owned());
@@ -386,7 +388,7 @@ fn send_signal(pid: Option<u32>, signal: Signal) {
 async fn stop(child: &mut Child) {
     send_signal(child.id(), Signal::TERM);
     if timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-        // This fails only if the process has ended.
+        // Ignore the error: `kill` fails only if the child has already exited.
         let _ = child.kill().await;
     }
 }

@@ -42,7 +42,7 @@ pub async fn run(args: HistoryArgs) -> Result<(), Failure> {
         }
         Ok::<_, Failure>(())
     };
-    // If a compaction discards revisions that have not been read yet, restart at the new compaction revision.
+    // If a compaction discards unread revisions, `events` returns the compaction revision as `error`. Restart there.
     let mut compacted = 0;
     while let Err(error) = events(&client, &read, compacted, now, &mut print).await? {
         compacted = error;
@@ -61,8 +61,8 @@ pub async fn run(args: HistoryArgs) -> Result<(), Failure> {
 struct Printed(i64);
 
 impl Printed {
-    /// True if the event is newer than all printed events. This filters out duplicates when a compaction forces the
-    /// watch to restart.
+    /// Returns `true` and records the event's revision if the event is newer than all printed events. This filters out
+    /// duplicates when a compaction forces the watch to restart.
     fn is_next(&mut self, event: &Event) -> bool {
         let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let is_next = revision > self.0;
@@ -71,8 +71,8 @@ impl Printed {
     }
 }
 
-/// Prints the record as of revision `compacted`, then its changes up to revision `now`. Returns `Ok(Err(revision))` if
-/// a compaction at a later `revision` interrupts the read.
+/// Prints the key's version at revision `compacted`, then the key's changes up to revision `now`. Returns
+/// `Ok(Err(revision))` if history is compacted further, up to `revision`.
 async fn events(
     client: &Client,
     read: &RangeRequest,
@@ -89,8 +89,8 @@ async fn events(
             };
             match client.range(read).await {
                 Ok(found) => found.kvs.into_iter().next(),
-                // A newer compaction discarded `revision`. Continue: the watch below will fail with the new compaction
-                // revision, and the caller will restart from there.
+                // Another compaction has discarded `revision` in the meantime. Continue: the watch below will fail with
+                // the new compaction revision, and the caller will restart from there.
                 Err(Error::Rejected { message, .. }) if message.contains("compacted") => None,
                 Err(error) => return Err(error.into()),
             }
@@ -122,7 +122,7 @@ async fn events(
     Ok(Ok(()))
 }
 
-/// The put event that wrote this record; empty if there is no record.
+/// Converts `record` to a list of one put event, or `None` to an empty list.
 fn as_event(record: Option<kvorum_client::proto::mvcc::KeyValue>) -> Vec<Event> {
     let event = |kv| Event {
         r#type: EventType::Put.into(),

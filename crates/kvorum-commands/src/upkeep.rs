@@ -123,7 +123,7 @@ pub struct CompactArgs {
     pub client: ClientArgs,
 }
 
-/// Discards history.
+/// Runs `compact`: discards the history before the given revision.
 pub async fn compact(args: CompactArgs) -> Result<(), Failure> {
     let client = args.client.client(LONG_TIMEOUT)?;
     let compacted = args.revision;

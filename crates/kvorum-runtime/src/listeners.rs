@@ -38,8 +38,8 @@ impl Listeners {
     /// Binds all addresses in the options.
     ///
     /// # Errors
-    /// An address cannot be bound. Addresses in `listen_client_optional` are an exception: they are skipped with a
-    /// warning.
+    /// The TLS files cannot be loaded, or a required address cannot be bound. An address in `listen_client_optional`
+    /// that cannot be bound is skipped with a warning.
     pub(crate) fn open(options: &ServeOptions) -> Result<Listeners, ServeError> {
         let clients = Self::open_clients(options)?;
         let peer_tls = match options.peer_tls.is_on() {
@@ -103,7 +103,7 @@ impl Listeners {
         Calls::new(options, self.peer_tls.clone())
     }
 
-    /// A second handle of the socket that serves peers.
+    /// Duplicates the socket that serves peers, so that a temporary server can use it during startup.
     pub(crate) fn peer_socket(&self) -> std::io::Result<Socket> {
         let shared = self.clients.iter().find(|client| client.is_shared);
         let socket = self.peers.first().or(shared.map(|client| &client.socket));

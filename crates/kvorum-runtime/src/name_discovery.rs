@@ -29,11 +29,11 @@ use crate::peer_service::{self, FrameStream};
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// How long to wait for the response of one member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often the missing members are logged.
+/// Interval between log messages about the members that have not reported their names yet.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Whether name discovery must run. It is not needed once the cluster's UUID is known, because the replicated member
-/// list then has all names.
+/// Whether name discovery must run: the options list an initial member only by address, and the data directory has no
+/// cluster UUID. A UUID shows that the cluster has formed, so the replicated member list has all names.
 pub(crate) fn is_needed(options: &ServeOptions) -> Result<bool, StartError> {
     if options.unnamed_founders.is_empty() {
         return Ok(false);
@@ -42,10 +42,10 @@ pub(crate) fn is_needed(options: &ServeOptions) -> Result<bool, StartError> {
     Ok(identity.is_none_or(|identity| identity.cluster_uuid == 0))
 }
 
-/// Asks until all initial members have reported their names, without a time limit. Returns the complete list.
+/// Asks each unnamed initial member for its name, and retries without a time limit. Returns all initial members.
 ///
 /// # Errors
-/// `Stopped` if the member was asked to stop. `Other` if the peer port cannot be served.
+/// `Stopped` if this member is asked to stop. `Other` if the temporary server on the peer port cannot start.
 pub(crate) async fn learn_names(
     options: &ServeOptions,
     listeners: &Listeners,

@@ -1,9 +1,9 @@
 //! Prevents a member that lost its data from starting a second cluster.
 //!
-//! A member that is configured to bootstrap starts a new cluster whenever its data directory is empty, even after data
-//! loss. Its options may list no peer to ask. However, the members of the old cluster keep trying to connect to it. The
-//! member therefore first listens on its peer port for a while. If a peer connects, the member rejoins that peer's
-//! cluster ([`crate::self_join`]).
+//! A member that is configured to bootstrap has an empty data directory both at its first start and after data loss. It
+//! cannot always ask a peer whether a cluster exists, because its options need not list any peer. However, the members
+//! of an existing cluster keep trying to connect to it. The member therefore first listens on its peer port for a
+//! while. If a peer connects, the member rejoins that peer's cluster ([`crate::self_join`]).
 //!
 //! Limit: the old cluster is found only if one of its members is running, has this member's current address, and can
 //! reach that address.
@@ -43,7 +43,7 @@ pub(crate) fn are_awaited(options: &ServeOptions) -> Result<bool, StartError> {
 /// Returns the peer addresses of that member, or an empty list if none connected.
 ///
 /// # Errors
-/// `Stopped` if the member was asked to stop. `Other` if the peer port cannot be served.
+/// `Stopped` if this member is asked to stop. `Other` if the temporary server on the peer port cannot start.
 pub(crate) async fn listen(
     options: &ServeOptions,
     listeners: &Listeners,
@@ -99,7 +99,7 @@ impl Listening {
         let hello = first.and_then(|frame| frame.hello);
         let of_a_cluster = |hello: &Hello| !hello.cluster_uuid.is_empty() && !hello.peer_addresses.is_empty();
         if let Some(hello) = hello.filter(of_a_cluster) {
-            // Only the first Hello is used. For later ones, the receiver may be gone.
+            // Ignore a failed send: `listen` needs only the first `Hello`, and may have dropped the receiver.
             let _ = self.notify.lock().expect("no panic while held").send(hello);
         }
         not_yet()

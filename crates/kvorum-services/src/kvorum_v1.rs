@@ -85,7 +85,8 @@ impl KvorumService {
             leader_id: status.leader,
             majority_contact: status.connected,
             first_index: status.first,
-            // `status` is refreshed only periodically, so its indexes can lag behind the applied index.
+            // `status` is refreshed only periodically. Use `max` so that the last index and the commit index are never
+            // reported below the applied index.
             last_index: status.last.index.max(facts.applied),
             last_term: status.last.term,
             persisted_index: status.persisted,
@@ -179,7 +180,8 @@ impl KvorumService {
         found.map(|(id, _)| *id)
     }
 
-    /// Changes the membership. If another member is the leader, the request is forwarded to it.
+    /// Changes the membership, if the caller is an administrator. A follower forwards the request to the leader.
+    /// Returns the ID of the added member, if any.
     async fn administer(&self, context: &Context, request: AdminRequest) -> Result<Option<u64>, Status> {
         self.require_admin(context, Subject::Change(&request)).await?;
         let changed = operations::change(&self.0, request, context.deadline).await;
@@ -212,7 +214,8 @@ impl KvorumService {
         self.0.handle.status()
     }
 
-    /// Returns the replica's status once it has caught up with the current applied index, or after a timeout.
+    /// Waits until the published status shows the store's current applied index, or until a timeout. Returns the
+    /// status.
     async fn status_now(&self) -> Arc<NodeStatus> {
         let applied = self.0.handle.state().facts().applied;
         self.status_once(|status| status.applied >= applied).await
@@ -381,7 +384,7 @@ impl KvorumService {
         };
         let before = self.0.handle.leader();
         self.administer(&context, AdminRequest::Transfer(target)).await?;
-        // The transfer has begun. Wait until another member leads.
+        // The transfer has begun. Wait until `target` is the leader or, if `target` is 0, until the leader changes.
         let mut poll = tokio::time::interval(std::time::Duration::from_millis(5));
         loop {
             let leader = self.0.handle.leader();

@@ -1,6 +1,6 @@
 //! etcd's Lock service, built on [`crate::concurrency`].
 //!
-//! Errors have etcd's texts and codes. Most have the code `Unknown`.
+//! For compatibility, errors have the same texts and gRPC codes as in etcd, which uses `Unknown` for most of them.
 
 use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::v3lockpb::lock_server::Lock;

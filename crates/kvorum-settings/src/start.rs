@@ -114,8 +114,8 @@ pub fn translate(
         None if started_as.is_none() => Ok(Translation::default()),
         _ => {
             let mut translation = raft_kv_store::translate(flags, native, &Host::of_this_machine())?;
-            // `RAFT_` and `BADGER_` are raft-kv's prefixes. A valid raft-kv variable would have matched above, so any
-            // variable with these prefixes is probably misspelled.
+            // Warn about variables with raft-kv's prefixes. They are probably misspelled: a correctly spelled one would
+            // have selected raft-kv instead of raft-kv-store.
             translation
                 .warnings
                 .extend(variables.unknown(&["RAFT_", "BADGER_"], &raft_kv::VARIABLES));

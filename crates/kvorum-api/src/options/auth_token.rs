@@ -9,7 +9,7 @@ use super::{OptionsError, require};
 
 /// Default lifetime of a JSON Web Token, as in etcd.
 const TTL: Duration = Duration::from_secs(300);
-/// Minimum lifetime of a JSON Web Token, because its expiry time is in whole seconds.
+/// Minimum lifetime of a JSON Web Token. Expiry times are in whole seconds, so a shorter lifetime cannot be expressed.
 const TTL_MIN: Duration = Duration::from_secs(1);
 
 /// The kind of token issued at login. All members must use the same kind.

@@ -5,12 +5,12 @@ use super::ServeOptions;
 /// The default memory budget, in bytes. A smaller budget shrinks all [`MemoryParts`] proportionally.
 pub const MEMORY_BUDGET: usize = 2 << 30;
 
-/// Sizes of the caches and indexes that are derived from the memory budget, in bytes.
+/// The share of the memory budget for each cache and index, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryParts {
     /// Cache of the newest records of recently read keys.
     pub records: usize,
-    /// Memory for the metadata in the index of live keys.
+    /// Memory for the metadata of each key's latest version, in the index of live keys.
     pub places: usize,
     /// Cache of the newest log entries, for replication and apply. Can become twice as large while entries wait to be
     /// applied.
@@ -20,8 +20,8 @@ pub struct MemoryParts {
 }
 
 impl ServeOptions {
-    /// Divides the memory budget. A budget above the default enlarges only `places` and `key_index`, whose sizes depend
-    /// on the number of keys. The other caches would not benefit from more memory.
+    /// Divides the memory budget. A budget above the default enlarges only the index of live keys (`key_index` and
+    /// `places`), which grows with the number of keys. The caches would not benefit from more memory.
     pub fn memory_parts(&self) -> MemoryParts {
         let share = |full: usize| {
             let budget = self.memory_budget.min(MEMORY_BUDGET) as u128;

@@ -5,9 +5,9 @@
 //! checks of its own and cannot forget one. Handlers of membership requests must first call [`Core::require_user`] or
 //! [`Core::require_admin`].
 //!
-//! A token in the request's metadata identifies the user (`token`, or `authorization`, with or without `Bearer`).
-//! Without a token, the certificate of a gRPC connection may name the user. While authentication is off, no user is
-//! needed.
+//! A token identifies the user. It is sent in the metadata field `token` or `authorization`, with or without the prefix
+//! `Bearer`. Without a token, the certificate of a gRPC connection may name the user. While authentication is off, no
+//! user is needed.
 //!
 //! A read is checked against this member's state; a linearizable read is checked after the read barrier. A write is
 //! checked before it is proposed. Every replica makes the authoritative check when applying the write
@@ -51,12 +51,12 @@ impl MayWatch {
     }
 }
 
-/// Identifies the caller.
+/// Methods that identify and authorize the caller.
 impl Core {
     /// The caller; `None` while authentication is off, or if the request has no credentials.
     ///
     /// # Errors
-    /// This member does not accept the token.
+    /// `InvalidToken` if the request's token is unknown, has expired, or fails verification.
     async fn caller(&self, context: &Context) -> Result<Option<Caller>, Error> {
         let state = self.handle.state();
         let mut auth = state.auth();
@@ -77,8 +77,8 @@ impl Core {
         }
         let mut user = self.handle.tokens().user(token);
         if user.is_none() && crate::tokens::index_of(token).is_some() {
-            // Catch up before rejecting the token. Another member may have just issued it, or authentication may have
-            // been disabled, which removes all tokens.
+            // This member may be behind, so wait for a read barrier and look again. The token may have just been issued
+            // through another member. Or authentication may have been disabled, which removes all tokens.
             let _ = self.barrier(context).await;
             auth = state.auth();
             if !auth.is_enabled() {
@@ -90,8 +90,8 @@ impl Core {
         context.audit.user(&user, Proof::Token);
         Ok(Some(Caller {
             user: user.as_ref().to_owned(),
-            // `auth` was read before the token lookup on purpose. If the account has changed since, the request must be
-            // refused, and the old revision ensures that.
+            // Use the auth revision from before the token lookup. If the account changes during or after the lookup,
+            // this revision is outdated, so the permission check refuses the request.
             auth_revision: auth.revision(),
         }))
     }
@@ -128,7 +128,7 @@ impl Core {
         Ok(Passed(caller))
     }
 
-    /// Checks a read, and records the result in the audit log.
+    /// Identifies the caller, runs the permission check `check`, and records the result in the audit log.
     async fn permit(
         &self,
         context: &Context,
@@ -143,7 +143,7 @@ impl Core {
         passed
     }
 
-    /// Refuses an answer if users, roles or permissions changed since the check.
+    /// Call after a read. Fails if users, roles or permissions have changed since the check that returned `passed`.
     fn confirm(&self, context: &Context, passed: Passed) -> Result<(), Error> {
         match passed.0 {
             Some(caller) if caller.auth_revision != self.handle.state().auth().revision() => {
@@ -167,7 +167,7 @@ impl Core {
         self.require_admin_or(context, subject, |_, _| false).await
     }
 
-    /// Like [`Self::require_admin`], but also permits the user who owns `subject`. `is_own` tests the ownership.
+    /// Like [`Self::require_admin`], but also permits a user for whose name `is_own` returns `true`.
     pub async fn require_admin_or(
         &self,
         context: &Context,
@@ -193,7 +193,7 @@ impl Core {
     /// The user's name for log messages; `None` while authentication is off, or if the request has no credentials.
     ///
     /// # Errors
-    /// This member does not accept the token.
+    /// `InvalidToken` if the request's token is unknown, has expired, or fails verification.
     pub async fn user(&self, context: &Context, subject: Subject<'_>) -> Result<Option<String>, Error> {
         let caller = self.caller(context).await;
         if let Err(error) = &caller {
@@ -242,7 +242,7 @@ impl Core {
     }
 }
 
-/// Reads.
+/// Methods that authorize and run reads.
 impl Core {
     /// Reads a range. For a linearizable read, call [`Core::barrier`] first.
     pub async fn range(
@@ -256,7 +256,8 @@ impl Core {
         Ok(answered)
     }
 
-    /// Like [`Core::range`], but may leave the records of a large answer for the caller to read.
+    /// Like [`Core::range`], but may return a large answer as [`reads::Listed::Unread`]: its size is known, and its
+    /// records are read later.
     pub async fn list(
         &self,
         context: &Context,
@@ -324,7 +325,7 @@ impl Core {
     /// Checks whether the caller may watch a range.
     ///
     /// # Errors
-    /// The reason for the refusal.
+    /// The credentials are missing, invalid or outdated, or the user has no read permission for the range.
     pub async fn may_watch(&self, context: &Context, range: &KeyRange) -> Result<MayWatch, Error> {
         let mut range = range.clone();
         if range.key.is_empty() {
@@ -336,14 +337,14 @@ impl Core {
         passed.map(|_| MayWatch(()))
     }
 
-    /// Grants [`MayWatch`] without a permission check if the start revision is negative. This is safe, because such a
-    /// watch always fails later. As in etcd, the client then gets the revision error rather than a permission error.
+    /// Grants [`MayWatch`] without a permission check if the start revision is negative. This is safe, because the
+    /// watch hub refuses every such watch. As in etcd, the client then gets `Compacted`, not a permission error.
     pub fn refused_anyway(&self, request: &WatchRequest) -> Option<MayWatch> {
         (request.start_revision < 0).then_some(MayWatch(()))
     }
 }
 
-/// Leases.
+/// Methods that authorize access to leases.
 impl Core {
     /// The keys of a lease; `None` if there is no such lease. The caller needs read permission for each key.
     pub async fn lease_keys(
@@ -406,7 +407,7 @@ impl Core {
     ) -> Result<(), Status> {
         let auth = self.handle.state().auth();
         if auth.check_admin(caller.as_ref()).is_ok() {
-            // As in etcd, an administrator is permitted even with an outdated auth revision.
+            // As in etcd, permit an administrator even if users or roles have changed since the caller was identified.
             return Ok(());
         }
         let checked = auth.check_keys(caller.as_ref(), access, keys);
@@ -419,7 +420,7 @@ impl Core {
     }
 }
 
-/// Writes.
+/// Methods that authorize writes.
 impl Core {
     /// Checks whether a command may be proposed, and returns the caller to store with the command. Permissions on a
     /// lease's keys are checked only at apply time.
@@ -428,7 +429,8 @@ impl Core {
     /// for a read barrier and checks again.
     ///
     /// # Errors
-    /// The reason for the refusal.
+    /// Only while authentication is on: the command is invalid, the user lacks a permission, or the credentials are
+    /// missing, invalid or outdated.
     pub(crate) async fn permit_command(
         &self,
         context: &Context,

@@ -4,8 +4,8 @@
 //! another membership change is in progress. Retries are safe, because joining is idempotent. The new member is a
 //! learner until it has caught up.
 //!
-//! All members accept join requests with a join token. A client's request without a token is accepted only by members
-//! with `open_join`. Requests that another member forwards are trusted.
+//! A client can send a request with a join token to any member, but a request without a token only to a member with
+//! `open_join`. The leader does not check `open_join` again for a request that another member forwards.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -28,9 +28,9 @@ use crate::member_list::{joined, members};
 use crate::options::{Address, check_name};
 use crate::shared::Core;
 
-/// Pause between two attempts.
+/// Pause before a join request is retried.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Timeout of one forwarding attempt, in case the leader is down.
+/// Timeout of one attempt to forward a request. If the leader is down, the next attempt can then go to a new leader.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Polling interval while waiting for the new member to appear in the replica's status.
 const PUBLISH_POLL: Duration = Duration::from_millis(5);
@@ -43,7 +43,7 @@ pub type Forwarding = Pin<Box<dyn Future<Output = Result<JoinResponse, Status>> 
 /// Forwards a join request to the leader. The first argument is the ID of the leader.
 pub type ForwardJoin = Arc<dyn Fn(u64, JoinRequest) -> Forwarding + Send + Sync>;
 
-/// The [`ForwardJoin`] of a member without peers. It always fails.
+/// The [`ForwardJoin`] of a member without peers. There is no member to forward to, so it returns `no leader`.
 pub fn no_peers() -> ForwardJoin {
     Arc::new(|_, _| Box::pin(async { Err(Status::unavailable("etcdserver: no leader")) }))
 }
@@ -71,7 +71,8 @@ pub async fn join_with_token(
     context.audit.administers(Subject::Member(0, &request.name));
     let token = token_of(&core.handle, &request.token).map_err(not_applied)?;
     context.audit.administers(Subject::JoinToken(token.id));
-    // A leader of an older version would add the member without checking the token.
+    // Refuse the request unless all members support join tokens. Otherwise, a leader of an older version could add the
+    // member without checking the token.
     core.require_join_tokens(context).await?;
     register_member(core, request, context.deadline).await
 }
@@ -114,7 +115,8 @@ async fn forward(
     }
 }
 
-/// Handles a join request on the leader. Fails with `Unavailable` if this member is not the leader, or is busy.
+/// Handles a join request on the leader. Fails with `Unavailable` if a retry may succeed, for example if this member is
+/// not the leader or another membership change is in progress.
 pub async fn at_leader(
     handle: &ReplicaHandle,
     request: &JoinRequest,
@@ -125,7 +127,7 @@ pub async fn at_leader(
         "" => (AdminRequest::Register(record.clone()), None),
         text => {
             let token = token_of(handle, text).map_err(not_applied)?;
-            // Catch up first, so that a token that was just deleted is rejected.
+            // Wait until all committed entries are applied, so that a token that was just deleted is rejected.
             let barrier = handle.read_barrier(deadline).await;
             barrier.map_err(|error| not_applied(error.into()))?;
             let admin_request = AdminRequest::RegisterWithToken {

@@ -1,8 +1,8 @@
 //! The commands of `etcdctl`. Run them with `kvorum etcdctl`, or by starting the program under the name `etcdctl`.
 //!
-//! Probes, backup jobs and administrators run `etcdctl` inside a member's container. This module has the commands that
-//! they use, with etcd's flags, variables, output and exit codes. For other commands, the error names the replacement
-//! in `kvorum`.
+//! Probes, backup jobs and administrators run `etcdctl` inside a member's container. This module has the commands for
+//! those uses, with etcd's flags, variables, output and exit codes. Other etcdctl commands fail with an error that
+//! names their replacement in `kvorum`.
 //!
 //! [`command`] defines the command line, [`keys`] and [`cluster`] run the commands, and [`print`] prints the responses.
 
@@ -69,7 +69,7 @@ impl From<Error> for Failed {
     fn from(error: Error) -> Self {
         Failed::error(match error {
             Error::Rejected { message, .. } => message,
-            // Scripts search for etcdctl's message `context deadline exceeded`.
+            // Start with etcdctl's text for a timeout, because scripts search for that text.
             Error::Unavailable { message } | Error::Unknown { message } => {
                 format!("context deadline exceeded ({message})")
             }

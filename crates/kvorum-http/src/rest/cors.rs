@@ -23,7 +23,7 @@ const HEADERS: &str = "content-type, authorization, kvorum-session, kvorum-consi
 /// How long a browser may cache the response to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
 
-/// Classifies a request by its `Origin` header.
+/// The source of a request, according to its `Origin` header.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Caller {
     /// The request is same-origin, or has no `Origin` header (as with clients other than browsers).

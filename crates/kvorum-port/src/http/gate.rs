@@ -20,7 +20,7 @@ use crate::traffic::Traffic;
 
 /// Pause after an error of `accept`. The usual cause is a lack of file descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of new connections that wait for an idle one to close.
+/// Maximum number of new connections that wait for a slot while idle connections are being closed.
 const WAITING_MAX: usize = 16;
 /// Maximum number of connections above the connection limit. They are accepted for health checks only.
 const PROBES_MAX: usize = 4;
@@ -41,7 +41,7 @@ pub(super) struct Gate {
     limits: HttpLimits,
     capacity: Capacity,
     probes: Arc<Semaphore>,
-    /// Number of new connections that wait until an idle one has closed.
+    /// Number of new connections that wait for a slot while idle connections are being closed.
     waiting: AtomicUsize,
     /// The time of the last log message about refused connections, and the number of refusals since.
     refusals: Mutex<(Option<Instant>, u64)>,
@@ -106,7 +106,8 @@ impl Gate {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let gate = self.clone();
         tokio::spawn(async move {
-            // A timeout means that the evicted connection received a new request and is still open.
+            // Wait for the idle connection to close. If it has just received a request, it stays open and the wait
+            // times out. `has_room` below handles both cases.
             let _ = tokio::time::timeout(LEAVE_TIMEOUT, idlest.closed()).await;
             let waiting = gate.waiting.fetch_sub(1, Ordering::Relaxed) - 1;
             match stream.with_lowest_number() {

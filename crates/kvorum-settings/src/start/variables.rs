@@ -25,7 +25,7 @@ pub enum EnvFile<'a> {
 }
 
 impl<'a> EnvFile<'a> {
-    /// Translates the value of `--env-file`. If it is empty, no file is read.
+    /// Translates `--env-file`. Without the flag, the default `.env` is read; with an empty value, no file is read.
     pub fn of(flag: Option<&'a Path>) -> Self {
         match flag {
             None => EnvFile::Default,
