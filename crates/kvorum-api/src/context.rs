@@ -12,7 +12,7 @@ use tonic::{Request, Status};
 use crate::audit::{Proof, RequestAudit};
 use crate::handle::{ReadError, ReplicaHandle, WriteError};
 
-// Parsed at compile time, because every request is searched for these headers.
+// Every request looks up these headers. Static `HeaderName`s avoid parsing the name for each lookup.
 static SESSION: HeaderName = HeaderName::from_static("kvorum-session");
 static CONSISTENCY: HeaderName = HeaderName::from_static("kvorum-consistency");
 static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -35,8 +35,8 @@ pub struct Context {
     pub token: Option<Arc<str>>,
     /// The user name in the client's TLS certificate. Ignored if there is a token.
     pub certified: Option<Arc<str>>,
-    /// Overrides the configured transaction size limit, for an API that has its own limit. The limit applies separately
-    /// to the number of comparisons and to the number of operations in each branch.
+    /// Maximum number of comparisons in a transaction, and of operations in each branch. Set by APIs that have their
+    /// own limit. `None` means the member's configured limit.
     pub txn_ops_max: Option<usize>,
     /// The audit record of the request.
     pub audit: RequestAudit,

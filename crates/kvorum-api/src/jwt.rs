@@ -89,7 +89,7 @@ struct Claims {
 }
 
 impl Jwt {
-    /// Reads the keys.
+    /// Loads the signing and verification keys from the files named in `options`.
     ///
     /// # Errors
     /// The options or key files are invalid. The one-line message names the cause and the remedy.
@@ -108,7 +108,7 @@ impl Jwt {
         !matches!(self.key, Key::Pair { signer: None, .. })
     }
 
-    /// Issues a token for a user. This takes milliseconds with RSA and P-384.
+    /// Issues a token for a user. Signing takes milliseconds with an RSA or P-384 key.
     ///
     /// # Errors
     /// There is no private key, or the system's random number generator failed.
@@ -129,7 +129,7 @@ impl Jwt {
     /// Validates a token. Returns its user and the auth revision at the time of the login.
     ///
     /// # Errors
-    /// The reason why the token is invalid.
+    /// The token is malformed, expired or not valid yet, has a wrong algorithm or signature, or has a `crit` header.
     pub(crate) fn caller(&self, token: &str) -> Result<Caller, &'static str> {
         self.caller_at(token, since_1970())
     }

@@ -1,10 +1,11 @@
-//! The input queue of the replica's thread. It contains requests of callers and inputs of the runtime.
+//! The input queue of the replica's thread. It contains callers' requests and internal inputs, such as peer messages
+//! and completed log writes.
 //!
 //! Sending holds one lock briefly, and wakes the thread only if it is asleep. The thread takes all queued inputs as one
 //! batch, so a burst of requests costs one wake-up and one lock.
 //!
-//! Requests are refused at once if too many are queued, or if writes exceed their memory budget. The runtime's inputs
-//! are not limited here, because each source has its own limit.
+//! Requests are refused at once if too many are queued, or if writes exceed their memory budget. Internal inputs are
+//! never refused, because each thread or connection that sends them has its own limit.
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
@@ -45,7 +46,7 @@ pub struct Batch<X> {
     pub leases: Vec<Lease>,
     /// Administrators' requests.
     pub admin: Vec<Admin>,
-    /// Inputs of the runtime.
+    /// Internal inputs, such as peer messages and completed log writes.
     pub others: Vec<X>,
 }
 
@@ -113,7 +114,7 @@ struct State<X> {
     asleep: bool,
     /// The task that waits in [`Mailbox::poll_take`].
     waker: Option<Waker>,
-    /// The last thread that has spawned a task to wake `waker`.
+    /// The thread that last spawned a task to wake `waker`. Further requests from that thread need no second task.
     waking_thread: Option<std::thread::ThreadId>,
 }
 
@@ -135,14 +136,14 @@ impl<X> Mailbox<X> {
         }
     }
 
-    /// Sends an input of the runtime.
+    /// Sends an internal input, such as a peer message or a completed log write.
     pub fn send(&self, input: X) {
         let mut state = self.lock();
         state.batch.others.push(input);
         self.signal(state);
     }
 
-    /// Sends several inputs of the runtime, with one lock and one signal.
+    /// Like [`Self::send`] for several inputs. Takes the lock once and wakes the replica's thread at most once.
     pub fn send_all(&self, inputs: impl IntoIterator<Item = X>) {
         let mut state = self.lock();
         state.batch.others.extend(inputs);
@@ -185,7 +186,8 @@ impl<X> Mailbox<X> {
         self.state.lock().expect("no holder of the lock panics")
     }
 
-    /// Wakes the receiver after the other ready tasks of this thread have run, so that their requests join the batch.
+    /// Wakes the replica's thread from a newly spawned task. Tasks that are already runnable on the calling thread run
+    /// first, so their requests join the same batch.
     fn signal_later(&self, mut state: MutexGuard<'_, State<X>>) {
         let thread = Some(std::thread::current().id());
         if state.waking_thread == thread {

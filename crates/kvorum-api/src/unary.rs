@@ -118,11 +118,11 @@ pub(crate) fn respond(result: Result<Response<Encoded>, Status>) -> http::Respon
 
 /// The body of a successful response: its message, then the trailers.
 pub struct Encoded {
-    /// Size of the whole message, in bytes.
+    /// Size of the whole message in bytes, without gRPC's five-byte prefix.
     length: usize,
-    /// Number of bytes sent, including the prefix.
+    /// Number of bytes sent, including gRPC's five-byte prefix.
     sent: usize,
-    /// The prefix and the first bytes of the message. Empty once they are sent.
+    /// gRPC's five-byte prefix and the first bytes of the message. Empty once they are sent.
     first: Vec<u8>,
     /// The remaining pieces of the message. `None` once the trailers are sent.
     rest: Option<Pin<Box<Pieces>>>,

@@ -21,7 +21,8 @@ use crate::shared::access::MayWatch;
 
 /// Maximum total size of the events queued for the hub, in bytes.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// While no watch stream is open, this many bytes of events may queue up before the hub's thread is woken.
+/// While no watch stream is open, the hub's thread is woken only when the queued events exceed this many bytes. No
+/// client is waiting for the events, and the delay saves wake-ups.
 const UNWATCHED_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of unhandled requests per stream.
 const STREAM_REQUESTS_MAX: usize = 128;
@@ -47,7 +48,8 @@ enum Request {
 /// Flow control between a stream and the hub's thread.
 #[derive(Debug)]
 struct FlowControl {
-    /// Whether the thread has answers for the stream, but the stream's channel is full.
+    /// Set while the hub has answers that do not fit into the stream's channel. Asks the stream to send
+    /// [`Request::Ready`] after it has emptied the channel.
     wants_ready: AtomicBool,
     /// Limits the stream to [`STREAM_REQUESTS_MAX`] unhandled requests.
     requests: Semaphore,
@@ -170,7 +172,7 @@ impl WatchHandle {
     }
 }
 
-/// The size of a queued event, in bytes. Buffers count in full, even if other events share them.
+/// The size of a queued event, in bytes. Keys and values count in full, even if they share memory with other events.
 fn event_bytes(event: &Event) -> usize {
     let previous = event
         .prev_kv
@@ -203,7 +205,7 @@ impl StreamRequests {
         self.send(Request::Cancel(watch_id)).await;
     }
 
-    /// Requests the revision up to which all watchers of the stream have received their events.
+    /// Requests a progress notification. It reports the revision up to which the stream has been sent all events.
     pub async fn progress(&self) {
         self.send(Request::Progress).await;
     }
@@ -262,14 +264,14 @@ struct Outlet {
     notify_at: Option<Instant>,
 }
 
-/// The thread that runs the hub.
+/// Owns the watch hub and runs its event loop. Call [`WatchDriver::run`] on a dedicated thread.
 pub struct WatchDriver<S: Store> {
     shared: Arc<Shared>,
     reader: Reader<S>,
     hub: Hub,
     outlets: HashMap<u64, Outlet>,
     by_stream: HashMap<StreamId, u64>,
-    /// The stream ID of each handled request whose flow-control permit has not been returned yet.
+    /// IDs of the streams that are owed a flow-control permit. An ID appears once for each permit.
     owing: Vec<u64>,
     notifications: BTreeSet<(Instant, u64)>,
     progress_interval: Duration,
@@ -315,7 +317,7 @@ impl<S: Store> WatchDriver<S> {
             if let Some(revision) = queue.reset_to.take() {
                 self.hub.reset(revision);
             }
-            // Skip revisions that the hub is already past, which can happen after a reset.
+            // `reset` may have moved the hub past some of the queued revisions. Skip those.
             let known = self.hub.revision();
             queue.revisions.retain(|revision| revision.revision > known);
             self.hub.publish(&queue.revisions);
@@ -339,13 +341,13 @@ impl<S: Store> WatchDriver<S> {
             }
             self.grant_permits();
             self.count();
-            // Check this after sending, because the freed buffer space may let lagging watchers continue.
+            // Must come after `move_output`, which frees the buffer space that lagging watchers need to catch up.
             goes_on = self.hub.can_catch_up();
         }
     }
 
     /// Moves the queued revisions and requests to `into`. Blocks while the queue is empty, at most until the next
-    /// progress notification is due. Set `goes_on` to return without blocking when the hub has other work.
+    /// progress notification is due. Does not block if `goes_on` is true, which means that the hub still has work.
     fn receive(&self, into: &mut Queue, goes_on: bool) {
         let mut queue = self.shared.lock();
         let is_idle = |queue: &Queue| {
@@ -436,8 +438,8 @@ impl<S: Store> WatchDriver<S> {
     /// Moves the answers that the hub has queued for a stream to the stream's channel, unless the channel is full.
     fn move_output(&mut self, stream: StreamId) {
         let outlet = &self.outlets[&self.by_stream[&stream]];
-        // Set `wants_ready` before trying to send. Otherwise the stream could empty its channel between a failed send
-        // and the setting of the flag, and would never send `Ready`.
+        // Set `wants_ready` before trying to send. If it were set after a failed send, `StreamAnswers::poll` could
+        // empty the channel in between, miss the flag, and never wake this thread with `Ready`.
         outlet.flow_control.wants_ready.store(true, Ordering::Release);
         match outlet.answers.try_reserve() {
             Ok(place) => {

@@ -24,8 +24,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const WINDOW_MAX: u32 = (1 << 31) - 1;
 const WINDOW_DEFAULT: u32 = 65_535;
 const FRAME_HEAD: usize = 9;
-/// Size of the largest frame that this client accepts, in bytes. This is HTTP/2's default; the server's limit may be
-/// higher.
+/// Size of the largest frame that this client accepts, in bytes (HTTP/2's default). Also limits the frames that it
+/// sends, unless the server announces a higher limit.
 const FRAME_BYTES_MAX: usize = 16_384;
 const READ_BYTES: usize = 256 * 1024;
 /// Maximum size of a response message, in bytes.
@@ -50,7 +50,7 @@ const PRIORITY: u8 = 0x20;
 pub trait Handler<C> {
     /// Handles a response message. A streaming call may have several.
     fn message(&mut self, call: &mut C, message: &[u8]);
-    /// Handles the end of a call. For a successful unary call, `message` has already been called exactly once.
+    /// Handles the end of a call. A successful unary call has already passed exactly one response to [`Self::message`].
     fn end(&mut self, call: C, outcome: Result<(), String>);
 }
 
@@ -277,7 +277,8 @@ impl<C> Connection<C> {
         self.start(path, call, true)
     }
 
-    /// Sends a message of a streaming call. Does nothing if the call has ended.
+    /// Sends a message on the stream `id`. `write` appends the message, which must have `length` bytes. Does nothing if
+    /// the call has ended.
     pub fn send(&mut self, id: u32, length: usize, write: impl FnOnce(&mut Vec<u8>)) {
         if self.streams.contains_key(&id) {
             self.message(id, length, write);
@@ -387,7 +388,7 @@ impl<C> Connection<C> {
 
     /// Reads the available data and handles every complete frame.
     pub fn receive(&mut self, handler: &mut impl Handler<C>) -> io::Result<()> {
-        // With TLS, read until nothing is left: `poll` does not report data that is already decrypted.
+        // With TLS, read until nothing is left: polling the socket does not detect data that rustls has buffered.
         while self.receive_once(handler)? && matches!(self.socket, Socket::Secure(_)) {}
         Ok(())
     }

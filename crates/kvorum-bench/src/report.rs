@@ -22,7 +22,7 @@ pub struct Measuring {
 pub struct Measured {
     elapsed: Duration,
     client_cpu: Duration,
-    /// The usage of each server process at the start and at the end; `None` if the process has ended.
+    /// Each server's process ID, with its CPU and memory usage before and after the run (`None` if the process exited).
     servers: Vec<(u32, Option<(Usage, Usage)>)>,
 }
 

@@ -117,7 +117,8 @@ impl From<&TlsArgs> for TlsOptions {
 }
 
 impl ClientArgs {
-    /// Creates a client, with `timeout` as the default for `--timeout`. Fails if the output format is [`Format::Raw`].
+    /// Creates a client, with `timeout` as the default for `--timeout`. Rejects `-o raw`, which most commands do not
+    /// support.
     pub fn client(&self, timeout: Duration) -> Result<Client, Failure> {
         if self.raw() {
             return Err(raw_refused());

@@ -235,8 +235,8 @@ fn say_how_to_start(client: &ClientArgs, member: Option<&v1::Member>, members: &
 fn starting(member: &v1::Member, members: &[v1::Member]) -> String {
     let at = member.peer_addresses.first().map_or("HOST:PORT", String::as_str);
     let is_open = at.parse::<Address>().is_ok_and(|address| !address.is_loopback());
-    // Suggest the client port that the other members use. If the new member is on loopback, that port is taken, so
-    // leave `--listen-client` to the user.
+    // Suggest the client port that the other members use. A new member with a loopback address shares their host and
+    // cannot use the same port, so omit `--listen-client` in that case.
     let clients = match at.parse::<Address>() {
         Ok(address) if is_open => {
             let port = members.iter().find_map(|other| {

@@ -31,7 +31,7 @@ pub struct ExportLine<'a> {
 }
 
 impl<'a> ExportLine<'a> {
-    /// Creates the line of a record.
+    /// Creates the export line for a key and its value.
     pub fn new(key: &'a [u8], value: &'a [u8]) -> Self {
         ExportLine {
             key: text(key),
@@ -58,7 +58,7 @@ struct ImportLine<'a> {
 /// Parses a line of an export file.
 ///
 /// # Errors
-/// The line is malformed. The message does not include the line number.
+/// The line is malformed. The caller adds the line number to the message.
 pub fn parse_line(line: &[u8]) -> Result<(Bytes, Bytes), String> {
     let line: ImportLine<'_> = serde_json::from_slice(line).map_err(|error| {
         let text = error.to_string();
@@ -128,7 +128,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Converts the records of a response.
+/// Converts the key-value pairs of a response to [`Record`]s for JSON output.
 pub fn records(kvs: &[mvcc::KeyValue]) -> Vec<Record<'_>> {
     kvs.iter().map(Record::from).collect()
 }

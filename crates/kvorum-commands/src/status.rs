@@ -34,7 +34,7 @@ pub struct StatusArgs {
 pub struct Answer {
     /// `host:port`, or `https://host:port`.
     pub endpoint: String,
-    /// The response.
+    /// The server's status, or the error if the request failed.
     pub status: Result<v1::StatusResponse, Error>,
 }
 
@@ -67,7 +67,7 @@ fn host_port(url: &str) -> &str {
     url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/')
 }
 
-/// Shows the members.
+/// Queries the members and prints their status.
 pub async fn run(args: StatusArgs) -> Result<(), Failure> {
     let timeout = args.client.timeout.unwrap_or(ONE_TIMEOUT);
     // Creating a client also checks the format of the endpoints.
@@ -237,8 +237,7 @@ pub fn table(answers: &[Answer]) -> String {
                 let name = name.unwrap_or("-").to_owned();
                 let state = match error {
                     Error::Rejected { .. } => "refuses",
-                    // The server did not respond, or responded that it is not ready. The remark below the table gives
-                    // the reason.
+                    // The server did not respond, or is not ready. The full error is printed below the table.
                     _ => "unavailable",
                 };
                 rows.push(vec![name, answer.endpoint.clone(), state.to_owned()]);

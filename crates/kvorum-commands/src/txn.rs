@@ -27,7 +27,7 @@ use serde_json::json;
 use crate::record::{Answer, revision};
 use crate::{ClientArgs, Output, TIMEOUT};
 
-/// Maximum size of the input, in bytes. The servers' default request limit is far lower.
+/// Maximum size of the transaction text, in bytes. Far more than a server accepts in one request by default.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 const SYNTAX: &str = r#"Sections, separated by blank lines or headed by their names:

@@ -20,7 +20,7 @@ pub(crate) async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> io:
         return Ok(());
     }
     for name in &names {
-        // A name that cannot be resolved does not match.
+        // If the DNS lookup fails, try the certificate's next name.
         let found = tokio::net::lookup_host((name.as_str(), 0)).await;
         if found.is_ok_and(|mut found| found.any(|at| at.ip().to_canonical() == from)) {
             return Ok(());

@@ -24,7 +24,7 @@ pub struct Identity {
     pub member: u64,
     /// The member's name.
     pub name: String,
-    /// The cluster's token.
+    /// The string that distinguishes this cluster from others (see `--cluster-token`).
     pub token: String,
     /// Hash of the token and the initial members. Identifies the cluster until the UUID is known. With etcd-compatible
     /// IDs, the upper 64 bits are etcd's cluster ID.

@@ -1,7 +1,7 @@
 //! Decides whether this member must stop because its peers reject it ([`kvorum_node::peers::Links`]).
 //!
-//! A peer rejects this member by refusing its Hello or by sending a Raft removal notice. A single peer is not trusted:
-//! after a removal notice, this member asks all peers.
+//! A peer rejects this member by refusing its handshake (Hello) or by sending a Raft removal notice. One peer may be
+//! wrong, so this member asks all peers to confirm a removal that its own log does not show.
 
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ use crate::ending::End;
 use crate::log_thread::{FetchWork, LogWork};
 use crate::peers::PeerNet;
 
-/// How often the status is published if nothing important changes, in µs.
+/// How often the replica's status is published, in µs. Changes such as a new leader or term are published at once.
 const STATUS_INTERVAL: Micros = 50_000;
 
 /// Called when the replicated member list or the cluster settings change.
@@ -40,7 +40,7 @@ pub(crate) struct Outlets {
     pub(crate) publish: Box<dyn Fn(NodeStatus) + Send>,
 }
 
-/// Runs the event loop until the member ends. `stop` is checked after each wake-up.
+/// Runs the event loop until `stop` is set or the replica stops itself. `stop` is checked after each wake-up.
 pub(crate) async fn run(
     mut node: Node,
     mailbox: &Mailbox<Input>,
@@ -98,14 +98,14 @@ pub(crate) async fn run(
     }
 }
 
-/// Whether this member is a voter. When the result changes, [`run`] publishes the status at once. With a stale status,
-/// a promoted learner would keep rejecting most client requests.
+/// Whether this member is a voter. [`run`] publishes a change at once, because most client requests are rejected as
+/// long as the published status shows a learner.
 fn is_voter(node: &Node) -> bool {
     node.raft().latest_configuration().is_voter(node.id())
 }
 
-/// Passes a batch to the event loop. Inputs from this member's threads and peers come first, because they may free
-/// capacity for the requests in the batch.
+/// Passes a batch to the event loop. Inputs from peers and other threads go first: they may complete pending requests,
+/// which makes room for the new requests in the batch.
 fn feed(node: &mut Node, batch: &mut Batch<Input>, effects: &mut Vec<Effect>) {
     let (now, instant) = (clock::now(), Instant::now());
     for input in batch.others.drain(..) {
@@ -153,8 +153,10 @@ fn feed(node: &mut Node, batch: &mut Batch<Input>, effects: &mut Vec<Effect>) {
     }
 }
 
-/// Executes one effect. Failed sends to other threads are ignored: a thread that has ended has already reported why,
-/// and the member is stopping.
+/// Executes one effect. Returns `Some` if the member must stop.
+///
+/// A send to another thread fails only if that thread has exited. The failure is ignored, because the thread has
+/// already reported why it exited, and the member is stopping.
 fn carry_out(effect: Effect, outlets: &Outlets) -> Option<End> {
     match effect {
         Effect::Persist(persist) => drop(outlets.log.send(LogWork::Persist(persist))),

@@ -21,7 +21,7 @@ use crate::name_discovery;
 use crate::node_options::drawn;
 use crate::running_cluster;
 
-/// How long a stopping leader waits for its successor.
+/// How long a stopping leader waits for another member to take over leadership.
 const HANDOVER: Duration = Duration::from_secs(2);
 
 /// How long a stopping member waits until the audit log is written.
@@ -137,7 +137,8 @@ pub fn run(
             server.drain(deadline.saturating_duration_since(Instant::now()));
             Ok(())
         }
-        // Drains before exiting, because the request that removed this member may still await its response.
+        // Finish the client requests in progress before exiting. One of them may be the request that removed this
+        // member.
         End::Removed => {
             server.drain(HANDOVER.min(options.drain_timeout));
             Err(ServeError::Removed)
@@ -156,7 +157,7 @@ pub fn run(
     result
 }
 
-/// Waits for a random time in [`at_least`, 2 * `at_least`). Returns whether `stopped` was set first.
+/// Sleeps for a random time between `at_least` and twice that. Returns true if `stopped` ended the sleep early.
 async fn delay(at_least: Duration, stopped: &watch::Receiver<bool>) -> Result<bool, StartError> {
     if at_least.is_zero() {
         return Ok(false);

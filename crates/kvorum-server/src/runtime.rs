@@ -13,7 +13,8 @@ use crate::api::routes_of;
 /// Runs a member until `stop` resolves or the member ends by itself.
 ///
 /// # Errors
-/// The reason, and what to do, in one line.
+/// The member cannot start, fails while running, or is removed from the cluster. The one-line message gives the cause
+/// and the remedy.
 pub fn serve(
     options: ServeOptions,
     stop: impl Future<Output = ()> + Send + 'static,

@@ -15,7 +15,9 @@ use crate::shared::Core;
 /// Delegates a write to the leader because this member's disk is full.
 ///
 /// # Errors
-/// `NoSpace` means that the write was not applied. After any other error, the outcome is unknown.
+/// - `NoSpace` if the leader did not accept the write. The write was not applied.
+/// - `TimedOut` if `deadline` passes. The write may have been applied.
+/// - `LeaderLost` if the call to the leader fails in any other way. The write may have been applied.
 pub(crate) async fn by_leader(
     core: &Core,
     command: Command,
@@ -61,7 +63,8 @@ fn is_refusal(status: &Status) -> bool {
 /// Proposes a write that another member forwarded.
 ///
 /// # Errors
-/// The status says whether the write may have been applied.
+/// This member is not the leader, the request is malformed, or the write fails. The [`Outcome`] in the gRPC status says
+/// whether the write may have been applied.
 pub async fn for_member(
     handle: &ReplicaHandle,
     request: PeerWriteRequest,

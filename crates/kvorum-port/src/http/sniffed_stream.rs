@@ -28,12 +28,12 @@ pub(super) struct SniffedStream {
     filled: usize,
     /// Number of bytes of `head` that the HTTP server has read.
     taken: usize,
-    /// Repairs the first request of an HTTP/2 client. `None` for HTTP/1, and after that request.
+    /// Repairs an invalid `:authority` header in the first HTTP/2 request. `None` for HTTP/1, and after that request.
     authority_repair: Option<Box<AuthorityRepair>>,
     stream: Connection,
     /// Counts the transferred bytes. Set for HTTP/2 only.
     pub(super) traffic: Option<Arc<Traffic>>,
-    /// Records when a request header begins. Set for HTTP/1 only.
+    /// Records when the first byte of each request header arrives. Set for HTTP/1 only.
     pub(super) headers: Option<Arc<Activity>>,
     /// Dropped with the stream, to signal that the stream was closed.
     pub(super) open: Option<oneshot::Sender<Infallible>>,

@@ -120,7 +120,7 @@ impl Url {
 /// Parses comma-separated URLs. The result is sorted and has no duplicates.
 ///
 /// # Errors
-/// The first invalid URL, in etcd's wording.
+/// A URL is invalid. The message is etcd's error for the first such URL.
 pub fn parse_list(text: &str) -> Result<Vec<Url>, String> {
     let mut urls = text.split(',').map(Url::parse).collect::<Result<Vec<_>, _>>()?;
     urls.sort();
@@ -131,7 +131,7 @@ pub fn parse_list(text: &str) -> Result<Vec<Url>, String> {
 /// Parses `name=url,...` as etcd does. A member with several URLs repeats its name: `a=url1,a=url2`.
 ///
 /// # Errors
-/// The first invalid URL.
+/// A URL is missing or invalid. The message describes the first such URL.
 pub fn parse_cluster(text: &str) -> Result<Vec<(String, Vec<Url>)>, String> {
     let mut members: Vec<(String, Vec<Url>)> = Vec::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {

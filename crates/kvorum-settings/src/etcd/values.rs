@@ -17,7 +17,7 @@ pub enum ValueSource {
     File,
 }
 
-// A re-export, because enum variants cannot be imported through a type alias.
+// `pub use` instead of `pub type`, because `use Place::Flag` does not compile with a type alias.
 /// The former name of [`ValueSource`].
 #[deprecated = "use `ValueSource`"]
 pub use ValueSource as Place;
@@ -63,7 +63,7 @@ impl Values {
         self.given.get(name).map(|(_, place)| *place)
     }
 
-    /// All given values, with their flags.
+    /// All flags that the user set, with their values.
     pub fn all(&self) -> impl Iterator<Item = (&'static Flag, &str)> {
         self.given
             .iter()
@@ -80,34 +80,34 @@ impl Values {
         self.given.insert(name, value);
     }
 
-    /// The effective value: the given one, else the flag's default.
+    /// The value that the user set for a flag, or else the flag's default.
     pub fn text(&self, name: &str) -> &str {
         self.given(name)
             .unwrap_or_else(|| find(name).expect("a flag of the table").default)
     }
 
-    /// The effective value of a boolean flag.
+    /// Whether a boolean flag is true. Uses the flag's default if the user gave no value.
     pub fn is_set(&self, name: &str) -> bool {
         boolean(self.text(name)).expect("checked when it was given")
     }
 
-    /// The effective value of an unsigned integer flag.
+    /// The value of an unsigned integer flag, or its default.
     pub fn number(&self, name: &str) -> u64 {
         unsigned(self.text(name)).expect("checked when it was given")
     }
 
-    /// The effective value of a signed integer flag.
+    /// The value of a signed integer flag, or its default.
     pub fn integer(&self, name: &str) -> i64 {
         signed(self.text(name)).expect("checked when it was given")
     }
 
-    /// The effective value of a duration flag. As in etcd, a negative duration is treated as 0.
+    /// The value of a duration flag, or its default. As in etcd, a negative duration is treated as 0.
     pub fn duration(&self, name: &str) -> Duration {
         let nanoseconds = nanoseconds(self.text(name)).expect("checked when it was given");
         Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0))
     }
 
-    /// The effective value of a comma-separated flag.
+    /// Splits a flag's value, or its default, at commas. Skips empty items.
     pub fn list(&self, name: &str) -> Vec<String> {
         let parts = self.text(name).split(',').map(str::trim);
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()

@@ -13,7 +13,7 @@ use super::variables::{Variable, Variables};
 /// Name of the replaced system in messages.
 pub const FAMILY: &str = "dist-kv-store";
 
-/// Variables that correspond to one setting each: the variable, the setting, and the default of dist-kv-store.
+/// Variables that map directly to a setting, as (dist-kv-store's variable, kvorum's setting, dist-kv-store's default).
 const PLAIN: [(&str, &str, &str); 6] = [
     ("SERVICE_KEY_MAX_LEN", "service-key-max-len", "100"),
     ("SERVICE_VAL_MAX_LEN", "service-val-max-len", "200"),
@@ -25,8 +25,9 @@ const PLAIN: [(&str, &str, &str); 6] = [
 
 /// How long the first member waits before it starts a new cluster.
 ///
-/// A member that lost its data must rejoin its old cluster instead of starting a new one. dist-kv-store's variables do
-/// not list the peers, so the member has to wait for a peer to connect. Peers retry at least every three seconds.
+/// A member that has lost its data looks new, but must rejoin its old cluster instead of starting another. It cannot
+/// contact its peers, because dist-kv-store's variables do not list them, so it waits for a peer to connect. Peers
+/// retry at least every three seconds.
 const LISTEN_BEFORE_FOUNDING: &str = "3s";
 
 /// Translates the variables into settings.
@@ -55,7 +56,7 @@ pub fn translate(variables: &Variables) -> Result<Translation, Failure> {
     Ok(translation)
 }
 
-/// Configures the debug mode: one member without peers, whose data is deleted at exit.
+/// Translates `SERVICE_DEBUG=true`: a single member without peers, whose data is deleted at exit.
 fn alone(translation: &mut Translation, variables: &Variables, debug: &Variable) {
     translation.variable("in-memory", "true", debug);
     translation.variable("listen-peer", "127.0.0.1:0", debug);
