@@ -246,7 +246,7 @@ pub struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Ends the call with this result.
+    /// Records the call's status code and duration. Returns `result` unchanged.
     pub fn end<T>(self, result: Result<T, Status>) -> Result<T, Status> {
         self.end_with(result.as_ref().err().map_or(Code::Ok, Status::code));
         result
@@ -257,7 +257,8 @@ impl Call<'_> {
         self.metrics.finish(self.method, self.started, code);
     }
 
-    /// Leaves a streaming RPC open and returns its start time. Call [`Metrics::finish`] when the response stream ends.
+    /// Consumes this guard without counting the RPC as finished, because its response stream is still open. Returns the
+    /// start time, which the caller passes to [`Metrics::finish`] when the stream ends.
     pub(crate) fn goes_on(mut self) -> Instant {
         self.is_over = true;
         self.started
@@ -327,7 +328,7 @@ pub struct Metrics {
     pub health_successes: Counter,
     /// Failed checks of `/health`.
     pub health_failures: Counter,
-    /// Heartbeats to peers that could not be sent.
+    /// Heartbeats that this member failed to send.
     pub heartbeat_failures: Counter,
     /// Requests to etcd's services, by client version.
     pub client_requests: ClientRequests,
@@ -335,7 +336,7 @@ pub struct Metrics {
     pub peers: Peers,
     /// Current number of watchers that lag behind and read from the store's history.
     pub slow_watchers: AtomicU64,
-    /// Current number of events that are not sent yet.
+    /// Current number of watch events waiting to be sent.
     pub pending_events: AtomicU64,
     /// Current number of watch streams.
     pub watch_streams: AtomicU64,
@@ -419,7 +420,7 @@ impl Metrics {
         self.methods.0[method as usize].sent.add_one();
     }
 
-    /// Counts a batch of applied entries.
+    /// Records the time taken to apply one batch of entries.
     pub fn note_apply(&self, took: Duration) {
         self.applies.observe(took);
         if took > SLOW_APPLY {
@@ -456,7 +457,7 @@ impl Metrics {
             .push(Box::new(source));
     }
 
-    /// Renders all metrics in the text format.
+    /// Renders all metrics in the Prometheus text format.
     pub fn render(&self, handle: &ReplicaHandle, version: &str) -> String {
         let mut page = Exposition::with_capacity(16 * 1024);
         self.render_calls(&mut page);
@@ -515,7 +516,7 @@ impl Metrics {
             "RPC messages received on the server.",
         );
         for (name, metrics) in rows() {
-            // `received` covers only request streams. Every other call has exactly one request message.
+            // `received` counts only streamed requests. If a method takes a single request, count one per call.
             let calls = if name.2 == "bidi_stream" {
                 0
             } else {

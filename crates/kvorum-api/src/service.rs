@@ -1,7 +1,7 @@
 //! A gRPC service as a table of its methods.
 //!
-//! The table replaces tonic's generated servers, which instantiate tonic's generic code for each message type. With the
-//! table, most methods share one instance of that code (see [`kvorum_proto::codec`]).
+//! tonic's generated servers compile a copy of tonic's generic code for each message type. This table replaces them, so
+//! that most methods share one copy (see [`kvorum_proto::codec`]).
 
 use std::pin::Pin;
 use std::sync::Arc;

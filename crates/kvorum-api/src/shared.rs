@@ -38,7 +38,7 @@ pub struct Core {
     pub handle: ReplicaHandle,
     /// Reads the replica's state.
     pub reads: Reads,
-    /// Limits the memory for writes.
+    /// Limits the memory used by writes that are not in the log yet.
     pub writes: WriteBudget,
     /// The metrics of this member.
     pub metrics: Arc<Metrics>,
@@ -96,8 +96,8 @@ impl Core {
     /// Proposes a write if the caller has permission, and waits until this member has applied it.
     ///
     /// # Errors
-    /// The write was refused before it was proposed, or its outcome is unknown. If the state machine refused the write,
-    /// the reason is in [`Applied::result`].
+    /// Fails if the write is refused before it enters the log, or if its outcome is unknown. A write that is committed
+    /// but rejected by the state machine returns `Ok`, with the error in [`Applied::result`].
     pub async fn write(&self, context: &Context, command: Command) -> Result<Applied, WriteError> {
         context.audit.writes(&command);
         let result = self.check_and_propose(context, &command).await;
@@ -122,9 +122,9 @@ impl Core {
             .handle
             .propose(&limits, sized, caller.as_ref(), session, deadline)
             .await;
-        // These errors can mean that the permission check above used stale auth state. Applying the entry has updated
-        // that state, so check again and retry. Do not retry within a client session: the retry would count as a
-        // duplicate and get the same error.
+        // The errors below can mean that the permission check used outdated users and roles. Now that this member has
+        // applied the rejected write, they are up to date, so check again and retry. Do not retry in a client session:
+        // the retry would count as a duplicate and get the same error.
         if let Ok(applied) = &result
             && context.session.is_none()
             && matches!(
@@ -158,8 +158,8 @@ impl Core {
         status.space_exhausted && status.leader != status.id
     }
 
-    /// Handles a write that exceeded the quota: if `quota.alarm_stays` is set, raises the NOSPACE alarm in the
-    /// background. Not called for a full disk, where space may be freed a moment later.
+    /// Raises the NOSPACE alarm in the background after a write exceeded the quota, if `quota.alarm_stays` is set. Not
+    /// called for a full disk: space may be freed soon, but the alarm would block writes until it is disarmed.
     fn note_full(&self) {
         let member = self.handle.identity().member_id;
         let alarm = (Alarm::NoSpace, member);
@@ -222,7 +222,8 @@ impl Core {
     /// Waits until this member has applied everything that was committed before this call.
     ///
     /// # Errors
-    /// No quorum confirmed the read in time, or this member cannot serve it.
+    /// Fails if the deadline passes, too many reads are waiting, or this member is stopping or cannot catch up because
+    /// its disk is full. Also fails if the caller requires a leader and none is known.
     pub async fn barrier(&self, context: &Context) -> Result<(), ReadError> {
         let started = std::time::Instant::now();
         let result = match context.check_leader_for_read(&self.handle) {
@@ -238,7 +239,8 @@ impl Core {
         result
     }
 
-    /// The error text for non-etcd APIs. For an oversized request, adds the size limit and the flag that sets it.
+    /// Formats an error for the APIs that need not use etcd's exact texts. For an oversized request, adds the size
+    /// limit and the flag that sets it.
     pub fn explain(&self, error: &Error) -> String {
         let limits = self.handle.limits();
         match error {

@@ -99,11 +99,11 @@ pub fn run(args: &CertArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Creates one certificate for all members on this machine: `dir/name.crt`. Also creates an authority if `dir` has
-/// none.
+/// Creates `dir/name.crt`, a certificate for localhost that several members can share. Also creates a certificate
+/// authority if `dir` has none.
 ///
 /// # Errors
-/// The files cannot be written.
+/// Fails if `name` is invalid, the authority in `dir` is unusable, or a file cannot be written.
 pub fn for_this_machine(dir: &Path, name: &str) -> Result<(), Failure> {
     let files = Files {
         dir: dir.to_owned(),
@@ -194,7 +194,7 @@ fn authority(dir: &Path, made: &mut Vec<PathBuf>) -> Result<Issuer<'static, KeyP
             false => failure,
         }
     })?;
-    // rcgen does not check that the key matches the CA certificate. A wrong key would produce invalid certificates.
+    // Check that the key belongs to the CA certificate. rcgen would accept a wrong key and issue invalid certificates.
     let own = pair.public_key_raw().to_vec();
     let der = CertificateDer::from_pem_slice(signed.as_bytes());
     let is_pair = der.is_ok_and(|der| der.windows(own.len()).any(|part| part == own));

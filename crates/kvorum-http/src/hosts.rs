@@ -8,7 +8,8 @@ pub(crate) fn host_name(authority: &str) -> &str {
     }
 }
 
-/// Whether a host is an IP address or `localhost`. An attacker cannot use such a host for DNS rebinding.
+/// Whether `name` is `localhost` or any IP address, local or not. Such hosts are safe from DNS rebinding, which needs a
+/// domain that the attacker controls.
 pub(crate) fn is_of_this_machine(name: &str) -> bool {
     let bare = name.trim_start_matches('[').trim_end_matches(']');
     name.eq_ignore_ascii_case("localhost") || bare.parse::<std::net::IpAddr>().is_ok()

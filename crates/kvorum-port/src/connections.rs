@@ -39,7 +39,7 @@ impl Connections {
         self.open.lock().expect("no holder of the lock panics")
     }
 
-    /// Registers a connection. `worker` is the connection counter of the worker that serves the connection.
+    /// Registers a connection, and increments `worker`, the connection count of the worker that serves it.
     pub(crate) fn enter(self: &Arc<Self>, worker: Arc<AtomicUsize>) -> Slot {
         let (number, activity) = (
             self.next.fetch_add(1, Ordering::Relaxed),
@@ -149,7 +149,7 @@ impl Activity {
         Busy(self.clone())
     }
 
-    /// Records that bytes arrived. On an idle connection, they start the timeout for the next request header.
+    /// Records that bytes arrived. The first bytes on an idle connection start the request header timeout.
     pub(crate) fn note_bytes(&self) {
         if self.is_idle() && self.header_since.load(Ordering::Relaxed) == 0 {
             self.header_since.store(self.now(), Ordering::Relaxed);
@@ -169,8 +169,8 @@ impl Activity {
     /// Completes when the client takes longer than `timeout` to send a request header. The timer starts at the header's
     /// first byte, so an idle connection never times out.
     ///
-    /// The start or end of a header does not wake this future, so the caller must poll the future after every poll of
-    /// the connection.
+    /// The caller must poll this future after every poll of the connection. Polling the connection can start or
+    /// complete a header, and neither event wakes this future.
     pub(crate) async fn late_header(&self, timeout: Duration) {
         let mut sleep = pin!(tokio::time::sleep(timeout));
         let mut awaited = 0;

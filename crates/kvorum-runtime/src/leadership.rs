@@ -8,8 +8,8 @@
 //!
 //! The message has the same text as in etcd, because some process supervisors wait for that text.
 //!
-//! A restarted member is stuck if its last log entries may be uncommitted and no peer answers. The member then logs one
-//! warning, with the command that recovers its data.
+//! A restarted member refuses requests if its last log entries may be uncommitted and no majority confirms them. It
+//! then logs one warning, with the command that starts a new cluster from its data.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ enum LeaderChange {
 }
 
 impl Leadership {
-    /// Starts without a leader. `etcd_version` is `X.Y.Z`.
+    /// Creates a tracker that has logged nothing yet. `etcd_version` has the form `X.Y.Z`.
     pub(crate) fn new(etcd_version: &str, data_dir: &Path, initial_members: BTreeMap<u64, String>) -> Self {
         let minor = etcd_version
             .rsplit_once('.')
@@ -123,7 +123,7 @@ impl Leadership {
     }
 }
 
-/// Returns `true` the first time that the condition `holds` is true. `held` records that this has happened.
+/// Returns `true` only for the first call in which `holds` is true. That call sets the flag `held`.
 fn first(held: &Cell<bool>, holds: bool) -> bool {
     holds && !held.replace(true)
 }

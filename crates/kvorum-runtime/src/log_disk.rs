@@ -1,8 +1,8 @@
 //! A disk wrapper for the log. On a full disk, writes into preallocated space wait instead of failing.
 //!
-//! The log preallocates its segments, so its writes need no new space. But copy-on-write file systems (btrfs, ZFS)
-//! write to new blocks, and fail if none is free. Such a write fails without any effect, so [`LogDisk`] repeats it
-//! until there is space. Meanwhile the member reports a full disk and rejects writes.
+//! The log preallocates its segments, so on most file systems its writes need no new space. Copy-on-write file systems
+//! (btrfs, ZFS) still need free blocks for each write. Without them the write fails and has no effect, so [`LogDisk`]
+//! retries it until there is space. Meanwhile the member reports a full disk and rejects client writes.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::space::{Part, SpaceWatch};
 /// Pause between two attempts on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The disk of one member's log. All clones report to the same [`SpaceWatch`].
+/// The disk of one member's log. All clones notify the same [`SpaceWatch`] when the disk is full.
 #[derive(Clone, Default)]
 pub(crate) struct LogDisk {
     space: Arc<OnceLock<Arc<SpaceWatch>>>,
@@ -30,8 +30,8 @@ pub(crate) struct LogFile {
 }
 
 impl LogDisk {
-    /// Makes operations on a full disk report to `space` and wait. Before this call they fail instead, so that startup
-    /// cannot hang.
+    /// After this call, an operation that finds the disk full notifies `space` and waits for free space. Before this
+    /// call, such an operation fails, so that a full disk cannot hang the startup.
     pub(crate) fn report_to(&self, space: Arc<SpaceWatch>) {
         // Cannot fail: `report_to` is called only once per `LogDisk`.
         let _ = self.space.set(space);

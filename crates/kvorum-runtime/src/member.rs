@@ -78,7 +78,7 @@ pub(super) struct Member {
     stop: Arc<AtomicBool>,
     log_work: mpsc::Sender<LogWork>,
     apply_work: mpsc::Sender<ApplyWork>,
-    /// Disconnects when the replica has ended.
+    /// Used to wait for the replica task: this channel disconnects when the task ends.
     replica_ended: mpsc::Receiver<()>,
     threads: Vec<JoinHandle<()>>,
     /// The phase of the client ports: serving, leaving, draining or stopped.
@@ -436,7 +436,8 @@ impl Member {
         Ok(server)
     }
 
-    /// Reports this member as not ready. It continues to serve requests.
+    /// Makes health checks report "not ready" before a shutdown, so that load balancers choose other members. This
+    /// member still serves requests.
     pub(super) fn leave(&self) {
         self.phase.send_if_modified(|phase| {
             let is_serving = *phase == Phase::Serving;
@@ -450,7 +451,7 @@ impl Member {
         status.configuration.voters.contains(&status.id)
     }
 
-    /// Waits until this member is a voter. Returns `false` if the member ended or was stopped first.
+    /// Waits until this member is a voter. Returns `false` if `stopped` becomes true or [`Self::ended`] returns first.
     pub(super) async fn wait_for_vote(&self, stopped: &watch::Receiver<bool>) -> bool {
         tracing::info!("waiting to become a voter before serving clients");
         let mut stopped = stopped.clone();
@@ -501,7 +502,7 @@ impl Member {
         }
     }
 
-    /// Waits until the member ends by itself.
+    /// Waits until the member cannot continue, for example after its removal or a fatal error. Returns the reason.
     pub(super) async fn ended(&self) -> End {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
@@ -510,7 +511,8 @@ impl Member {
         }
     }
 
-    /// Transfers leadership if this member is the leader, so that writes pause only briefly.
+    /// Transfers leadership before a shutdown, if this member is the leader. Without the transfer, writes would pause
+    /// for an election timeout.
     pub(super) fn hand_over(&self, runtime: &tokio::runtime::Runtime, timeout: Duration) {
         let status = self.handle.status();
         if status.leader != status.id || status.configuration.voters.len() < 2 {
@@ -536,7 +538,7 @@ impl Member {
         let deadline = Instant::now() + STOP_TIMEOUT;
         // The replica must stop before the log writer, because the replica writes to the log as it closes.
         let _ = self.replica_ended.recv_timeout(STOP_TIMEOUT);
-        // Sending fails if the thread has ended already.
+        // Send errors are harmless: they mean that the receiving thread has already stopped.
         let _ = self.log_work.send(LogWork::Stop);
         let _ = self.apply_work.send(ApplyWork::Stop);
         self.watch.stop();
@@ -557,11 +559,11 @@ fn join_by(deadline: Instant, thread: JoinHandle<()>) {
     }
 }
 
-/// Defragments the store and publishes the new size before returning. A stale size could prevent disarming the NOSPACE
-/// alarm, or raise the alarm again.
+/// Defragments the store, and waits until the applier has published the store's new size. Otherwise the quota check
+/// could still see the old size, and keep the NOSPACE alarm or raise it again.
 async fn defragmented(applier: mpsc::Sender<ApplyWork>) -> Result<(), Status> {
     let stopped = || Status::unavailable("etcdserver: server stopped");
-    // Send errors are ignored: if the applier has ended, waiting for its reply fails, too.
+    // The results of `send` need no check: if the applier has stopped, awaiting its reply returns an error.
     let (sender, ready) = oneshot::channel();
     let _ = applier.send(ApplyWork::Defragment(sender));
     let rewrite = ready.await.map_err(|_| stopped())?;

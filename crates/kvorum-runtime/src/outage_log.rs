@@ -17,7 +17,7 @@ use crate::survivor::rescue_command;
 /// How often the member checks whether it has a leader.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After this long without a leader (µs), a log message suggests starting a new cluster from this member's data.
+/// Time without a leader, in µs, after which a warning suggests starting a new cluster from this member's data.
 const GIVE_UP_AFTER: u64 = 30_000_000;
 
 /// Logs the state of each peer while there is no leader. Also looks up new addresses of unreachable peers. Runs until
@@ -35,8 +35,8 @@ async fn watch_leader(shared: Weak<Shared>, rescue: String) {
             let (seconds, peers) = (time / 1_000_000, shared.describe_peers());
             tracing::warn!("no leader for {seconds} s: {peers}");
             if shared.links().has_conflict() {
-                // This member cannot tell whether the rest of the cluster still works. The message therefore gives the
-                // operator both choices: discard or keep the writes that only this member has.
+                // This member's log conflicts with a peer's, and the other members may or may not have a leader. So the
+                // operator must choose whether to discard or keep the writes that only this member has.
                 let name = word(&shared.replica.identity().name);
                 tracing::error!(
                     "a member was restored from an old backup, and the logs of the members differ. If the other \
@@ -114,7 +114,7 @@ impl Shared {
         member_label(&self.replica.status(), initial_members, peer)
     }
 
-    /// Records a completed handshake at `address`, where `peer` is expected.
+    /// Records that a connection attempt to `peer` at `address` received the handshake reply `answer`.
     ///
     /// # Errors
     /// `FailedPrecondition` if `answer` does not come from `peer`.

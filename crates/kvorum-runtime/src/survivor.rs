@@ -32,21 +32,22 @@ pub(super) fn rescue_command(data_dir: &Path) -> String {
     )
 }
 
-/// A copy of a member's state with its whole log applied. It holds the lock of the source directory, so the member
-/// cannot start meanwhile.
+/// A copy of a member's state with its whole log applied. The member's data directory stays locked until this value is
+/// dropped, so that the member cannot start.
 pub(super) struct Survivor {
     machine: StateMachine<LsmStore>,
-    /// Number of entries that were not known to be committed.
+    /// Number of entries at the end of the log that were applied although they may be uncommitted.
     pub(super) in_doubt: u64,
     _lock: RealLock,
 }
 
 impl Survivor {
-    /// Copies the data directory `from` into the empty directory `work`, and applies the log to the copy. Entries in
-    /// `skip` are left out, because applying them would stop the member.
+    /// Copies the data directory `from` into the empty directory `work`, and applies the log to the copy. `skip` lists
+    /// entries that the operator has excluded because applying them causes a fatal error.
     ///
     /// # Errors
-    /// The reason why the directory cannot be used, in one line.
+    /// Fails if `from` contains no member data or cannot be locked, if its log or store cannot be copied or read, or if
+    /// an entry cannot be applied. The message has one line.
     pub(super) fn open(from: &Path, work: &Path, skip: &[SkipEntry]) -> Result<Survivor, String> {
         let disk = RealDisk;
         let identity = Identity::load(&disk, from).map_err(|error| error.to_string())?;

@@ -38,7 +38,8 @@ pub(crate) fn routes_of(builder: RoutesBuilder, core: &Core, watch: &WatchHandle
     .build()
 }
 
-/// Creates the REST API and the JSON gateway, which call the gRPC services of the same socket.
+/// Returns a function that builds the REST API and the JSON gateway from a socket's gRPC services. The [`Guard`] around
+/// them rejects unknown host names, and gateway requests if the gateway is disabled.
 fn guarded(core: &Core) -> impl FnOnce(Services) -> Guard<RestApi> + use<> {
     let core = core.clone();
     |services| {

@@ -95,7 +95,7 @@ impl ElectionService {
         let (metadata, extensions, ResignRequest { leader }) = request.into_parts();
         let leader = leader.ok_or_else(no_leader_key)?;
         let request = Request::from_parts(metadata, extensions, (leader.key, leader.rev));
-        // Also succeeds if the caller is no longer the leader, because then there is nothing to resign from.
+        // Resigning also succeeds if the caller no longer leads this election.
         let answer = self.0.resign(request).await.map_err(step_failed)?;
         Ok(ResignResponse {
             header: answer.header,
@@ -111,8 +111,8 @@ fn not_leader() -> Status {
     Status::unknown("election: not leader")
 }
 
-/// Waits until the caller is the leader. If the caller's key remains from an earlier campaign, first updates the key to
-/// `value` if necessary.
+/// Waits until the caller wins the election. If an earlier campaign left the caller's key with a different value, first
+/// writes `value` to that key.
 async fn wait(place: &QueueEntry, value: bytes::Bytes) -> Result<(), Status> {
     if place
         .earlier
@@ -128,14 +128,14 @@ async fn wait(place: &QueueEntry, value: bytes::Bytes) -> Result<(), Status> {
     place.wait_until_first().await?;
     match place.still_there().await? {
         (_, true) => Ok(()),
-        // The caller's key was deleted, for example because its lease expired. Unlike etcd, kvorum reports an error
-        // here.
+        // The caller's key was deleted during the wait, for example because its lease expired. etcd would report
+        // success, although the caller is not the election's leader.
         (_, false) => Err(Status::unknown("election: session is expired")),
     }
 }
 
-/// Sends the leader's key and value, and sends them again whenever the leader or its value changes. Ends when the
-/// client disconnects.
+/// Sends the election leader's key and value to `answers`. Sends them again whenever that leader or its value
+/// changes. Ends when the client disconnects.
 async fn observe(
     queues: &Queues,
     caller: &Caller,
@@ -178,8 +178,8 @@ async fn observe(
     }
 }
 
-/// Waits for the first put in `range` at or after revision `from`, and returns the written record. `None` if changes
-/// since `from` are compacted.
+/// Waits for the first put in `range` at or after revision `from`, and returns the written record. Returns `None` if
+/// compaction has removed revisions that the watch needs.
 async fn first_put(
     queues: &Queues,
     caller: &Caller,
@@ -246,7 +246,7 @@ impl Election for ElectionService {
             }
         });
         let open = async { Ok(ReceiverStream::new(receiver)) };
-        // Passes `false` for `requires_leader`, because [`Queues::within`] already checks for a Raft leader.
+        // `requires_leader` is `false`, because the task above already handles a missing Raft leader in `within`.
         self.0.core.streamed(Method::Observe, false, open).await
     }
 

@@ -14,7 +14,8 @@ use crate::time::rfc_3339;
 
 /// Maximum length of a key, name or error in a line, in bytes. The rest is cut off.
 const TEXT_BYTES_MAX: usize = 512;
-/// Maximum number of keys and ranges, counted together, in one audit line. The same limit applies to peer addresses.
+/// Maximum number of keys and ranges, counted together, in one audit line. Also the maximum number of peer addresses in
+/// the line for a membership change.
 const ITEMS_MAX: usize = 16;
 
 /// How the user was authenticated.
@@ -39,7 +40,7 @@ pub(super) enum Outcome {
     Failed,
 }
 
-/// The content of one line.
+/// The fields of one line of the audit log.
 #[derive(Debug, Serialize)]
 pub(super) struct Record<'a> {
     pub(super) time: String,
@@ -94,8 +95,8 @@ pub(super) fn now() -> String {
     format!("{seconds}.{:03}Z", since.subsec_millis())
 }
 
-/// Converts bytes to text, without loss up to [`TEXT_BYTES_MAX`] bytes. Valid UTF-8 stays as it is, except that a
-/// backslash becomes `\\`. Control characters and invalid bytes become `\xNN`.
+/// Converts the first [`TEXT_BYTES_MAX`] bytes to text. Valid UTF-8 stays as it is, except that a backslash becomes
+/// `\\`. Control characters and invalid bytes become `\xNN`.
 ///
 /// If there are more bytes, the text ends with `\+N`, where N is the number of bytes that were left out.
 pub(super) fn text(bytes: &[u8]) -> String {
@@ -149,7 +150,7 @@ pub enum Subject<'a> {
     Member(u64, &'a str),
     /// The join token with this ID.
     JoinToken(u64),
-    /// The keys, or other data, that a write changes.
+    /// The objects that a command changes, such as keys, a lease or a user.
     Command(&'a Command),
     /// The member that a membership change adds, removes or changes.
     Change(&'a AdminRequest),
@@ -247,7 +248,8 @@ impl Target {
         }
     }
 
-    /// Adds the keys of a transaction. Written keys take priority, because a line holds at most [`ITEMS_MAX`] keys.
+    /// Adds the keys of a transaction. An audit line holds at most [`ITEMS_MAX`] keys, so puts, deletes and nested
+    /// transactions are added before reads and comparisons.
     fn add_txn(&mut self, txn: &TxnRequest) {
         let operations = || txn.success.iter().chain(&txn.failure);
         for operation in operations() {

@@ -48,8 +48,8 @@ pub enum Target {
 impl AsFd for Target {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self {
-            // Use the file descriptors directly. With `io::stdout()` or `io::stderr()`, a blocked write would hold the
-            // stream's lock.
+            // Bypass `io::stdout()` and `io::stderr()`: a blocked write would hold their lock, and so block every other
+            // thread that uses them.
             Target::Stdout => rustix::stdio::stdout(),
             Target::Stderr => rustix::stdio::stderr(),
             Target::File(file) => file.as_fd(),
@@ -75,8 +75,8 @@ struct Waiting {
     items: VecDeque<Item>,
     /// Memory used by the lines in `items`, in bytes.
     bytes: usize,
-    /// Number of lines dropped since the queue overflowed. Until the gap is recorded as an `Item::Lost`, the queue
-    /// accepts only urgent lines.
+    /// Number of dropped lines that no `Item::Lost` reports yet. While this is above 0, the queue accepts only urgent
+    /// lines.
     refused: u64,
     /// True while the writer processes an item.
     is_writing: bool,
@@ -262,7 +262,8 @@ impl Writer {
                     rest = &rest[written..];
                     self.is_torn = !rest.is_empty();
                 }
-                // The output is full, and another process has made it non-blocking. Wait until it is writable.
+                // The write would block, but another process has put the shared pipe or terminal in non-blocking mode.
+                // Wait until it is writable.
                 Err(Errno::AGAIN) => {
                     let mut ready = [PollFd::new(&self.target, PollFlags::OUT)];
                     retry_on_intr(|| poll(&mut ready, None))?;

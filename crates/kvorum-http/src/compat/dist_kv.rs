@@ -94,7 +94,7 @@ impl From<Failed> for Failure {
     fn from(failed: Failed) -> Failure {
         match failed {
             Failed::Status(status) => status.into(),
-            // An oversized body usually contains an oversized value, so the error names the value.
+            // Report an oversized body as an oversized value, which is the usual cause.
             Failed::BodyTooLarge(_) => failure(400, VALUE_TOO_LONG),
         }
     }
@@ -151,7 +151,7 @@ pub(crate) async fn create(core: &Core, request: Request<Incoming>) -> Answer {
 async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Context, PutRequest), Failure> {
     let (parts, body) = request.into_parts();
     let context = Context::of_http(&parts.headers, &parts.extensions, &core.handle)?;
-    // The key is in the body, which is still unread. A refusal therefore appears in the audit log without a key.
+    // The token is checked before the body is read, so the key is not yet available for the audit log.
     core.require_token(&context, Subject::Nothing)?;
     let body = whole_body(core, body, &context).await?;
     let [key, value] =
@@ -173,8 +173,8 @@ async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Cont
     Ok((context, put))
 }
 
-/// Builds a transaction that writes the key if it is new and the store has fewer than `keys_max` keys. The second
-/// condition is in a nested transaction, so that [`created`] can tell which condition failed.
+/// Builds a transaction that runs `put` only if its key does not exist and the store has fewer than `keys_max` keys.
+/// The second condition is in a nested transaction, so that [`created`] can tell which condition failed.
 fn create_txn(put: PutRequest, keys_max: i64) -> TxnRequest {
     let is_new = Compare {
         range: KeyRange::point(put.key.clone()),
@@ -302,8 +302,8 @@ pub(crate) async fn register(core: &Core, request: Request<Incoming>) -> Answer 
     Ok(plain(200, "registered"))
 }
 
-/// Decodes an incarnation (the ID of a member's data directory) from 32 hexadecimal digits. Empty input gives empty
-/// output.
+/// Decodes an incarnation (the ID of a member's data directory) from 32 hexadecimal digits. Returns empty bytes if
+/// `text` is empty, and `None` if it is malformed.
 fn decode_incarnation(text: &str) -> Option<Bytes> {
     let is_legal = matches!(text.len(), 0 | 32) && text.bytes().all(|digit| digit.is_ascii_hexdigit());
     match text {

@@ -43,8 +43,8 @@ pub fn add(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
         .service(info.message_bytes_max(bytes_max))
 }
 
-/// Checks the length of a single key. The general check for key ranges would accept a key that is one byte too long,
-/// because a range may start at `key + "\0"`.
+/// Checks that `key` is within the key size limit. The validation of key ranges is not strict enough here: it allows
+/// one extra byte, so that a range can start just after a key, at `key + "\0"`.
 fn check_key(core: &Core, key: &str) -> Result<(), Status> {
     let max = core.handle.limits().key_bytes_max as u64;
     match key.len() as u64 {

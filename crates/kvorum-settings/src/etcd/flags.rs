@@ -1,8 +1,8 @@
 //! All flags of etcd 3.6, and how kvorum handles each.
 //!
-//! The table [`FLAGS`] defines the flags, the variables, the keys of the configuration file, and the help. Most flags
-//! that kvorum does not support are accepted with a warning. The flags that enable discovery are refused: if they were
-//! ignored, the member would not find its peers and would start a separate cluster.
+//! The table [`FLAGS`] defines the flags, the environment variables, the keys of the configuration file, and the help.
+//! Most unsupported flags are accepted with a warning. Flags that find peers through DNS or a discovery service are
+//! refused: if they were ignored, the member would start a separate cluster.
 
 use Group::{Auth, Clustering, Experimental, Kvorum, Logging, Member, Profiling, Security, Tracing, Unsafe};
 use Kind::{Bool, Duration, Int, Text, Texts, Uint, Urls};
@@ -39,7 +39,7 @@ impl Group {
     ];
 }
 
-/// The type of a value.
+/// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Parsed as by Go's `strconv.ParseBool`. On the command line, a flag without a value is true.
@@ -58,11 +58,11 @@ pub enum Kind {
 /// How kvorum handles a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
-    /// The flag works as in etcd, or as the table in `docs/etcd.md` says.
+    /// Supported. The table in `docs/etcd.md` lists any differences from etcd.
     Effect,
-    /// A deprecated flag. The text is the name of the flag that replaces it.
+    /// Deprecated in favor of the flag with this name.
     Renamed(&'static str),
-    /// A deprecated flag. The text is the name of the feature gate that replaces it.
+    /// Deprecated in favor of the feature gate with this name.
     Gate(&'static str),
     /// Accepted, but without effect. The text is the reason.
     Ignored(&'static str),
