@@ -110,17 +110,9 @@ impl Lease {
 
     /// Renews the lease regularly. Returns when the lease is lost.
     async fn lost(&mut self) {
-        loop {
-            sleep(self.ttl / 3).await;
-            let (sent, lives_until) = (Instant::now(), self.renewed + self.ttl);
-            match tokio::time::timeout_at(lives_until, self.client.lease_keep_alive(self.id)).await {
-                Ok(Ok(answer)) if answer.ttl > 0 => self.renewed = sent,
-                Ok(Ok(_)) | Err(_) => return,
-                // Try again until the lease expires.
-                Ok(Err(_)) if Instant::now() < lives_until => {}
-                Ok(Err(_)) => return,
-            }
-        }
+        let (client, id) = (&self.client, self.id);
+        let renew = || async move { Ok(client.lease_keep_alive(id).await?.ttl) };
+        renew_until_lost(&mut self.renewed, self.ttl, renew).await;
     }
 
     /// Renews the lease while `work` runs. If the lease is lost first, fails with `lost` as the error message.
@@ -449,4 +441,46 @@ fn print(record: &KeyValue, json: bool) -> Result<(), Failure> {
         false => out.pair(&record.key, &record.value)?,
     }
     out.end()
+}
+
+/// Calls `renew`, which returns the new TTL, after each third of `ttl`. Returns as soon as the lease may have expired.
+/// `renewed` is the time at which the last successful renewal was sent.
+async fn renew_until_lost<F: Future<Output = Result<i64, Error>>>(
+    renewed: &mut Instant,
+    ttl: Duration,
+    renew: impl Fn() -> F,
+) {
+    loop {
+        let attempt = async {
+            sleep(ttl / 3).await;
+            (Instant::now(), renew().await)
+        };
+        match tokio::time::timeout_at(*renewed + ttl, attempt).await {
+            Ok((sent, Ok(1..))) => *renewed = sent,
+            Ok((_, Err(_))) => {}
+            Ok((_, Ok(_))) | Err(_) => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_renewal_does_not_postpone_the_loss_of_the_lease() {
+        for succeeds_first in [false, true] {
+            let (start, ttl) = (Instant::now(), Duration::from_secs(18));
+            let renew = || async {
+                sleep(Duration::from_secs(10)).await;
+                let succeeds = succeeds_first && start.elapsed() < ttl;
+                succeeds.then_some(18).ok_or(Error::Unavailable {
+                    message: String::new(),
+                })
+            };
+            let mut renewed = start;
+            renew_until_lost(&mut renewed, ttl, renew).await;
+            assert_eq!((renewed > start, renewed.elapsed()), (succeeds_first, ttl));
+        }
+    }
 }
