@@ -283,7 +283,7 @@ impl Pending {
                     shard.ticking.store(idle_ticks < IDLE_TICKS, Ordering::Relaxed);
                     // Check again for callers. A caller that registered just before `ticking` was cleared assumes that
                     // the timer still runs, and sends no notification.
-                    if idle_ticks == IDLE_TICKS && !shard.waiters().slots.is_empty() {
+                    if idle_ticks >= IDLE_TICKS && !shard.waiters().slots.is_empty() {
                         shard.ticking.store(true, Ordering::Relaxed);
                     }
                 }

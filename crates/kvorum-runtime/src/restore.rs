@@ -146,7 +146,11 @@ pub fn inspect(snapshot: &mut impl Read) -> Result<SnapshotSummary, RestoreError
 pub fn restore_member(options: &ServeOptions, from: &Path) -> Result<Rescued, RestoreError> {
     make(options, |partial| {
         let work = partial.join("survivor");
-        std::fs::create_dir(&work)?;
+        let unusable = |error: std::io::Error| RestoreError::Directory {
+            dir: work.clone(),
+            why: error.to_string(),
+        };
+        std::fs::create_dir(&work).map_err(unusable)?;
         let survivor =
             Survivor::open(from, &work, &options.skip_entries).map_err(|why| RestoreError::Survivor {
                 dir: from.to_owned(),
@@ -155,7 +159,7 @@ pub fn restore_member(options: &ServeOptions, from: &Path) -> Result<Rescued, Re
         let restored = fill(options, partial, &mut survivor.snapshot())?;
         let in_doubt = survivor.in_doubt;
         drop(survivor);
-        std::fs::remove_dir_all(&work)?;
+        std::fs::remove_dir_all(&work).map_err(unusable)?;
         Ok(Rescued { restored, in_doubt })
     })
 }

@@ -616,7 +616,7 @@ async fn a_write_that_authentication_overtook_is_tried_as_who_sent_it() {
 
 #[tokio::test]
 async fn a_join_token_that_authentication_overtook_is_refused() {
-    let server = Server::start();
+    let (server, mut client) = crate::join_tokens::upgraded_with(Setting::default()).await;
     let mut auth = AuthClient::new(server.channel().await);
     add_user(&mut auth, "root").await;
     let grant = pb::AuthUserGrantRoleRequest {
@@ -624,7 +624,6 @@ async fn a_join_token_that_authentication_overtook_is_refused() {
         role: "root".to_owned(),
     };
     auth.user_grant_role(grant).await.unwrap();
-    let mut client = KvorumClient::new(server.channel().await);
     let request = JoinTokenCreateRequest { valid_ms: 1000 };
     client.join_token_create(request).await.unwrap();
     server.set(|behaviour| behaviour.ahead = [vec![by_root(AuthCommand::Enable)]].into());

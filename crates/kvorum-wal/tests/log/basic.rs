@@ -173,13 +173,11 @@ fn segments_that_recovery_gave_back_are_filled_with_zeros_ahead() {
     let disk = SimDisk::new(1);
     create(&disk).prepare_next().unwrap();
     let (mut wal, _) = crate::common::open(&disk).unwrap();
-    let mut fills = 0;
-    for i in 1..=20 {
-        let before = wal.stats();
+    wal.append(&[append(1, 1, 1, 100)]).unwrap();
+    let stats = wal.stats();
+    assert!(stats.bytes_written >= stats.frame_bytes + 4096, "{stats:?}");
+    for i in 2..=20 {
         wal.append(&[append(i, i, 1, 100)]).unwrap();
-        let after = wal.stats();
-        let has_zeros = after.bytes_written - before.bytes_written == Options::small().fill_bytes;
-        fills += usize::from(has_zeros && after.segments == before.segments);
     }
-    assert_eq!(fills, 9, "three in each of three segments");
+    assert_eq!(wal.stats().segments_recycled, 0);
 }

@@ -20,6 +20,8 @@ struct Client {
 struct Watchers {
     rng: Random,
     world: World,
+    /// Applies the same commands, and never leaves previous records out.
+    complete: StateMachine<MemStore>,
     /// The changes of each revision.
     events: Vec<Vec<Event>>,
     compacted: Revision,
@@ -41,6 +43,7 @@ impl Watchers {
         Watchers {
             rng: Random::new(seed),
             world,
+            complete: StateMachine::open(MemStore::new(), Options::default()).unwrap(),
             events: vec![vec![]; 2],
             compacted: 0,
             clients: BTreeMap::new(),
@@ -159,9 +162,11 @@ impl Watchers {
         if rare || command.validate(&Default::default()).is_err() {
             return;
         }
+        let next = entry(self.complete.applied().1 + 1, command.clone());
+        let complete = self.complete.apply(&[next]).unwrap().events;
         let revisions = self.world.apply(command);
         self.events
-            .extend(revisions.iter().map(|revision| revision.events.to_vec()));
+            .extend(complete.iter().map(|revision| revision.events.to_vec()));
         self.unpublished.extend(revisions);
         self.compacted = self.world.machine.compacted();
     }
