@@ -248,21 +248,29 @@ impl Target {
         }
     }
 
-    /// Adds the keys of a transaction. An audit line holds at most [`ITEMS_MAX`] keys, so puts, deletes and nested
-    /// transactions are added before reads and comparisons.
+    /// Adds the keys of a transaction. An audit line holds at most [`ITEMS_MAX`] keys, so written keys come first.
     fn add_txn(&mut self, txn: &TxnRequest) {
-        let operations = || txn.success.iter().chain(&txn.failure);
-        for operation in operations() {
+        self.add_writes(txn);
+        self.add_reads(txn);
+    }
+
+    fn add_writes(&mut self, txn: &TxnRequest) {
+        for operation in txn.success.iter().chain(&txn.failure) {
             match operation {
                 RequestOp::Put(put) => self.add_key(&put.key),
                 RequestOp::DeleteRange(delete) => self.add_range(&delete.range),
-                RequestOp::Txn(nested) => self.add_txn(nested),
+                RequestOp::Txn(nested) => self.add_writes(nested),
                 RequestOp::Range(_) => {}
             }
         }
-        for operation in operations() {
-            if let RequestOp::Range(read) = operation {
-                self.add_range(&read.range);
+    }
+
+    fn add_reads(&mut self, txn: &TxnRequest) {
+        for operation in txn.success.iter().chain(&txn.failure) {
+            match operation {
+                RequestOp::Range(read) => self.add_range(&read.range),
+                RequestOp::Txn(nested) => self.add_reads(nested),
+                RequestOp::Put(_) | RequestOp::DeleteRange(_) => {}
             }
         }
         for compare in &txn.compare {
@@ -465,16 +473,17 @@ mod tests {
             prev_kv: false,
         };
         let nested = TxnRequest {
+            compare: vec![compare("inner")],
             success: vec![RequestOp::Put(put("nested"))],
             ..TxnRequest::default()
         };
         let txn = TxnRequest {
             compare: vec![compare("a"), compare("guard")],
             success: vec![RequestOp::Put(put("a")), RequestOp::DeleteRange(delete)],
-            failure: vec![RequestOp::Txn(nested)],
+            failure: vec![RequestOp::Txn(nested), RequestOp::Put(put("later"))],
         };
         let expected = json!({
-            "keys": ["a", "nested", "guard"],
+            "keys": ["a", "nested", "later", "inner", "guard"],
             "ranges": [{ "from": "old/", "to": "old0" }],
         });
         assert_eq!(shown(Subject::Txn(&txn)), expected);
