@@ -366,7 +366,7 @@ impl Default for ServeOptions {
             watch_ring_bytes: 4 * MIB,
             watch_stream_bytes_max: MIB,
             memory_budget: MEMORY_BUDGET,
-            memtable_bytes: 32 * MIB,
+            memtable_bytes: 16 * MIB,
             cache_bytes: 32 * MIB,
             log_bytes_max: 256 * MIB,
             skip_entries: Vec::new(),

@@ -22,11 +22,8 @@ use crate::peers::{Shared, note_unsent};
 /// Maximum number of frames that are passed to a connection but not written yet.
 const FRAMES_MAX: usize = 256;
 
-/// The messages to send on a lane.
-///
-/// Invariant: the replica can tell whether a forwarded write may have reached the peer. A write that is dropped before
-/// it reaches a connection is reported as unsent. When a connection breaks, the writes up to `handed` are reported as
-/// possibly sent.
+/// The messages to send on a lane. When the peer is unreachable, the replica is told which forwarded writes were never
+/// sent, and which may have arrived.
 pub(super) struct Outbox {
     pub(super) peer: u64,
     pub(super) messages: mpsc::Receiver<PeerMessage>,

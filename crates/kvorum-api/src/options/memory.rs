@@ -30,7 +30,7 @@ impl ServeOptions {
         MemoryParts {
             records: share(48 << 20),
             places: self.memory_budget / 16 * 3,
-            log_tail: share(8 << 20),
+            log_tail: share(4 << 20),
             key_index: self.memory_budget / 4,
         }
     }

@@ -276,7 +276,8 @@ impl Core {
         context: &Context,
         txn: TxnRequest,
     ) -> Result<Answered<TxnResponse>, Status> {
-        // `check_txn` needs the keys of leases only to check puts, and this transaction has no puts.
+        // For a put, `check_txn` looks up the keys attached to the put's lease. This transaction has no puts, so a stub
+        // is enough.
         let no_leases = |_| Ok::<_, Error>(Vec::new());
         let check = |auth: &AuthState, caller: Option<&Caller>| auth.check_txn(caller, &txn, &no_leases);
         let passed = self

@@ -62,7 +62,7 @@ const MARK_KEY: &[u8] = b"\xff\xffmark";
 
 /// Level-0 runs at which the applier waits for the compaction. The tree counts them in a `u8` that overflows in
 /// silence, and each one costs every read.
-const L0_RUNS_MAX: usize = 40;
+const L0_RUNS_MAX: usize = 64;
 
 /// Sealed memtables that may wait for the flush before the applier waits.
 const SEALED_MAX: usize = 3;
@@ -88,7 +88,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            memtable_bytes: 32 << 20,
+            memtable_bytes: 16 << 20,
             stagger: None,
             cache_bytes: 64 << 20,
             view_age_max: Duration::from_secs(600),

@@ -31,7 +31,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const REWRITTEN_TABLE_BYTES: u64 = 64 << 20;
 
 /// Level 0 is merged into the next level once it has this many tables. Each merge rewrites that level.
-const L0_TABLES_MERGED: u8 = 8;
+const L0_TABLES_MERGED: u8 = 12;
+/// Size of the tables below level 0. Level 1 has [`L0_TABLES_MERGED`] of them.
+const TABLE_BYTES: u64 = 32 << 20;
 /// Each level is this many times as large as the one above it.
 const LEVEL_RATIO: f32 = 5.0;
 
@@ -47,11 +49,11 @@ const RECLAIM_BYTES_PER_SECOND_MEAN: u64 = 2 << 20;
 /// Level-0 runs at which such a merge gives up, long before writes would wait for the compaction.
 const CROWDED_L0_RUNS: usize = L0_RUNS_MAX / 4;
 
-/// The delay for a write of `bytes`. It limits writes to 100 MB/s at the first run above [`CROWDED_L0_RUNS`], and to 3 MB/s at
+/// The delay for a write of `bytes`. It limits writes to 140 MB/s at the first run above [`CROWDED_L0_RUNS`], and to 3 MB/s at
 /// the last one below [`L0_RUNS_MAX`].
 pub(super) fn write_delay(l0_runs: usize, bytes: u64) -> Duration {
     let excess = l0_runs.saturating_sub(CROWDED_L0_RUNS) as u64;
-    Duration::from_nanos(10 * excess * bytes)
+    Duration::from_nanos(7 * excess * bytes)
 }
 
 /// The memtables and tables that new views read.
@@ -248,7 +250,9 @@ fn flush_loop(shared: &Shared) {
 
 fn compact_loop(shared: &Shared) {
     step_back();
-    let strategy = Leveled::default().with_l0_threshold(L0_TABLES_MERGED);
+    let strategy = Leveled::default()
+        .with_l0_threshold(L0_TABLES_MERGED)
+        .with_table_target_size(TABLE_BYTES);
     let strategy = Arc::new(strategy.with_level_ratio_policy(vec![LEVEL_RATIO]));
     let mut reclaim_from = Instant::now();
     loop {

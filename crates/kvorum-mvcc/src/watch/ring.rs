@@ -68,5 +68,5 @@ impl Ring {
 }
 
 fn bytes(revision: &RevisionEvents) -> usize {
-    REVISION_BYTES + revision.events.iter().map(event_bytes).sum::<usize>()
+    REVISION_BYTES + size_of_val(&*revision.events) + revision.events.iter().map(event_bytes).sum::<usize>()
 }

@@ -212,7 +212,8 @@ impl Service<Request<Incoming>> for Tracked {
     }
 }
 
-/// The future of a response. The body of the response keeps the connection marked as busy.
+/// A response future that moves the connection's [`Busy`] guard into the response body. So the connection stays busy
+/// while the body is sent.
 struct Tracking {
     answering: Answering,
     busy: Option<Busy>,

@@ -19,7 +19,7 @@ use crate::assignment::{Assignment, Origin};
 /// The settings whose defaults scale with the memory budget, as `(name, default, minimum)`. Sizes are in bytes. The
 /// default applies when the budget is [`MEMORY_BUDGET`].
 const SHARES: [(&str, u64, u64); 5] = [
-    ("memtable-bytes", 32 << 20, 4 << 20),
+    ("memtable-bytes", 16 << 20, 4 << 20),
     ("cache-bytes", 32 << 20, 8 << 20),
     ("write-bytes-max", 256 << 20, 16 << 20),
     ("range-bytes-max", 512 << 20, 32 << 20),
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(sizes(None, Some(8 << 30)), ["memory-budget=4GiB"]);
         let small = [
             "memory-budget=512MiB",
-            "memtable-bytes=8MiB",
+            "memtable-bytes=4MiB",
             "cache-bytes=8MiB",
             "write-bytes-max=64MiB",
             "range-bytes-max=128MiB",

@@ -319,7 +319,7 @@ fn the_applier_waits_for_flush_and_compaction() {
 fn a_start_catches_up_with_many_short_lives() {
     let dir = tempfile::tempdir().unwrap();
     drop(LsmStore::create(dir.path(), small()).unwrap());
-    for mark in 1..=50 {
+    for mark in 1..=70 {
         let store = LsmStore::open(dir.path(), small()).unwrap();
         fill(&store, mark..=mark);
         store.flush().unwrap();
@@ -327,7 +327,7 @@ fn a_start_catches_up_with_many_short_lives() {
     let store = LsmStore::open(dir.path(), small()).unwrap();
     assert!(store.shared.tree.l0_run_count() < L0_RUNS_MAX);
     let mut model = Model::new();
-    replay(&mut model, 1..=50);
+    replay(&mut model, 1..=70);
     assert_eq!(all(&store).unwrap(), model);
 }
 

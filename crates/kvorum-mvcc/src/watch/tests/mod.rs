@@ -513,7 +513,7 @@ fn a_revision_is_divided_only_for_those_who_asked() {
 #[test]
 fn a_slow_stream_costs_its_limit_and_loses_nothing() {
     let options = HubOptions {
-        ring_bytes: 5_000,
+        ring_bytes: 12_000,
         stream_bytes_max: 2_000,
         ..HubOptions::default()
     };

@@ -34,7 +34,7 @@ struct Watchers {
 impl Watchers {
     fn new(seed: u64) -> Self {
         let options = HubOptions {
-            ring_bytes: 3_000,
+            ring_bytes: 9_000,
             stream_bytes_max: 600,
             fragment_bytes_max: 300,
         };
