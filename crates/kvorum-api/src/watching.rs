@@ -320,7 +320,11 @@ impl<S: Store> WatchDriver<S> {
             // `reset` may have moved the hub past some of the queued revisions. Skip those.
             let known = self.hub.revision();
             queue.revisions.retain(|revision| revision.revision > known);
-            self.hub.publish(&queue.revisions);
+            match queue.revisions.last() {
+                // While no stream is open, recent events are not kept in memory. A later watcher reads them from the store.
+                Some(last) if self.outlets.is_empty() => self.hub.reset(last.revision),
+                _ => self.hub.publish(&queue.revisions),
+            }
             queue.revisions.clear();
             for (id, request) in std::mem::take(&mut queue.requests) {
                 self.handle(id, request);

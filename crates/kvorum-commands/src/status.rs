@@ -124,8 +124,8 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
     let (endpoint, status) = answered.first()?;
     Some(match status.majority_contact {
         false => format!(
-            "{} ({endpoint}) is cut off from the majority of the members: start those that are down, or give \
-             --endpoints of members that can reach the majority",
+            "{} ({endpoint}) is cut off from the majority of the members: start those that are down, or point \
+             --endpoints at members that can reach the majority",
             status.name
         ),
         true => format!(

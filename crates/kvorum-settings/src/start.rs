@@ -77,8 +77,8 @@ impl Translation {
 
 /// Translates the flags and variables of a replaced system.
 ///
-/// `started_as` is the program name, if it is one of [`REPLACED`]. Under such a name, kvorum uses the defaults of
-/// raft-kv-store unless a variable selects another system.
+/// `started_as` is `Some` if the program was invoked under a name in [`REPLACED`]. Each of these names selects the
+/// defaults of raft-kv-store, unless a variable of another replaced system is set.
 ///
 /// # Errors
 /// Flags or variables of two replaced systems are set, or a value is malformed. The exit code is 2.

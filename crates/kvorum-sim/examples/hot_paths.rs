@@ -86,6 +86,8 @@ fn put(index: u64) -> Bytes {
 fn machine(directory: &Path, puts: u64) -> Result<StateMachine<LsmStore>, Failed> {
     let store = LsmStore::create(&directory.join("store"), kvorum_mvcc::lsm::Options::default())?;
     let mut machine = StateMachine::open(store, Options::default())?;
+    // Like a member without watchers.
+    machine.set_reads_previous(false);
     let mut index = 0;
     while index < puts {
         let entries: Vec<ApplyEntry> = (index + 1..=index + BATCH)
@@ -116,6 +118,10 @@ fn read(
 ) -> Result<(), Failed> {
     let directory = tempfile::tempdir()?;
     let machine = machine(directory.path(), KEYS)?;
+    // Fills the cache.
+    for n in 0..KEYS {
+        machine.reader().view().get(&key(n))?;
+    }
     for n in 0..times {
         assert!(answers(&machine, n)?, "a wrong answer");
     }
