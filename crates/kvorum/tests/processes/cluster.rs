@@ -121,6 +121,12 @@ impl Member {
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.pid() as i32).unwrap();
         kill_process(pid, signal).unwrap();
+        if signal == Signal::STOP {
+            // Its threads go on until one of them has handled the signal. That can be long enough to commit a write.
+            use rustix::process::{WaitId, WaitIdOptions as Until, waitid};
+            let wait = || waitid(WaitId::Pid(pid), Until::STOPPED | Until::EXITED | Until::NOWAIT);
+            rustix::io::retry_on_intr(wait).unwrap();
+        }
     }
 
     /// Waits for its end.
