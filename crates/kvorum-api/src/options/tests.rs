@@ -150,7 +150,10 @@ fn contradictions_are_named() {
     check(|o| o.requests_max = 0, "requests-max");
     check(|o| o.append_entries_max = 0, "append-entries-max");
     check(|o| o.check_quorum = Duration::from_millis(199), "check-quorum");
-    check(|o| o.log_bytes_max = 60 << 20, "twice memtable-bytes");
+    check(
+        |o| o.log_bytes_max = 2 * o.memtable_bytes - 1,
+        "twice memtable-bytes",
+    );
     check(
         |o| o.surfaces.cors = vec!["localhost".into()],
         "cors: `localhost`",
