@@ -102,6 +102,17 @@ SUITES = [
             Row("count", "count", "count", by_latency=True, in_flight=1),
         ],
     ),
+    Suite(
+        "gigabyte",
+        members=3,
+        keys=1_000_000,
+        key_bytes=40,
+        value_bytes=1000,
+        versions=1,
+        restarts=True,
+        against="empty",
+        rows=[Row("puts", "put", "put")],
+    ),
     # Not against etcd, whose three members would need about ten times the memory that they need for a million keys.
     Suite(
         "ten-million",
