@@ -5,6 +5,7 @@
 //! The model sends single bytes over TCP and syncs one page on each member. It has no HTTP/2, no Raft and no store. Each
 //! member has a thread per connection and one for its log; the leader also has an applier.
 
+// A measurement needs the clock and threads.
 #![allow(clippy::disallowed_methods)]
 
 use std::fs::File;

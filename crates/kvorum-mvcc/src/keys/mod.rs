@@ -3,9 +3,9 @@
 //! The store has all versions of all keys, deleted ones included, so a search for the live ones can walk far. This index
 //! answers without a walk. It holds the newest state; a reader of an older revision corrects it by the changes since.
 //!
-//! Neither side waits for the other. Readers share a lock, and the applier overwrites metadata under that shared lock, too.
+//! Readers share a lock, and the applier overwrites metadata under that shared lock, too.
 //! Only a creation or deletion needs the lock exclusively. If it is taken, the applier keeps the change and publishes it with
-//! the next view, until the lock is free.
+//! the next view, until the lock is free. It waits only once it has [`WAITING_MAX`] such changes.
 //!
 //! Invariant: metadata in the index describes the last applied change of its key.
 //!
