@@ -45,7 +45,8 @@ trait Encode: Send + Sync {
 
 impl<M: Message> Encode for M {
     fn encode(&self, buffer: &mut EncodeBuf<'_>) {
-        Message::encode(self, buffer).expect("the buffer grows as needed");
+        buffer.reserve(self.encoded_len());
+        self.encode_raw(buffer);
     }
 }
 

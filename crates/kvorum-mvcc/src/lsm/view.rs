@@ -88,6 +88,10 @@ struct Inner {
 }
 
 const SWEEP_MIN: usize = 64;
+/// Maximum number of threads of [`View::read_each`]. It does not depend on the cores, because the threads also wait for the disk.
+const READERS_MAX: usize = 8;
+/// Fewer keys than this are not worth the start of a thread.
+const KEYS_PER_READER_MIN: usize = 32;
 
 impl Published {
     pub(super) fn new(number: SeqNo, shape: Shape, home: Arc<Generation>, graveyard: Arc<Graveyard>) -> Self {
@@ -239,6 +243,33 @@ impl View for LsmView {
             }),
             Err(fault) => Box::new(std::iter::once(Err(fault.into()))),
         }
+    }
+
+    fn read_each<T: Send>(
+        &self,
+        keys: &[Bytes],
+        read: impl Fn(&Bytes) -> Result<T, StoreError> + Sync,
+    ) -> Result<Vec<T>, StoreError> {
+        let read_all = |keys: &[Bytes]| keys.iter().map(&read).collect::<Result<Vec<T>, _>>();
+        let mut shares = keys.chunks(keys.len().div_ceil(READERS_MAX).max(KEYS_PER_READER_MIN));
+        let own = shares.next().unwrap_or_default();
+        std::thread::scope(|scope| {
+            let thread = || std::thread::Builder::new().name("store-read".into());
+            let readers: Vec<_> = shares
+                .map(|share| (share, thread().spawn_scoped(scope, move || read_all(share))))
+                .collect();
+            let mut results = read_all(own)?;
+            for (share, reader) in readers {
+                results.extend(match reader {
+                    Ok(reader) => reader
+                        .join()
+                        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
+                    // The system has no thread left.
+                    Err(_) => read_all(share)?,
+                });
+            }
+            Ok(results)
+        })
     }
 }
 

@@ -41,6 +41,10 @@ impl<S: Store> StateMachine<S> {
     fn apply_all(&mut self, entries: &[ApplyEntry]) -> Result<ApplyOutcome, Fatal> {
         // The one that was published may be old, and old views end.
         self.core.view = self.store.view();
+        if self.shared.keys.memory_bytes().is_none() {
+            // An entry that panics here panics again below, where it can be named and skipped.
+            catch_unwind(AssertUnwindSafe(|| self.core.prefetch(entries))).unwrap_or(Ok(()))?;
+        }
         let mut replies = Vec::with_capacity(entries.len());
         self.core.writes.reserve(2 * entries.len() + 2);
         let cluster = Arc::clone(&self.core.cluster);
@@ -64,6 +68,7 @@ impl<S: Store> StateMachine<S> {
                 },
             }
         }
+        self.core.prefetched.clear();
         if entries.is_empty() {
             return Ok(ApplyOutcome::default());
         }

@@ -12,8 +12,9 @@ use kvorum_model::{
 };
 
 use super::gaps::{Gaps, LiveScan};
+use super::prefetch::Prefetched;
 use crate::auth::{AuthChange, AuthState};
-use crate::cache::{Head, KeyFilter, detached, hash_of};
+use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
 use crate::events::RevisionEvents;
 use crate::features::COMPACTION_FORGETS_DELETIONS;
 use crate::keys::{Gathering, KeyWrite, Metadata, Waiting};
@@ -51,6 +52,10 @@ pub(super) struct Core<V> {
     pub sessions: Sessions,
     pub leases: Leases,
     pub pending: BTreeMap<Bytes, Head>,
+    /// Keys that were searched for the current batch. A key is removed when it is written.
+    pub prefetched: BTreeMap<Bytes, Prefetched>,
+    /// The number of puts and deletions since the last step of the warm-up.
+    pub recent_writes: usize,
     pub gaps: RefCell<Gaps>,
     pub writes: Vec<(Bytes, Option<Bytes>)>,
     pub events: Vec<RevisionEvents>,
@@ -88,6 +93,8 @@ impl<V: View> Core<V> {
             sessions: Sessions::default(),
             leases: Leases::default(),
             pending: BTreeMap::new(),
+            prefetched: BTreeMap::new(),
+            recent_writes: 0,
             gaps: RefCell::default(),
             writes: Vec::new(),
             events: Vec::new(),
@@ -106,28 +113,19 @@ impl<V: View> Core<V> {
         if let Some(head) = self.pending.get(key) {
             return Ok(head.clone());
         }
-        let Some((stored, record)) = newest(
-            &self.view,
-            key,
-            Revision::MAX,
-            hash,
-            self.filter.as_deref(),
-            || self.latest(key),
-        )?
-        else {
-            return Ok(Head::Absent);
-        };
-        // Events keep it, and must not keep the block of the store that it lies in.
-        let head = match read_record(&stored, &record)? {
-            Some(kv) => Head::Live(detached(&kv)),
-            None => Head::Deleted(split_data_key(&stored)?.1),
-        };
-        self.shared.cache.offer(key, hash, &head, Revision::MAX);
-        Ok(head)
+        if let Some(Prefetched::Missing(head)) = self.prefetched.get(key) {
+            return Ok(head.clone());
+        }
+        let (filter, indexed) = (self.filter.as_deref(), || self.latest(key));
+        let version = newest(&self.view, key, Revision::MAX, hash, filter, indexed)?;
+        cached_head(&self.shared.cache, key, hash, version)
     }
 
-    /// The metadata of a key's newest version, if the index has it.
-    fn latest(&self, key: &[u8]) -> Option<Metadata> {
+    /// The metadata of a key's newest version, if it is prefetched or in the index.
+    pub fn latest(&self, key: &[u8]) -> Option<Metadata> {
+        if let Some(Prefetched::Live(metadata)) = self.prefetched.get(key) {
+            return Some(*metadata);
+        }
         match &self.gathering {
             Some(gathering) => gathering.latest(key),
             None => self.shared.keys.latest(key, Revision::MAX),
@@ -269,6 +267,8 @@ impl<V: View> Core<V> {
             Some(gathering) => gathering.note(stored, write),
             None => self.shared.keys.note(write, &mut self.life_changes),
         }
+        self.prefetched.remove(&planned.key);
+        self.recent_writes += 1;
         let key = written.kv.key.clone();
         self.shared.cache.update(&key, hash, &head);
         let before = self.pending.insert(key, head);
@@ -432,6 +432,13 @@ impl<V: View> Source for Core<V> {
         }
     }
 
+    fn point_without_value(&self, key: &Bytes) -> Result<Option<KeyValue>, StoreError> {
+        match self.latest(key) {
+            Some(metadata) => Ok(Some(metadata.without_value(key.clone()))),
+            None => self.point(key, None),
+        }
+    }
+
     fn each(
         &self,
         range: &KeyRange,
@@ -443,6 +450,25 @@ impl<V: View> Source for Core<V> {
             Some(at) => self.each_at(range, at, visit),
         }
     }
+}
+
+/// Decodes the newest version of a key, as the store returned it, and offers it to the cache.
+pub(super) fn cached_head(
+    cache: &HeadCache,
+    key: &[u8],
+    hash: u64,
+    version: Option<(Bytes, Bytes)>,
+) -> Result<Head, StoreError> {
+    let Some((stored, record)) = version else {
+        return Ok(Head::Absent);
+    };
+    // Events keep it, and must not keep the block of the store that it lies in.
+    let head = match read_record(&stored, &record)? {
+        Some(kv) => Head::Live(detached(&kv)),
+        None => Head::Deleted(split_data_key(&stored)?.1),
+    };
+    cache.offer(key, hash, &head, Revision::MAX);
+    Ok(head)
 }
 
 /// What no replica stores, whatever was validated.

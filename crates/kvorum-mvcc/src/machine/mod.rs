@@ -12,6 +12,7 @@ mod apply;
 mod core;
 mod gaps;
 mod indexed;
+mod prefetch;
 mod removal;
 mod skip;
 #[cfg(test)]

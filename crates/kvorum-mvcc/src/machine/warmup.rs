@@ -14,8 +14,8 @@ use crate::store::{StoreError, View};
 
 /// Records that one step walks over: well below a millisecond.
 const STEP_RECORDS: usize = 256;
-/// Further records for each key created since the last step, so that the walk ends even under a steady load.
-const RECORDS_PER_NEW_KEY: usize = 4;
+/// Further records for each key written since the last step, so that the walk also advances between large batches.
+const RECORDS_PER_WRITE: usize = 4;
 
 /// Where the walk is. The applier adds to what it fills, too: so no key is missed, whether it is written before or behind the
 /// walk.
@@ -25,8 +25,6 @@ pub(super) struct Warmup {
     from: Vec<u8>,
     /// There is no index: the live keys take more memory than allowed, or their number contradicts the state.
     is_too_large: bool,
-    /// The number of live keys at the last step.
-    live_keys: Option<u64>,
     /// The number of keys, live or deleted, that the last walk found.
     stored_keys: usize,
 }
@@ -49,8 +47,7 @@ impl Warmup {
         key_index_bytes: usize,
     ) -> Result<(), StoreError> {
         self.check_memory(core, key_index_bytes);
-        let before = self.live_keys.replace(core.state.live_keys);
-        let new_keys = before.map_or(0, |before| core.state.live_keys.saturating_sub(before)) as usize;
+        let writes = std::mem::take(&mut core.recent_writes);
         if !self.is_pending(core) {
             return Ok(());
         }
@@ -64,7 +61,7 @@ impl Warmup {
                 core.life_changes.clear();
             }
         }
-        let is_done = self.walk(core, view, STEP_RECORDS + RECORDS_PER_NEW_KEY * new_keys);
+        let is_done = self.walk(core, view, STEP_RECORDS + RECORDS_PER_WRITE * writes);
         if let Some(gathering) = &mut core.gathering {
             gathering.end.clone_from(&self.from);
         }

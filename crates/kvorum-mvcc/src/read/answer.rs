@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use kvorum_model::{
     Compare, CompareResult, CompareTarget, KeyValue, RangeRequest, RangeResponse, Revision, SortOrder,
     SortTarget,
@@ -49,7 +50,12 @@ pub(crate) fn answer_range(
 
     let (mut kvs, mut count, mut bytes) = (Vec::new(), 0, 0);
     let (mut bytes_max, mut too_large) = (0, false);
-    source.each(&request.range, at, &mut |found| {
+    let each = if drop_values {
+        Source::each_without_value
+    } else {
+        Source::each
+    };
+    each(source, &request.range, at, &mut |found| {
         if counted.is_some() && kvs.len() >= fetch_max {
             return Ok(ControlFlow::Break(()));
         }
@@ -62,7 +68,7 @@ pub(crate) fn answer_range(
             return Ok(ControlFlow::Continue(()));
         }
         if drop_values {
-            kv.value.clear();
+            drop_value(&mut kv);
         }
         bytes += kv_bytes(&kv);
         kvs.push(kv);
@@ -106,21 +112,33 @@ fn finish(request: &RangeRequest, count: i64, mut kvs: Vec<KeyValue>) -> Result<
         more = true;
     }
     if request.keys_only {
-        kvs.iter_mut().for_each(|kv| kv.value.clear());
+        kvs.iter_mut().for_each(drop_value);
     }
     Ok(RangeResponse { kvs, more, count })
+}
+
+/// Empties the value. Value and key may be slices of a block of the store, which must not stay in memory for them.
+fn drop_value(kv: &mut KeyValue) {
+    if !kv.value.is_empty() {
+        (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::new());
+    }
 }
 
 /// Returns true if only the first records of a range are wanted. As in etcd, a sort target without an order does not keep the
 /// limit from being applied first.
 pub(super) fn takes_first(request: &RangeRequest) -> bool {
-    request.limit > 0 && request.sort_order == SortOrder::None && !is_filtered(request)
+    request.limit > 0
+        && (request.sort_order == SortOrder::None || is_in_key_order(request))
+        && !is_filtered(request)
+}
+
+fn is_in_key_order(request: &RangeRequest) -> bool {
+    request.sort_target == SortTarget::Key && request.sort_order != SortOrder::Descend
 }
 
 /// Returns true if the answer consists of the first records of the range, unchanged and in key order.
 pub(super) fn is_plain(request: &RangeRequest) -> bool {
-    let is_in_key_order = request.sort_target == SortTarget::Key && request.sort_order != SortOrder::Descend;
-    is_in_key_order && !is_filtered(request) && !request.keys_only && !request.count_only
+    is_in_key_order(request) && !is_filtered(request) && !request.keys_only && !request.count_only
 }
 
 fn is_filtered(request: &RangeRequest) -> bool {
@@ -179,7 +197,10 @@ pub(crate) fn holds(source: &impl Source, compare: &Compare) -> Result<bool, Rea
         return Ok(is_as_asked(compare.result, live.cmp(&operand)));
     }
     if compare.range.is_point() {
-        let found = source.point(&compare.range.key, None)?;
+        let found = match compare.target {
+            CompareTarget::Value(_) => source.point(&compare.range.key, None)?,
+            _ => source.point_without_value(&compare.range.key)?,
+        };
         return Ok(found.map_or_else(|| holds_of_missing(compare), |kv| holds_of(compare, &kv)));
     }
     let (mut found_any, mut all) = (false, true);

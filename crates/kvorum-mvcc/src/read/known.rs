@@ -2,11 +2,12 @@
 
 use std::ops::{Bound, ControlFlow};
 
+use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
 
-use super::{Found, ReadView};
+use super::{Found, ReadView, scan_at};
 use crate::cache::{Head, hash_of};
-use crate::keys::Packed;
+use crate::keys::{Metadata, Packed};
 use crate::layout::{DATA, corrupt, data_key, push_data_prefix, read_record, split_data_key};
 use crate::store::work;
 use crate::store::{Store, StoreError, StoreIter, View};
@@ -18,19 +19,34 @@ const KEYS_MAX: usize = 4096;
 const STEPS_MAX: usize = 96;
 /// If a key takes more steps than this on average, the newest records are looked up one by one: a look-up costs about as much.
 const STEPS_AVERAGE_MAX: usize = 6;
+/// A read without values searches the store for at most one key in this many.
+const CHANGED_PART_MAX: usize = if cfg!(test) { 2 } else { 16 };
+
+type Visit<'a> = dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError> + 'a;
 
 impl<S: Store> ReadView<S> {
-    /// Visits the records of a range in order until `visit` breaks off. Returns what is left if the index does not know it.
-    pub(super) fn each_known(
+    /// Visits the records of a range in order until `visit` breaks off. `read` gets them for the keys of the index. If the
+    /// index does not cover the revision, they come from a walk over the store.
+    pub(super) fn each_record(
         &self,
         range: &KeyRange,
         at: Revision,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
-    ) -> Result<Option<KeyRange>, StoreError> {
-        self.each_portion(range, at, |keys| self.each_of(keys, at, visit))
+        read: impl Fn(&Self, &Packed, Revision, &mut Visit<'_>) -> Result<ControlFlow<()>, StoreError>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreError> {
+        let Some(rest) = self.each_portion(range, at, |keys| read(self, keys, at, visit))? else {
+            return Ok(());
+        };
+        for found in scan_at(self.store_view(), &rest, at) {
+            if visit(found?)?.is_break() {
+                break;
+            }
+        }
+        Ok(())
     }
 
-    /// Like [`Self::each_known`], for portions of keys. The index is not locked during `visit`.
+    /// Visits the keys of a range in portions, and returns the rest of the range if the index does not cover it. The index
+    /// is not locked during `visit`.
     pub(super) fn each_portion(
         &self,
         range: &KeyRange,
@@ -53,11 +69,51 @@ impl<S: Store> ReadView<S> {
         }
     }
 
-    fn each_of(
+    /// The metadata of a key that lived at a revision. `indexed` is `None` if the key has changed since.
+    pub(super) fn metadata(
+        &self,
+        key: &[u8],
+        indexed: Option<Metadata>,
+        at: Revision,
+    ) -> Result<Metadata, StoreError> {
+        if let Some(metadata) = indexed {
+            return Ok(metadata);
+        }
+        let record = self.look_up(key, at)?;
+        Ok(Metadata::of(
+            &record.ok_or_else(|| corrupt("a live key has no record"))?,
+        ))
+    }
+
+    /// Visits the records of `keys` without their values.
+    pub(super) fn each_key_of(
         &self,
         keys: &Packed,
         at: Revision,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
+        visit: &mut Visit<'_>,
+    ) -> Result<ControlFlow<()>, StoreError> {
+        // If many keys have changed since `at`, one walk is cheaper than a search for each.
+        if keys.iter().filter(|(_, indexed)| indexed.is_none()).count() > keys.len() / CHANGED_PART_MAX {
+            return self.each_of(keys, at, visit);
+        }
+        for (key, indexed) in keys.iter() {
+            work::step()?;
+            let record = self
+                .metadata(key, indexed, at)?
+                .without_value(Bytes::copy_from_slice(key));
+            if visit(Found::Known(record))?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Visits the records of `keys`.
+    pub(super) fn each_of(
+        &self,
+        keys: &Packed,
+        at: Revision,
+        visit: &mut Visit<'_>,
     ) -> Result<ControlFlow<()>, StoreError> {
         let mut walk = Walk::new(self.store_view(), at);
         let (mut walked_keys, cache) = (0, &self.shared().1.cache);

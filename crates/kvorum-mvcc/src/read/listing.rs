@@ -7,7 +7,6 @@ use kvorum_model::{KeyValue, RangeRequest};
 use super::answer::is_plain;
 use super::{ReadError, ReadView, Source, check_bounds, check_revision};
 use crate::keys::Metadata;
-use crate::layout::corrupt;
 use crate::store::{Store, StoreError};
 
 /// Computes the encoded size of a record from the size of its key and its metadata, in bytes.
@@ -53,15 +52,8 @@ impl<S: Store> ReadView<S> {
         } as usize;
         let (mut bytes, mut left) = (0, records);
         let unindexed = self.each_portion(&range, at, |keys| {
-            for (key, metadata) in keys.iter().take(left) {
-                let metadata = match metadata {
-                    Some(metadata) => Some(metadata),
-                    None => self.look_up(key, at)?.as_ref().map(Metadata::of),
-                };
-                bytes += measure(
-                    key.len(),
-                    &metadata.ok_or_else(|| corrupt("a live key has no record"))?,
-                );
+            for (key, indexed) in keys.iter().take(left) {
+                bytes += measure(key.len(), &self.metadata(key, indexed, at)?);
                 left -= 1;
             }
             Ok(break_if(left == 0))

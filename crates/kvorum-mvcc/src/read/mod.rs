@@ -14,7 +14,7 @@ pub(crate) use answer::{answer_range, holds};
 pub use hash::KeyspaceHash;
 pub use listing::{Listing, Measure};
 pub use scan::Scan;
-pub(crate) use scan::{Found, RawScan, Source, newest, scan_at, scan_between};
+pub(crate) use scan::{Found, RawScan, Source, newest, point_at, scan_at, scan_between};
 pub use view::{HistoryPage, Page, ReadView, Reader, Wanted};
 pub(crate) use view::{Published, Shared};
 

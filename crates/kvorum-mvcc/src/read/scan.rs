@@ -52,10 +52,27 @@ pub(crate) trait Source {
         at: Option<Revision>,
         visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<(), StoreError>;
+    /// Like [`Source::point`] for the current revision, but the value may be missing.
+    fn point_without_value(&self, key: &Bytes) -> Result<Option<KeyValue>, StoreError> {
+        self.point(key, None)
+    }
+    /// Like [`Source::each`], but values may be missing.
+    fn each_without_value(
+        &self,
+        range: &KeyRange,
+        at: Option<Revision>,
+        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
+    ) -> Result<(), StoreError> {
+        self.each(range, at, visit)
+    }
 }
 
 /// One key at a revision: the version's key and record in the store, live or not.
-fn point_at(view: &impl View, key: &[u8], at: Revision) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+pub(crate) fn point_at(
+    view: &impl View,
+    key: &[u8],
+    at: Revision,
+) -> Result<Option<(Bytes, Bytes)>, StoreError> {
     let to = after(data_prefix(key));
     view.range(Bound::Included(data_key(key, at)), Bound::Excluded(to.into()))
         .next()

@@ -494,15 +494,15 @@ impl<S: Store> Source for ReadView<S> {
         visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<(), StoreError> {
         let at = at.unwrap_or(self.revision());
-        // What the index does not know is walked over.
-        let Some(rest) = self.each_known(range, at, visit)? else {
-            return Ok(());
-        };
-        for found in scan_at(&self.published.view, &rest, at) {
-            if visit(found?)?.is_break() {
-                break;
-            }
-        }
-        Ok(())
+        self.each_record(range, at, Self::each_of, visit)
+    }
+
+    fn each_without_value(
+        &self,
+        range: &KeyRange,
+        at: Option<Revision>,
+        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
+    ) -> Result<(), StoreError> {
+        self.each_record(range, at.unwrap_or(self.revision()), Self::each_key_of, visit)
     }
 }

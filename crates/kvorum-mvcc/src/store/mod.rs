@@ -122,4 +122,14 @@ pub trait View: Clone + Send + Sync + 'static {
     /// The records in an interval. An interval whose start is not below its end is empty, never a panic. Each record
     /// that it walks over, deleted ones included, counts against the bound of [`crate::walk_at_most`].
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_>;
+
+    /// Calls `read` for each key, and returns the results in the order of the keys. An engine whose reads wait for a disk
+    /// makes several calls at the same time.
+    fn read_each<T: Send>(
+        &self,
+        keys: &[Bytes],
+        read: impl Fn(&Bytes) -> Result<T, StoreError> + Sync,
+    ) -> Result<Vec<T>, StoreError> {
+        keys.iter().map(read).collect()
+    }
 }

@@ -468,3 +468,22 @@ fn writes_slow_down_before_level_0_is_full() {
     assert!(write_delay(L0_RUNS_MAX, 1 << 20) < Duration::from_secs(1));
     assert_eq!(write_delay(L0_RUNS_MAX / 4, memtable), Duration::ZERO);
 }
+
+#[test]
+fn concurrent_reads_keep_their_order_and_report_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::create(dir.path(), small()).unwrap();
+    fill(&store, 1..=200);
+    let view = store.view();
+    for count in [0, 1, 33, 1000] {
+        let keys: Vec<Bytes> = (0..count).map(key).collect();
+        let read = |key: &Bytes| Ok((key.clone(), view.get(key)?));
+        let expected: Result<Vec<_>, StoreError> = keys.iter().map(read).collect();
+        assert_eq!(view.read_each(&keys, read), expected);
+        let failed = view.read_each(&keys, |key| match Some(key) == keys.last() {
+            true => Err(StoreError::Closed),
+            false => Ok(()),
+        });
+        assert_eq!(failed.is_err(), count > 0);
+    }
+}

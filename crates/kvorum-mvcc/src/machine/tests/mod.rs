@@ -12,6 +12,7 @@ mod readers;
 mod released;
 mod rules;
 mod sessions;
+mod store_reads;
 mod upgrade;
 
 use bytes::Bytes;

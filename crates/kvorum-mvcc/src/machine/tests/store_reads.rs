@@ -1,0 +1,186 @@
+//! How often requests read the store. The answers themselves are checked in `differential`.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use kvorum_model::{
+    Compare, CompareResult, CompareTarget, KeyRange, RangeRequest, Reply, SortOrder, TxnRequest,
+};
+
+use super::*;
+use crate::store::{Batch, MemView, Store, StoreError, StoreIter, View};
+
+/// A store or a view that counts gets and ranges, except those in [`View::read_each`].
+#[derive(Clone)]
+struct Counted<T>(T, Arc<AtomicUsize>);
+
+impl View for Counted<MemView> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.1.fetch_add(1, Relaxed);
+        self.0.get(key)
+    }
+
+    fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
+        self.1.fetch_add(1, Relaxed);
+        self.0.range(from, to)
+    }
+
+    fn read_each<T: Send>(
+        &self,
+        keys: &[Bytes],
+        read: impl Fn(&Bytes) -> Result<T, StoreError> + Sync,
+    ) -> Result<Vec<T>, StoreError> {
+        let before = self.1.load(Relaxed);
+        let results = self.0.read_each(keys, read);
+        self.1.store(before, Relaxed);
+        results
+    }
+}
+
+impl Store for Counted<MemStore> {
+    type View = Counted<MemView>;
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.view().get(key)
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        self.0.write(batch)
+    }
+
+    fn view(&self) -> Self::View {
+        Counted(self.0.view(), self.1.clone())
+    }
+
+    fn maintain(&self) -> Result<(), StoreError> {
+        self.0.maintain()
+    }
+
+    fn flush(&self) -> Result<(), StoreError> {
+        self.0.flush()
+    }
+
+    fn flushed_mark(&self) -> u64 {
+        self.0.flushed_mark()
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.0.disk_bytes()
+    }
+}
+
+type Machine = StateMachine<Counted<MemStore>>;
+
+/// A machine with the keys `0` to `99`, without a cache.
+fn filled(has_index: bool) -> Machine {
+    let options = Options {
+        cache_bytes: 0,
+        ..Options::default()
+    };
+    let mut machine = StateMachine::open(Counted(MemStore::new(), Arc::default()), options).unwrap();
+    machine.set_reads_previous(false);
+    if has_index {
+        machine.maintenance(0).unwrap();
+    }
+    put_all(&mut machine, 0..100);
+    machine.store().1.store(0, Relaxed);
+    machine
+}
+
+fn put_all(machine: &mut Machine, keys: impl Iterator<Item = u64>) {
+    let numbered = (machine.applied().1 + 1..).zip(keys);
+    let entries = numbered.map(|(index, key)| entry(index, put(&key.to_string(), "value")));
+    machine.apply(&entries.collect::<Vec<_>>()).unwrap();
+}
+
+fn reads(machine: &Machine) -> usize {
+    machine.store().1.load(Relaxed)
+}
+
+fn all_keys() -> RangeRequest {
+    RangeRequest {
+        range: KeyRange::prefix(b""),
+        keys_only: true,
+        ..RangeRequest::default()
+    }
+}
+
+#[test]
+fn without_the_index_the_keys_of_a_batch_are_searched_together() {
+    let mut machine = filled(false);
+    put_all(&mut machine, (50..150).chain([50, 149]));
+    assert_eq!(reads(&machine), 0);
+    let version = |key: &str| {
+        machine
+            .reader()
+            .view()
+            .get(key.as_bytes())
+            .unwrap()
+            .unwrap()
+            .version
+    };
+    assert_eq!(["50", "51", "148", "149"].map(version), [3, 2, 1, 2]);
+}
+
+#[test]
+fn large_batches_of_overwrites_advance_the_index() {
+    let mut machine = filled(false);
+    put_all(&mut machine, 100..3000);
+    machine.store().flush().unwrap();
+    let store = Counted(machine.store().0.crash(), Arc::default());
+    let mut restarted = StateMachine::open(store, Options::default()).unwrap();
+    put_all(&mut restarted, 0..1000);
+    restarted.maintenance(0).unwrap();
+    assert!(!restarted.is_warming_up());
+}
+
+#[test]
+fn keys_without_values_come_from_the_index() {
+    let machine = filled(true);
+    assert_eq!(machine.reader().view().range(&all_keys()).unwrap().kvs.len(), 100);
+    assert_eq!(reads(&machine), 0);
+}
+
+#[test]
+fn keys_without_values_keep_no_memory_of_the_store() {
+    let machine = filled(false);
+    let answer = machine.reader().view().range(&all_keys()).unwrap();
+    assert_eq!(answer.kvs.len(), 100);
+    assert!(answer.kvs.iter().all(|kv| kv.key.is_unique()));
+}
+
+#[test]
+fn a_page_in_explicit_key_order_reads_only_the_page() {
+    let machine = filled(true);
+    let view = machine.reader().view();
+    let request = RangeRequest {
+        limit: 3,
+        sort_order: SortOrder::Ascend,
+        ..all_keys()
+    };
+    let page = crate::walk_at_most(10, || view.range(&request)).unwrap();
+    assert_eq!((page.kvs.len(), page.more, page.count), (3, true, 100));
+}
+
+#[test]
+fn only_a_compare_of_the_value_reads_the_store() {
+    for (target, expected) in [
+        (CompareTarget::Mod(9), 0),
+        (CompareTarget::Value("value".into()), 1),
+    ] {
+        let mut machine = filled(true);
+        let compare = vec![Compare {
+            range: KeyRange::point("7"),
+            result: CompareResult::Equal,
+            target,
+        }];
+        let txn = Command::Txn(TxnRequest {
+            compare,
+            ..TxnRequest::default()
+        });
+        let outcome = machine.apply(&[entry(101, txn)]).unwrap();
+        assert!(matches!(&outcome.replies[0].result, Ok(Reply::Txn(txn)) if txn.succeeded));
+        assert_eq!(reads(&machine), expected);
+    }
+}
