@@ -246,7 +246,7 @@ class Etcd(Cluster):
 
 
 class EtcdRef(Etcd):
-    """The etcd that `tools/etcd-ref/build` builds. It takes ports instead of URLs."""
+    """The etcd of `tools/etcd-ref/server`. It takes ports instead of URLs."""
 
     def command(self, n: int) -> list[str]:
         return [*super().command(n), "--client-port", str(self.client_ports[n]), "--peer-port", str(self.peer_ports[n])]

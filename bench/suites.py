@@ -50,6 +50,7 @@ SUITES = [
             Row("linearizable gets", "get", "get", warmup_min=10),
             Row("serializable gets", "get --serializable", "get"),
             Row("mixed, half of each", "mixed --reads 50", "put"),
+            Row("puts with `prev_kv`, of cached keys", "swap", "put"),
             Row("puts in transactions of 10", "txn --txn-puts 10", "txn"),
             Row("keys in linearizable ranges of 100", "range --range-keys 100", "range"),
             Row("leases: grants", "lease --reads 0", "lease_grant"),
@@ -86,6 +87,9 @@ SUITES = [
             Row("count", "count", "count", by_latency=True, in_flight=1),
             Row("list of 10,000", "range --range-keys 10000", "range", by_latency=True, in_flight=1),
             Row("whole list", "range --range-keys 30000", "range", by_latency=True, in_flight=1),
+            Row("whole list in pages of 10,000", "list --range-keys 10000", "list", by_latency=True, in_flight=1),
+            Row("whole list with RangeStream", "stream", "stream", by_latency=True, in_flight=1),
+            Row("whole list, keys only", "list --range-keys 30000 --keys-only", "list", by_latency=True, in_flight=1),
         ],
     ),
     Suite(

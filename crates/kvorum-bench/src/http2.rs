@@ -54,10 +54,17 @@ pub trait Handler<C> {
     fn end(&mut self, call: C, outcome: Result<(), String>);
 }
 
+/// Which sides of a call may send more than one message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Streaming {
+    Neither,
+    Server,
+    Both,
+}
+
 struct Stream<C> {
     call: C,
-    /// True for a streaming call, which may have several requests and responses.
-    streamed: bool,
+    streaming: Streaming,
     /// Bytes received since the last WINDOW_UPDATE.
     received: u32,
     /// Request data that is blocked by flow control.
@@ -267,14 +274,20 @@ impl<C> Connection<C> {
     /// Starts a unary call. `path` is the index of the method in the paths given to [`open`](Connection::open). `write`
     /// appends the message, which must have `length` bytes.
     pub fn call(&mut self, path: usize, call: C, length: usize, write: impl FnOnce(&mut Vec<u8>)) {
-        let id = self.start(path, call, false);
+        let id = self.start(path, call, Streaming::Neither);
+        self.message(id, length, write);
+    }
+
+    /// Like [`call`](Connection::call), for a method with a stream of responses.
+    pub fn call_for_stream(&mut self, path: usize, call: C, length: usize, write: impl FnOnce(&mut Vec<u8>)) {
+        let id = self.start(path, call, Streaming::Server);
         self.message(id, length, write);
     }
 
     /// Starts a streaming call and returns its stream ID for [`send`](Connection::send). `path` is an index into the
     /// paths given to [`open`](Connection::open).
     pub fn open_stream(&mut self, path: usize, call: C) -> u32 {
-        self.start(path, call, true)
+        self.start(path, call, Streaming::Both)
     }
 
     /// Sends a message on the stream `id`. `write` appends the message, which must have `length` bytes. Does nothing if
@@ -285,7 +298,7 @@ impl<C> Connection<C> {
         }
     }
 
-    fn start(&mut self, path: usize, call: C, streamed: bool) -> u32 {
+    fn start(&mut self, path: usize, call: C, streaming: Streaming) -> u32 {
         let id = self.next_stream;
         self.next_stream += 2;
         let out = &mut self.out;
@@ -296,7 +309,7 @@ impl<C> Connection<C> {
         out[at..at + 3].copy_from_slice(&block.to_be_bytes()[1..]);
         let stream = Stream {
             call,
-            streamed,
+            streaming,
             received: 0,
             unsent: VecDeque::new(),
             window: self.stream_window,
@@ -321,7 +334,8 @@ impl<C> Connection<C> {
             && body as i64 <= self.window.min(stream.window)
             && body <= self.frame_bytes_max;
         if fits {
-            frame(out, body, DATA, if stream.streamed { 0 } else { END_STREAM }, id);
+            let last = stream.streaming != Streaming::Both;
+            frame(out, body, DATA, if last { END_STREAM } else { 0 }, id);
         }
         let at = out.len();
         out.push(0);
@@ -351,7 +365,7 @@ impl<C> Connection<C> {
                 if length == 0 {
                     return true;
                 }
-                let last = length == stream.unsent.len() && !stream.streamed;
+                let last = length == stream.unsent.len() && stream.streaming != Streaming::Both;
                 frame(
                     &mut self.out,
                     length,
@@ -467,7 +481,7 @@ impl<C> Connection<C> {
             return Ok(());
         };
         stream.received += payload.len() as u32;
-        if stream.streamed && stream.received >= WINDOW_MAX / 2 {
+        if stream.streaming != Streaming::Neither && stream.received >= WINDOW_MAX / 2 {
             frame(&mut self.out, 4, WINDOW_UPDATE, 0, id);
             self.out.extend_from_slice(&stream.received.to_be_bytes());
             stream.received = 0;
@@ -478,7 +492,7 @@ impl<C> Connection<C> {
             rest = &stream.partial;
         }
         while let Some((message, after)) = split_message(rest) {
-            if stream.streamed || !stream.answered {
+            if stream.streaming != Streaming::Neither || !stream.answered {
                 stream.answered = true;
                 handler.message(&mut stream.call, message);
             }

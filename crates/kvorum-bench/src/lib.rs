@@ -50,6 +50,8 @@ const POLL_MAX: Duration = Duration::from_millis(100);
 enum Mode {
     /// Writes only
     Put,
+    /// Writes that return the previous value (`prev_kv`)
+    Swap,
     /// Reads only
     Get,
     /// Reads and writes
@@ -62,6 +64,10 @@ enum Mode {
     Page,
     /// Reads that return only the total number of keys
     Count,
+    /// Reads of all keys, page by page at one revision
+    List,
+    /// Reads of all keys with RangeStream (etcd has it since 3.7)
+    Stream,
     /// Grants and keep-alives of leases
     Lease,
     /// Delivery of events to many watchers, with puts at a fixed rate
@@ -131,9 +137,12 @@ pub struct BenchArgs {
     /// Number of puts per transaction in `txn`
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=128))]
     txn_puts: u64,
-    /// Number of keys per read in `range` and `page`
+    /// Number of keys per read in `range`, `page` and `list`
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     range_keys: u64,
+    /// Omit the values in `page`, `list` and `stream`
+    #[arg(long)]
+    keys_only: bool,
     /// Number of watchers in `watch`; all watchers of a connection share one stream
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     watchers: u32,
@@ -188,21 +197,24 @@ impl BenchArgs {
             Mode::Lease => (Kind::LeaseGrant, Kind::LeaseKeepAlive),
             Mode::Page => (Kind::Put, Kind::Page),
             Mode::Count => (Kind::Put, Kind::Count),
+            Mode::List => (Kind::Put, Kind::Pages),
+            Mode::Stream => (Kind::Put, Kind::Stream),
+            Mode::Swap => (Kind::PutWithPrevious, Kind::Range),
             Mode::Put | Mode::Get | Mode::Mixed | Mode::Range | Mode::Watch => (Kind::Put, Kind::Range),
         };
         Plan {
             write,
             read,
             read_percent: match self.mode {
-                Mode::Put | Mode::Txn | Mode::Watch => 0,
-                Mode::Get | Mode::Range | Mode::Page | Mode::Count => 100,
+                Mode::Put | Mode::Swap | Mode::Txn | Mode::Watch => 0,
+                Mode::Get | Mode::Range | Mode::Page | Mode::Count | Mode::List | Mode::Stream => 100,
                 Mode::Mixed | Mode::Lease => self.reads,
             },
             keys_written: if self.mode == Mode::Txn { self.txn_puts } else { 1 },
-            keys_read: if self.mode == Mode::Range {
-                self.range_keys
-            } else {
-                1
+            keys_read: match self.mode {
+                Mode::Range => self.range_keys,
+                Mode::List | Mode::Stream => self.key_space,
+                _ => 1,
             },
             page_keys: self.range_keys.min(self.key_space),
             key_space: self.key_space,
@@ -210,6 +222,7 @@ impl BenchArgs {
             value_size: self.value_size,
             sequential: self.keys == Keys::Sequential,
             serializable: self.serializable,
+            keys_only: self.keys_only,
             // Two minutes longer than warmup plus measurement, so that the leases expire soon after the run, not during
             // it.
             lease_ttl_s: self.warmup.as_secs() + self.seconds + 120,
@@ -226,6 +239,11 @@ impl BenchArgs {
 pub fn run(args: BenchArgs) -> Result<(), Failure> {
     for pid in &args.pids {
         usage(*pid).ok_or_else(|| Failure::usage(format!("--pids: there is no process {pid}")))?;
+    }
+    if args.keys_only && !matches!(args.mode, Mode::Page | Mode::List | Mode::Stream) {
+        return Err(Failure::usage(
+            "--keys-only needs the mode `page`, `list` or `stream`",
+        ));
     }
     let access = Access::new(&args)?;
     if args.mode == Mode::Watch {
@@ -249,8 +267,10 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         Mode::Range => ("put", "range"),
         Mode::Page => ("put", "page"),
         Mode::Count => ("put", "count"),
+        Mode::List => ("put", "list"),
+        Mode::Stream => ("put", "stream"),
         Mode::Lease => ("lease_grant", "lease_keep_alive"),
-        Mode::Put | Mode::Get | Mode::Mixed | Mode::Watch => ("put", "get"),
+        Mode::Put | Mode::Swap | Mode::Get | Mode::Mixed | Mode::Watch => ("put", "get"),
     };
     let mut slots = Vec::new();
     let per_slot = args.in_flight.div_ceil(args.connections.into()) as usize;
@@ -272,10 +292,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
     let base_revision = current_revision(&args.endpoints[0], &access)?;
     let load = Load::new(plan, base_revision, fastrand::u64(..1 << 31), Instant::now());
     let mut driver = Driver { slots, load };
-    let reads = matches!(
-        args.mode,
-        Mode::Get | Mode::Mixed | Mode::Range | Mode::Page | Mode::Count
-    );
+    let reads = !matches!(args.mode, Mode::Put | Mode::Txn | Mode::Lease);
     if reads && !args.no_fill {
         driver.fill(args.fill_puts, args.versions)?;
     }

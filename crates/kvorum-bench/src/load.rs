@@ -7,6 +7,8 @@
 //! - A linearizable get reflects every write to its key that was acknowledged before the get was sent.
 //! - A lease has at least the requested TTL when it is granted, and again after each keep-alive.
 
+mod lists;
+
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
@@ -14,12 +16,12 @@ use hdrhistogram::Histogram;
 use super::errors::Errors;
 use super::http2::{Connection, Handler};
 use super::message::{
-    Field, Fields, delimited, header_revision, is_value, push_key, push_put, push_varint, put_length,
-    varint_field, varint_length,
+    Field, Fields, header_revision, is_value, push_key, push_put, push_varint, put_length, varint_field,
+    varint_length,
 };
 
 /// The gRPC methods. The constants below are indexes into this list.
-pub const PATHS: [&str; 7] = [
+pub const PATHS: [&str; 8] = [
     "/etcdserverpb.KV/Put",
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/Txn",
@@ -27,6 +29,7 @@ pub const PATHS: [&str; 7] = [
     "/etcdserverpb.Lease/LeaseKeepAlive",
     "/etcdserverpb.Watch/Watch",
     "/etcdserverpb.Auth/Authenticate",
+    "/etcdserverpb.KV/RangeStream",
 ];
 pub const PUT: usize = 0;
 pub const RANGE: usize = 1;
@@ -35,6 +38,7 @@ const LEASE_GRANT: usize = 3;
 const LEASE_KEEP_ALIVE: usize = 4;
 pub const WATCH: usize = 5;
 pub const AUTHENTICATE: usize = 6;
+const RANGE_STREAM: usize = 7;
 
 /// How far a put's revision may exceed the store's revision at the start of the run. A higher revision counts as an
 /// error. This limits the size of `Load::seen`, which has one bit per revision.
@@ -44,6 +48,8 @@ const REVISIONS_MAX: u64 = 1 << 36;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Put,
+    /// A put that returns the previous record.
+    PutWithPrevious,
     /// A transaction of several puts.
     Txn,
     /// A read of one or several consecutive keys.
@@ -52,6 +58,10 @@ pub enum Kind {
     Page,
     /// A read that returns only the total number of keys.
     Count,
+    /// A read of all keys, with one request per page. All pages are read at the revision of the first.
+    Pages,
+    /// A read of all keys with `RangeStream`.
+    Stream,
     LeaseGrant,
     LeaseKeepAlive,
 }
@@ -81,6 +91,8 @@ pub struct Plan {
     pub sequential: bool,
     /// Serializable reads instead of linearizable ones.
     pub serializable: bool,
+    /// Pages and streams omit the values.
+    pub keys_only: bool,
     /// TTL of granted leases, in seconds.
     pub lease_ttl_s: u64,
 }
@@ -89,13 +101,16 @@ pub struct Plan {
 #[derive(Debug)]
 pub struct Call {
     kind: Kind,
-    /// The index of the first key that the call reads or writes. A keep-alive stores its lease ID here instead.
+    /// The index of the first key that the call reads or writes. A list advances it with each record that arrives.
+    /// A keep-alive stores its lease ID here instead.
     key: u64,
     /// Number of keys that the call writes or reads.
     keys: u64,
     sent: Instant,
     /// The lowest revision that a correct response can have.
     revision_min: i64,
+    /// The revision of the first page of a list; 0 until that page has arrived.
+    revision_listed: i64,
     check_error: Option<String>,
 }
 
@@ -136,6 +151,8 @@ pub struct Load {
     /// For each key, the revision of its newest acknowledged write. A linearizable read must not return an older one.
     revisions_min: Vec<i64>,
     base_revision: i64,
+    /// Lists whose next page is not requested yet.
+    unfinished: Vec<Call>,
     /// IDs of the granted leases.
     leases: Vec<u64>,
     /// A bitmap of the revisions that puts returned, relative to `base_revision`.
@@ -162,6 +179,7 @@ impl Load {
             acknowledged: base_revision,
             revisions_min: vec![0; usize::try_from(plan.key_space).expect("the key space was checked")],
             base_revision,
+            unfinished: Vec::new(),
             leases: Vec::new(),
             seen: Vec::new(),
             counting: false,
@@ -175,6 +193,10 @@ impl Load {
 
     /// Starts the next call of the plan.
     pub fn issue(&mut self, connection: &mut Connection<Call>) {
+        if let Some(call) = self.unfinished.pop() {
+            self.in_flight += 1;
+            return self.request_rest(connection, call);
+        }
         let key = match self.plan.sequential {
             true => {
                 self.fill_next = (self.fill_next + 1) % self.plan.key_space;
@@ -188,10 +210,10 @@ impl Load {
             _ => self.plan.write,
         };
         match kind {
-            Kind::Put => self.put(connection, key),
+            Kind::Put | Kind::PutWithPrevious => self.put(connection, kind, key),
             Kind::Txn => self.txn(connection, key, self.plan.keys_written),
             Kind::Range => self.range(connection, key),
-            Kind::Page | Kind::Count => self.list(connection, kind),
+            Kind::Page | Kind::Count | Kind::Pages | Kind::Stream => self.list(connection, kind),
             Kind::LeaseKeepAlive if !self.leases.is_empty() => self.lease_keep_alive(connection),
             Kind::LeaseGrant | Kind::LeaseKeepAlive => self.lease_grant(connection),
         }
@@ -206,7 +228,7 @@ impl Load {
         let key = self.fill_next % self.plan.key_space;
         let puts = puts.min(self.plan.key_space - key);
         match puts {
-            1 => self.put(connection, key),
+            1 => self.put(connection, Kind::Put, key),
             _ => self.txn(connection, key, puts),
         }
         self.fill_next += puts;
@@ -227,16 +249,23 @@ impl Load {
             keys,
             sent: self.now,
             revision_min,
+            revision_listed: 0,
             check_error: None,
         }
     }
 
-    fn put(&mut self, connection: &mut Connection<Call>, key: u64) {
+    fn put(&mut self, connection: &mut Connection<Call>, kind: Kind, key: u64) {
         self.sequence += 1;
-        let length = self.put_length();
-        let call = self.begin(Kind::Put, key, 1, self.acknowledged + 1);
+        let flags: &[u8] = if kind == Kind::PutWithPrevious {
+            &[0x20, 1]
+        } else {
+            &[]
+        };
+        let length = self.put_length() + flags.len();
+        let call = self.begin(kind, key, 1, self.acknowledged + 1);
         connection.call(PUT, call, length, |out| {
-            push_put(out, key, self.sequence, self.plan.key_size, self.plan.value_size)
+            push_put(out, key, self.sequence, self.plan.key_size, self.plan.value_size);
+            out.extend_from_slice(flags);
         });
     }
 
@@ -287,28 +316,6 @@ impl Load {
                 out.extend_from_slice(&[0x38, 1]);
             }
         });
-    }
-
-    /// Sends a `RangeRequest` for the prefix `bench/`. `kind` selects the first page of keys or only the key count.
-    fn list(&mut self, connection: &mut Connection<Call>, kind: Kind) {
-        let page = if kind == Kind::Page {
-            self.plan.page_keys
-        } else {
-            0
-        };
-        let mut request = [delimited(1, b"bench/"), delimited(2, b"bench0")].concat();
-        match kind {
-            Kind::Page => {
-                request.push(0x18);
-                push_varint(&mut request, page);
-            }
-            _ => request.extend_from_slice(&[0x48, 1]),
-        }
-        if self.plan.serializable {
-            request.extend_from_slice(&[0x38, 1]);
-        }
-        let call = self.begin(kind, 0, page, 0);
-        connection.call(RANGE, call, request.len(), |out| out.extend_from_slice(&request));
     }
 
     /// Sends `LeaseGrantRequest { TTL }`; the server chooses the ID.
@@ -362,6 +369,15 @@ impl Load {
         Ok(())
     }
 
+    /// Checks the response to a put with `prev_kv`. All keys exist before such puts begin.
+    fn check_put_with_previous(&mut self, call: &Call, message: &[u8]) -> Result<(), String> {
+        self.check_put(call, message)?;
+        match Fields(message).find(|(number, _)| *number == 2) {
+            Some((_, Ok(Field::Bytes(record)))) => self.check_record(call, call.key, record),
+            _ => Err("a put returned no previous record of a key that was written".to_owned()),
+        }
+    }
+
     /// Checks the response to a transaction. The transactions of `bench` have no conditions, so they must succeed.
     fn check_txn(&mut self, call: &Call, message: &[u8]) -> Result<(), String> {
         match varint_field(message, 2)? {
@@ -391,22 +407,6 @@ impl Load {
                 call.revision_min
             )),
             _ => Ok(()),
-        }
-    }
-
-    fn check_list(&self, call: &Call, message: &[u8]) -> Result<(), String> {
-        let mut records = 0;
-        for (number, field) in Fields(message) {
-            if let (2, Field::Bytes(record)) = (number, field?) {
-                self.check_record(call, records, record)?;
-                records += 1;
-            }
-        }
-        let (count, keys) = (varint_field(message, 4)?, self.plan.key_space);
-        match (records == call.keys, count as u64 == keys) {
-            (true, true) => Ok(()),
-            (false, _) => Err(format!("a page has {records} keys instead of {}", call.keys)),
-            (_, false) => Err(format!("the server counted {count} keys instead of {keys}")),
         }
     }
 
@@ -448,10 +448,13 @@ impl Load {
         if key != expected {
             return Err("a get returned a wrong key".to_owned());
         }
-        if !is_value(value, number, self.plan.value_size) {
+        if self.plan.keys_only && !value.is_empty() {
+            return Err("a read of keys only returned a value".to_owned());
+        }
+        if !self.plan.keys_only && !is_value(value, number, self.plan.value_size) {
             return Err("a get returned a value that was never written to its key".to_owned());
         }
-        if call.keys == 1 && mod_revision < call.revision_min {
+        if call.kind == Kind::Range && call.keys == 1 && mod_revision < call.revision_min {
             return Err(format!(
                 "a stale read: a get returned revision {mod_revision}, but the key was already written at revision {}",
                 call.revision_min
@@ -465,22 +468,29 @@ impl Handler<Call> for Load {
     fn message(&mut self, call: &mut Call, message: &[u8]) {
         let checked = match call.kind {
             Kind::Put => self.check_put(call, message),
+            Kind::PutWithPrevious => self.check_put_with_previous(call, message),
             Kind::Txn => self.check_txn(call, message),
             Kind::Range => self.check_range(call, message),
-            Kind::Page | Kind::Count => self.check_list(call, message),
+            Kind::Page | Kind::Count | Kind::Pages => self.check_page(call, message),
+            Kind::Stream => self.check_chunk(call, message),
             Kind::LeaseGrant => self.check_lease_grant(message),
             Kind::LeaseKeepAlive => self.check_lease_keep_alive(call, message),
         };
-        call.check_error = checked.err();
+        call.check_error = call.check_error.take().or(checked.err());
     }
 
-    fn end(&mut self, call: Call, outcome: Result<(), String>) {
+    fn end(&mut self, mut call: Call, outcome: Result<(), String>) {
         self.in_flight -= 1;
-        match outcome.and_then(|()| call.check_error.map_or(Ok(()), Err)) {
+        match outcome.and_then(|()| call.check_error.take().map_or(Ok(()), Err)) {
+            Ok(()) if call.kind == Kind::Pages && call.key < call.keys => self.unfinished.push(call),
+            Ok(()) if call.kind == Kind::Stream && call.key != call.keys => {
+                self.errors
+                    .note(format!("a stream has {} keys instead of {}", call.key, call.keys));
+            }
             Ok(()) if self.counting => {
-                let metrics = match call.kind {
-                    Kind::Put | Kind::Txn | Kind::LeaseGrant => &mut self.writes,
-                    Kind::Range | Kind::Page | Kind::Count | Kind::LeaseKeepAlive => &mut self.reads,
+                let metrics = match call.kind == self.plan.write {
+                    true => &mut self.writes,
+                    false => &mut self.reads,
                 };
                 metrics.record(self.now.saturating_duration_since(call.sent));
             }
@@ -493,7 +503,7 @@ impl Handler<Call> for Load {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::super::message::push_value;
+    use super::super::message::{delimited, push_value};
     use super::*;
 
     fn load(serializable: bool) -> Load {
@@ -509,6 +519,7 @@ mod tests {
             value_size: 50,
             sequential: false,
             serializable,
+            keys_only: false,
             lease_ttl_s: 100,
         };
         Load::new(plan, 100, 7, Instant::now())
@@ -521,6 +532,7 @@ mod tests {
             keys: 1,
             sent: Instant::now(),
             revision_min,
+            revision_listed: 0,
             check_error: None,
         }
     }
@@ -644,5 +656,57 @@ mod tests {
         for (id, ttl) in [(8, 100), (9, 0)] {
             assert!(load.check_lease_keep_alive(&call, &lease(id, ttl)).is_err());
         }
+    }
+
+    /// A `RangeResponse` with these keys.
+    fn page(keys: std::ops::Range<u64>, count: u8) -> Vec<u8> {
+        keys.flat_map(|key| answer(key, key, 110))
+            .chain([0x20, count])
+            .collect()
+    }
+
+    /// Passes the responses to a list of ten keys that goes on at `from`.
+    fn listed(kind: Kind, from: u64, responses: &[Vec<u8>]) -> Load {
+        let mut load = load(false);
+        load.counting = true;
+        let mut call = load.begin(kind, from, 10, 0);
+        responses
+            .iter()
+            .for_each(|response| load.message(&mut call, response));
+        load.end(call, Ok(()));
+        load
+    }
+
+    #[test]
+    fn a_list_in_pages_counts_once_and_stays_at_its_first_revision() {
+        let first = listed(Kind::Pages, 0, &[page(0..3, 10)]);
+        let next = &first.unfinished[0];
+        assert_eq!((first.reads.done, next.key, next.revision_listed), (0, 3, 115));
+        let last = listed(Kind::Pages, 9, &[page(9..10, 1)]);
+        assert_eq!((last.reads.done, last.unfinished.len()), (1, 0));
+        for wrong in [page(3..5, 7), page(4..7, 7), page(3..6, 10)] {
+            assert_eq!(listed(Kind::Pages, 3, &[wrong]).errors.count, 1);
+        }
+    }
+
+    #[test]
+    fn a_stream_must_have_each_key_once() {
+        let chunk = |keys| delimited(1, &page(keys, 0));
+        assert_eq!(
+            listed(Kind::Stream, 0, &[chunk(0..4), chunk(4..10)]).reads.done,
+            1
+        );
+        for wrong in [vec![chunk(0..9)], vec![chunk(0..4), chunk(3..4), chunk(4..10)]] {
+            assert_eq!(listed(Kind::Stream, 0, &wrong).errors.count, 1);
+        }
+    }
+
+    #[test]
+    fn a_put_must_return_the_previous_record_of_its_key() {
+        let put = call(Kind::PutWithPrevious, 4, 111);
+        let check = |message: Vec<u8>| load(false).check_put_with_previous(&put, &message);
+        check(answer(4, 4, 110)).unwrap();
+        assert!(check(answer(5, 5, 110)).unwrap_err().contains("wrong key"));
+        assert!(check(header(115)).unwrap_err().contains("no previous record"));
     }
 }

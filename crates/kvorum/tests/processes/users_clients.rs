@@ -377,7 +377,9 @@ async fn the_bench_measures_as_a_user() {
     // Named where nobody has to log in: that is no failure, as with the other commands.
     run(&[&bench("put")[..], &["--user", "meter:m"]].concat()).await;
     turn_on(&[&address]).await;
-    for mode in ["put", "get", "mixed", "txn", "range", "lease"] {
+    for mode in [
+        "put", "get", "mixed", "txn", "range", "lease", "swap", "list", "stream",
+    ] {
         run(&[&bench(mode)[..], &["--user", "meter:m"]].concat()).await;
     }
     // From the environment, as the other commands have it too.
