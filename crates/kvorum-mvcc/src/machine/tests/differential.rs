@@ -352,6 +352,11 @@ fn the_warm_up_overtakes_a_load_of_ascending_keys() {
         machine
             .apply(&[entry(n, super::put(&format!("{n:04}"), "1"))])
             .unwrap();
+        if n == 1_000 {
+            // After a restart, the walk begins a thousand keys behind.
+            machine.store().flush().unwrap();
+            machine = open(machine.store().crash());
+        }
         if n % 1_000 == 0 {
             machine.maintenance(0).unwrap();
             assert_eq!(machine.is_warming_up(), n == 1_000);
