@@ -127,6 +127,10 @@ SUITES = [
         versions=1,
         restarts=True,
         against="empty",
-        rows=[Row("puts of new keys", "put", "put", has_new_keys=True), Row("puts of existing keys", "put", "put")],
+        rows=[
+            Row("puts of new keys", "put", "put", has_new_keys=True),
+            Row("a lone put right after them", "put", "put", by_latency=True, in_flight=1),
+            Row("puts of existing keys", "put", "put"),
+        ],
     ),
 ]

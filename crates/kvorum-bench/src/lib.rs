@@ -309,6 +309,8 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
             "key_size": args.key_size,
             "value_size": args.value_size,
             "ops_per_call": keys_of_call,
+            "range_keys": args.range_keys,
+            "keys_only": args.keys_only,
             "linearizable": !args.serializable,
         }),
         kinds: kinds
