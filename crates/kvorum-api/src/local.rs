@@ -146,6 +146,19 @@ pub trait LocalState: Send + Sync {
         bytes_max: usize,
     ) -> Result<AtRevision<Page>, StateError>;
 
+    /// Like [`Self::page`], but the values are empty.
+    fn page_of_keys(
+        &self,
+        range: &KeyRange,
+        at: Revision,
+        records_max: usize,
+        bytes_max: usize,
+    ) -> Result<AtRevision<Page>, StateError> {
+        let mut page = self.page(range, at, records_max, bytes_max)?;
+        page.answer.kvs.iter_mut().for_each(|kv| kv.value.clear());
+        Ok(page)
+    }
+
     /// The keys of a lease, in order; `None` if there is no such lease.
     fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, StateError>;
 
@@ -266,6 +279,16 @@ impl<S: Store> LocalState for Reader<S> {
         bytes_max: usize,
     ) -> Result<AtRevision<Page>, StateError> {
         on_sound_view(self, |view| view.page(range, at, records_max, bytes_max))
+    }
+
+    fn page_of_keys(
+        &self,
+        range: &KeyRange,
+        at: Revision,
+        records_max: usize,
+        bytes_max: usize,
+    ) -> Result<AtRevision<Page>, StateError> {
+        on_sound_view(self, |view| view.page_of_keys(range, at, records_max, bytes_max))
     }
 
     fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, StateError> {

@@ -6,17 +6,15 @@ use kvorum_model::{self as model, Command, Reply};
 use kvorum_proto::convert::{delete_response, put_response, range_response, txn_response};
 use kvorum_proto::etcdserverpb::{self as pb, kv_server::Kv};
 use kvorum_proto::{Outcome, Rejected, refused, status_of};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use crate::range_stream::{self, RangeStream, is_streamable};
 use crate::{Context, Streamed, range_encoding, requires_leader};
 use kvorum_api::access::reads::{Answered, Listed};
 use kvorum_api::handle::WriteError;
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
 
-/// Maximum number of records in the first chunk of a `RangeStream`.
-const FIRST_CHUNK_RECORDS: usize = 10;
 /// Interval at which a `physical` compaction checks whether the old revisions are removed from the store.
 const REMOVAL_POLL: Duration = Duration::from_millis(10);
 
@@ -161,8 +159,6 @@ impl EtcdKv {
         Ok(pb::CompactionResponse { header: Some(header) })
     }
 
-    /// Starts a `RangeStream`. A separate task reads and sends the chunks, until the last one is sent or the client
-    /// disconnects.
     async fn stream(&self, request: Request<pb::RangeRequest>) -> Result<RangeStream, Status> {
         let context = Context::of(&request, &self.0.handle)?;
         let request = request.into_inner();
@@ -182,143 +178,8 @@ impl EtcdKv {
         if !is_local {
             self.0.barrier(&context).await?;
         }
-        let (chunks, receiver) = tokio::sync::mpsc::channel(1);
-        let core = self.0.clone();
-        tokio::spawn(async move {
-            let mut streaming = Streaming::new(core, context, request);
-            loop {
-                let chunk = streaming.next().await;
-                let is_last = streaming.is_over || chunk.is_err();
-                let chunk = chunk.map(|answer| pb::RangeStreamResponse {
-                    range_response: Some(answer),
-                });
-                if chunks.send(chunk).await.is_err() || is_last {
-                    return;
-                }
-            }
-        });
-        Ok(ReceiverStream::new(receiver))
+        Ok(range_stream::start(self.0.clone(), context, request))
     }
-}
-
-/// Serves a `RangeStream`: reads the range in pages and returns each page as one chunk. All pages are read at the same
-/// revision.
-struct Streaming {
-    core: Core,
-    context: Context,
-    request: model::RangeRequest,
-    /// The revision at which all pages are read. If 0, reading the first page sets it to the current revision.
-    revision: i64,
-    /// The part of the range that has not been read yet.
-    rest: model::KeyRange,
-    chunk_records: usize,
-    sent: i64,
-    is_over: bool,
-}
-
-impl Streaming {
-    fn new(core: Core, context: Context, request: model::RangeRequest) -> Self {
-        let (revision, rest) = (request.revision.max(0), request.range.clone());
-        Streaming {
-            core,
-            context,
-            request,
-            revision,
-            rest,
-            chunk_records: FIRST_CHUNK_RECORDS,
-            sent: 0,
-            is_over: false,
-        }
-    }
-
-    /// Reads the next chunk. Only the last chunk has the header, `more` and `count`.
-    async fn next(&mut self) -> Result<pb::RangeResponse, Status> {
-        let bytes_max = self.core.handle.limits().request_bytes_max;
-        if self.request.count_only {
-            return self.last(Vec::new(), false).await;
-        }
-        let left = match self.request.limit {
-            ..=0 => usize::MAX,
-            limit => usize::try_from(limit - self.sent).unwrap_or(usize::MAX),
-        };
-        let records_max = self.chunk_records.min(left);
-        let seen = self
-            .core
-            .page(
-                &self.context,
-                self.rest.clone(),
-                self.revision,
-                (records_max, bytes_max),
-            )
-            .await?;
-        if self.revision == 0 {
-            self.revision = seen.revision;
-        }
-        let page = seen.answer;
-        // Adjusts the record count so that the next chunk stays close to `bytes_max`.
-        let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
-        if bytes >= bytes_max {
-            self.chunk_records = (self.chunk_records / 2).max(1);
-        } else if bytes < bytes_max / 2 {
-            self.chunk_records = self.chunk_records.saturating_mul(2);
-        }
-        self.sent += page.kvs.len() as i64;
-        let mut kvs = page.kvs;
-        if self.request.keys_only {
-            kvs.iter_mut().for_each(|kv| kv.value.clear());
-        }
-        match page.next {
-            Some(next) if page_goes_on(self.request.limit, self.sent) => {
-                // Move the start of the remaining range to `next`. Its end stays valid, because a range without an end
-                // (a single key) never has a second page.
-                self.rest.key = next;
-                let kvs = kvs.into_iter().map(Into::into).collect();
-                Ok(pb::RangeResponse {
-                    kvs,
-                    ..pb::RangeResponse::default()
-                })
-            }
-            next => self.last(kvs, next.is_some()).await,
-        }
-    }
-
-    async fn last(&mut self, kvs: Vec<model::KeyValue>, more: bool) -> Result<pb::RangeResponse, Status> {
-        self.is_over = true;
-        let count = match more || self.request.count_only {
-            true => {
-                self.core
-                    .count(&self.context, self.request.range.clone(), self.revision)
-                    .await?
-            }
-            false => self.sent,
-        };
-        let current = self.core.handle.state().facts().revision;
-        let header = self.core.header(current);
-        Ok(range_response(model::RangeResponse { kvs, more, count }, header))
-    }
-}
-
-fn page_goes_on(limit: i64, sent: i64) -> bool {
-    limit <= 0 || sent < limit
-}
-
-/// Whether `RangeStream` supports the request. `RangeStream` returns records only in ascending order of their keys, and
-/// cannot filter them by revision.
-fn is_streamable(request: &model::RangeRequest) -> bool {
-    let filters = [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ];
-    let natural = matches!(
-        (request.sort_order, request.sort_target),
-        (
-            model::SortOrder::None | model::SortOrder::Ascend,
-            model::SortTarget::Key
-        )
-    );
-    natural && filters == [0; 4]
 }
 
 /// Whether all operations of a transaction are serializable reads. As in etcd, such a transaction needs no read
@@ -351,8 +212,6 @@ fn held_extension(held: Option<kvorum_api::budget::Held>) -> tonic::Extensions {
     }
     extensions
 }
-
-type RangeStream = ReceiverStream<Result<pb::RangeStreamResponse, Status>>;
 
 #[tonic::async_trait]
 impl Kv for EtcdKv {

@@ -18,6 +18,7 @@ mod kvorum_v1;
 mod lock;
 mod maintenance;
 mod range_encoding;
+mod range_stream;
 mod snapshot;
 pub mod table;
 

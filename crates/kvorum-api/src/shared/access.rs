@@ -299,7 +299,27 @@ impl Core {
         (records_max, bytes_max): (usize, usize),
     ) -> Result<AtRevision<Page>, Status> {
         let passed = self.may_read(context, &range).await?;
-        let page = self.reads.page(range, at, records_max, bytes_max).await?;
+        let page = self
+            .reads
+            .long(move |state| state.page(&range, at, records_max, bytes_max))
+            .await?;
+        self.confirm(context, passed).map_err(|error| status_of(&error))?;
+        Ok(page)
+    }
+
+    /// Like [`Core::page`], but the values are empty.
+    pub async fn page_of_keys(
+        &self,
+        context: &Context,
+        range: KeyRange,
+        at: Revision,
+        (records_max, bytes_max): (usize, usize),
+    ) -> Result<AtRevision<Page>, Status> {
+        let passed = self.may_read(context, &range).await?;
+        let page = self
+            .reads
+            .long(move |state| state.page_of_keys(&range, at, records_max, bytes_max))
+            .await?;
         self.confirm(context, passed).map_err(|error| status_of(&error))?;
         Ok(page)
     }

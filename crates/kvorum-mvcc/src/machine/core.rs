@@ -20,7 +20,7 @@ use crate::features::COMPACTION_FORGETS_DELETIONS;
 use crate::keys::{Gathering, KeyWrite, Metadata, Waiting};
 use crate::layout::{REVISION_BYTES, read_record, split_data_key, write_delete, write_put};
 use crate::leases::{LeaseRecord, Leases};
-use crate::read::{Found, ReadError, Shared, Source, check_bounds, newest, scan_at};
+use crate::read::{Found, ReadError, Shared, Source, Visit, check_bounds, newest, scan_at};
 use crate::samples::Samples;
 use crate::sessions::Sessions;
 use crate::state::{ClusterState, State};
@@ -333,7 +333,7 @@ impl<V: View> Core<V> {
         &self,
         range: &KeyRange,
         overlay: Vec<(&Bytes, Option<&KeyValue>)>,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
+        visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
         let mut over = overlay.into_iter().peekable();
         let records: Box<dyn Iterator<Item = _>> = match self.indexed(range, self.state.revision) {
@@ -371,12 +371,7 @@ impl<V: View> Core<V> {
     }
 
     /// A range at an older revision, for which the store's view must be new enough.
-    pub fn each_at(
-        &self,
-        range: &KeyRange,
-        at: Revision,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
-    ) -> Result<(), StoreError> {
+    pub fn each_at(&self, range: &KeyRange, at: Revision, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         self.assert_view_holds(at);
         let records: Box<dyn Iterator<Item = _>> = match self.indexed(range, at) {
             Some(records) => Box::new(records.map(|kv| kv.map(Found::Known))),
@@ -439,12 +434,7 @@ impl<V: View> Source for Core<V> {
         }
     }
 
-    fn each(
-        &self,
-        range: &KeyRange,
-        at: Option<Revision>,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
-    ) -> Result<(), StoreError> {
+    fn each(&self, range: &KeyRange, at: Option<Revision>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         match at {
             None => self.merge(range, self.overlay(None, range), visit),
             Some(at) => self.each_at(range, at, visit),

@@ -2,7 +2,6 @@
 //! operations in order, each seeing the writes before it; then all writes as one revision, or none.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_model::{
@@ -12,7 +11,7 @@ use kvorum_model::{
 
 use super::core::{Core, Planned, check_key, plan_delete, plan_put};
 use crate::cache::Head;
-use crate::read::{Found, ReadError, Source, answer_range, check_revision_in_txn, holds};
+use crate::read::{ReadError, Source, Visit, answer_range, check_revision_in_txn, holds};
 use crate::store::{StoreError, View};
 
 impl<V: View> Core<V> {
@@ -189,12 +188,7 @@ impl<V: View> Source for Run<'_, V> {
         }
     }
 
-    fn each(
-        &self,
-        range: &KeyRange,
-        at: Option<Revision>,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
-    ) -> Result<(), StoreError> {
+    fn each(&self, range: &KeyRange, at: Option<Revision>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         match at {
             None => self
                 .core

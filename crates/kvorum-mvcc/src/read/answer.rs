@@ -118,7 +118,7 @@ fn finish(request: &RangeRequest, count: i64, mut kvs: Vec<KeyValue>) -> Result<
 }
 
 /// Empties the value. Value and key may be slices of a block of the store, which must not stay in memory for them.
-fn drop_value(kv: &mut KeyValue) {
+pub(super) fn drop_value(kv: &mut KeyValue) {
     if !kv.value.is_empty() {
         (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::new());
     }

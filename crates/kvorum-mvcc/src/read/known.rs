@@ -5,7 +5,7 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
 
-use super::{Found, ReadView, scan_at};
+use super::{Found, ReadView, Visit, scan_at};
 use crate::cache::{Head, hash_of};
 use crate::keys::{Metadata, Packed};
 use crate::layout::{DATA, corrupt, data_key, push_data_prefix, read_record, split_data_key};
@@ -21,8 +21,6 @@ const STEPS_MAX: usize = 96;
 const STEPS_AVERAGE_MAX: usize = 6;
 /// A read without values searches the store for at most one key in this many.
 const CHANGED_PART_MAX: usize = if cfg!(test) { 2 } else { 16 };
-
-type Visit<'a> = dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError> + 'a;
 
 impl<S: Store> ReadView<S> {
     /// Visits the records of a range in order until `visit` breaks off. `read` gets them for the keys of the index. If the

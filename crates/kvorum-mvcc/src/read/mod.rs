@@ -9,12 +9,12 @@ mod view;
 
 use kvorum_model::{Error, KeyRange, KeyValue, Revision, limits};
 
-use answer::takes_first;
 pub(crate) use answer::{answer_range, holds};
+use answer::{drop_value, takes_first};
 pub use hash::KeyspaceHash;
 pub use listing::{Listing, Measure};
 pub use scan::Scan;
-pub(crate) use scan::{Found, RawScan, Source, newest, point_at, scan_at, scan_between};
+pub(crate) use scan::{Found, RawScan, Source, Visit, newest, point_at, scan_at, scan_between};
 pub use view::{HistoryPage, Page, ReadView, Reader, Wanted};
 pub(crate) use view::{Published, Shared};
 

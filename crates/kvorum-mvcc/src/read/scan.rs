@@ -33,6 +33,9 @@ impl Found {
     }
 }
 
+/// Receives the records of a range, one by one.
+pub(crate) type Visit<'a> = dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError> + 'a;
+
 /// A state of the keyspace: a published view, or the one inside a transaction.
 pub(crate) trait Source {
     /// The current revision.
@@ -46,12 +49,7 @@ pub(crate) trait Source {
     /// One key, now or at an older revision.
     fn point(&self, key: &Bytes, at: Option<Revision>) -> Result<Option<KeyValue>, StoreError>;
     /// All keys of a range in order, now or at an older revision, until `visit` breaks off.
-    fn each(
-        &self,
-        range: &KeyRange,
-        at: Option<Revision>,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
-    ) -> Result<(), StoreError>;
+    fn each(&self, range: &KeyRange, at: Option<Revision>, visit: &mut Visit<'_>) -> Result<(), StoreError>;
     /// Like [`Source::point`] for the current revision, but the value may be missing.
     fn point_without_value(&self, key: &Bytes) -> Result<Option<KeyValue>, StoreError> {
         self.point(key, None)
@@ -61,7 +59,7 @@ pub(crate) trait Source {
         &self,
         range: &KeyRange,
         at: Option<Revision>,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
+        visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
         self.each(range, at, visit)
     }

@@ -10,7 +10,8 @@ use kvorum_model::{
 };
 
 use super::{
-    Found, ReadError, Reserve, Scan, Source, answer_range, check_bounds, check_revision, holds, kv_bytes,
+    ReadError, Reserve, Scan, Source, Visit, answer_range, check_bounds, check_revision, drop_value, holds,
+    kv_bytes,
 };
 use super::{check_revision_in_txn, newest, scan_at, takes_first};
 use crate::auth::AuthState;
@@ -314,12 +315,41 @@ impl<S: Store> ReadView<S> {
         records_max: usize,
         bytes_max: usize,
     ) -> Result<Page, ReadError> {
+        self.read_page(range, revision, (records_max, bytes_max), false)
+    }
+
+    /// Like [`ReadView::page`], but the values are empty. With the index of live keys, they are not read.
+    pub fn page_of_keys(
+        &self,
+        range: &KeyRange,
+        revision: Revision,
+        records_max: usize,
+        bytes_max: usize,
+    ) -> Result<Page, ReadError> {
+        self.read_page(range, revision, (records_max, bytes_max), true)
+    }
+
+    fn read_page(
+        &self,
+        range: &KeyRange,
+        revision: Revision,
+        (records_max, bytes_max): (usize, usize),
+        keys_only: bool,
+    ) -> Result<Page, ReadError> {
         let mut page = Page::default();
         let mut bytes = 0;
         check_bounds(range)?;
         let at = check_revision(revision, self.revision(), self.compacted())?;
-        self.each(range, at, &mut |found| {
-            let kv = found.into_kv()?;
+        let each = if keys_only {
+            Self::each_without_value
+        } else {
+            Self::each
+        };
+        each(self, range, at, &mut |found| {
+            let mut kv = found.into_kv()?;
+            if keys_only {
+                drop_value(&mut kv);
+            }
             if !page.kvs.is_empty() && (page.kvs.len() >= records_max || bytes >= bytes_max) {
                 page.next = Some(kv.key);
                 return Ok(ControlFlow::Break(()));
@@ -487,12 +517,7 @@ impl<S: Store> Source for ReadView<S> {
         self.look_up(key, at.unwrap_or(self.revision()))
     }
 
-    fn each(
-        &self,
-        range: &KeyRange,
-        at: Option<Revision>,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
-    ) -> Result<(), StoreError> {
+    fn each(&self, range: &KeyRange, at: Option<Revision>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let at = at.unwrap_or(self.revision());
         self.each_record(range, at, Self::each_of, visit)
     }
@@ -501,7 +526,7 @@ impl<S: Store> Source for ReadView<S> {
         &self,
         range: &KeyRange,
         at: Option<Revision>,
-        visit: &mut dyn FnMut(Found) -> Result<ControlFlow<()>, StoreError>,
+        visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
         self.each_record(range, at.unwrap_or(self.revision()), Self::each_key_of, visit)
     }

@@ -411,7 +411,7 @@ async fn reads_have_one_line_each_if_that_is_wanted() {
     let server = Server::with(log.setting());
     let mut kv = KvClient::new(server.channel().await);
     for n in 0..30 {
-        kv.put(put(format!("k{n:02}"), "v")).await.unwrap();
+        kv.put(put(format!("k{n:02}"), vec![7; 100_000])).await.unwrap();
     }
     log.lines();
     kv.range(get("k01")).await.unwrap();

@@ -141,10 +141,40 @@ async fn a_stream_merges_to_what_a_range_answers() {
     );
 }
 
+/// The server reads 8,192 records at a time.
+#[tokio::test]
+async fn chunks_and_limits_do_not_depend_on_pages() {
+    let server = Server::start();
+    let mut kv = filled(&server, 8200, 10).await;
+    for (limit, keys_only) in [(0, false), (0, true), (8192, false), (8193, true), (8200, false)] {
+        let request = pb::RangeRequest {
+            limit,
+            keys_only,
+            ..all()
+        };
+        let (sizes, streamed) = collect(&mut kv, request.clone()).await;
+        assert_eq!(sizes[8..], [2560, streamed.kvs.len() - 5110]);
+        assert_eq!(streamed, kv.range(request).await.unwrap().into_inner());
+    }
+}
+
+#[tokio::test]
+async fn values_that_are_not_sent_do_not_shorten_a_chunk() {
+    let server = Server::start();
+    let mut kv = filled(&server, 310, 15_000).await;
+    assert_eq!(collect(&mut kv, all()).await.0, [10, 20, 40, 80, 80, 80]);
+    let keys = pb::RangeRequest {
+        keys_only: true,
+        ..all()
+    };
+    assert_eq!(collect(&mut kv, keys).await.0, [10, 20, 40, 80, 160]);
+}
+
 #[tokio::test]
 async fn a_stream_stays_at_its_revision() {
     let server = Server::start();
-    let mut kv = filled(&server, 500, 2000).await;
+    // More than the server reads ahead and the connection buffers.
+    let mut kv = filled(&server, 1500, 15_000).await;
     let mut stream = kv.range_stream(all()).await.unwrap().into_inner();
     let first = stream.message().await.unwrap().unwrap().range_response.unwrap();
     assert_eq!(first.kvs.len(), 10);
@@ -158,5 +188,5 @@ async fn a_stream_stays_at_its_revision() {
     while let Some(chunk) = stream.message().await.unwrap() {
         rest += chunk.range_response.unwrap().kvs.len();
     }
-    assert_eq!(rest, 490);
+    assert_eq!(rest, 1490);
 }

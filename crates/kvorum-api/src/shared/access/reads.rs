@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kvorum_model::{
     KeyRange, KeyValue, RangeRequest, RangeResponse, ResponseOp, Revision, TxnRequest, TxnResponse,
 };
-use kvorum_mvcc::{LeaseRecord, Listing, Measure, Page, Reserve, StoreError, walk_at_most};
+use kvorum_mvcc::{LeaseRecord, Listing, Measure, Reserve, StoreError, walk_at_most};
 use tonic::Status;
 
 pub use crate::blocking::blocking;
@@ -102,45 +102,35 @@ impl Reads {
         self.within_budget(state, may_be_short, read, txn_bytes).await
     }
 
-    /// Reads one page from the start of `range`, limited by `records_max` and `bytes_max`. Runs on a blocking thread.
-    pub(super) async fn page(
+    /// Runs a read that may take long on a blocking thread.
+    pub(super) async fn long<T: Send + 'static>(
         &self,
-        range: KeyRange,
-        at: Revision,
-        records_max: usize,
-        bytes_max: usize,
-    ) -> Result<AtRevision<Page>, Status> {
+        read: impl FnOnce(&dyn LocalState) -> Result<T, StateError> + Send + 'static,
+    ) -> Result<T, Status> {
         let state = self.handle.state().clone();
-        blocking(move || state.page(&range, at, records_max, bytes_max))
-            .await?
-            .map_err(state_status)
+        blocking(move || read(&*state)).await?.map_err(state_status)
     }
 
     /// The keys of a lease; `None` if there is no such lease.
     pub(super) async fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, Status> {
-        let state = self.handle.state().clone();
-        blocking(move || state.lease_keys(id))
-            .await?
-            .map_err(state_status)
+        self.long(move |state| state.lease_keys(id)).await
     }
 
     /// All leases.
     pub(super) async fn leases(&self) -> Result<AtRevision<Vec<LeaseRecord>>, Status> {
-        let state = self.handle.state().clone();
-        blocking(move || state.leases()).await?.map_err(state_status)
+        self.long(|state| state.leases()).await
     }
 
     /// Counts the keys of a range at a revision.
     pub(super) async fn count(&self, range: KeyRange, at: Revision) -> Result<i64, Status> {
-        let state = self.handle.state().clone();
         let request = RangeRequest {
             range,
             revision: at,
             count_only: true,
             ..RangeRequest::default()
         };
-        let seen = blocking(move || state.range(&request, usize::MAX)).await?;
-        Ok(seen.map_err(state_status)?.answer.count)
+        let seen = self.long(move |state| state.range(&request, usize::MAX)).await?;
+        Ok(seen.answer.count)
     }
 
     /// Runs `read` on a blocking thread, and reserves memory for a large answer. If `may_be_short` is set, first tries

@@ -133,6 +133,12 @@ impl Run {
                 let (first, rest) = expected.kvs.split_at(expected.kvs.len().min(3));
                 assert_eq!(page.kvs, first, "{plain:?}");
                 assert_eq!(page.next.as_ref(), rest.first().map(|kv| &kv.key));
+                let keys = view
+                    .page_of_keys(&plain.range, plain.revision, 3, usize::MAX)
+                    .unwrap();
+                let mut without_values = page.kvs;
+                without_values.iter_mut().for_each(|kv| kv.value.clear());
+                assert_eq!((keys.kvs, keys.next), (without_values, page.next), "{plain:?}");
             }
         }
         if self.rng.below(4) == 0 {

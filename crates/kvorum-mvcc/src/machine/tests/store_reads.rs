@@ -139,6 +139,11 @@ fn large_batches_of_overwrites_advance_the_index() {
 fn keys_without_values_come_from_the_index() {
     let machine = filled(true);
     assert_eq!(machine.reader().view().range(&all_keys()).unwrap().kvs.len(), 100);
+    let page = machine
+        .reader()
+        .view()
+        .page_of_keys(&all_keys().range, 0, 50, usize::MAX);
+    assert_eq!(page.unwrap().kvs.len(), 50);
     assert_eq!(reads(&machine), 0);
 }
 
