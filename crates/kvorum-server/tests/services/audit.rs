@@ -422,18 +422,18 @@ async fn reads_have_one_line_each_if_that_is_wanted() {
             "target": { "keys": ["k01"] }, "outcome": "ok",
         })
     );
-    // Several pages.
+    // 3 MB are more than one page, and the permission is checked for each.
     let all = pb::RangeRequest {
         key: "k".into(),
         range_end: "l".into(),
         ..Default::default()
     };
     let mut stream = kv.range_stream(all).await.unwrap().into_inner();
-    let mut pages = 0;
+    let mut chunks = 0;
     while stream.message().await.unwrap().is_some() {
-        pages += 1;
+        chunks += 1;
     }
-    assert!(pages > 1);
+    assert!(chunks > 1);
     assert_eq!(
         log.line()["target"],
         json!({ "ranges": [{ "from": "k", "to": "l" }] })

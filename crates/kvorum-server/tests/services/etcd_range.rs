@@ -172,21 +172,27 @@ async fn values_that_are_not_sent_do_not_shorten_a_chunk() {
 
 #[tokio::test]
 async fn a_stream_stays_at_its_revision() {
-    let server = Server::start();
-    // More than the server reads ahead and the connection buffers.
-    let mut kv = filled(&server, 1500, 15_000).await;
-    let mut stream = kv.range_stream(all()).await.unwrap().into_inner();
-    let first = stream.message().await.unwrap().unwrap().range_response.unwrap();
-    assert_eq!(first.kvs.len(), 10);
-    let delete = pb::DeleteRangeRequest {
-        key: "k".into(),
-        range_end: "l".into(),
-        ..Default::default()
-    };
-    kv.delete_range(delete).await.unwrap();
-    let mut rest = 0;
-    while let Some(chunk) = stream.message().await.unwrap() {
-        rest += chunk.range_response.unwrap().kvs.len();
+    for (revision, keys) in [(0, 1500), (-1, 1500), (15, 1400)] {
+        let server = Server::start();
+        // More than the server reads ahead and the connection buffers.
+        let mut kv = filled(&server, 1500, 15_000).await;
+        let mut stream = kv
+            .range_stream(pb::RangeRequest { revision, ..all() })
+            .await
+            .unwrap()
+            .into_inner();
+        let first = stream.message().await.unwrap().unwrap().range_response.unwrap();
+        assert_eq!(first.kvs.len(), 10);
+        let delete = pb::DeleteRangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            ..Default::default()
+        };
+        kv.delete_range(delete).await.unwrap();
+        let mut rest = 0;
+        while let Some(chunk) = stream.message().await.unwrap() {
+            rest += chunk.range_response.unwrap().kvs.len();
+        }
+        assert_eq!(10 + rest, keys);
     }
-    assert_eq!(rest, 1490);
 }
