@@ -1,7 +1,7 @@
 //! Budgets: memory limits that many requests share.
 //!
-//! One budget covers large unary responses, which are built in memory before they are sent. Another budget covers
-//! writes ([`crate::write_budget`]).
+//! One budget covers large unary responses, which are built in memory before they are sent, and what streams read
+//! ahead. Another budget covers writes ([`crate::write_budget`]).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -44,6 +44,12 @@ impl Budget {
         reserved.grow(bytes).then_some(reserved)
     }
 
+    /// Reserves bytes that a request can do without; `None` if more than an eighth of the budget would be in use.
+    pub(crate) fn reserve_spare(&self, bytes: usize) -> Option<Reserved> {
+        let mut reserved = self.nothing();
+        reserved.grow_within(bytes, self.0.max / 8).then_some(reserved)
+    }
+
     /// An empty reservation, which can grow later.
     pub(crate) fn nothing(&self) -> Reserved {
         Reserved {
@@ -63,9 +69,15 @@ pub struct Reserved {
 impl Reserved {
     /// Reserves more bytes. Returns false if not enough are free.
     pub fn grow(&mut self, bytes: usize) -> bool {
-        let Account { used, max } = &*self.account;
-        let fits = |used: usize| used.checked_add(bytes).filter(|used| used <= max);
-        let taken = used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
+        self.grow_within(bytes, self.account.max)
+    }
+
+    fn grow_within(&mut self, bytes: usize, used_max: usize) -> bool {
+        let fits = |used: usize| used.checked_add(bytes).filter(|used| *used <= used_max);
+        let taken = self
+            .account
+            .used
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
         if taken.is_ok() {
             self.bytes += bytes;
         }

@@ -20,6 +20,10 @@ const FIRST_CHUNK_RECORDS: usize = 10;
 /// A page ends at this many records or bytes.
 const PAGE_RECORDS: usize = 8192;
 const PAGE_BYTES: usize = 1536 * 1024;
+/// If there is memory to spare, pages have this size, and this many chunks may wait for the connection. Reading and
+/// sending then wait less for each other (docs/performance.md).
+const READ_AHEAD_PAGE_BYTES: usize = 4 * PAGE_BYTES;
+const READ_AHEAD_CHUNKS: usize = 8;
 
 type Chunk = Result<pb::RangeStreamResponse, Status>;
 pub(crate) type RangeStream = ReceiverStream<Chunk>;
@@ -45,12 +49,21 @@ pub(crate) fn is_streamable(request: &model::RangeRequest) -> bool {
 
 /// Starts a task that sends the chunks, until the last one is sent or the client disconnects.
 pub(crate) fn start(core: Core, context: Context, request: model::RangeRequest) -> RangeStream {
-    let (chunks, receiver) = channel(1);
+    let queue_bytes = READ_AHEAD_CHUNKS.saturating_mul(core.handle.limits().request_bytes_max);
+    let held = core
+        .reads
+        .reserve_read_ahead(queue_bytes.saturating_add(READ_AHEAD_PAGE_BYTES));
+    let (page_bytes, queued_max) = match held {
+        Some(_) => (READ_AHEAD_PAGE_BYTES, READ_AHEAD_CHUNKS),
+        None => (PAGE_BYTES, 1),
+    };
+    let (chunks, receiver) = channel(queued_max);
     let records = Records {
         core,
         context,
         unread: (!request.count_only).then(|| request.range.clone()),
         request,
+        page_bytes,
         page: VecDeque::new(),
         read: 0,
     };
@@ -59,6 +72,9 @@ pub(crate) fn start(core: Core, context: Context, request: model::RangeRequest) 
             // Sending fails only if the client has cancelled the call.
             let _ = chunks.send(Err(status)).await;
         }
+        // The memory is in use until the queue is empty or closed.
+        let _ = chunks.reserve_many(queued_max).await;
+        drop(held);
     });
     ReceiverStream::new(receiver)
 }
@@ -104,6 +120,7 @@ struct Records {
     context: Context,
     /// If it asks for the newest revision, the first page sets `revision`.
     request: model::RangeRequest,
+    page_bytes: usize,
     /// The rest of the last page.
     page: VecDeque<KeyValue>,
     /// The part of the range behind the last page; `None` if it has no keys.
@@ -137,7 +154,7 @@ impl Records {
 
     async fn read_page(&mut self, range: KeyRange) -> Result<(), Status> {
         let (core, at, end) = (&self.core, self.request.revision, range.end.clone());
-        let limits = (self.allowed().min(PAGE_RECORDS), PAGE_BYTES);
+        let limits = (self.allowed().min(PAGE_RECORDS), self.page_bytes);
         let seen = match self.request.keys_only {
             true => core.page_of_keys(&self.context, range, at, limits).await?,
             false => core.page(&self.context, range, at, limits).await?,

@@ -6,7 +6,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::etcd_kv::{client, op, put};
-use crate::replica::{Server, Setting};
+use crate::replica::{Server, Setting, wait_until};
 
 async fn filled(server: &Server, keys: usize, value_bytes: usize) -> KvClient<Channel> {
     let mut kv = client(server).await;
@@ -195,4 +195,24 @@ async fn a_stream_stays_at_its_revision() {
         }
         assert_eq!(10 + rest, keys);
     }
+}
+
+#[tokio::test]
+async fn streams_read_ahead_only_with_an_eighth_of_the_budget() {
+    let server = Server::with(Setting {
+        range_bytes_max: 256 << 20,
+        ..Setting::default()
+    });
+    let mut kv = filled(&server, 1500, 15_000).await;
+    let reading_ahead = collect(&mut kv, all()).await;
+    assert_eq!((reading_ahead.1.kvs.len(), server.budget.used()), (1500, 0));
+
+    let mut stalled = Vec::new();
+    for _ in 0..2 {
+        stalled.push(client(&server).await.range_stream(all()).await.unwrap());
+        assert_eq!(server.budget.used(), 18 << 20);
+    }
+    assert!(collect(&mut kv, all()).await == reading_ahead);
+    drop(stalled);
+    wait_until("the memory is released", || server.budget.used() == 0).await;
 }

@@ -53,6 +53,11 @@ impl Reads {
         Reads { handle, budget }
     }
 
+    /// Reserves memory for reading ahead of a client; `None` if other answers may need it.
+    pub fn reserve_read_ahead(&self, bytes: usize) -> Option<Held> {
+        self.budget.reserve_spare(bytes).map(Held::new)
+    }
+
     /// Reads a range, and reserves memory if the answer is large.
     pub(super) async fn range_within_budget(
         &self,
