@@ -87,7 +87,9 @@ impl Report<'_> {
             )));
         }
         if self.ops == 0 {
-            return Err(Failure::error("no call completed in time"));
+            return Err(Failure::error(
+                "no call completed in time; use more --seconds or a lower --in-flight",
+            ));
         }
         Ok(())
     }
