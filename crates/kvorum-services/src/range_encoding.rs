@@ -56,8 +56,9 @@ fn encode_while_reading(header: ResponseHeader, listing: Listing) -> Encoded {
     tokio::task::spawn_blocking(move || {
         let mut bytes = 0;
         let read = listing.read(|kv| {
-            bytes += kv.key.len() + kv.value.len();
-            part.kvs.push(kv.into());
+            let kv = KeyValue::from(kv);
+            bytes += memory_of(&kv);
+            part.kvs.push(kv);
             if bytes >= PIECE_BYTES {
                 bytes = 0;
                 if parts.send(Ok(std::mem::take(&mut part))).is_err() {
@@ -77,11 +78,16 @@ fn encode_while_reading(header: ResponseHeader, listing: Listing) -> Encoded {
     Encoded::streamed(length, pieces)
 }
 
+/// Size of a record in memory, in bytes. The fixed part counts, so that a piece of small records is ready early, too.
+fn memory_of(kv: &KeyValue) -> usize {
+    size_of::<KeyValue>() + kv.key.len() + kv.value.len()
+}
+
 /// The number of records in the next piece of the response: just enough to reach [`PIECE_BYTES`], or all that remain.
 fn fitting(records: &[KeyValue]) -> usize {
     let mut bytes = 0;
     let last = records.iter().position(|kv| {
-        bytes += kv.key.len() + kv.value.len();
+        bytes += memory_of(kv);
         bytes >= PIECE_BYTES
     });
     last.map_or(records.len(), |last| last + 1)

@@ -136,9 +136,9 @@ fn is_in_key_order(request: &RangeRequest) -> bool {
     request.sort_target == SortTarget::Key && request.sort_order != SortOrder::Descend
 }
 
-/// Returns true if the answer consists of the first records of the range, unchanged and in key order.
+/// Returns true if the answer consists of the first records of the range, in key order.
 pub(super) fn is_plain(request: &RangeRequest) -> bool {
-    is_in_key_order(request) && !is_filtered(request) && !request.keys_only && !request.count_only
+    is_in_key_order(request) && !is_filtered(request) && !request.count_only
 }
 
 fn is_filtered(request: &RangeRequest) -> bool {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use kvorum_model::{KeyValue, RangeRequest};
 
-use super::answer::is_plain;
+use super::answer::{drop_value, is_plain};
 use super::{ReadError, ReadView, Source, check_bounds, check_revision};
 use crate::keys::Metadata;
 use crate::store::{Store, StoreError};
@@ -37,12 +37,16 @@ impl Listing {
 
 impl<S: Store> ReadView<S> {
     /// Measures the answer to a validated request with the index of live keys. Returns `None` if the request sorts,
-    /// filters or omits values, or if the index does not cover it.
+    /// filters, only counts, or asks for only the keys of an older revision, or if the index does not cover it.
     pub fn list(&self, request: &RangeRequest, measure: Measure) -> Result<Option<Listing>, ReadError> {
-        let range = request.range.clone();
+        let (range, keys_only) = (request.range.clone(), request.keys_only);
         check_bounds(&range)?;
         let at =
             check_revision(request.revision, self.revision(), self.compacted())?.unwrap_or(self.revision());
+        if keys_only && at < self.revision() {
+            // Each key that has changed since would be read from the store twice.
+            return Ok(None);
+        }
         let Some(count) = self.count(&range, Some(at)).filter(|_| is_plain(request)) else {
             return Ok(None);
         };
@@ -53,7 +57,11 @@ impl<S: Store> ReadView<S> {
         let (mut bytes, mut left) = (0, records);
         let unindexed = self.each_portion(&range, at, |keys| {
             for (key, indexed) in keys.iter().take(left) {
-                bytes += measure(key.len(), &self.metadata(key, indexed, at)?);
+                let mut metadata = self.metadata(key, indexed, at)?;
+                if keys_only {
+                    metadata.value_bytes = 0;
+                }
+                bytes += measure(key.len(), &metadata);
                 left -= 1;
             }
             Ok(break_if(left == 0))
@@ -61,9 +69,18 @@ impl<S: Store> ReadView<S> {
         let view = self.clone();
         let read = move |visit: &mut Visit<'_>| {
             let mut left = records;
-            view.each(&range, Some(at), &mut |found| {
+            let each = if keys_only {
+                Self::each_without_value
+            } else {
+                Self::each
+            };
+            each(&view, &range, Some(at), &mut |found| {
+                let mut kv = found.into_kv()?;
+                if keys_only {
+                    drop_value(&mut kv);
+                }
                 left -= 1;
-                Ok(break_if(visit(found.into_kv()?).is_break() || left == 0))
+                Ok(break_if(visit(kv).is_break() || left == 0))
             })
         };
         Ok(unindexed.is_none().then(|| Listing {

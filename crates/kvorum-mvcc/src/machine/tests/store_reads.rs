@@ -1,6 +1,6 @@
 //! How often requests read the store. The answers themselves are checked in `differential`.
 
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -145,6 +145,27 @@ fn keys_without_values_come_from_the_index() {
         .page_of_keys(&all_keys().range, 0, 50, usize::MAX);
     assert_eq!(page.unwrap().kvs.len(), 50);
     assert_eq!(reads(&machine), 0);
+}
+
+#[test]
+fn keys_are_listed_from_the_index_at_the_newest_revision() {
+    let machine = filled(true);
+    let view = machine.reader().view();
+    let list = |revision| {
+        view.list(
+            &RangeRequest {
+                revision,
+                ..all_keys()
+            },
+            |_, metadata| 1 + metadata.value_bytes,
+        )
+        .unwrap()
+    };
+    let listing = list(0).expect("the index covers the newest revision");
+    assert_eq!(listing.bytes, 100);
+    listing.read(|_| ControlFlow::Continue(())).unwrap();
+    assert_eq!(reads(&machine), 0);
+    assert!(list(view.revision() - 1).is_none());
 }
 
 #[test]
