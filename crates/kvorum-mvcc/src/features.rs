@@ -16,7 +16,7 @@
 use kvorum_model::{Command, Setting};
 
 /// The newest feature level that this version can run.
-pub const FEATURE_LEVEL: u32 = 4;
+pub const FEATURE_LEVEL: u32 = 5;
 /// The level of a new cluster, and of those that were founded before there was another one.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 
