@@ -83,6 +83,8 @@ struct Shared {
     pending: Arc<Pending>,
     node: RwLock<Arc<NodeStatus>>,
     store_metrics: RwLock<StoreMetrics>,
+    problems: RwLock<Vec<String>>,
+    damage: RwLock<Option<String>>,
     state: Arc<dyn LocalState>,
     tokens: Tokens,
     passwords: Passwords,
@@ -129,6 +131,8 @@ pub fn replica_handle<X: Send + 'static>(
         is_ready: AtomicBool::new(node.readiness == Readiness::Ready),
         node: RwLock::new(Arc::new(node)),
         store_metrics: RwLock::new(store_metrics),
+        problems: RwLock::default(),
+        damage: RwLock::default(),
         tokens: Tokens::new(options.auth.token_ttl),
         passwords: Passwords::new(options.auth.bcrypt_cost),
         state,
@@ -197,6 +201,16 @@ impl ReplicaPort {
             .expect("no holder of the lock panics") = store_metrics;
     }
 
+    /// Publishes what delays this member's requests or keeps a peer from catching up, in words for an operator.
+    pub fn publish_problems(&self, problems: Vec<String>) {
+        *self.0.problems.write().expect("no holder of the lock panics") = problems;
+    }
+
+    /// Publishes the damage of this member's store and the next step, or `None` after the rebuild.
+    pub fn publish_damage(&self, damage: Option<String>) {
+        *self.0.damage.write().expect("no holder of the lock panics") = damage;
+    }
+
     /// The former name of [`Self::publish_store_metrics`].
     #[deprecated = "use `publish_store_metrics`"]
     pub fn publish_figures(&self, store_metrics: StoreMetrics) {
@@ -241,6 +255,24 @@ impl ReplicaHandle {
     /// The store's last published metrics.
     pub fn store_metrics(&self) -> StoreMetrics {
         *self.0.store_metrics.read().expect("no holder of the lock panics")
+    }
+
+    /// See [`ReplicaPort::publish_problems`].
+    pub fn problems(&self) -> Vec<String> {
+        self.0
+            .problems
+            .read()
+            .expect("no holder of the lock panics")
+            .clone()
+    }
+
+    /// See [`ReplicaPort::publish_damage`].
+    pub fn damage(&self) -> Option<String> {
+        self.0
+            .damage
+            .read()
+            .expect("no holder of the lock panics")
+            .clone()
     }
 
     /// The former name of [`Self::store_metrics`].
@@ -312,6 +344,9 @@ impl ReplicaHandle {
 
     /// The reason why this member is not ready yet.
     pub fn why_not_ready(&self) -> String {
+        if let Some(damage) = self.damage() {
+            return format!("kvorum: {damage}");
+        }
         let status = self.status();
         let in_doubt = status.last.index.saturating_sub(status.commit);
         match status.leader {

@@ -64,6 +64,8 @@ struct Queue {
     requests: Vec<(u64, Request)>,
     /// Whether any watch stream was open when the hub's thread went to sleep.
     has_streams: bool,
+    /// Whether to end all open streams.
+    ends_streams: bool,
     asleep: bool,
     stopped: bool,
 }
@@ -135,6 +137,13 @@ impl WatchHandle {
         queue.revisions.clear();
         queue.revision_bytes = 0;
         queue.reset_to = Some(revision);
+        self.0.signal(queue);
+    }
+
+    /// Ends all open streams with `Unavailable`, so that their clients move to another member. The hub keeps running.
+    pub fn end_streams(&self) {
+        let mut queue = self.0.lock();
+        queue.ends_streams = true;
         self.0.signal(queue);
     }
 
@@ -305,7 +314,7 @@ impl<S: Store> WatchDriver<S> {
     /// Runs the hub until [`WatchHandle::stop`]; blocks.
     ///
     /// # Errors
-    /// The store failed: the member must stop.
+    /// The store failed for another reason than damaged data: the member must stop.
     pub fn run(mut self) -> Result<(), StoreError> {
         let mut queue = Queue::default();
         let mut goes_on = false;
@@ -329,6 +338,9 @@ impl<S: Store> WatchDriver<S> {
             for (id, request) in std::mem::take(&mut queue.requests) {
                 self.handle(id, request);
             }
+            if std::mem::take(&mut queue.ends_streams) {
+                self.close_all();
+            }
             self.shared
                 .wants_previous
                 .store(self.hub.wants_previous(), Ordering::Release);
@@ -336,6 +348,8 @@ impl<S: Store> WatchDriver<S> {
             match self.hub.catch_up(&self.reader, CatchUpBudget::default()) {
                 // `ViewExpired` is harmless: the next iteration opens a new read view of the store.
                 Ok(_) | Err(ReadError::Store(StoreError::ViewExpired)) => {}
+                // The store records the damage, and the member rebuilds it.
+                Err(ReadError::Store(StoreError::Corrupt(_))) => self.close_all(),
                 Err(ReadError::Store(error)) => return Err(error),
                 Err(error) => unreachable!("the hub reads only revisions that exist: {error}"),
             }
@@ -358,6 +372,7 @@ impl<S: Store> WatchDriver<S> {
             queue.revisions.is_empty()
                 && queue.requests.is_empty()
                 && queue.reset_to.is_none()
+                && !queue.ends_streams
                 && !queue.stopped
         };
         while !goes_on && is_idle(&queue) {
@@ -426,6 +441,12 @@ impl<S: Store> WatchDriver<S> {
             Request::Ready => {}
             Request::Close => self.close(id),
             Request::Open(..) => unreachable!("handled above"),
+        }
+    }
+
+    fn close_all(&mut self) {
+        for id in self.outlets.keys().copied().collect::<Vec<_>>() {
+            self.close(id);
         }
     }
 
@@ -597,6 +618,28 @@ mod tests {
                 .await
                 .is_none()
         );
+    }
+
+    #[tokio::test]
+    async fn the_hub_serves_new_streams_after_it_has_ended_the_open_ones() {
+        let (_machine, handle, driver) = hub();
+        let thread = std::thread::spawn(move || driver.run());
+        for _ in 0..2 {
+            let (requests, mut answers) = handle.open();
+            requests.create(MayWatch::in_a_test(), create()).await;
+            assert!(matches!(
+                next(&mut answers).await[..],
+                [WatchOutput::Created { .. }]
+            ));
+            handle.end_streams();
+            assert!(
+                std::future::poll_fn(|context| answers.poll(context))
+                    .await
+                    .is_none()
+            );
+        }
+        handle.stop();
+        thread.join().unwrap().unwrap();
     }
 
     #[tokio::test]
