@@ -11,6 +11,7 @@ pub mod budget;
 pub mod context;
 pub mod errors;
 pub mod etcd_ids;
+pub mod grpc;
 pub mod handle;
 pub mod join_token;
 pub mod jwt;
@@ -33,6 +34,7 @@ pub mod unary;
 pub mod watching;
 pub mod write_budget;
 
+pub use grpc::methods;
 pub use join_token::JoinToken;
 pub use options::etcd as etcd_options;
 pub use options::{Address, CompatOptions, InitialMember, OptionsError, ServeOptions};

@@ -10,8 +10,8 @@ mod etcd;
 mod peers;
 mod process;
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use kvorum_metrics::Bounds;
@@ -25,6 +25,7 @@ use tonic::{Code, Status};
 pub use self::clients::ClientRequests;
 pub use self::peers::{PeerMetrics, Peers, Transfers};
 use crate::handle::ReplicaHandle;
+use crate::methods::{METHODS, Shape};
 
 /// A histogram of lease TTLs. As in etcd, the upper bounds of the buckets are powers of two, from 1 s to 2²³ s (97
 /// days).
@@ -117,70 +118,27 @@ pub enum Method {
 }
 
 impl Method {
-    const ALL: [(&'static str, &'static str, &'static str); 61] = [
-        ("etcdserverpb.KV", "Range", "unary"),
-        ("etcdserverpb.KV", "RangeStream", "server_stream"),
-        ("etcdserverpb.KV", "Put", "unary"),
-        ("etcdserverpb.KV", "DeleteRange", "unary"),
-        ("etcdserverpb.KV", "Txn", "unary"),
-        ("etcdserverpb.KV", "Compact", "unary"),
-        ("etcdserverpb.Watch", "Watch", "bidi_stream"),
-        ("etcdserverpb.Lease", "LeaseGrant", "unary"),
-        ("etcdserverpb.Lease", "LeaseRevoke", "unary"),
-        ("etcdserverpb.Lease", "LeaseKeepAlive", "bidi_stream"),
-        ("etcdserverpb.Lease", "LeaseTimeToLive", "unary"),
-        ("etcdserverpb.Lease", "LeaseLeases", "unary"),
-        ("etcdserverpb.Maintenance", "Status", "unary"),
-        ("etcdserverpb.Maintenance", "Alarm", "unary"),
-        ("etcdserverpb.Maintenance", "Defragment", "unary"),
-        ("etcdserverpb.Maintenance", "Hash", "unary"),
-        ("etcdserverpb.Maintenance", "HashKV", "unary"),
-        ("etcdserverpb.Maintenance", "Snapshot", "server_stream"),
-        ("etcdserverpb.Maintenance", "MoveLeader", "unary"),
-        ("etcdserverpb.Maintenance", "Downgrade", "unary"),
-        ("etcdserverpb.Cluster", "MemberList", "unary"),
-        ("etcdserverpb.Cluster", "MemberAdd", "unary"),
-        ("etcdserverpb.Cluster", "MemberRemove", "unary"),
-        ("etcdserverpb.Cluster", "MemberUpdate", "unary"),
-        ("etcdserverpb.Cluster", "MemberPromote", "unary"),
-        ("v3lockpb.Lock", "Lock", "unary"),
-        ("v3lockpb.Lock", "Unlock", "unary"),
-        ("v3electionpb.Election", "Campaign", "unary"),
-        ("v3electionpb.Election", "Proclaim", "unary"),
-        ("v3electionpb.Election", "Leader", "unary"),
-        ("v3electionpb.Election", "Observe", "server_stream"),
-        ("v3electionpb.Election", "Resign", "unary"),
-        ("etcdserverpb.Auth", "AuthEnable", "unary"),
-        ("etcdserverpb.Auth", "AuthDisable", "unary"),
-        ("etcdserverpb.Auth", "AuthStatus", "unary"),
-        ("etcdserverpb.Auth", "Authenticate", "unary"),
-        ("etcdserverpb.Auth", "UserAdd", "unary"),
-        ("etcdserverpb.Auth", "UserGet", "unary"),
-        ("etcdserverpb.Auth", "UserList", "unary"),
-        ("etcdserverpb.Auth", "UserDelete", "unary"),
-        ("etcdserverpb.Auth", "UserChangePassword", "unary"),
-        ("etcdserverpb.Auth", "UserGrantRole", "unary"),
-        ("etcdserverpb.Auth", "UserRevokeRole", "unary"),
-        ("etcdserverpb.Auth", "RoleAdd", "unary"),
-        ("etcdserverpb.Auth", "RoleGet", "unary"),
-        ("etcdserverpb.Auth", "RoleList", "unary"),
-        ("etcdserverpb.Auth", "RoleDelete", "unary"),
-        ("etcdserverpb.Auth", "RoleGrantPermission", "unary"),
-        ("etcdserverpb.Auth", "RoleRevokePermission", "unary"),
-        ("kv.KVStore", "Put", "unary"),
-        ("kv.KVStore", "Get", "unary"),
-        ("kv.KVStore", "Delete", "unary"),
-        ("kv.KVStore", "GetClusterStatus", "unary"),
-        ("kv_pb.KVService", "Get", "unary"),
-        ("kv_pb.KVService", "Set", "unary"),
-        ("kv_pb.KVService", "Del", "unary"),
-        ("raft_pb.RaftService", "Info", "unary"),
-        ("kvorum.v1.Kvorum", "*", "unary"),
-        ("kvorum.v1.Kvorum", "Export", "server_stream"),
-        ("grpc.health.v1.Health", "Check", "unary"),
-        ("grpc.health.v1.Health", "Watch", "server_stream"),
-    ];
+    const COUNT: usize = Method::HealthWatch as usize + 1;
+
+    /// The service, the name and the type of each method, in the order of the variants.
+    fn labels() -> &'static [Labels; Method::COUNT] {
+        static LABELS: LazyLock<[Labels; Method::COUNT]> = LazyLock::new(|| {
+            std::array::from_fn(|number| {
+                let mut rows = METHODS.iter().filter(|row| row.metric as usize == number);
+                let row = rows.next().expect("each metric has a method");
+                let kind = match row.shape {
+                    Shape::Unary => "unary",
+                    Shape::ServerStream => "server_stream",
+                    Shape::Bidirectional => "bidi_stream",
+                };
+                (row.service, rows.next().map_or(row.name, |_| "*"), kind)
+            })
+        });
+        &LABELS
+    }
 }
+
+type Labels = (&'static str, &'static str, &'static str);
 
 const CODES: [&str; 17] = [
     "OK",
@@ -221,9 +179,9 @@ struct MethodMetrics {
     durations: [Histogram; 2],
 }
 
-/// The metrics of each method, in the order of [`Method::ALL`].
+/// The metrics of each method, in the order of the variants of [`Method`].
 #[derive(Debug)]
-struct PerMethod([MethodMetrics; Method::ALL.len()]);
+struct PerMethod([MethodMetrics; Method::COUNT]);
 
 impl Default for PerMethod {
     fn default() -> Self {
@@ -387,7 +345,7 @@ impl Metrics {
         metrics.handled[code as usize].add_one();
         let took = started.elapsed();
         metrics.durations[usize::from(code == Code::Ok)].observe(took);
-        let (service, name, kind) = Method::ALL[method as usize];
+        let (service, name, kind) = Method::labels()[method as usize];
         let slow = self.detail.slow_request;
         if !slow.is_zero() && took > slow && kind == "unary" {
             tracing::warn!(
@@ -485,8 +443,8 @@ impl Metrics {
     }
 
     fn render_calls(&self, page: &mut Exposition) {
-        let rows = || Method::ALL.iter().zip(&self.methods.0);
-        let labels = |&(service, method, kind): &(&'static str, &'static str, &'static str)| {
+        let rows = || Method::labels().iter().zip(&self.methods.0);
+        let labels = |&(service, method, kind): &Labels| {
             [
                 ("grpc_method", method),
                 ("grpc_service", service),

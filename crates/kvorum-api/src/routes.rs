@@ -25,6 +25,7 @@ use crate::audit::{self, Audit, RequestAudit};
 use crate::context::{requires_leader, timeout_of};
 use crate::errors::{ReadError, WriteError, not_by_learner};
 use crate::handle::ReplicaHandle;
+use crate::methods::{MethodInfo, Shape, Start, describe};
 use crate::metrics::Metrics;
 use crate::received::Received;
 use crate::service::{Service, Table};
@@ -34,8 +35,7 @@ use crate::write_budget::{Arriving, WriteBudget};
 trait Grpc: Send + Sync {
     fn call(&self, request: Request<Received>) -> GrpcAnswering;
 
-    /// Whether `method` writes. Errors of a write method state whether the write may have been applied.
-    fn is_write(&self, method: &str) -> bool;
+    fn describe(&self, method: &str) -> &'static MethodInfo;
 }
 
 impl Grpc for Table {
@@ -43,8 +43,8 @@ impl Grpc for Table {
         Table::call(self, request)
     }
 
-    fn is_write(&self, method: &str) -> bool {
-        Table::is_write(self, method)
+    fn describe(&self, method: &str) -> &'static MethodInfo {
+        Table::describe(self, method)
     }
 }
 
@@ -57,8 +57,8 @@ impl<S: GeneratedService> Grpc for Generated<S> {
         tonic::codegen::Service::call(&mut self.0.clone(), request)
     }
 
-    fn is_write(&self, method: &str) -> bool {
-        self.1.contains(&method)
+    fn describe(&self, method: &str) -> &'static MethodInfo {
+        describe(S::NAME, method, self.1.contains(&method))
     }
 }
 
@@ -166,28 +166,30 @@ impl Services {
     /// Whether a method writes.
     pub fn is_write(&self, service: &str, method: &str) -> bool {
         self.find(service)
-            .is_some_and(|entry| entry.service.is_write(method))
+            .is_some_and(|entry| entry.service.describe(method).is_write)
     }
 
     /// Counts and checks a request to etcd's services, as etcd's interceptors do. Fails on a learner if the method is
     /// only for voters. Also fails if the request requires a leader and none is known.
-    fn admit(&self, entry: &Entry, method: &str, headers: &HeaderMap) -> Result<(), Status> {
+    fn admit(&self, method: &MethodInfo, headers: &HeaderMap) -> Result<(), Status> {
         let Some(replica) = &self.0.replica else {
             return Ok(());
         };
-        if !OF_ETCD.iter().any(|package| entry.name.starts_with(package)) {
+        if !method.is_etcd {
             return Ok(());
         }
         if let Some(metrics) = &self.0.metrics {
             let version = headers.get("client-api-version");
             let version = version.and_then(|version| version.to_str().ok());
-            metrics.client_requests.note(version, STREAMS.contains(&method));
+            metrics
+                .client_requests
+                .note(version, method.shape != Shape::Unary);
         }
-        if !OF_LEARNERS.contains(&method) && replica.is_learner() {
+        if !method.on_learners && replica.is_learner() {
             return Err(Outcome::NotApplied.mark(not_by_learner()));
         }
         if requires_leader(headers) && replica.leader() == 0 {
-            return Err(match entry.service.is_write(method) {
+            return Err(match method.is_write {
                 true => WriteError::NoLeader.into(),
                 false => ReadError::NoLeader.into(),
             });
@@ -196,18 +198,18 @@ impl Services {
     }
 
     /// Calls a service. After a restart, the call waits until this member has caught up with its pre-restart state.
-    fn answering(&self, entry: &Entry, request: Request<Received>) -> GrpcAnswering {
-        let (name, method) = method_of(request.uri().path());
-        let wanted = match LIVE.contains(&method) {
-            true => Readiness::Ready,
-            false => Readiness::LocalOnly,
+    fn answering(&self, entry: &Entry, method: &MethodInfo, request: Request<Received>) -> GrpcAnswering {
+        let wanted = match method.start {
+            Start::Always => return entry.service.call(request),
+            Start::Local | Start::AtOnce => Readiness::LocalOnly,
+            Start::Confirmed => Readiness::Ready,
         };
         let replica = self.0.replica.as_ref();
-        let behind = replica.filter(|replica| !ALWAYS.contains(&name) && !replica.is_ready_for(wanted));
+        let behind = replica.filter(|replica| !replica.is_ready_for(wanted));
         let Some(replica) = behind.cloned() else {
             return entry.service.call(request);
         };
-        if method == AT_ONCE {
+        if method.start == Start::AtOnce {
             return Box::pin(std::future::ready(Ok(replica.not_ready().into_http())));
         }
         let (services, name) = (self.clone(), entry.name);
@@ -230,18 +232,18 @@ impl Services {
             .find(service)
             .ok_or_else(|| Status::unimplemented(format!("unknown service {service}")));
         let admitted = found.and_then(|entry| {
-            self.admit(entry, method, request.headers())?;
-            Ok(entry)
+            let method = entry.service.describe(method);
+            self.admit(method, request.headers())?;
+            Ok((entry, method))
         });
-        let entry = match admitted {
-            Ok(entry) => entry,
+        let (entry, method) = match admitted {
+            Ok(admitted) => admitted,
             Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
         };
-        let is_write = entry.service.is_write(method);
         let audit = RequestAudit::of(request.extensions());
-        let answering = self.answering(entry, request.map(Received::Within));
+        let answering = self.answering(entry, method, request.map(Received::Within));
         Box::pin(async move {
-            let response = normalize_error(answering.await?, is_write);
+            let response = normalize_error(answering.await?, method.is_write);
             audit.answered_within(&response);
             Ok(response)
         })
@@ -260,21 +262,6 @@ fn method_of(path: &str) -> (&str, &str) {
 pub struct Routes {
     listener: Arc<Listener>,
 }
-
-/// The methods of etcd's services that a learner answers. `Range` and `RangeStream` requests must be serializable;
-/// their handlers check this.
-const OF_LEARNERS: [&str; 4] = ["Status", "Snapshot", "Range", "RangeStream"];
-/// The streaming methods of etcd's services.
-const STREAMS: [&str; 5] = ["Watch", "LeaseKeepAlive", "Snapshot", "RangeStream", "Observe"];
-/// Methods that stream changes. After a start, these methods wait until this member has caught up with the leader.
-/// Otherwise the old changes that the member is still applying would reach clients as new events.
-const LIVE: [&str; 2] = ["Watch", "Observe"];
-/// The method that fails at once, instead of waiting, if this member is not ready.
-const AT_ONCE: &str = "Status";
-/// Services that answer even before this member is ready.
-const ALWAYS: [&str; 2] = ["grpc.health.v1.Health", "kvorum.v1.Peer"];
-/// Package prefixes of the services that etcd serves, including gRPC health.
-const OF_ETCD: [&str; 4] = ["etcdserverpb.", "v3lockpb.", "v3electionpb.", "grpc.health."];
 
 #[derive(Default)]
 struct Listener {
@@ -451,8 +438,9 @@ impl Routes {
         let (service, method) = method_of(request.uri().path());
         match self.listener.grpc.find(service) {
             Some(entry) => {
-                let is_write = entry.service.is_write(method);
-                if let Err(refused) = self.listener.grpc.admit(entry, method, request.headers()) {
+                let method = entry.service.describe(method);
+                let is_write = method.is_write;
+                if let Err(refused) = self.listener.grpc.admit(method, request.headers()) {
                     return Routed::Done(Some(refused.into_http()));
                 }
                 let request = request.map(|body| match &self.listener.grpc.0.writes {
@@ -460,7 +448,7 @@ impl Routes {
                     _ => Received::Wire(body),
                 });
                 Routed::Grpc {
-                    answering: self.listener.grpc.answering(entry, request),
+                    answering: self.listener.grpc.answering(entry, method, request),
                     is_write,
                 }
             }

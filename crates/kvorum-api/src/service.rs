@@ -1,4 +1,4 @@
-//! A gRPC service as a table of its methods.
+//! A gRPC service as a table of its handlers. [`crate::methods`] describes the methods.
 //!
 //! tonic's generated servers compile a copy of tonic's generic code for each message type. This table replaces them, so
 //! that most methods share one copy (see [`kvorum_proto::codec`]).
@@ -17,6 +17,7 @@ use tonic::server::{ClientStreamingService, Grpc, ServerStreamingService, Stream
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::answering::GrpcAnswering;
+use crate::methods::{MethodInfo, describe};
 use crate::received::Received;
 use crate::unary::{self, Encoded};
 
@@ -50,7 +51,7 @@ pub(crate) struct Table {
 #[derive(Clone)]
 struct Method {
     name: &'static str,
-    is_write: bool,
+    info: &'static MethodInfo,
     call: Arc<dyn Fn(HttpRequest<Received>, Option<usize>) -> GrpcAnswering + Send + Sync>,
 }
 
@@ -97,7 +98,8 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.plain(name, false, handler)
     }
 
-    /// Adds a unary method that writes. Errors that occur before `call` runs are marked "not applied".
+    /// Adds a unary method that writes and has no row in [`crate::methods`]. Errors that occur before `call` runs are
+    /// marked "not applied".
     pub fn write<Q, A>(
         self,
         name: &'static str,
@@ -218,7 +220,8 @@ impl<S> Service<S> {
         call: impl Fn(HttpRequest<Received>, Option<usize>) -> GrpcAnswering + Send + Sync + 'static,
     ) -> Self {
         let call = Arc::new(call);
-        self.table.methods.push(Method { name, is_write, call });
+        let info = describe(self.table.name, name, is_write);
+        self.table.methods.push(Method { name, info, call });
         self
     }
 
@@ -241,8 +244,9 @@ impl Table {
         self.methods.iter().find(|method| method.name == name)
     }
 
-    pub(crate) fn is_write(&self, name: &str) -> bool {
-        self.find(name).is_some_and(|method| method.is_write)
+    pub(crate) fn describe(&self, name: &str) -> &'static MethodInfo {
+        self.find(name)
+            .map_or_else(|| describe(self.name, name, false), |method| method.info)
     }
 
     /// Calls the method named in the request's path.

@@ -6,8 +6,8 @@ pub mod runtime;
 
 pub use kvorum_api::{
     Address, CompatOptions, InitialMember, JoinToken, OptionsError, ServeOptions, access, audit, budget,
-    etcd_options, handle, joining, local, mailbox, metrics, operations, options, pending, reads, routes,
-    watching, write_budget,
+    etcd_options, handle, joining, local, mailbox, methods, metrics, operations, options, pending, reads,
+    routes, watching, write_budget,
 };
 #[allow(deprecated)]
 pub use kvorum_api::{Founder, SurfaceOptions};

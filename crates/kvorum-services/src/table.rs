@@ -1,5 +1,4 @@
-//! The method tables of the gRPC services. Errors of a method registered with `write` carry the outcome of the write:
-//! `not-applied` or `unknown`.
+//! The handler of each gRPC method. [`kvorum_api::methods`] describes the methods.
 
 use kvorum_proto::etcdserverpb::auth_server::Auth;
 use kvorum_proto::etcdserverpb::cluster_server::Cluster;
@@ -46,10 +45,10 @@ fn kv(kv: EtcdKv) -> Service<EtcdKv> {
             range_encoding::encode,
         )
         .stream("RangeStream", |kv, request| kv.range_stream(request))
-        .write("Put", |kv, request| kv.put(request))
-        .write("DeleteRange", |kv, request| kv.delete_range(request))
-        .write("Txn", |kv, request| kv.txn(request))
-        .write("Compact", |kv, request| kv.compact(request))
+        .unary("Put", |kv, request| kv.put(request))
+        .unary("DeleteRange", |kv, request| kv.delete_range(request))
+        .unary("Txn", |kv, request| kv.txn(request))
+        .unary("Compact", |kv, request| kv.compact(request))
 }
 
 fn watch(watch: EtcdWatch) -> Service<EtcdWatch> {
@@ -58,8 +57,8 @@ fn watch(watch: EtcdWatch) -> Service<EtcdWatch> {
 
 fn lease(lease: EtcdLease) -> Service<EtcdLease> {
     Service::new("etcdserverpb.Lease", lease)
-        .write("LeaseGrant", |lease, request| lease.lease_grant(request))
-        .write("LeaseRevoke", |lease, request| lease.lease_revoke(request))
+        .unary("LeaseGrant", |lease, request| lease.lease_grant(request))
+        .unary("LeaseRevoke", |lease, request| lease.lease_revoke(request))
         .bidirectional("LeaseKeepAlive", |lease, request| lease.lease_keep_alive(request))
         .unary("LeaseTimeToLive", |lease, request| {
             lease.lease_time_to_live(request)
@@ -96,71 +95,71 @@ fn cluster(cluster: ClusterService) -> Service<ClusterService> {
 
 fn auth(auth: AuthService) -> Service<AuthService> {
     Service::new("etcdserverpb.Auth", auth)
-        .write("AuthEnable", |auth, request| auth.auth_enable(request))
-        .write("AuthDisable", |auth, request| auth.auth_disable(request))
+        .unary("AuthEnable", |auth, request| auth.auth_enable(request))
+        .unary("AuthDisable", |auth, request| auth.auth_disable(request))
         .unary("AuthStatus", |auth, request| auth.auth_status(request))
-        .write("Authenticate", |auth, request| auth.authenticate(request))
-        .write("UserAdd", |auth, request| auth.user_add(request))
+        .unary("Authenticate", |auth, request| auth.authenticate(request))
+        .unary("UserAdd", |auth, request| auth.user_add(request))
         .unary("UserGet", |auth, request| auth.user_get(request))
         .unary("UserList", |auth, request| auth.user_list(request))
-        .write("UserDelete", |auth, request| auth.user_delete(request))
-        .write("UserChangePassword", |auth, request| {
+        .unary("UserDelete", |auth, request| auth.user_delete(request))
+        .unary("UserChangePassword", |auth, request| {
             auth.user_change_password(request)
         })
-        .write("UserGrantRole", |auth, request| auth.user_grant_role(request))
-        .write("UserRevokeRole", |auth, request| auth.user_revoke_role(request))
-        .write("RoleAdd", |auth, request| auth.role_add(request))
+        .unary("UserGrantRole", |auth, request| auth.user_grant_role(request))
+        .unary("UserRevokeRole", |auth, request| auth.user_revoke_role(request))
+        .unary("RoleAdd", |auth, request| auth.role_add(request))
         .unary("RoleGet", |auth, request| auth.role_get(request))
         .unary("RoleList", |auth, request| auth.role_list(request))
-        .write("RoleDelete", |auth, request| auth.role_delete(request))
-        .write("RoleGrantPermission", |auth, request| {
+        .unary("RoleDelete", |auth, request| auth.role_delete(request))
+        .unary("RoleGrantPermission", |auth, request| {
             auth.role_grant_permission(request)
         })
-        .write("RoleRevokePermission", |auth, request| {
+        .unary("RoleRevokePermission", |auth, request| {
             auth.role_revoke_permission(request)
         })
 }
 
 fn lock(lock: LockService) -> Service<LockService> {
     Service::new("v3lockpb.Lock", lock)
-        .write("Lock", |lock, request| lock.lock(request))
-        .write("Unlock", |lock, request| lock.unlock(request))
+        .unary("Lock", |lock, request| lock.lock(request))
+        .unary("Unlock", |lock, request| lock.unlock(request))
 }
 
 fn election(election: ElectionService) -> Service<ElectionService> {
     Service::new("v3electionpb.Election", election)
-        .write("Campaign", |election, request| election.campaign(request))
-        .write("Proclaim", |election, request| election.proclaim(request))
+        .unary("Campaign", |election, request| election.campaign(request))
+        .unary("Proclaim", |election, request| election.proclaim(request))
         .unary("Leader", |election, request| election.leader(request))
         .stream("Observe", |election, request| election.observe(request))
-        .write("Resign", |election, request| election.resign(request))
+        .unary("Resign", |election, request| election.resign(request))
 }
 
 fn kvorum(kvorum: KvorumService) -> Service<KvorumService> {
     Service::new("kvorum.v1.Kvorum", kvorum)
-        .write("RegisterSession", |kvorum, request| {
+        .unary("RegisterSession", |kvorum, request| {
             kvorum.register_session(request)
         })
         .unary("Status", |kvorum, request| kvorum.status(request))
         .unary("Members", |kvorum, request| kvorum.members(request))
-        .write("MemberAdd", |kvorum, request| kvorum.member_add(request))
-        .write("MemberAddLearner", |kvorum, request| {
+        .unary("MemberAdd", |kvorum, request| kvorum.member_add(request))
+        .unary("MemberAddLearner", |kvorum, request| {
             kvorum.member_add_learner(request)
         })
-        .write("MemberPromote", |kvorum, request| kvorum.member_promote(request))
-        .write("MemberRemove", |kvorum, request| kvorum.member_remove(request))
-        .write("MemberReplace", |kvorum, request| kvorum.member_replace(request))
-        .write("MemberReplaceForced", |kvorum, request| {
+        .unary("MemberPromote", |kvorum, request| kvorum.member_promote(request))
+        .unary("MemberRemove", |kvorum, request| kvorum.member_remove(request))
+        .unary("MemberReplace", |kvorum, request| kvorum.member_replace(request))
+        .unary("MemberReplaceForced", |kvorum, request| {
             kvorum.member_replace_forced(request)
         })
-        .write("MemberUpdate", |kvorum, request| kvorum.member_update(request))
-        .write("Join", |kvorum, request| kvorum.join(request))
-        .write("JoinWithToken", |kvorum, request| kvorum.join_with_token(request))
-        .write("JoinTokenCreate", |kvorum, request| {
+        .unary("MemberUpdate", |kvorum, request| kvorum.member_update(request))
+        .unary("Join", |kvorum, request| kvorum.join(request))
+        .unary("JoinWithToken", |kvorum, request| kvorum.join_with_token(request))
+        .unary("JoinTokenCreate", |kvorum, request| {
             kvorum.join_token_create(request)
         })
         .unary("JoinTokenList", |kvorum, request| kvorum.join_token_list(request))
-        .write("JoinTokenDelete", |kvorum, request| {
+        .unary("JoinTokenDelete", |kvorum, request| {
             kvorum.join_token_delete(request)
         })
         .unary("TransferLeadership", |kvorum, request| {

@@ -1,49 +1,13 @@
-//! Classifies methods for the audit log. A gRPC method that is not listed below counts as a change, so its requests are
-//! always recorded.
+//! Classifies requests for the audit log. A gRPC method without a row in [`crate::methods`] counts as a change, so its
+//! requests are always recorded.
 
 use crate::answering::HttpCall;
-
-/// gRPC methods that only read.
-const READS: [&str; 17] = [
-    "etcdserverpb.KV/Range",
-    "etcdserverpb.KV/RangeStream",
-    "etcdserverpb.Watch/Watch",
-    "etcdserverpb.Lease/LeaseKeepAlive",
-    "etcdserverpb.Lease/LeaseTimeToLive",
-    "etcdserverpb.Lease/LeaseLeases",
-    "etcdserverpb.Cluster/MemberList",
-    "etcdserverpb.Maintenance/Status",
-    "v3electionpb.Election/Leader",
-    "v3electionpb.Election/Observe",
-    "kvorum.v1.Kvorum/Status",
-    "kvorum.v1.Kvorum/Members",
-    "kvorum.v1.Kvorum/JoinTokenList",
-    "kv.KVStore/Get",
-    "kv.KVStore/GetClusterStatus",
-    "kv_pb.KVService/Get",
-    "raft_pb.RaftService/Info",
-];
-/// gRPC methods that read or write, depending on the request.
-const BY_CONTENT: [&str; 2] = ["etcdserverpb.KV/Txn", "etcdserverpb.Maintenance/Alarm"];
-/// gRPC methods with a stream of requests.
-const STREAMS_OF_REQUESTS: [&str; 2] = ["etcdserverpb.Watch/Watch", "etcdserverpb.Lease/LeaseKeepAlive"];
-/// Services that are never audited: health checks access no stored data, and `Peer` serves only other members.
-const NEVER: [&str; 2] = ["grpc.health.v1.Health/", "kvorum.v1.Peer/"];
+pub(super) use crate::methods::Audited as Kind;
+use crate::methods::{Shape, describe};
 
 /// Maximum length of a method name, in bytes. No existing method has a longer name, so a request with one is not
 /// audited.
 const NAME_BYTES_MAX: usize = 100;
-
-/// Whether a method reads or writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// Only reads. A lease renewal counts as a read, because it changes no data.
-    Read,
-    /// Writes data, administers the cluster, or downloads a snapshot.
-    Change,
-    /// Reads or writes, depending on the request.
-    ByContent,
-}
 
 /// A method that the audit log can record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,17 +40,15 @@ impl Method {
     /// Classifies the gRPC method `name` (`package.Service/Method`). Returns `None` if the method is never audited.
     /// Pass `is_grpc = false` for a call through the JSON gateway.
     pub(crate) fn grpc(name: &str, is_grpc: bool) -> Option<Method> {
-        if NEVER.iter().any(|service| name.starts_with(service)) || name.len() > NAME_BYTES_MAX {
+        let (service, method) = name.split_once('/').unwrap_or_default();
+        let row = describe(service, method, false);
+        if row.audited == Kind::Never || name.len() > NAME_BYTES_MAX {
             return None;
         }
         Some(Method {
-            kind: match () {
-                () if READS.contains(&name) => Kind::Read,
-                () if BY_CONTENT.contains(&name) => Kind::ByContent,
-                () => Kind::Change,
-            },
+            kind: row.audited,
             is_grpc,
-            has_many: STREAMS_OF_REQUESTS.contains(&name),
+            has_many: row.shape == Shape::Bidirectional,
             name: name.to_owned(),
         })
     }

@@ -290,7 +290,7 @@ impl Entry {
         notes.refusal = notes.refusal.take().or_else(failure);
         let is_read = match self.method.kind {
             Kind::Read => true,
-            Kind::Change => false,
+            Kind::Change | Kind::Never => false,
             Kind::ByContent => notes.has_steps && !notes.has_changes,
         };
         let refusal = notes.refusal.as_ref();

@@ -78,7 +78,7 @@ impl Metrics {
             "etcd_server_request_duration_seconds",
             "Duration of unary requests to etcd's services, by method and success.",
         );
-        for ((service, method, kind), metrics) in Method::ALL.iter().zip(&self.methods.0) {
+        for ((service, method, kind), metrics) in Method::labels().iter().zip(&self.methods.0) {
             if *kind != "unary" || !service.starts_with("etcdserverpb.") {
                 continue;
             }

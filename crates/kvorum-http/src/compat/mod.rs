@@ -25,16 +25,16 @@ const NOT_UTF8: &str = "the value is not UTF-8; read it through kv.KVStore or et
 pub fn add(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
     let bytes_max = core.wire_bytes_max();
     let store = Service::new("kv.KVStore", RaftKvStore::new(core.clone()))
-        .write("Put", |store, request| store.put(request))
+        .unary("Put", |store, request| store.put(request))
         .unary("Get", |store, request| store.get(request))
-        .write("Delete", |store, request| store.delete(request))
+        .unary("Delete", |store, request| store.delete(request))
         .unary("GetClusterStatus", |store, request| {
             store.get_cluster_status(request)
         });
     let kv = Service::new("kv_pb.KVService", RaftKv::new(core.clone()))
         .unary("Get", |kv, request| kv.get(request))
-        .write("Set", |kv, request| kv.set(request))
-        .write("Del", |kv, request| kv.del(request));
+        .unary("Set", |kv, request| kv.set(request))
+        .unary("Del", |kv, request| kv.del(request));
     let info = Service::new("raft_pb.RaftService", RaftKv::new(core.clone()))
         .unary("Info", |kv, request| kv.info(request));
     builder

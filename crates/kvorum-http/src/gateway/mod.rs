@@ -2,7 +2,7 @@
 //!
 //! The gateway converts each request to gRPC, calls this member's own service with the caller's metadata, and converts
 //! the response to JSON. A JSON request therefore passes the same checks as a gRPC request. The conversion uses
-//! protobuf descriptors, so a new method needs only an entry in [`table`].
+//! protobuf descriptors, so a new method needs only a path in its row of [`METHODS`].
 //!
 //! The format is that of etcd 3.6 (grpc-gateway 2); see [`json`] for messages. Each streamed response is a line
 //! `{"result":…}`, and a failed stream ends with a line `{"error":…}`. Streamed requests arrive as consecutive JSON
@@ -14,7 +14,6 @@
 mod codec;
 mod json;
 mod stream;
-mod table;
 mod websocket;
 
 use std::collections::HashMap;
@@ -31,6 +30,7 @@ use hyper::body::Incoming;
 use kvorum_api::audit::RequestAudit;
 use kvorum_api::budget::{Held, hold};
 use kvorum_api::context::Context;
+use kvorum_api::methods::{METHODS, MethodInfo};
 use kvorum_api::routes::Services;
 use kvorum_api::shared::{Core, WIRE_OVERHEAD_BYTES};
 use kvorum_proto::{OUTCOME, Outcome};
@@ -41,17 +41,29 @@ use tonic::metadata::{AsciiMetadataKey, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
 use self::codec::{ByDescriptor, Within};
-use self::table::TABLE;
 use crate::answers::http_status;
 use crate::bodies::{Failed, body_within, discard_body};
 
-pub(crate) use self::table::method_of;
 pub(crate) use self::websocket::asks_for_websocket;
 
 /// The path prefix of the gateway.
 const PREFIX: &str = "/v3/";
 /// The word before a token in `Sec-WebSocket-Protocol` and `Authorization`.
 const BEARER: &str = "Bearer";
+
+/// The paths below `/v3/`, and their methods.
+fn routes() -> impl Iterator<Item = (&'static str, &'static MethodInfo)> {
+    METHODS
+        .iter()
+        .flat_map(|row| row.gateway.iter().map(move |path| (*path, row)))
+}
+
+/// The gRPC service and method for a path.
+pub(crate) fn method_of(path: &str) -> Option<(&'static str, &'static str)> {
+    let path = path.strip_prefix(PREFIX)?;
+    let (_, row) = routes().find(|(known, _)| *known == path)?;
+    Some((row.service, row.name))
+}
 
 /// A gRPC method behind the gateway.
 #[derive(Clone)]
@@ -99,20 +111,17 @@ impl Gateway {
     pub fn new(core: Core, services: Services) -> Self {
         let pool =
             DescriptorPool::decode(kvorum_proto::DESCRIPTORS).expect("the build generates valid descriptors");
-        let method = |service: &str, method: &str| Method {
-            path: format!("/{service}/{method}")
+        let method = |row: &MethodInfo| Method {
+            path: format!("/{}", row.full_name())
                 .parse()
                 .expect("names are path segments"),
             descriptor: pool
-                .get_service_by_name(service)
-                .and_then(|service| service.methods().find(|found| found.name() == method))
-                .expect("every method of TABLE is in the proto files"),
-            is_write: services.is_write(service, method),
+                .get_service_by_name(row.service)
+                .and_then(|service| service.methods().find(|found| found.name() == row.name))
+                .expect("every method of the table is in the proto files"),
+            is_write: row.is_write,
         };
-        let methods = TABLE
-            .iter()
-            .map(|(path, service, name)| (*path, method(service, name)))
-            .collect();
+        let methods = routes().map(|(path, row)| (path, method(row))).collect();
         Gateway(Arc::new(Inner {
             core,
             services,
@@ -347,12 +356,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_route_has_its_method() {
+    fn the_table_has_the_shapes_of_the_proto_files_and_no_path_twice() {
+        use kvorum_api::methods::Shape;
         let pool = DescriptorPool::decode(kvorum_proto::DESCRIPTORS).unwrap();
-        for (path, service, method) in TABLE {
-            let service = pool.get_service_by_name(service).expect(path);
-            assert!(service.methods().any(|found| found.name() == *method), "{path}");
+        for row in METHODS.iter().filter(|row| !row.gateway.is_empty()) {
+            let service = pool.get_service_by_name(row.service).unwrap();
+            let method = service.methods().find(|found| found.name() == row.name).unwrap();
+            assert_eq!(
+                (method.is_client_streaming(), method.is_server_streaming()),
+                (row.shape == Shape::Bidirectional, row.shape != Shape::Unary),
+                "{row:?}"
+            );
         }
+        assert_eq!(routes().collect::<HashMap<_, _>>().len(), routes().count());
     }
 
     #[test]

@@ -1,13 +1,14 @@
 //! Who may call what: every gRPC method and every REST route, by everybody.
 //!
-//! The lists here are held against `proto/` and the description of the REST routes: a new method or route fails the
-//! test until somebody has said who may call it.
+//! The table of methods is compared with `proto/`, and the list of routes with their description. A new method or route
+//! fails the test until it has a row that says who may call it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_proto::authpb::{Permission, permission::Type};
 use kvorum_proto::etcdserverpb::auth_client::AuthClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient};
+use kvorum_server::methods::{METHODS, MethodInfo, Permission as Needs, Shape};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -45,7 +46,6 @@ pub fn methods() -> Vec<(&'static str, May, Vec<u8>)> {
         key: key(),
         ..Default::default()
     };
-    let none = Vec::new;
     let range = pb::RangeRequest {
         key: key(),
         ..Default::default()
@@ -73,88 +73,42 @@ pub fn methods() -> Vec<(&'static str, May, Vec<u8>)> {
         key: key(),
         ..Default::default()
     };
-    // What is asked of members is refused by this test's replica, or not understood, after it was permitted.
-    vec![
-        ("etcdserverpb.KV/Range", OfKey, range.encode_to_vec()),
-        ("etcdserverpb.KV/RangeStream", OfKey, range.encode_to_vec()),
-        ("etcdserverpb.KV/Put", OfKey, own_put.encode_to_vec()),
-        ("etcdserverpb.KV/DeleteRange", OfKey, delete.encode_to_vec()),
-        ("etcdserverpb.KV/Txn", OfKey, txn.encode_to_vec()),
-        ("etcdserverpb.KV/Compact", Admin, none()),
-        ("etcdserverpb.Watch/Watch", Stream, none()),
-        ("etcdserverpb.Lease/LeaseGrant", Known, none()),
-        ("etcdserverpb.Lease/LeaseRevoke", Known, none()),
-        ("etcdserverpb.Lease/LeaseKeepAlive", Stream, none()),
-        ("etcdserverpb.Lease/LeaseTimeToLive", Known, none()),
-        ("etcdserverpb.Lease/LeaseLeases", Known, none()),
-        ("etcdserverpb.Cluster/MemberAdd", Admin, member_add()),
-        ("etcdserverpb.Cluster/MemberRemove", Admin, none()),
-        ("etcdserverpb.Cluster/MemberUpdate", Admin, none()),
-        ("etcdserverpb.Cluster/MemberList", Known, none()),
-        ("etcdserverpb.Cluster/MemberPromote", Admin, none()),
-        ("etcdserverpb.Maintenance/Alarm", Known, none()),
-        ("etcdserverpb.Maintenance/Status", Known, none()),
-        ("etcdserverpb.Maintenance/Defragment", Admin, none()),
-        ("etcdserverpb.Maintenance/Hash", Admin, none()),
-        ("etcdserverpb.Maintenance/HashKV", Admin, none()),
-        ("etcdserverpb.Maintenance/Snapshot", Admin, none()),
-        ("etcdserverpb.Maintenance/MoveLeader", Admin, none()),
-        ("etcdserverpb.Maintenance/Downgrade", Admin, none()),
-        ("etcdserverpb.Auth/AuthEnable", Admin, none()),
-        // Root would turn it off; looked at elsewhere.
-        ("etcdserverpb.Auth/AuthDisable", Stream, none()),
-        ("etcdserverpb.Auth/AuthStatus", All, none()),
-        ("etcdserverpb.Auth/Authenticate", All, none()),
-        ("etcdserverpb.Auth/UserAdd", Admin, text(1, "new")),
-        ("etcdserverpb.Auth/UserGet", Admin, none()),
-        ("etcdserverpb.Auth/UserList", Admin, none()),
-        ("etcdserverpb.Auth/UserDelete", Admin, none()),
-        ("etcdserverpb.Auth/UserChangePassword", Admin, none()),
-        ("etcdserverpb.Auth/UserGrantRole", Admin, none()),
-        ("etcdserverpb.Auth/UserRevokeRole", Admin, none()),
-        ("etcdserverpb.Auth/RoleAdd", Admin, none()),
-        ("etcdserverpb.Auth/RoleGet", Admin, none()),
-        ("etcdserverpb.Auth/RoleList", Admin, none()),
-        ("etcdserverpb.Auth/RoleDelete", Admin, none()),
-        ("etcdserverpb.Auth/RoleGrantPermission", Admin, none()),
-        ("etcdserverpb.Auth/RoleRevokePermission", Admin, none()),
-        // Who may stand in a queue waits there.
-        ("v3lockpb.Lock/Lock", Stream, none()),
-        ("v3lockpb.Lock/Unlock", OfKey, text(1, "own/q/1")),
-        ("v3electionpb.Election/Campaign", Stream, none()),
-        ("v3electionpb.Election/Proclaim", OfKey, leader_key.clone()),
-        ("v3electionpb.Election/Leader", OfKey, text(1, "own/q")),
-        ("v3electionpb.Election/Observe", Stream, none()),
-        ("v3electionpb.Election/Resign", OfKey, leader_key),
-        ("kvorum.v1.Kvorum/RegisterSession", Known, none()),
-        ("kvorum.v1.Kvorum/Status", Known, none()),
-        ("kvorum.v1.Kvorum/Members", Known, none()),
-        ("kvorum.v1.Kvorum/MemberAdd", Admin, none()),
-        ("kvorum.v1.Kvorum/MemberAddLearner", Admin, none()),
-        ("kvorum.v1.Kvorum/MemberPromote", Admin, none()),
-        ("kvorum.v1.Kvorum/MemberRemove", Admin, none()),
-        ("kvorum.v1.Kvorum/MemberReplace", Admin, none()),
-        ("kvorum.v1.Kvorum/MemberReplaceForced", Admin, none()),
-        ("kvorum.v1.Kvorum/MemberUpdate", Admin, none()),
-        ("kvorum.v1.Kvorum/Join", Admin, none()),
-        // Whoever has a join token; without one it is no request.
-        ("kvorum.v1.Kvorum/JoinWithToken", All, none()),
-        ("kvorum.v1.Kvorum/JoinTokenCreate", Admin, none()),
-        ("kvorum.v1.Kvorum/JoinTokenList", Admin, none()),
-        ("kvorum.v1.Kvorum/JoinTokenDelete", Admin, none()),
-        ("kvorum.v1.Kvorum/TransferLeadership", Admin, none()),
-        ("kvorum.v1.Kvorum/Export", OfKey, export.encode_to_vec()),
-        ("kv.KVStore/Put", OfKey, text(1, "own/key")),
-        ("kv.KVStore/Get", OfKey, text(1, "own/key")),
-        ("kv.KVStore/Delete", OfKey, text(1, "own/key")),
-        ("kv.KVStore/GetClusterStatus", Known, none()),
-        ("kv_pb.KVService/Set", OfKey, text(1, "own/key")),
-        ("kv_pb.KVService/Get", OfKey, text(1, "own/key")),
-        ("kv_pb.KVService/Del", OfKey, text(1, "own/key")),
-        ("raft_pb.RaftService/Info", Known, none()),
-        ("grpc.health.v1.Health/Check", All, none()),
-        ("grpc.health.v1.Health/Watch", All, none()),
-    ]
+    // All other methods get an empty request. This test's replica refuses requests about members after it permits them.
+    let mut requests = BTreeMap::from([
+        ("etcdserverpb.KV/Range", range.encode_to_vec()),
+        ("etcdserverpb.KV/RangeStream", range.encode_to_vec()),
+        ("etcdserverpb.KV/Put", own_put.encode_to_vec()),
+        ("etcdserverpb.KV/DeleteRange", delete.encode_to_vec()),
+        ("etcdserverpb.KV/Txn", txn.encode_to_vec()),
+        ("etcdserverpb.Cluster/MemberAdd", member_add()),
+        ("etcdserverpb.Auth/UserAdd", text(1, "new")),
+        ("v3lockpb.Lock/Unlock", text(1, "own/q/1")),
+        ("v3electionpb.Election/Proclaim", leader_key.clone()),
+        ("v3electionpb.Election/Leader", text(1, "own/q")),
+        ("v3electionpb.Election/Resign", leader_key),
+        ("kvorum.v1.Kvorum/Export", export.encode_to_vec()),
+        ("kv.KVStore/Put", text(1, "own/key")),
+        ("kv.KVStore/Get", text(1, "own/key")),
+        ("kv.KVStore/Delete", text(1, "own/key")),
+        ("kv_pb.KVService/Set", text(1, "own/key")),
+        ("kv_pb.KVService/Get", text(1, "own/key")),
+        ("kv_pb.KVService/Del", text(1, "own/key")),
+    ]);
+    // Root would turn authentication off, and permitted callers would wait in a queue. Other tests cover these.
+    let elsewhere = ["AuthDisable", "Lock", "Campaign", "Observe"];
+    let row = |row: &MethodInfo| {
+        let may = match row.permission {
+            _ if row.shape == Shape::Bidirectional || elsewhere.contains(&row.name) => Stream,
+            Needs::Anyone => All,
+            Needs::User => Known,
+            Needs::Keys => OfKey,
+            Needs::Admin => Admin,
+            other => panic!("say who has {other:?}"),
+        };
+        let name = &*row.full_name().leak();
+        (name, may, requests.remove(name).unwrap_or_default())
+    };
+    METHODS.iter().map(row).collect()
 }
 
 fn member_add() -> Vec<u8> {
@@ -431,7 +385,11 @@ fn declared() -> (BTreeSet<String>, BTreeSet<String>) {
 async fn every_method_is_for_those_it_is_for() {
     let methods = methods();
     let listed: BTreeSet<String> = methods.iter().map(|(name, ..)| (*name).to_owned()).collect();
-    assert_eq!(listed, declared().0, "say here who may call a new method");
+    assert_eq!(
+        listed,
+        declared().0,
+        "a new method needs a row in the table of methods"
+    );
     let guarded = Guarded::start().await;
     for (method, may, message) in &methods {
         if *may == May::Stream {
