@@ -491,6 +491,11 @@ pub struct SnapshotChunk {
     /// In the last message only: the core's message that the snapshot belongs to.
     #[prost(bytes = "bytes", tag = "5")]
     pub message: ::prost::bytes::Bytes,
+    /// In the first and only message, in place of an offer: the caller's store is damaged. The receiver sends it a snapshot
+    /// that covers this index, by a call of its own, and answers when that has ended. Versions before 0.3.0 miss the offer,
+    /// and refuse.
+    #[prost(uint64, optional, tag = "6")]
+    pub rebuild_from: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOffer {
@@ -505,6 +510,9 @@ pub struct SnapshotOffer {
     pub chunks: u64,
     #[prost(uint64, tag = "4")]
     pub first_chunk: u64,
+    /// The receiver asked for it with `rebuild_from`; the core's message only names the snapshot.
+    #[prost(bool, tag = "5")]
+    pub is_rebuild: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotDone {
