@@ -10,7 +10,7 @@ use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
 use kvorum_model::{Caller, Command, CommandLimits, Origin, SessionRef, SizedCommand};
-use kvorum_mvcc::{Applied, AuthChange};
+use kvorum_mvcc::{Applied, AuthChange, Unread};
 use kvorum_node::{AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, Readiness};
 use kvorum_proto::Outcome;
 use kvorum_raft::LogId;
@@ -172,6 +172,17 @@ impl ReplicaPort {
         self.0.answered.1.fetch_max(term.unwrap_or(0), Ordering::Relaxed);
         let ours = |applied: &Applied| applied.origin.member == member_id && applied.origin.boot == boot;
         self.0.pending.complete(applied.into_iter().filter(ours));
+    }
+
+    /// Like [`Self::complete`] for writes of this member whose answers the applier has not read.
+    pub fn complete_unread(&self, unread: Vec<Unread>) {
+        for outline in unread.iter().map(Unread::outline) {
+            self.0.answered.0.fetch_max(outline.index, Ordering::Relaxed);
+            self.0.answered.1.fetch_max(outline.term, Ordering::Relaxed);
+        }
+        if !unread.is_empty() {
+            self.0.pending.complete_unread(unread);
+        }
     }
 
     /// Publishes the replica's status. Called after changes and periodically.
@@ -462,6 +473,7 @@ impl ReplicaHandle {
             .map_err(|Full| WriteError::Overloaded)?;
         match wait.await {
             Answer::Write(result) => result,
+            Answer::Unread(unread) => Box::pin(read_answer(unread)).await,
             _ => unreachable!("the answer to a write has another type"),
         }
     }
@@ -527,6 +539,15 @@ impl ReplicaHandle {
             _ => unreachable!("the answer to an admin request has another type"),
         }
     }
+}
+
+/// Reads the answer to an applied write. If that fails, the caller learns only that the write may have been applied.
+async fn read_answer(unread: Box<Unread>) -> Result<Applied, WriteError> {
+    let read = crate::blocking::blocking(move || unread.read(&|_| usize::MAX)).await;
+    read.map_err(|_| WriteError::StoppedInFlight)?.map_err(|error| {
+        tracing::warn!(%error, "cannot read the answer to an applied write");
+        WriteError::TimedOut
+    })
 }
 
 /// Returns the replica's deadline for a request, slightly before the caller's `deadline`. The replica then has time to

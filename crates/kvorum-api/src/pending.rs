@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use kvorum_mvcc::Applied;
+use kvorum_mvcc::{Applied, Unread};
 use kvorum_node::{AdminError, AdminReply, LeaseAnswer, ReadFailure};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
@@ -42,6 +42,8 @@ pub fn set_worker(shard: usize) {
 #[derive(Debug)]
 pub(crate) enum Answer {
     Write(Result<Applied, WriteError>),
+    /// The write is applied, and its caller reads the answer.
+    Unread(Box<Unread>),
     Read(Result<(), ReadError>),
     Lease(Result<LeaseAnswer, ReadError>),
     Admin(Result<AdminReply, AdminError>),
@@ -198,6 +200,12 @@ impl Pending {
                 .into_iter()
                 .map(|applied| (applied.origin.seq, Answer::Write(Ok(applied)))),
         );
+    }
+
+    /// Like [`Self::complete`] for answers that their callers have to read.
+    pub(crate) fn complete_unread(&self, unread: Vec<Unread>) {
+        let answer = |unread: Unread| (unread.outline().origin.seq, Answer::Unread(Box::new(unread)));
+        self.deliver(unread.into_iter().map(answer));
     }
 
     /// Answers writes with an error.

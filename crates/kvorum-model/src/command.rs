@@ -167,7 +167,7 @@ pub enum Setting {
     /// How much history automatic compaction keeps, in ms; 0: all of it.
     HistoryMs(u64),
     /// The feature level of replicated behaviour. It never falls: a lower one changes nothing. Members that cannot run it
-    /// stop at this entry. Proposed by the leader only.
+    /// stop at this entry.
     FeatureLevel(u32),
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_model::{Event, Revision};
+use kvorum_model::{Event, EventKind, Revision};
 
 /// All changes of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,16 +10,18 @@ pub struct RevisionEvents {
     /// The revision.
     pub revision: Revision,
     /// Its changes in order, each with the record before it where there was one. Puts lack that record if
-    /// [`crate::StateMachine::set_reads_previous`] says so.
+    /// [`crate::StateMachine::set_reads_previous`] says so. With a [memory limit](crate::StateMachine::limit_memory) any
+    /// event may lack it, and a large revision has no events here.
     pub events: Arc<[Event]>,
 }
 
 impl RevisionEvents {
-    /// Whether a put replaced a record that its event does not have.
+    /// Whether a change replaced a record that its event does not have.
     pub(crate) fn lacks_previous(&self) -> bool {
+        let has_replaced = |event: &Event| event.kind == EventKind::Delete || event.kv.version > 1;
         self.events
             .iter()
-            .any(|event| event.kv.version > 1 && event.prev_kv.is_none())
+            .any(|event| event.prev_kv.is_none() && has_replaced(event))
     }
 }
 

@@ -4,8 +4,8 @@
 //! kvorum. So a state machine takes what an entry does from the cluster's feature level, which is replicated state, and
 //! never from its own version:
 //! - Each member publishes the newest level that it can run (`MemberRecord::feature_level`).
-//! - The leader raises the cluster's level (`Setting::FeatureLevel`) as soon as every member of the configuration has
-//!   published that it can run it. Until then a mixed cluster works at the old level, without end.
+//! - Once every member can run a newer level, an operator or a timer raises the cluster's level (`Setting::FeatureLevel`;
+//!   see `upgrade` in `kvorum-node`). Until then the cluster works at the old level, and members can go back.
 //! - The level never falls. A member that cannot run it stops at the entry that raises it, and refuses a store or a
 //!   snapshot of that level.
 //!
@@ -17,7 +17,7 @@ use kvorum_model::{Command, Setting};
 
 /// The newest feature level that this version can run.
 pub const FEATURE_LEVEL: u32 = 5;
-/// The level of a new cluster, and of those that were founded before there was another one.
+/// The level of an empty state, and of clusters that were founded before there was another one.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 
 /// From this level on, a full table of sessions makes room for a new one instead of refusing it.
@@ -38,6 +38,13 @@ pub(crate) const JOIN_TOKENS_APPLIED: u32 = 2;
 
 /// From this level on, members report how far their appliers lag. Earlier versions cannot read that message.
 pub(crate) const LAG_REPORTS: u32 = 4;
+
+/// From this level on, neither the digest nor a session needs the records that a write asks for. Only the member that answers
+/// reads them.
+pub(crate) const READS_NOT_REPLICATED: u32 = 5;
+
+/// From this level on, a large revision may reach the store in parts. Earlier versions do not remove them after a crash.
+pub(crate) const REVISIONS_IN_PARTS: u32 = 5;
 
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {

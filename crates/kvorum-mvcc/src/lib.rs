@@ -21,6 +21,7 @@ mod layout;
 mod leases;
 pub mod lsm;
 mod machine;
+mod outcome;
 mod read;
 mod records;
 mod samples;
@@ -38,8 +39,8 @@ pub use keys::Metadata;
 pub use leases::{LeaseChange, LeaseRecord};
 pub use lsm::LsmStore;
 pub use machine::{
-    Applied, ApplyEntry, ApplyOutcome, Fatal, Maintenance, OpenError, Options, Payload, RevisionEvents,
-    SkipEntry, StateMachine,
+    Applied, ApplyEntry, ApplyOutcome, Fatal, Maintenance, MemoryLimit, OpenError, Options, Payload,
+    RevisionEvents, SkipEntry, StateMachine, Unread,
 };
 pub use read::{
     HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Wanted,

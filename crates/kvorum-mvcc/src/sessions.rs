@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use kvorum_model::{DecodeError, Error, Reply, ResponseOp, Revision, SessionRef, TxnResponse, limits};
+use kvorum_model::{DecodeError, Error, Reply, Revision, SessionRef, limits};
 
 use crate::layout::{SESSION, corrupt, session_key, session_reply_key};
 use crate::records::{Fields, prefixed};
@@ -57,7 +57,7 @@ struct Kept {
     index: u64,
     revision: Revision,
     time_ms: u64,
-    /// As `Reply::encode_result` writes it.
+    /// As [`crate::outcome`] writes it.
     outcome: Bytes,
 }
 
@@ -70,6 +70,8 @@ pub(crate) struct Ran {
     pub revision: Revision,
     /// and the outcome.
     pub result: Result<Reply, Error>,
+    /// Whether the session has kept only the [outline](crate::outcome::outline) of the outcome.
+    pub is_outline: bool,
 }
 
 /// What a session says to a request.
@@ -202,10 +204,12 @@ impl Sessions {
                 let kept = &mut known.kept[at];
                 kept.time_ms = time_ms;
                 writes.push((session_reply_key(session.id, session.seq), Some(kept.record())));
+                let (result, is_outline) = crate::outcome::decode(&kept.outcome)?;
                 let ran = Ran {
                     index: kept.index,
                     revision: kept.revision,
-                    result: Reply::decode_result(kept.outcome.clone())?,
+                    result,
+                    is_outline,
                 };
                 self.use_at(session.id, time_ms);
                 Ok(Admission::Again(ran))
@@ -215,16 +219,21 @@ impl Sessions {
         }
     }
 
-    /// Keeps the outcome of a request that [`Sessions::admit`] let run.
+    /// Whether outcomes must be kept in their shortest form.
+    pub fn is_scarce(&self) -> bool {
+        self.bytes >= limits::SESSIONS_BYTES_MAX
+    }
+
+    /// Keeps the encoded outcome of a request that [`Sessions::admit`] let run.
     pub fn keep(
         &mut self,
         session: SessionRef,
         request: u64,
         time_ms: u64,
         ran: &Ran,
+        outcome: Bytes,
         writes: &mut Vec<Write>,
     ) {
-        let outcome = shorten(&ran.result, self.bytes >= limits::SESSIONS_BYTES_MAX);
         let kept = Kept {
             seq: session.seq,
             request,
@@ -343,56 +352,4 @@ impl Sessions {
 
 fn is_idle(used_ms: u64, time_ms: u64) -> bool {
     time_ms >= used_ms.saturating_add(limits::SESSION_IDLE_MS)
-}
-
-/// The outcome as it is kept: whole if it is small, else without records, else (and where space is `scarce`) without
-/// the answers to single operations.
-fn shorten(result: &Result<Reply, Error>, scarce: bool) -> Bytes {
-    let encode = |result: &Result<Reply, Error>| {
-        let mut out = Vec::with_capacity(Reply::encoded_len(result));
-        Reply::encode_result(result, &mut out);
-        Bytes::from(out)
-    };
-    let fits = |result: &Result<Reply, Error>| Reply::encoded_len(result) <= limits::SESSION_REPLY_BYTES_MAX;
-    if !scarce && fits(result) {
-        return encode(result);
-    }
-    let counts = result.clone().map(without_records);
-    if !scarce && fits(&counts) {
-        return encode(&counts);
-    }
-    encode(&counts.map(|reply| match reply {
-        Reply::Txn(txn) => Reply::Txn(TxnResponse {
-            succeeded: txn.succeeded,
-            responses: Vec::new(),
-        }),
-        other => other,
-    }))
-}
-
-fn without_records(reply: Reply) -> Reply {
-    match reply {
-        Reply::Put(mut put) => {
-            put.prev_kv = None;
-            Reply::Put(put)
-        }
-        Reply::DeleteRange(mut delete) => {
-            delete.prev_kvs = Vec::new();
-            Reply::DeleteRange(delete)
-        }
-        Reply::Txn(txn) => Reply::Txn(txn_without_records(txn)),
-        other => other,
-    }
-}
-
-fn txn_without_records(mut txn: TxnResponse) -> TxnResponse {
-    for response in &mut txn.responses {
-        match response {
-            ResponseOp::Range(range) => range.kvs = Vec::new(),
-            ResponseOp::Put(put) => put.prev_kv = None,
-            ResponseOp::DeleteRange(delete) => delete.prev_kvs = Vec::new(),
-            ResponseOp::Txn(nested) => *nested = txn_without_records(std::mem::take(nested)),
-        }
-    }
-    txn
 }

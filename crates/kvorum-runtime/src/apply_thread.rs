@@ -175,7 +175,11 @@ impl Applier {
         let started = Instant::now();
         let done = self.driver.apply(entries).map_err(|error| error.to_string())?;
         self.metrics.note_apply(started.elapsed());
+        let unread = self.driver.machine_mut().take_unread();
         self.metrics.note_applied(&done.replies);
+        for unread in &unread {
+            self.metrics.note_applied(std::slice::from_ref(unread.outline()));
+        }
         self.note_skipped(&done.replies)?;
         self.port.note_auth(done.auth);
         // Publishes events before replying. Otherwise, a watch that a client creates after its write has returned could
@@ -184,6 +188,7 @@ impl Applier {
             self.watch.publish(done.events);
         }
         self.port.complete(done.replies);
+        self.port.complete_unread(unread);
         self.flushed_told = done.report.flushed;
         (self.inbox)(Input::Applied(done.report));
         Ok(())

@@ -122,9 +122,11 @@ impl Member {
         }
         let store = directory.open_store(&recovered, &store_options)?;
         let install = store.install_record().map_err(StartError::other)?;
-        let machine = StateMachine::open(store, machine_options.clone()).map_err(StartError::other)?;
+        let mut machine = StateMachine::open(store, machine_options.clone()).map_err(StartError::other)?;
         let identity = directory.identity.clone();
         let boot = random()? as u64;
+        let piece_bytes = options.memtable_bytes / 4;
+        machine.limit_memory(kvorum_mvcc::MemoryLimit::new(identity.member, boot, piece_bytes));
         let node_options = node_options(options, &identity, boot)?;
         let record = node_options.record.clone();
         let installed = install.map(|record| (record.index, record.term));
@@ -299,7 +301,7 @@ impl Member {
             flushed_told: 0,
             full: false,
             since_full: 0,
-            piece_bytes: options.memtable_bytes / 4,
+            piece_bytes,
             space: space.clone(),
             defragmenting: Vec::new(),
         };

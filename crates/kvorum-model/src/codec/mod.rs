@@ -321,6 +321,18 @@ impl Reply {
         reply::result(out, result);
     }
 
+    /// Like [`Reply::encode_result`] for an outcome that is too large for memory: passes its bytes to `put` in pieces, and
+    /// gets the value of each record, in order, from `value_of`.
+    pub fn encode_result_with(
+        result: &Result<Reply, Error>,
+        put: impl FnMut(&[u8]),
+        value_of: impl FnMut(&crate::KeyValue) -> Bytes,
+    ) {
+        let mut out = primitive::Stream { put, value_of };
+        out.u8(VERSION);
+        reply::result(&mut out, result);
+    }
+
     /// Reads what [`Reply::encode_result`] wrote.
     pub fn decode_result(bytes: Bytes) -> Result<Result<Reply, Error>, DecodeError> {
         let mut reader = Reader::new(bytes, 0);

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::DecodeError;
+use crate::types::KeyValue;
 
 /// Where encoded bytes go.
 pub(super) trait Sink {
@@ -30,6 +31,9 @@ pub(super) trait Sink {
         self.count(bytes.len());
         self.put(bytes);
     }
+    fn value_of(&mut self, kv: &KeyValue) {
+        self.bytes(&kv.value);
+    }
     fn list<T>(&mut self, items: &[T], each: impl Fn(&mut Self, &T)) {
         self.count(items.len());
         for item in items {
@@ -50,6 +54,22 @@ pub(super) struct Counter(pub usize);
 impl Sink for Counter {
     fn put(&mut self, bytes: &[u8]) {
         self.0 += bytes.len();
+    }
+}
+
+/// Passes the bytes on, and asks for the value of each record.
+pub(super) struct Stream<P, V> {
+    pub put: P,
+    pub value_of: V,
+}
+
+impl<P: FnMut(&[u8]), V: FnMut(&KeyValue) -> Bytes> Sink for Stream<P, V> {
+    fn put(&mut self, bytes: &[u8]) {
+        (self.put)(bytes);
+    }
+    fn value_of(&mut self, kv: &KeyValue) {
+        let value = (self.value_of)(kv);
+        self.bytes(&value);
     }
 }
 

@@ -114,7 +114,7 @@ fn key_value(out: &mut impl Sink, kv: &KeyValue) {
     out.i64(kv.mod_revision);
     out.i64(kv.version);
     out.i64(kv.lease);
-    out.bytes(&kv.value);
+    out.value_of(kv);
 }
 
 fn read_key_value(reader: &mut Reader) -> Result<KeyValue, DecodeError> {

@@ -24,6 +24,7 @@ use kvorum_model::{KeyRange, Revision};
 use self::latest::Latest;
 pub use self::latest::Metadata;
 use crate::key_map::KeyMap;
+use crate::store::StoreError;
 
 /// Changes that are kept for readers of older revisions.
 const RECENT_MAX: usize = if cfg!(test) { 64 } else { 64 * 1024 };
@@ -31,6 +32,10 @@ const RECENT_MAX: usize = if cfg!(test) { 64 } else { 64 * 1024 };
 const RECENT_BYTES_MAX: usize = 8 << 20;
 /// Changes that the applier keeps before it waits for the lock.
 const WAITING_MAX: usize = 1024;
+
+/// Keys that are taken from the index at once: few at first, as most ranges have a limit, then twice as many each time.
+const PORTION_FIRST: usize = if cfg!(test) { 3 } else { 128 };
+const PORTION_MAX: usize = 4096;
 
 /// A key was created or deleted.
 #[derive(Clone, Debug)]
@@ -192,6 +197,33 @@ impl LiveKeys {
                 .drain(..)
                 .for_each(|(change, created)| keys.take_in(change, created)),
             None => waiting.clear(),
+        }
+    }
+
+    /// Visits the keys of a range in portions, and returns the rest of the range if the index does not cover it. The index
+    /// is not locked during `visit`.
+    pub fn each_portion(
+        &self,
+        range: &KeyRange,
+        revision: Revision,
+        waiting: &Waiting,
+        mut visit: impl FnMut(&Packed) -> Result<ControlFlow<()>, StoreError>,
+    ) -> Result<Option<KeyRange>, StoreError> {
+        let (mut rest, mut keys_max) = (range.clone(), PORTION_FIRST);
+        loop {
+            let locked = self.at(&rest, revision, waiting);
+            let Some((keys, corrections)) =
+                locked.map(|at| (at.first(&rest, keys_max), at.corrections.len()))
+            else {
+                return Ok(Some(rest));
+            };
+            if visit(&keys)?.is_break() || keys.len() < keys_max {
+                return Ok(None);
+            }
+            let (last, _) = keys.iter().next_back().expect("the range goes on after a key");
+            rest.key = [last, &[0]].concat().into();
+            // Each portion collects its corrections anew. With at least as many keys, the total work stays linear.
+            keys_max = (2 * keys_max).min(PORTION_MAX).max(corrections);
         }
     }
 

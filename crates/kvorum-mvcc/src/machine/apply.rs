@@ -7,25 +7,36 @@ use bytes::Bytes;
 use kvorum_model::{
     Alarm, Caller, Command, Envelope, Error, Origin, Reply, RequestOp, Revision, Setting, limits,
 };
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::core::Core;
+use super::unread::{Reads, Unread};
 use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateMachine};
-use crate::features::{FIRST_LEVEL, JOIN_TOKENS_APPLIED, SESSIONS_MAKE_ROOM, TERMS_KNOWN, asked_level};
+use crate::features::{
+    JOIN_TOKENS_APPLIED, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_MAKE_ROOM, TERMS_KNOWN,
+    asked_level,
+};
 use crate::join_tokens::JoinTokens;
+use crate::outcome::outline;
 use crate::read::ReadError;
 use crate::records::Write;
 use crate::sessions::{Admission, Ran};
 use crate::state::{CONFIGURATION_KEY, STATE_KEY};
 use crate::store::{Batch, Store, StoreError, View};
 
-/// Memory for digests that is kept from entry to entry.
-const SCRATCH_BYTES_MAX: usize = 256 * 1024;
+/// An answer that is to be read from history once its batch is published.
+struct ToRead {
+    /// Its place among the replies.
+    at: usize,
+    command: Command,
+    /// The revision before the write.
+    before: Revision,
+}
 
 impl<S: Store> StateMachine<S> {
     /// Applies committed entries, which follow the last applied one, as one batch of the store: after a crash all of
-    /// them are there or none. (Only a transaction that reads an older revision out of the same slice divides it,
-    /// between two entries.)
+    /// them are there or none. The batch is divided between two entries only for a transaction that reads an older
+    /// revision out of the same slice, and to keep [the memory limit](StateMachine::limit_memory).
     ///
     /// After an error this machine is of no more use; the process stops, or opens the store anew.
     pub fn apply(&mut self, entries: &[ApplyEntry]) -> Result<ApplyOutcome, Fatal> {
@@ -45,7 +56,10 @@ impl<S: Store> StateMachine<S> {
             // An entry that panics here panics again below, where it can be named and skipped.
             catch_unwind(AssertUnwindSafe(|| self.core.prefetch(entries))).unwrap_or(Ok(()))?;
         }
-        let mut replies = Vec::with_capacity(entries.len());
+        let (mut replies, mut to_read) = (Vec::with_capacity(entries.len()), Vec::new());
+        let commands = entries.iter().filter_map(ApplyEntry::command);
+        self.core.room.renew(commands.map(Bytes::len).sum());
+        self.note_mark();
         self.core.writes.reserve(2 * entries.len() + 2);
         let cluster = Arc::clone(&self.core.cluster);
         for entry in entries {
@@ -57,8 +71,10 @@ impl<S: Store> StateMachine<S> {
                 });
             }
             // After a panic this machine is stopped: nobody sees what it left half done.
-            match catch_unwind(AssertUnwindSafe(|| self.apply_entry(entry))) {
-                Ok(applied) => replies.extend(applied?),
+            match catch_unwind(AssertUnwindSafe(|| {
+                self.apply_entry(entry, &mut replies, &mut to_read)
+            })) {
+                Ok(applied) => applied?,
                 Err(panic) => match entry.command() {
                     Some(command) => {
                         let entry = SkipEntry::of(entry, command);
@@ -77,6 +93,7 @@ impl<S: Store> StateMachine<S> {
             self.cluster_version += 1;
         }
         self.publish();
+        self.leave_to_readers(&mut replies, to_read)?;
         Ok(ApplyOutcome {
             replies,
             events: std::mem::take(&mut self.core.events),
@@ -85,7 +102,12 @@ impl<S: Store> StateMachine<S> {
         })
     }
 
-    fn apply_entry(&mut self, entry: &ApplyEntry) -> Result<Option<Applied>, Fatal> {
+    fn apply_entry(
+        &mut self,
+        entry: &ApplyEntry,
+        replies: &mut Vec<Applied>,
+        to_read: &mut Vec<ToRead>,
+    ) -> Result<(), Fatal> {
         let (index, term) = (entry.index, entry.term);
         let bytes = entry.command();
         let decode = |error| Fatal::Decode {
@@ -110,17 +132,24 @@ impl<S: Store> StateMachine<S> {
                 known: self.options.feature_level_max,
             });
         }
-        if envelope
-            .as_ref()
-            .is_some_and(|envelope| reads_above(&envelope.command, self.core.view_revision))
-        {
+        let reads_batch = !self.core.cluster.has(READS_NOT_REPLICATED)
+            && envelope
+                .as_ref()
+                .is_some_and(|envelope| reads_above(&envelope.command, self.core.view_revision));
+        if reads_batch || self.core.room.is_write_due() && self.core.has_space(&self.store)? {
             self.write_batch()?;
-            self.core.view = self.store.view();
-            self.core.view_revision = self.core.state.revision;
+            self.core.renew_view(&self.store);
         }
 
         let core = &mut self.core;
-        let first_write = core.writes.len();
+        let is_answered = envelope
+            .as_ref()
+            .is_some_and(|envelope| core.room.is_answered(envelope.origin));
+        let has_session = envelope
+            .as_ref()
+            .is_some_and(|envelope| envelope.session.is_some());
+        core.begin_answer(is_answered, has_session);
+        core.digest.next_write = core.writes.len();
         (core.state.index, core.state.term) = (index, term);
         if core.cluster.has(TERMS_KNOWN) {
             core.writes.extend(core.terms.note(index, term));
@@ -135,10 +164,12 @@ impl<S: Store> StateMachine<S> {
             (Some(bytes), Some(envelope)) => {
                 let origin = envelope.origin;
                 let request = Envelope::peek_command(bytes).map_err(decode)?;
-                let ran = core.command(envelope, request).map_err(|error| match error {
-                    CommandError::Store(error) => Fatal::Store(error),
-                    CommandError::Decode(error) => decode(error),
-                })?;
+                let ran = core
+                    .command(&self.store, envelope, request)
+                    .map_err(|error| match error {
+                        CommandError::Store(error) => Fatal::Store(error),
+                        CommandError::Decode(error) => decode(error),
+                    })?;
                 (origin, ran)
             }
             (Some(bytes), None) => {
@@ -147,14 +178,58 @@ impl<S: Store> StateMachine<S> {
             }
             (None, _) => (Origin::default(), core.ran(Ok(Reply::Done))),
         };
-        core.digest(first_write, &ran.result);
-        Ok(bytes.is_some().then_some(Applied {
+        core.digest_entry(&ran.result)?;
+        let Some(bytes) = bytes else { return Ok(()) };
+        let mut applied = Applied {
             origin,
             index: ran.index,
             term,
             revision: ran.revision,
             result: ran.result,
-        }))
+        };
+        if !core.settle_answer(&mut applied, is_answered) {
+            let command = Envelope::decode(bytes.clone()).map_err(decode)?.command;
+            let before = core.revision_to_read(&command, &mut applied, ran.is_outline);
+            let at = replies.len();
+            to_read.extend(before.map(|before| ToRead { at, command, before }));
+        }
+        replies.push(applied);
+        Ok(())
+    }
+
+    /// Moves the replies that lack records to [`StateMachine::take_unread`]. Without a memory limit, completes them.
+    fn leave_to_readers(
+        &mut self,
+        replies: &mut Vec<Applied>,
+        to_read: Vec<ToRead>,
+    ) -> Result<(), StoreError> {
+        if to_read.is_empty() {
+            return Ok(());
+        }
+        let (view, mut to_read) = (self.reader().view(), to_read.into_iter().peekable());
+        for (at, applied) in std::mem::take(replies).into_iter().enumerate() {
+            let Some(ToRead { command, before, .. }) = to_read.next_if(|next| next.at == at) else {
+                replies.push(applied);
+                continue;
+            };
+            let unread = Unread::new(applied, command, before, view.clone());
+            if self.core.room.limit.is_some() {
+                self.unread.push(unread);
+                continue;
+            }
+            match unread.read(&|_| usize::MAX) {
+                Ok(applied) => replies.push(applied),
+                Err(ReadError::Store(error)) => return Err(error),
+                Err(error) => unreachable!("the request was checked, and the answer has no limit: {error}"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that the store's state record is that of the current state.
+    fn note_mark(&mut self) {
+        let core = &mut self.core;
+        core.mark_for_parts = core.cluster.has(REVISIONS_IN_PARTS).then_some(core.state.index);
     }
 
     /// Writes what has gathered, with the state that it leads to.
@@ -167,8 +242,8 @@ impl<S: Store> StateMachine<S> {
             writes,
             mark: core.state.index,
         })?;
-        core.pending.clear();
-        core.gaps.get_mut().written();
+        core.note_written();
+        self.note_mark();
         Ok(())
     }
 }
@@ -207,14 +282,19 @@ impl From<StoreError> for CommandError {
 
 impl<V: View> Core<V> {
     /// Runs a command, of which `request` are the bytes, unless its session knows the outcome.
-    fn command(&mut self, envelope: Envelope, request: &[u8]) -> Result<Ran, CommandError> {
+    fn command(
+        &mut self,
+        store: &impl Store<View = V>,
+        envelope: Envelope,
+        request: &[u8],
+    ) -> Result<Ran, CommandError> {
         self.state.time_ms = self.state.time_ms.max(envelope.time_ms);
         let time_ms = self.state.time_ms;
         self.writes
             .extend(self.samples.note(time_ms, self.state.revision));
         let caller = envelope.caller.as_ref();
         let Some(session) = envelope.session else {
-            let result = self.run(envelope.command, caller)?;
+            let result = self.run(store, envelope.command, caller)?;
             return Ok(self.ran(result));
         };
         let request = xxh3_64(request);
@@ -225,13 +305,14 @@ impl<V: View> Core<V> {
             Admission::Refused(error) => Ok(self.ran(Err(error))),
             Admission::Again(ran) => Ok(ran),
             Admission::Run => {
-                let result = self.run(envelope.command, caller)?;
+                let result = self.run(store, envelope.command, caller)?;
                 let ran = self.ran(result);
                 if self.cluster.has(SESSIONS_MAKE_ROOM) {
                     self.sessions.free_bytes(session.id, time_ms, &mut self.writes);
                 }
+                let outcome = self.answer.kept(&ran.result, self.sessions.is_scarce());
                 self.sessions
-                    .keep(session, request, time_ms, &ran, &mut self.writes);
+                    .keep(session, request, time_ms, &ran, outcome, &mut self.writes);
                 Ok(ran)
             }
         }
@@ -243,10 +324,52 @@ impl<V: View> Core<V> {
             index: self.state.index,
             revision: self.state.revision,
             result,
+            is_outline: false,
         }
     }
 
-    fn run(&mut self, command: Command, caller: Option<&Caller>) -> Result<Result<Reply, Error>, StoreError> {
+    /// Drops the records of an answer that nobody waits for, or that has no room. Returns false if a caller may lack some.
+    fn settle_answer(&mut self, applied: &mut Applied, is_answered: bool) -> bool {
+        let is_retry = applied.index != self.state.index;
+        if !self.answer.has_reads {
+            return !(is_retry && is_answered);
+        }
+        let is_whole = is_answered && !self.answer.is_partial && self.room.answers > 0;
+        match is_whole {
+            true => self.room.answers = self.room.answers.saturating_sub(self.answer.bytes),
+            false => applied.result = outline(&applied.result),
+        }
+        is_whole || !is_answered
+    }
+
+    /// The revision before a write whose answer is to be read from history; `None` if there is nothing to read. If a retry
+    /// needs history that is compacted, it gets what its session has kept, or an error if that is only an outline.
+    fn revision_to_read(
+        &self,
+        command: &Command,
+        applied: &mut Applied,
+        is_outline: bool,
+    ) -> Option<Revision> {
+        let reads = Reads::of(command, applied.result.as_ref().ok()?).filter(|reads| reads.exist)?;
+        if reads.oldest(applied.revision) >= self.state.compacted {
+            return Some(reads.before(applied.revision));
+        }
+        assert!(
+            applied.index < self.state.index,
+            "a write reads no compacted revision"
+        );
+        if is_outline {
+            applied.result = Err(Error::SessionExpired);
+        }
+        None
+    }
+
+    fn run(
+        &mut self,
+        store: &impl Store<View = V>,
+        command: Command,
+        caller: Option<&Caller>,
+    ) -> Result<Result<Reply, Error>, StoreError> {
         if let Some(error) = self.alarmed(&command) {
             return Ok(Err(error));
         }
@@ -256,8 +379,8 @@ impl<V: View> Core<V> {
         }
         let reply = match command {
             Command::Put(request) => self.put(request).map(Reply::Put),
-            Command::DeleteRange(request) => self.delete_range(request).map(Reply::DeleteRange),
-            Command::Txn(request) => self.txn(request).map(Reply::Txn),
+            Command::DeleteRange(request) => self.delete_range(store, request).map(Reply::DeleteRange),
+            Command::Txn(request) => self.txn(store, request).map(Reply::Txn),
             Command::Compact(revision) => self.compact(revision).map_err(ReadError::from),
             Command::Register => {
                 let (id, time_ms) = (self.state.index, self.state.time_ms);
@@ -278,7 +401,7 @@ impl<V: View> Core<V> {
                 Ok(Reply::Done)
             }
             Command::LeaseGrant { id, ttl_s } => self.grant_lease(id, ttl_s).map_err(ReadError::from),
-            Command::LeaseRevoke { id, expiry } => self.revoke_lease(id, expiry),
+            Command::LeaseRevoke { id, expiry } => self.revoke_lease(store, id, expiry),
             Command::LeaseCheckpoint { term, leases } => {
                 let terms = (term, self.state.term);
                 self.leases.checkpoint(terms, &leases, &mut self.writes);
@@ -371,34 +494,6 @@ impl<V: View> Core<V> {
         administer(&mut cluster, command, &mut self.writes);
         if cluster != *before {
             self.cluster = Arc::new(cluster);
-        }
-    }
-
-    /// Chains the entry that was just applied into the digest.
-    fn digest(&mut self, first_write: usize, result: &Result<Reply, Error>) {
-        let out = &mut self.scratch;
-        out.clear();
-        out.extend_from_slice(&self.state.digest.to_le_bytes());
-        out.extend_from_slice(&self.state.index.to_le_bytes());
-        out.extend_from_slice(&self.state.term.to_le_bytes());
-        if self.cluster.feature_level != FIRST_LEVEL {
-            out.extend_from_slice(&self.cluster.feature_level.to_le_bytes());
-        }
-        for (key, value) in &self.writes[first_write..] {
-            out.extend_from_slice(&(key.len() as u64).to_le_bytes());
-            out.extend_from_slice(key);
-            match value {
-                Some(value) => {
-                    out.extend_from_slice(&(value.len() as u64).to_le_bytes());
-                    out.extend_from_slice(value);
-                }
-                None => out.extend_from_slice(&u64::MAX.to_le_bytes()),
-            }
-        }
-        Reply::encode_result(result, out);
-        self.state.digest = xxh3_128(out);
-        if out.capacity() > SCRATCH_BYTES_MAX {
-            *out = Vec::new();
         }
     }
 }

@@ -3,21 +3,27 @@
 //! Invariants:
 //! - Entries are applied in index order, each once; term, index, revision, configuration and digest stand in the
 //!   same batch as what they describe. After a crash the machine opens at a whole batch and takes the entries
-//!   after it again.
+//!   after it again. Versions that were written ahead of their batch ([`parts`]) are removed first.
 //! - Everything in the store but the removal mark and the removed history is a function of the applied entries.
 //! - A reader never sees part of a batch.
 //! - After a [`Fatal`] error nothing more is applied.
 
+mod answer;
 mod apply;
+mod changes;
 mod core;
+mod digest;
 mod gaps;
-mod indexed;
+mod parts;
 mod prefetch;
+mod ranges;
 mod removal;
+mod room;
 mod skip;
 #[cfg(test)]
 pub(crate) mod tests;
 mod txn;
+mod unread;
 mod warmup;
 
 use std::collections::BTreeSet;
@@ -42,7 +48,9 @@ use crate::state::{
 use crate::store::{Batch, Store, StoreError, View};
 use crate::terms::Terms;
 use removal::Removal;
+pub use room::MemoryLimit;
 pub use skip::SkipEntry;
+pub use unread::Unread;
 use warmup::Warmup;
 
 /// Sessions that [`StateMachine::expired_sessions`] names at once.
@@ -247,6 +255,7 @@ pub struct StateMachine<S: Store> {
     warmup: Warmup,
     options: Options,
     cluster_version: u64,
+    unread: Vec<Unread>,
     stopped: bool,
     /// When the published view was last renewed, on `maintenance`'s clock; `None`: since its last call.
     renewed_ms: Option<u64>,
@@ -276,6 +285,8 @@ impl<S: Store> StateMachine<S> {
                 known: options.feature_level_max,
             });
         }
+        parts::roll_back(&store, &state)?;
+        let view = store.view();
         let configuration = view.get(&CONFIGURATION_KEY)?.unwrap_or_default();
         let cluster = Arc::new(ClusterState::load(&view, feature_level)?);
         let auth = Arc::new(AuthState::load(&view)?);
@@ -325,6 +336,7 @@ impl<S: Store> StateMachine<S> {
             warmup: Warmup::default(),
             options,
             cluster_version: 0,
+            unread: Vec::new(),
             stopped: false,
             renewed_ms: None,
         })
@@ -334,6 +346,22 @@ impl<S: Store> StateMachine<S> {
     /// no read of the store. Pass [`crate::watch::Hub::wants_previous`]. Replies and digests do not depend on it.
     pub fn set_reads_previous(&mut self, reads_previous: bool) {
         self.core.reads_previous = reads_previous;
+    }
+
+    /// Limits the memory that [`StateMachine::apply`] takes beyond its entries, whatever they delete or ask for. Digests and
+    /// stored records do not depend on it. With a limit:
+    /// - Replies to other origins lack all records and counts of ranges.
+    /// - Replies whose records were not read are missing from the outcome. Get them from [`StateMachine::take_unread`] after
+    ///   each call.
+    /// - Events may lack their previous records, and a large revision has no events. [`crate::watch::Hub`] reads both from
+    ///   history.
+    pub fn limit_memory(&mut self, limit: MemoryLimit) {
+        self.core.room.limit = Some(limit);
+    }
+
+    /// The answers that were left to their readers since the last call, in index order.
+    pub fn take_unread(&mut self) -> Vec<Unread> {
+        std::mem::take(&mut self.unread)
     }
 
     /// In which terms the applied entries were written.
@@ -442,6 +470,7 @@ impl<S: Store> StateMachine<S> {
             shared: Arc::clone(&self.shared),
             life_changes: Vec::new(),
             reads_previous: self.core.reads_previous,
+            room: self.core.room,
             ..with.core
         };
         self.store = with.store;
@@ -541,8 +570,7 @@ impl<S: Store> StateMachine<S> {
     /// Shows readers the state as it stands.
     fn publish(&mut self) {
         self.shared.keys.take_in(&mut self.core.life_changes);
-        self.core.view = self.store.view();
-        self.core.view_revision = self.core.state.revision;
+        self.core.renew_view(&self.store);
         self.renewed_ms = None;
         self.shared.publish(Published {
             view: self.core.view.clone(),

@@ -1,34 +1,43 @@
 //! Transactions, as etcd runs them (`apply/txn.go`): compares and checks on the state before, recursively; then the
-//! operations in order, each seeing the writes before it; then all writes as one revision, or none.
+//! operations in order, each seeing the writes before it. All writes make one revision. Whatever can be refused is refused
+//! before the first write.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Error, KeyRange, KeyValue, PutRequest, RangeRequest, RequestOp, ResponseOp, Revision, TxnRequest,
-    TxnResponse,
+    Error, KeyRange, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 
-use super::core::{Core, Planned, check_key, plan_delete, plan_put};
-use crate::cache::Head;
-use crate::read::{ReadError, Source, Visit, answer_range, check_revision_in_txn, holds};
-use crate::store::{StoreError, View};
+use super::core::{Core, check_key};
+use crate::read::{ReadError, Source, check_bounds, check_revision_in_txn, holds};
+use crate::store::{Store, View};
+
+/// The keys that the operations of a transaction have written so far.
+#[derive(Default)]
+struct Written<'a> {
+    put: BTreeSet<&'a Bytes>,
+    deleted: Vec<&'a KeyRange>,
+}
 
 impl<V: View> Core<V> {
     /// Applies a transaction.
-    pub(super) fn txn(&mut self, request: TxnRequest) -> Result<TxnResponse, ReadError> {
+    pub(super) fn txn(
+        &mut self,
+        store: &impl Store<View = V>,
+        request: TxnRequest,
+    ) -> Result<TxnResponse, ReadError> {
         let mut path = Vec::new();
         self.choose(&request, &mut path)?;
         self.check(&request, &mut path.iter().copied())?;
-        let mut run = Run {
-            core: self,
-            own: BTreeMap::new(),
-            planned: Vec::new(),
-        };
-        let response = run.txn(request, &mut path.iter().copied())?;
-        let planned = run.planned;
-        self.write_all(planned);
-        Ok(response)
+        self.check_keys(&request, &mut path.iter().copied(), &mut Written::default())?;
+        let response = self.run_ops(store, request, &mut path.iter().copied());
+        assert!(
+            matches!(response, Ok(_) | Err(ReadError::Store(_))),
+            "a transaction is refused before it writes"
+        );
+        self.finish_revision();
+        response
     }
 
     /// Which list runs, of the transaction and of those nested in the lists that run, in order.
@@ -66,37 +75,48 @@ impl<V: View> Core<V> {
     fn check_put(&self, request: &PutRequest) -> Result<(), ReadError> {
         check_key(&request.key)?;
         // In a transaction etcd looks for the key first, in a single put for the lease.
-        if (request.ignore_value || request.ignore_lease) && self.point(&request.key, None)?.is_none() {
+        if (request.ignore_value || request.ignore_lease) && self.point_without_value(&request.key)?.is_none()
+        {
             return Err(Error::KeyNotFound.into());
         }
         Ok(self.check_lease(request.lease)?)
     }
-}
 
-fn chosen(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
-    if succeeded {
-        &request.success
-    } else {
-        &request.failure
+    /// Validation has refused bad bounds, and transactions that write a key twice. Should one come all the same, it is
+    /// refused here, on every replica alike.
+    fn check_keys<'a>(
+        &self,
+        request: &'a TxnRequest,
+        path: &mut impl Iterator<Item = bool>,
+        written: &mut Written<'a>,
+    ) -> Result<(), ReadError> {
+        for op in chosen(request, next(path)) {
+            match op {
+                RequestOp::Range(range) => check_bounds(&range.range)?,
+                RequestOp::Put(put) => {
+                    let is_deleted = written.deleted.iter().any(|range| range.contains(&put.key))
+                        && self.point_without_value(&put.key)?.is_some();
+                    if is_deleted || !written.put.insert(&put.key) {
+                        return Err(Error::DuplicateKey.into());
+                    }
+                }
+                RequestOp::DeleteRange(delete) => {
+                    check_bounds(&delete.range)?;
+                    let first = written.put.range::<Bytes, _>(&delete.range.key..).next();
+                    if first.is_some_and(|key| delete.range.contains(key)) {
+                        return Err(Error::DuplicateKey.into());
+                    }
+                    written.deleted.push(&delete.range);
+                }
+                RequestOp::Txn(nested) => self.check_keys(nested, path, written)?,
+            }
+        }
+        Ok(())
     }
-}
 
-fn next(path: &mut impl Iterator<Item = bool>) -> bool {
-    path.next()
-        .expect("a choice was made for each transaction that runs")
-}
-
-/// A transaction under way: nothing of it is in the state yet.
-struct Run<'a, V> {
-    core: &'a Core<V>,
-    /// The newest state of the keys that it changed.
-    own: BTreeMap<Bytes, Option<KeyValue>>,
-    planned: Vec<Planned>,
-}
-
-impl<V: View> Run<'_, V> {
-    fn txn(
+    fn run_ops(
         &mut self,
+        store: &impl Store<View = V>,
         request: TxnRequest,
         path: &mut impl Iterator<Item = bool>,
     ) -> Result<TxnResponse, ReadError> {
@@ -109,91 +129,26 @@ impl<V: View> Run<'_, V> {
         let mut responses = Vec::with_capacity(ops.len());
         for op in ops {
             responses.push(match op {
-                RequestOp::Range(range) => ResponseOp::Range(answer_range(self, &range, &|_| usize::MAX)?),
-                RequestOp::Put(put) => {
-                    let old = self.core.replaced_by(&put)?;
-                    let (planned, response) = plan_put(put, old)?;
-                    self.plan(planned)?;
-                    ResponseOp::Put(response)
-                }
-                RequestOp::DeleteRange(delete) => {
-                    let (planned, response) = plan_delete(self, &delete)?;
-                    for change in planned {
-                        self.plan(change)?;
-                    }
-                    ResponseOp::DeleteRange(response)
-                }
-                RequestOp::Txn(nested) => ResponseOp::Txn(self.txn(nested, path)?),
+                RequestOp::Range(range) => ResponseOp::Range(self.answer_range(&range)?),
+                RequestOp::Put(put) => ResponseOp::Put(self.put_key(put)?),
+                RequestOp::DeleteRange(delete) => ResponseOp::DeleteRange(self.delete_keys(store, delete)?),
+                RequestOp::Txn(nested) => ResponseOp::Txn(self.run_ops(store, nested, path)?),
             });
+            self.write_part_if_due(store)?;
         }
         Ok(TxnResponse { succeeded, responses })
     }
+}
 
-    /// Takes a change in. Validation has refused transactions that write a key twice; should one come all the same,
-    /// it is refused here, on every replica alike, and nothing of it is written.
-    fn plan(&mut self, change: Planned) -> Result<(), Error> {
-        let now = change.put.as_ref().map(|kv| {
-            let main = self.core.state.revision + 1;
-            let create_revision = if kv.create_revision == 0 {
-                main
-            } else {
-                kv.create_revision
-            };
-            KeyValue {
-                mod_revision: main,
-                create_revision,
-                ..kv.clone()
-            }
-        });
-        if self.own.insert(change.key.clone(), now).is_some() {
-            return Err(Error::DuplicateKey);
-        }
-        // What a deletion found is its own record already; the state keeps the older one.
-        debug_assert!(matches!(&change.old, Head::Live(_)) || change.put.is_some());
-        self.planned.push(change);
-        Ok(())
+pub(super) fn chosen(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
+    if succeeded {
+        &request.success
+    } else {
+        &request.failure
     }
 }
 
-impl<V: View> Source for Run<'_, V> {
-    /// For the check of revisions: etcd takes the state before the transaction.
-    fn revision(&self) -> Revision {
-        self.core.state.revision
-    }
-
-    fn compacted(&self) -> Revision {
-        self.core.state.compacted
-    }
-
-    fn live_keys(&self) -> u64 {
-        self.core.state.live_keys
-    }
-
-    fn count(&self, range: &KeyRange, at: Option<Revision>) -> Option<u64> {
-        let mut count = self.core.count(range, at)?;
-        for change in self
-            .planned
-            .iter()
-            .filter(|change| at.is_none() && range.contains(&change.key))
-        {
-            count = count + u64::from(change.put.is_some()) - u64::from(matches!(change.old, Head::Live(_)));
-        }
-        Some(count)
-    }
-
-    fn point(&self, key: &Bytes, at: Option<Revision>) -> Result<Option<KeyValue>, StoreError> {
-        match (at, self.own.get(key)) {
-            (None, Some(own)) => Ok(own.clone()),
-            (at, _) => self.core.point(key, at),
-        }
-    }
-
-    fn each(&self, range: &KeyRange, at: Option<Revision>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        match at {
-            None => self
-                .core
-                .merge(range, self.core.overlay(Some(&self.own), range), visit),
-            Some(at) => self.core.each_at(range, at, visit),
-        }
-    }
+fn next(path: &mut impl Iterator<Item = bool>) -> bool {
+    path.next()
+        .expect("a choice was made for each transaction that runs")
 }

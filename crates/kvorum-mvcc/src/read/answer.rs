@@ -118,7 +118,7 @@ fn finish(request: &RangeRequest, count: i64, mut kvs: Vec<KeyValue>) -> Result<
 }
 
 /// Empties the value. Value and key may be slices of a block of the store, which must not stay in memory for them.
-pub(super) fn drop_value(kv: &mut KeyValue) {
+pub(crate) fn drop_value(kv: &mut KeyValue) {
     if !kv.value.is_empty() {
         (kv.key, kv.value) = (Bytes::copy_from_slice(&kv.key), Bytes::new());
     }
@@ -126,7 +126,7 @@ pub(super) fn drop_value(kv: &mut KeyValue) {
 
 /// Returns true if only the first records of a range are wanted. As in etcd, a sort target without an order does not keep the
 /// limit from being applied first.
-pub(super) fn takes_first(request: &RangeRequest) -> bool {
+pub(crate) fn takes_first(request: &RangeRequest) -> bool {
     request.limit > 0
         && (request.sort_order == SortOrder::None || is_in_key_order(request))
         && !is_filtered(request)
@@ -204,7 +204,11 @@ pub(crate) fn holds(source: &impl Source, compare: &Compare) -> Result<bool, Rea
         return Ok(found.map_or_else(|| holds_of_missing(compare), |kv| holds_of(compare, &kv)));
     }
     let (mut found_any, mut all) = (false, true);
-    source.each(&compare.range, None, &mut |found| {
+    let each = match compare.target {
+        CompareTarget::Value(_) => Source::each,
+        _ => Source::each_without_value,
+    };
+    each(source, &compare.range, None, &mut |found| {
         found_any = true;
         all = holds_of(compare, &found.into_kv()?);
         Ok(if all {

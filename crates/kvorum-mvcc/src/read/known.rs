@@ -12,9 +12,6 @@ use crate::layout::{DATA, corrupt, data_key, push_data_prefix, read_record, spli
 use crate::store::work;
 use crate::store::{Store, StoreError, StoreIter, View};
 
-/// Keys that are taken from the index at once: few at first, as most ranges have a limit, then twice as many each time.
-const KEYS_FIRST: usize = 128;
-const KEYS_MAX: usize = 4096;
 /// Records that are walked over on the way to one key before it is searched for, see `STEPS_BEFORE_SEEK`.
 const STEPS_MAX: usize = 96;
 /// If a key takes more steps than this on average, the newest records are looked up one by one: a look-up costs about as much.
@@ -49,22 +46,12 @@ impl<S: Store> ReadView<S> {
         &self,
         range: &KeyRange,
         at: Revision,
-        mut visit: impl FnMut(&Packed) -> Result<ControlFlow<()>, StoreError>,
+        visit: impl FnMut(&Packed) -> Result<ControlFlow<()>, StoreError>,
     ) -> Result<Option<KeyRange>, StoreError> {
         let (published, shared) = self.shared();
-        let (mut rest, mut keys_max) = (range.clone(), KEYS_FIRST);
-        loop {
-            let locked = shared.keys.at(&rest, at, &published.life_changes);
-            let Some(keys) = locked.map(|keys| keys.first(&rest, keys_max)) else {
-                return Ok(Some(rest));
-            };
-            if visit(&keys)?.is_break() || keys.len() < keys_max {
-                return Ok(None);
-            }
-            let (last, _) = keys.iter().next_back().expect("the range goes on after a key");
-            rest.key = [last, &[0]].concat().into();
-            keys_max = (2 * keys_max).min(KEYS_MAX);
-        }
+        shared
+            .keys
+            .each_portion(range, at, &published.life_changes, visit)
     }
 
     /// The metadata of a key that lived at a revision. `indexed` is `None` if the key has changed since.

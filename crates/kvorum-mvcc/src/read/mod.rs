@@ -4,15 +4,16 @@ mod answer;
 mod hash;
 mod known;
 mod listing;
+mod place;
 mod scan;
 mod view;
 
 use kvorum_model::{Error, KeyRange, KeyValue, Revision, limits};
 
-pub(crate) use answer::{answer_range, holds};
-use answer::{drop_value, takes_first};
+pub(crate) use answer::{answer_range, drop_value, holds, takes_first};
 pub use hash::KeyspaceHash;
 pub use listing::{Listing, Measure};
+pub(crate) use place::{Place, merge};
 pub use scan::Scan;
 pub(crate) use scan::{Found, RawScan, Source, Visit, newest, point_at, scan_at, scan_between};
 pub use view::{HistoryPage, Page, ReadView, Reader, Wanted};

@@ -344,6 +344,10 @@ impl Hub {
         self.round += 1;
         let Some(last) = revisions.last() else { return };
         for revision in revisions {
+            if revision.events.is_empty() {
+                self.reset(revision.revision);
+                continue;
+            }
             self.ring.push(revision);
             if revision.lacks_previous() {
                 self.note_incomplete(revision.revision);

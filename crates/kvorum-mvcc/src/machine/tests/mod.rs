@@ -6,6 +6,7 @@ mod auth;
 mod differential;
 mod gaps;
 mod join_tokens;
+mod limited;
 pub(crate) mod model;
 pub(crate) mod random;
 mod readers;

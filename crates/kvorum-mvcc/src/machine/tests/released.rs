@@ -1,8 +1,8 @@
 //! A log that a released version wrote, and the digests that it came to.
 //!
 //! Members are upgraded one at a time: this version must come to the same digest after each entry, or the members of a
-//! mixed cluster take each other for damaged. `level-1.log` holds entries at feature level 1, as the last release before
-//! level 2 applied them. A new level gets a log of its own, written by the release that brings it:
+//! mixed cluster take each other for damaged. `level-N.log` holds entries at feature level N, as the release that brought that
+//! level applied them. A release with a new level writes its own log:
 //! `KVORUM_WRITE_LOG=FILE cargo test -p kvorum-mvcc writes_a_log -- --ignored`.
 //!
 //! A record of the file: `u32` length and bytes of a command (an envelope; none: the entry is empty), `u32` length and bytes
@@ -17,7 +17,7 @@ use super::*;
 use crate::store::Store;
 use kvorum_testkit::Random;
 
-const LOG: &[u8] = include_bytes!("level-1.log");
+const LOGS: [&[u8]; 2] = [include_bytes!("level-1.log"), include_bytes!("level-4.log")];
 const ENTRIES: u64 = 700;
 
 fn payload(command: Bytes, configuration: Bytes) -> Payload {
@@ -37,7 +37,15 @@ fn term(index: u64) -> u64 {
 
 #[test]
 fn a_log_of_the_released_version_gives_its_digests() {
-    let mut rest = LOG;
+    for log in LOGS {
+        [None, Some(0), Some(500)]
+            .into_iter()
+            .for_each(|limit| check_digests(log, limit));
+    }
+}
+
+fn check_digests(log: &[u8], limit: Option<usize>) {
+    let mut rest = log;
     let mut take = |length: usize| {
         let (head, tail) = rest.split_at(length);
         rest = tail;
@@ -55,6 +63,9 @@ fn a_log_of_the_released_version_gives_its_digests() {
             term: term(index),
             payload,
         };
+        if let Some(bytes) = limit {
+            machine.limit_memory(crate::MemoryLimit::new(0, 0, bytes));
+        }
         machine.apply(std::slice::from_ref(&entry)).unwrap();
         let digest = u128::from_le_bytes(take(16)[..].try_into().unwrap());
         assert_eq!(machine.digest(), digest, "after entry {index}: {entry:?}");
@@ -66,7 +77,7 @@ fn a_log_of_the_released_version_gives_its_digests() {
     assert!(rest.is_empty());
 }
 
-/// Writes the file above with the behaviour of this version.
+/// Writes such a file with the behaviour of this version.
 #[test]
 #[ignore = "writes a file"]
 fn writes_a_log() {
@@ -82,14 +93,14 @@ fn writes_a_log() {
         let command = command(&mut rng, &machine, &sessions, index);
         let session = match sessions.len() as u64 {
             0 => None,
-            known if rng.below(3) == 0 => Some(SessionRef {
-                id: sessions[rng.below(known) as usize],
+            known if rng.below(2) == 0 => Some(SessionRef {
+                id: sessions[(known - 1 - rng.below(known.min(2))) as usize],
                 seq: rng.below(90),
             }),
             _ => None,
         };
         let user = ["root", "me", ""][rng.below(3) as usize].to_owned();
-        let caller = (rng.below(2) == 0).then_some(Caller {
+        let caller = (rng.below(2) == 0 && (session.is_none() || index > 500)).then_some(Caller {
             user,
             auth_revision: machine.reader().view().auth().revision(),
         });
@@ -134,7 +145,8 @@ fn command(rng: &mut Random, machine: &StateMachine<MemStore>, sessions: &[u64],
                 election_timeout_ms: 1000,
             };
         }
-        300 => return Command::Auth(AuthCommand::Enable),
+        2 => return Command::ClusterSetting(Setting::FeatureLevel(crate::FEATURE_LEVEL)),
+        600 => return Command::Auth(AuthCommand::Enable),
         _ => {}
     }
     match rng.below(20) {
@@ -145,7 +157,7 @@ fn command(rng: &mut Random, machine: &StateMachine<MemStore>, sessions: &[u64],
         7 => Command::SetAlarm {
             alarm: Alarm::NoSpace,
             member: 1,
-            raised: rng.below(4) == 0,
+            raised: rng.below(8) == 0,
         },
         8 => Command::LeaseCheckpoint {
             term: term(index),
@@ -156,7 +168,14 @@ fn command(rng: &mut Random, machine: &StateMachine<MemStore>, sessions: &[u64],
             }],
         },
         9..=10 => Command::Auth(auth(rng)),
-        _ => super::random::command(rng, machine.revision()),
+        _ => match super::random::command(rng, machine.revision()) {
+            // Some answers are too large for a session to keep.
+            Command::Put(put) => Command::Put(PutRequest {
+                value: put.value.repeat(200).into(),
+                ..put
+            }),
+            other => other,
+        },
     }
 }
 

@@ -58,6 +58,12 @@ impl Client {
         )
     }
 
+    /// From now on a retry gets only what its session has kept.
+    fn compact(&mut self) {
+        let compact = Command::Compact(self.machine.revision());
+        self.send(None, compact).result.unwrap();
+    }
+
     fn crash(&mut self) {
         self.machine.store().flush().unwrap();
         let before = self.machine.digest();
@@ -187,6 +193,7 @@ fn long_replies_are_kept_as_counts() {
         };
         assert_eq!((reply.deleted, reply.prev_kvs.len()), (1, 1));
     }
+    client.compact();
     let Ok(Reply::DeleteRange(long)) = client.write(1, delete("a")).result else {
         panic!("a reply")
     };
@@ -255,6 +262,7 @@ fn sessions_are_limited_in_bytes() {
     assert_eq!(client.register(), Err(Error::TooManySessions));
     // Writes of open sessions go on; their outcomes are kept as short as they can be.
     assert!(client.write(WINDOW + 1, with_prev.clone()).result.is_ok());
+    client.compact();
     assert_eq!(
         client.write(WINDOW + 1, with_prev).result,
         Ok(Reply::Put(Default::default()))
@@ -338,6 +346,7 @@ fn full_bytes_make_room_among_idle_sessions() {
     // Nobody has been idle for long: all stay, a new one is opened, and its outcome is kept in short.
     client.session = client.register().unwrap();
     client.write(1, with_long_reply());
+    client.compact();
     let kept = client.write(1, with_long_reply()).result;
     assert_eq!(kept, Ok(Reply::Put(Default::default())));
     assert_eq!(client.machine.sessions(), sessions + 1);

@@ -1,0 +1,280 @@
+//! Puts and deletions: their versions, their events, and the revision that they make together.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use kvorum_model::{
+    DeleteRangeRequest, DeleteRangeResponse, Error, Event, EventKind, KeyRange, KeyValue, LeaseProof,
+    PutRequest, PutResponse, RangeRequest, Reply,
+};
+
+use super::core::{Core, check_key};
+use crate::cache::{Head, hash_of};
+use crate::events::RevisionEvents;
+use crate::keys::{KeyWrite, Metadata};
+use crate::layout::{REVISION_BYTES, write_delete, write_put};
+use crate::read::{ReadError, Source, check_bounds, drop_value, kv_bytes};
+use crate::store::{Store, StoreError, View};
+
+/// Keys of a range that are found before they are deleted.
+const DELETE_AT_ONCE: usize = if cfg!(test) { 2 } else { 4096 };
+/// What a deletion takes in the batch, beside three copies of its key, in bytes.
+const DELETION_BYTES: usize = 512;
+/// Events for which memory is kept from revision to revision.
+const EVENTS_KEPT: usize = 256;
+
+/// The revision that the current entry makes.
+#[derive(Debug, Default)]
+pub(super) struct NextRevision {
+    changes: u32,
+    events: Vec<Event>,
+    /// Its events found no room: watchers read them from history.
+    is_unlisted: bool,
+}
+
+impl<V: View> Core<V> {
+    /// Applies a put. Refusals are etcd's, in its order.
+    pub(super) fn put(&mut self, request: PutRequest) -> Result<PutResponse, ReadError> {
+        check_key(&request.key)?;
+        self.check_lease(request.lease)?;
+        let response = self.put_key(request)?;
+        self.finish_revision();
+        Ok(response)
+    }
+
+    /// Applies a deletion.
+    pub(super) fn delete_range(
+        &mut self,
+        store: &impl Store<View = V>,
+        request: DeleteRangeRequest,
+    ) -> Result<DeleteRangeResponse, ReadError> {
+        check_bounds(&request.range)?;
+        let response = self.delete_keys(store, request)?;
+        self.finish_revision();
+        Ok(response)
+    }
+
+    /// Ends a lease: its keys go, in key order and as one revision, and then it goes.
+    pub(super) fn revoke_lease(
+        &mut self,
+        store: &impl Store<View = V>,
+        id: i64,
+        expiry: Option<LeaseProof>,
+    ) -> Result<Reply, ReadError> {
+        if let Some(keys) = self.leases.ending(id, expiry, self.state.term)? {
+            for key in keys {
+                let old = self.head_without_value(&key)?.into_live();
+                let old = old.filter(|kv| kv.lease == id);
+                self.delete_one_of_many(store, old.expect("a lease has exactly the keys that name it"))?;
+            }
+            self.finish_revision();
+            self.leases.remove(id, &mut self.writes);
+        }
+        Ok(Reply::LeaseRevoked)
+    }
+
+    /// Adds a put to the next revision. Its key and lease have been checked.
+    pub(super) fn put_key(&mut self, request: PutRequest) -> Result<PutResponse, ReadError> {
+        let answers = request.prev_kv && self.answer.reads(true);
+        let with_previous = self.wants_previous(EventKind::Put);
+        let old = match answers || with_previous || request.ignore_value {
+            true => self.head(&request.key)?,
+            false => self.head_without_value(&request.key)?,
+        };
+        let before = match &old {
+            Head::Live(kv) => Some(kv),
+            _ if request.ignore_value || request.ignore_lease => return Err(Error::KeyNotFound.into()),
+            _ => None,
+        };
+        let kv = KeyValue {
+            key: request.key,
+            create_revision: before.map_or(self.state.revision + 1, |kv| kv.create_revision),
+            mod_revision: self.state.revision + 1,
+            version: before.map_or(0, |kv| kv.version) + 1,
+            value: match before {
+                Some(kv) if request.ignore_value => kv.value.clone(),
+                _ => request.value,
+            },
+            lease: match before {
+                Some(kv) if request.ignore_lease => kv.lease,
+                _ => request.lease,
+            },
+        };
+        let prev_kv = before.filter(|_| answers).map(|kv| self.answer_with(kv.clone()));
+        if request.ignore_value {
+            self.take_room(kv.value.len());
+        }
+        self.write(EventKind::Put, &kv, old, with_previous);
+        Ok(PutResponse { prev_kv })
+    }
+
+    /// Adds the deletions of a range to the next revision. Its bounds have been checked.
+    pub(super) fn delete_keys(
+        &mut self,
+        store: &impl Store<View = V>,
+        request: DeleteRangeRequest,
+    ) -> Result<DeleteRangeResponse, ReadError> {
+        let (mut rest, mut response) = (request.range, DeleteRangeResponse::default());
+        if request.prev_kv {
+            let all = RangeRequest {
+                range: rest.clone(),
+                ..RangeRequest::default()
+            };
+            response.prev_kvs = self.answer_range(&all)?.kvs;
+        }
+        if rest.is_point() {
+            if let Head::Live(old) = self.head_without_value(&rest.key)? {
+                self.delete_key(old)?;
+                response.deleted = 1;
+            }
+            return Ok(response);
+        }
+        loop {
+            let found = self.first_keys(&rest)?;
+            let last = found.get(DELETE_AT_ONCE - 1).map(|kv| kv.key.clone());
+            response.deleted += found.len() as i64;
+            for old in found {
+                self.delete_one_of_many(store, old)?;
+            }
+            let Some(last) = last else { return Ok(response) };
+            rest.key = [&last[..], &[0]].concat().into();
+        }
+    }
+
+    /// The first records of a range, without their values.
+    fn first_keys(&self, range: &KeyRange) -> Result<Vec<KeyValue>, StoreError> {
+        let mut found = Vec::new();
+        self.each_without_value(range, None, &mut |record| {
+            let mut kv = record.into_kv()?;
+            drop_value(&mut kv);
+            found.push(kv);
+            Ok(match found.len() < DELETE_AT_ONCE {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            })
+        })?;
+        Ok(found)
+    }
+
+    /// Deletes a key that its entry does not name.
+    fn delete_one_of_many(&mut self, store: &impl Store<View = V>, old: KeyValue) -> Result<(), StoreError> {
+        self.take_room(DELETION_BYTES + 3 * old.key.len());
+        self.delete_key(old)?;
+        self.write_part_if_due(store)
+    }
+
+    /// Deletes a live key, of which `old` is the record. Its value may be missing.
+    fn delete_key(&mut self, old: KeyValue) -> Result<(), StoreError> {
+        let deleted = KeyValue {
+            key: old.key.clone(),
+            ..KeyValue::default()
+        };
+        let with_previous = self.wants_previous(EventKind::Delete);
+        let old = match with_previous && old.value.is_empty() {
+            true => self.head(&old.key)?,
+            false => Head::Live(old),
+        };
+        self.write(EventKind::Delete, &deleted, old, with_previous);
+        Ok(())
+    }
+
+    /// Whether the next event gets the previous record.
+    fn wants_previous(&self, kind: EventKind) -> bool {
+        let is_wanted = self.reads_previous || kind == EventKind::Delete && self.room.limit.is_none();
+        is_wanted && self.room.previous > 0 && !self.next.is_unlisted
+    }
+
+    /// Counts a change that its entry does not spell out.
+    fn take_room(&mut self, bytes: usize) {
+        if !self.room.take_for_change(bytes) {
+            self.next.is_unlisted = true;
+            self.next.events.clear();
+        }
+    }
+
+    /// Adds a change to the next revision. `kv` is the new record; of a deletion, only its key.
+    fn write(&mut self, kind: EventKind, kv: &KeyValue, old: Head, with_previous: bool) {
+        let (main, sub) = (self.state.revision + 1, self.next.changes);
+        self.next.changes += 1;
+        let prev = old.prev(self.deletions_forgotten());
+        let prev_kv = old.into_live();
+        let lease_before = prev_kv.as_ref().map_or(0, |kv| kv.lease);
+        let hash = hash_of(&kv.key);
+        let (written, head) = match kind {
+            EventKind::Put => {
+                let written = write_put(kv, sub, prev);
+                if prev_kv.is_none() {
+                    let stored = &written.data.0;
+                    self.state.live_keys += 1;
+                    self.note_key(hash);
+                    self.gaps
+                        .get_mut()
+                        .created(stored.slice(..stored.len() - REVISION_BYTES));
+                }
+                let head = Head::Live(written.kv.clone());
+                (written, head)
+            }
+            EventKind::Delete => {
+                assert!(prev_kv.is_some(), "only a key that is there is deleted");
+                self.state.live_keys -= 1;
+                (write_delete(&kv.key, main, sub, prev), Head::Deleted(main))
+            }
+        };
+        let write = KeyWrite {
+            key: &kv.key,
+            revision: main,
+            was_live: prev_kv.is_some(),
+            metadata: (kind == EventKind::Put).then(|| Metadata::of(&written.kv)),
+        };
+        match &mut self.gathering {
+            Some(gathering) => gathering.note(&written.data.0, write),
+            None => self.shared.keys.note(write, &mut self.life_changes),
+        }
+        self.prefetched.remove(&kv.key);
+        self.recent_writes += 1;
+        let key: Bytes = written.kv.key.clone();
+        self.shared.cache.update(&key, hash, &head);
+        let before = self.pending.insert(key, head);
+        assert!(
+            before.is_none_or(|before| before.prev(0) != main),
+            "a key is written once per revision"
+        );
+        self.writes.push((written.data.0, Some(written.data.1)));
+        self.writes.push((written.history.0, Some(written.history.1)));
+        self.leases
+            .moved(&written.kv.key, lease_before, written.kv.lease, &mut self.writes);
+        if !self.next.is_unlisted {
+            let prev_kv = prev_kv.filter(|_| with_previous);
+            self.room.previous = self
+                .room
+                .previous
+                .saturating_sub(prev_kv.as_ref().map_or(0, kv_bytes));
+            self.next.events.push(Event {
+                kind,
+                kv: written.kv,
+                prev_kv,
+            });
+        }
+    }
+
+    /// A key that may not be in the filters is written.
+    fn note_key(&self, hash: u64) {
+        for filter in self.filter.as_deref().into_iter().chain(&self.next_filter) {
+            filter.add(hash);
+        }
+    }
+
+    /// Makes the changes since the last call one revision; none if there are none.
+    pub(super) fn finish_revision(&mut self) {
+        if self.next.changes == 0 {
+            return;
+        }
+        self.state.revision += 1;
+        self.events.push(RevisionEvents {
+            revision: self.state.revision,
+            events: self.next.events.drain(..).collect(),
+        });
+        self.next.events.shrink_to(EVENTS_KEPT);
+        (self.next.changes, self.next.is_unlisted) = (0, false);
+    }
+}

@@ -1,0 +1,219 @@
+//! Answers to writes that the applier has left as an outline. The member whose caller waits reads them from history, on another
+//! thread. The retry of a session's request is answered in the same way.
+
+use std::sync::Arc;
+
+use kvorum_model::{
+    Command, DeleteRangeRequest, DeleteRangeResponse, KeyRange, KeyValue, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, Reply, RequestOp, ResponseOp, Revision, TxnRequest, TxnResponse,
+};
+
+use super::Applied;
+use super::txn::chosen;
+use crate::read::{Place, ReadError, ReadView, Reserve, Source, answer_range, kv_bytes};
+use crate::store::Store;
+
+type Read = dyn Fn(&Reply, Revision, &Reserve<'_>) -> Result<Reply, ReadError> + Send + Sync;
+
+/// An applied write whose answer lacks the records that it asks for. It keeps a view open, so read or drop it soon.
+#[derive(Clone)]
+pub struct Unread {
+    outline: Applied,
+    before: Revision,
+    read: Arc<Read>,
+}
+
+impl std::fmt::Debug for Unread {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Unread").field(&self.outline).finish()
+    }
+}
+
+impl Unread {
+    /// `view` has the revisions from `before` on.
+    pub(super) fn new<S: Store>(
+        outline: Applied,
+        command: Command,
+        before: Revision,
+        view: ReadView<S>,
+    ) -> Self {
+        let read = move |reply: &Reply, before, reserve: &Reserve<'_>| {
+            let mut reading = Reading {
+                place: Place::new(&view, before),
+                reserve,
+                bytes: 0,
+            };
+            reading.reply(&command, reply)
+        };
+        Unread {
+            outline,
+            before,
+            read: Arc::new(read),
+        }
+    }
+
+    /// The answer without anything that is read. Its ranges are empty, and count nothing.
+    pub fn outline(&self) -> &Applied {
+        &self.outline
+    }
+
+    /// Reads the whole answer. May block.
+    ///
+    /// # Errors
+    /// The store fails, or the records take more memory than `reserve` allows. The write is applied nevertheless.
+    pub fn read(&self, reserve: &Reserve<'_>) -> Result<Applied, ReadError> {
+        let reply = self.outline.result.as_ref().expect("a refusal is a whole answer");
+        Ok(Applied {
+            result: Ok((self.read)(reply, self.before, reserve)?),
+            ..self.outline
+        })
+    }
+}
+
+/// What is needed to read an answer from history.
+#[derive(Debug, Default)]
+pub(super) struct Reads {
+    /// Whether an operation that ran asks for records.
+    pub exist: bool,
+    has_written: bool,
+    oldest: Option<Revision>,
+}
+
+impl Reads {
+    /// `None` if the reply does not say which operations ran.
+    pub fn of(command: &Command, reply: &Reply) -> Option<Reads> {
+        let mut reads = Reads::default();
+        match (command, reply) {
+            (Command::Put(put), _) => reads.note_write(put.prev_kv, 1),
+            (Command::DeleteRange(delete), Reply::DeleteRange(done)) => {
+                reads.note_write(delete.prev_kv, done.deleted)
+            }
+            (Command::Txn(request), Reply::Txn(response)) => reads.note_txn(request, response)?,
+            _ => {}
+        }
+        Some(reads)
+    }
+
+    /// The revision before the write, given the one after it.
+    pub fn before(&self, after: Revision) -> Revision {
+        after - Revision::from(self.has_written)
+    }
+
+    /// The oldest revision that is read.
+    pub fn oldest(&self, after: Revision) -> Revision {
+        self.oldest.unwrap_or(after).min(self.before(after))
+    }
+
+    fn note_write(&mut self, prev_kv: bool, changes: i64) {
+        self.exist |= prev_kv;
+        self.has_written |= changes > 0;
+    }
+
+    fn note_txn(&mut self, request: &TxnRequest, response: &TxnResponse) -> Option<()> {
+        for (at, op) in chosen(request, response.succeeded).iter().enumerate() {
+            match (op, response.responses.get(at)?) {
+                (RequestOp::Range(range), _) => {
+                    self.exist = true;
+                    let named = (range.revision > 0).then_some(range.revision);
+                    self.oldest = self.oldest.into_iter().chain(named).min();
+                }
+                (RequestOp::Put(put), _) => self.note_write(put.prev_kv, 1),
+                (RequestOp::DeleteRange(delete), ResponseOp::DeleteRange(done)) => {
+                    self.note_write(delete.prev_kv, done.deleted);
+                }
+                (RequestOp::Txn(nested), ResponseOp::Txn(done)) => self.note_txn(nested, done)?,
+                _ => return None,
+            }
+        }
+        Some(())
+    }
+}
+
+/// Goes through the operations that ran, and reads what each of them saw.
+struct Reading<'a, S> {
+    place: Place<'a, S>,
+    reserve: &'a Reserve<'a>,
+    /// The size of the records so far.
+    bytes: usize,
+}
+
+impl<S: Source> Reading<'_, S> {
+    fn reply(&mut self, command: &Command, outline: &Reply) -> Result<Reply, ReadError> {
+        Ok(match (command, outline) {
+            (Command::Put(put), _) => Reply::Put(self.put(put)?),
+            (Command::DeleteRange(delete), Reply::DeleteRange(done)) => {
+                Reply::DeleteRange(self.delete(delete, done)?)
+            }
+            (Command::Txn(request), Reply::Txn(done)) => Reply::Txn(self.txn(request, done)?),
+            _ => unreachable!("no other command asks for records"),
+        })
+    }
+
+    fn txn(&mut self, request: &TxnRequest, outline: &TxnResponse) -> Result<TxnResponse, ReadError> {
+        let ops = chosen(request, outline.succeeded).iter().zip(&outline.responses);
+        let responses = ops.map(|op| {
+            Ok(match op {
+                (RequestOp::Range(range), _) => ResponseOp::Range(self.range(range)?),
+                (RequestOp::Put(put), _) => ResponseOp::Put(self.put(put)?),
+                (RequestOp::DeleteRange(delete), ResponseOp::DeleteRange(done)) => {
+                    ResponseOp::DeleteRange(self.delete(delete, done)?)
+                }
+                (RequestOp::Txn(nested), ResponseOp::Txn(done)) => ResponseOp::Txn(self.txn(nested, done)?),
+                _ => unreachable!("an outline has the shape of its request"),
+            })
+        });
+        Ok(TxnResponse {
+            succeeded: outline.succeeded,
+            responses: responses.collect::<Result<_, ReadError>>()?,
+        })
+    }
+
+    fn put(&mut self, request: &PutRequest) -> Result<PutResponse, ReadError> {
+        let mut previous = self.previous(request.prev_kv, KeyRange::point(request.key.clone()))?;
+        self.place.pass_put(&request.key);
+        Ok(PutResponse {
+            prev_kv: previous.pop(),
+        })
+    }
+
+    fn delete(
+        &mut self,
+        request: &DeleteRangeRequest,
+        outline: &DeleteRangeResponse,
+    ) -> Result<DeleteRangeResponse, ReadError> {
+        let prev_kvs = self.previous(request.prev_kv, request.range.clone())?;
+        self.place.pass_deletion(&request.range);
+        Ok(DeleteRangeResponse {
+            deleted: outline.deleted,
+            prev_kvs,
+        })
+    }
+
+    fn previous(&mut self, is_wanted: bool, range: KeyRange) -> Result<Vec<KeyValue>, ReadError> {
+        if !is_wanted {
+            return Ok(Vec::new());
+        }
+        let all = RangeRequest {
+            range,
+            ..RangeRequest::default()
+        };
+        Ok(self.range(&all)?.kvs)
+    }
+
+    fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
+        let (used, reserve) = (self.bytes, self.reserve);
+        let left = |bytes| reserve(used + bytes).saturating_sub(used);
+        let too_large = || ReadError::TooLarge {
+            bytes_max: reserve(used),
+        };
+        let response = match answer_range(&self.place, request, &left) {
+            Err(ReadError::TooLarge { .. }) => return Err(too_large()),
+            other => other?,
+        };
+        self.bytes += response.kvs.iter().map(kv_bytes).sum::<usize>();
+        match self.bytes <= reserve(self.bytes) {
+            true => Ok(response),
+            false => Err(too_large()),
+        }
+    }
+}
