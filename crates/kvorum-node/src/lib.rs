@@ -7,7 +7,8 @@
 //!
 //! Modules: `writes` (proposals, forwarding, outcomes), `pacing` (backpressure), `reads` (the read gate), `leases`
 //! (renewals and questions) with `lessor` (when leases end), `readiness` (what may be answered after a start),
-//! `membership` (changes, records, promotion), `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
+//! `membership` (changes, records, promotion), `upgrade` (when the feature level rises),
+//! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
 //! [`peers`] (what members decide about each other, beside the replica).
 
 mod apply_driver;
@@ -27,6 +28,7 @@ mod reads;
 pub mod recovery;
 pub mod shell;
 mod status;
+mod upgrade;
 mod wire;
 mod writes;
 
@@ -39,4 +41,5 @@ pub use log_driver::{LogDriver, LogReader};
 pub use node::Node;
 pub use readiness::Readiness;
 pub use status::{NodeStatus, PeerStatus};
+pub use upgrade::Upgrade;
 pub use wire::{Lane, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, WireError};

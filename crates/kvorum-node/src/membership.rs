@@ -35,8 +35,6 @@ enum Registration {
 #[derive(Debug, Default)]
 pub(crate) struct Membership {
     pending: FxHashMap<Token, Pending>,
-    /// When the feature level is proposed again, should the last proposal have come to nothing.
-    raise_level_at: Micros,
     /// This member was removed, and has still to apply what it knows to be committed.
     ends: bool,
 }
@@ -375,20 +373,22 @@ impl Node {
         context.admin_done(id, result);
     }
 
-    /// Says who this member is until the cluster knows it; names the cluster if nobody has.
+    /// Says who this member is until the cluster knows it; names the cluster if nobody has, and starts it at the newest
+    /// feature level.
     pub(crate) fn introduce(&mut self, context: &mut Context<'_>) {
         if self.cluster.uuid == 0 {
-            if self.raft.is_leader() && self.initialised_in_term != self.raft.term() {
+            // A leader that still replays its log may only not have applied the name yet.
+            if self.is_current_leader() && self.initialised_in_term != self.raft.term() {
                 self.initialised_in_term = self.raft.term();
                 let election_timeout_ms = self.options.raft.election_timeout / 1000;
                 let uuid = self.options.fresh_uuid;
-                self.propose_internal(
-                    context,
-                    vec![Command::ClusterInit {
-                        uuid,
-                        election_timeout_ms,
-                    }],
-                );
+                // The level comes first: if only it is committed, the next leader names the cluster.
+                let level = Command::ClusterSetting(Setting::FeatureLevel(self.options.record.feature_level));
+                let name = Command::ClusterInit {
+                    uuid,
+                    election_timeout_ms,
+                };
+                self.propose_internal(context, vec![level, name]);
             }
             return;
         }
@@ -463,33 +463,6 @@ impl Node {
                 deadline,
             };
             self.change(context, vec![MemberChange::Promote(id)], None, pending);
-        }
-    }
-
-    /// The leader raises the cluster's feature level once every member has published that it can run a higher one. One
-    /// that joins has published nothing yet, and is waited for.
-    pub(crate) fn raise_feature_level(&mut self, context: &mut Context<'_>) {
-        // With an entry of its own term, a leader has applied all that was published before.
-        let is_current = self.raft.is_leader() && self.raft.term_at(self.applied) == Some(self.raft.term());
-        if !is_current || self.cluster.uuid == 0 || context.now < self.membership.raise_level_at {
-            return;
-        }
-        let configuration = self.raft.latest_configuration();
-        let published = |id| {
-            let record = self
-                .cluster
-                .members
-                .get(&id)
-                .filter(|record| record.incarnation != 0);
-            record.map_or(0, |record| record.feature_level)
-        };
-        let common = configuration.members().into_iter().map(published).min();
-        // What a later version brought, this leader cannot apply.
-        let level = common.unwrap_or(0).min(kvorum_mvcc::FEATURE_LEVEL);
-        if level > self.cluster.feature_level {
-            self.membership.raise_level_at = context.now + 2 * self.options.raft.election_timeout;
-            let setting = Setting::FeatureLevel(level);
-            self.propose_internal(context, vec![Command::ClusterSetting(setting)]);
         }
     }
 

@@ -17,6 +17,7 @@ use crate::membership::Membership;
 use crate::pacing::Pacing;
 use crate::readiness::CatchUp;
 use crate::reads::Reads;
+use crate::upgrade::Upgrading;
 use crate::wire::{PeerBody, PeerMessage};
 use crate::writes::Writes;
 
@@ -71,6 +72,7 @@ pub struct Node {
     pub(crate) reads: Reads,
     pub(crate) leases: LeaseRoom,
     pub(crate) membership: Membership,
+    pub(crate) upgrading: Upgrading,
     pub(crate) keeping: Keeping,
     pub(crate) cluster: Arc<ClusterState>,
     pub(crate) now: Micros,
@@ -143,6 +145,7 @@ impl Node {
             reads: Reads::default(),
             leases,
             membership: Membership::default(),
+            upgrading: Upgrading::default(),
             keeping: Keeping::default(),
             cluster,
             now,
@@ -413,7 +416,7 @@ impl Node {
         self.expire_changes(context);
         self.introduce(context);
         self.promote_ready(context);
-        self.raise_feature_level(context);
+        self.follow_upgrade(context);
         self.look_after(context);
         self.catch_up(context);
         self.refuse_if_stuck(context);

@@ -1,4 +1,4 @@
-//! What the first leader of a cluster writes, what it gives members that are added, and when the feature level rises.
+//! What the first leader of a cluster writes, and what it gives members that are added.
 
 use std::sync::Arc;
 
@@ -30,11 +30,6 @@ impl Alone {
 
     /// It leads a cluster of which so much is known.
     fn starts(history_ms: u64, keeps_addresses: bool, cluster: ClusterState) -> Alone {
-        Alone::of_level(FEATURE_LEVEL, history_ms, keeps_addresses, cluster)
-    }
-
-    /// The same, of a version that runs feature levels up to this one.
-    fn of_level(feature_level: u32, history_ms: u64, keeps_addresses: bool, cluster: ClusterState) -> Alone {
         let mut restored = Restored {
             entries: vec![founders_entry([1])],
             ..Restored::default()
@@ -53,7 +48,7 @@ impl Alone {
             ..options(record)
         };
         let raft = Raft::new(options.raft.clone(), restored, 0).unwrap();
-        let mut node = Node::new(
+        let node = Node::new(
             options,
             raft,
             ApplyReport::default(),
@@ -61,7 +56,6 @@ impl Alone {
             0,
             0,
         );
-        node.run_as_level(feature_level);
         let mut alone = Alone {
             node,
             now: 0,
@@ -162,58 +156,15 @@ impl Alone {
             })
             .collect()
     }
-
-    /// The cluster applies that a member publishes this feature level.
-    fn publishes(&mut self, id: u64, feature_level: u32) {
-        let record = MemberRecord {
-            id,
-            incarnation: 6,
-            feature_level,
-            ..MemberRecord::default()
-        };
-        self.cluster.members.insert(id, record);
-        let status = self.node.raft().status();
-        self.step(Input::Applied(ApplyReport {
-            applied: status.last,
-            cluster: Some(Arc::new(self.cluster.clone())),
-            ..ApplyReport::default()
-        }));
-        for _ in 0..50 {
-            self.step(Input::Tick);
-        }
-    }
-}
-
-/// A member that has not said what it runs may be of any version: it is waited for, and so is an old one, without end.
-/// Were the level raised before, the old member would stop.
-#[test]
-fn the_feature_level_rises_once_every_member_can_run_it() {
-    let level = |alone: &Alone| alone.cluster.feature_level;
-    let mut alone = Alone::of_level(1, HISTORY_MS, false, ClusterState::default());
-    let answer = alone.ask(AdminRequest::AddLearner(MemberRecord::default()));
-    let Ok(AdminReply::Changed(Some(learner))) = answer else {
-        panic!("no learner was added");
-    };
-    alone.node.run_as_level(FEATURE_LEVEL);
-    for _ in 0..50 {
-        alone.step(Input::Tick);
-    }
-    assert_eq!(alone.cluster.members[&1].feature_level, FEATURE_LEVEL);
-    assert_eq!(level(&alone), 1, "the learner has published nothing");
-    alone.publishes(learner, 1);
-    assert_eq!(level(&alone), 1, "the learner runs an older version");
-    alone.publishes(learner, FEATURE_LEVEL + 1);
-    assert_eq!(level(&alone), FEATURE_LEVEL);
-    assert_eq!(alone.settings(), [&Setting::FeatureLevel(FEATURE_LEVEL)]);
 }
 
 /// `--history` was of no effect: no member ever told the cluster.
 #[test]
 fn a_cluster_begins_with_the_history_that_its_first_leader_is_told() {
     let alone = Alone::new(0);
-    assert!(matches!(alone.written[0], Command::ClusterInit { uuid: 9, .. }));
+    assert!(matches!(alone.written[1], Command::ClusterInit { uuid: 9, .. }));
     let level = Setting::FeatureLevel(FEATURE_LEVEL);
-    assert_eq!(alone.settings(), [&Setting::HistoryMs(0), &level]);
+    assert_eq!(alone.settings(), [&level, &Setting::HistoryMs(0)]);
     assert_eq!(Alone::new(HISTORY_MS).settings(), [&level], "it is the default");
     // A later start with another one does not change what the cluster agreed on.
     let known = ClusterState {

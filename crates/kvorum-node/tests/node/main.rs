@@ -6,3 +6,4 @@ mod forwards;
 mod founding;
 mod join_tokens;
 mod pacing;
+mod upgrade;
