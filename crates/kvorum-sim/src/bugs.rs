@@ -64,11 +64,13 @@ pub enum Bug {
     ConflictEnds,
     /// A member takes a snapshot without a look at the terms of its entries.
     SnapshotNotCompared,
+    /// The applier holds all records that its entries touch, on every member.
+    ApplierUnlimited,
 }
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 29] = [
+    pub const ALL: [Bug; 30] = [
         Bug::PersistedTooEarly,
         Bug::SyncDropped,
         Bug::VoteNotWritten,
@@ -98,6 +100,7 @@ impl Bug {
         Bug::Silent,
         Bug::ConflictEnds,
         Bug::SnapshotNotCompared,
+        Bug::ApplierUnlimited,
     ];
 
     /// Whether only a disaster shows it.

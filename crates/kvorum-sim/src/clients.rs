@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kvorum_check::{Guard, History, KeyRange as CheckedRange, Kv, Op, OpId, Outcome, Pair, Reply as Told};
 use kvorum_model::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, KeyValue,
-    PutRequest, RangeRequest, RangeResponse, Reply, RequestOp, Revision, SessionRef, TxnRequest,
+    PutRequest, RangeRequest, RangeResponse, Reply, RequestOp, ResponseOp, Revision, SessionRef, TxnRequest,
 };
 use kvorum_node::{LeaseAnswer, LeaseAsk};
 use kvorum_raft::{MemberId, Micros};
@@ -342,6 +342,9 @@ impl Client {
                 })
             }
             (Op::Txn { puts, .. }, Ended::Applied(revision, Ok(Reply::Txn(reply)))) => {
+                if let Some(ResponseOp::Range(listed)) = reply.responses.last() {
+                    check_listed(puts, revision, listed)?;
+                }
                 if reply.succeeded {
                     self.seen.extend(
                         puts.iter()
@@ -438,6 +441,22 @@ enum Ended {
     Read(Revision, RangeResponse),
 }
 
+/// A list at the end of a transaction shows its puts, and nothing newer.
+fn check_listed(puts: &[Pair], revision: Revision, listed: &RangeResponse) -> Result<(), String> {
+    let newest = listed.kvs.iter().filter(|kv| kv.mod_revision >= revision);
+    let mut puts: Vec<_> = puts
+        .iter()
+        .map(|pair| (&pair.key, &pair.value, revision))
+        .collect();
+    puts.sort();
+    // At the first feature level, a retry gets only the count once the history is compacted.
+    let is_counted = listed.kvs.is_empty() && listed.count > 0;
+    match is_counted || newest.map(|kv| (&kv.key, &kv.value, kv.mod_revision)).eq(puts) {
+        true => Ok(()),
+        false => Err(format!("at revision {revision}: {listed:?}")),
+    }
+}
+
 fn request_of(op: &Op, session: Option<SessionRef>, patience: Micros) -> Request {
     let put = |key: &Bytes, value: &Bytes| PutRequest {
         key: key.clone(),
@@ -470,6 +489,13 @@ fn request_of(op: &Op, session: Option<SessionRef>, patience: Micros) -> Request
             success: puts
                 .iter()
                 .map(|pair| RequestOp::Put(put(&pair.key, &pair.value)))
+                // A small request with a large answer.
+                .chain(guards.is_empty().then(|| {
+                    RequestOp::Range(RangeRequest {
+                        range: KeyRange::prefix(b""),
+                        ..Default::default()
+                    })
+                }))
                 .collect(),
             failure: Vec::new(),
         })),

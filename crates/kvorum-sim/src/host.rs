@@ -20,6 +20,9 @@ use crate::process::{End, LocalClock, OnDisk, Process};
 use crate::storage::machine_options;
 
 const LOG_DIR: &str = "/member/log";
+/// How long all members run a new version before the feature level rises.
+const UPGRADE_WAIT: Micros = 3_000_000;
+
 /// The cluster's number in every message of the core.
 const CLUSTER: u64 = 0x6b76;
 /// Stands for token and founders in every Hello.
@@ -327,6 +330,7 @@ impl Host {
         let now = self.clock.local(env.now);
         let mut replica = assemble(options, wal, recovered, machine, install, now)?;
         replica.node.run_as_level(feature_level);
+        replica.node.shorten_upgrade_wait(UPGRADE_WAIT);
         if replica.node.raft().latest_configuration().is_joint() {
             env.reach(Mark::JointRestarted);
         }

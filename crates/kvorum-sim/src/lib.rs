@@ -24,6 +24,7 @@ mod env;
 mod host;
 mod lessees;
 mod marks;
+mod memory;
 mod nemesis;
 mod network;
 mod process;

@@ -100,7 +100,7 @@ pub(crate) struct Process {
     /// Its machine.
     pub host: HostId,
     pub life: u64,
-    boot: u64,
+    pub boot: u64,
     pub clock: LocalClock,
     /// The newest that its version of kvorum runs.
     pub feature_level: u32,

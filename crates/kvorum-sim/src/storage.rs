@@ -343,8 +343,15 @@ impl Process {
             .apply
             .machine_mut()
             .set_reads_previous(self.id.is_multiple_of(2));
+        // The older version has no limit, and must reach the same digests, too.
+        let is_limited = self.feature_level == kvorum_mvcc::FEATURE_LEVEL;
+        if is_limited && !env.has_bug(Bug::ApplierUnlimited) {
+            let limit = kvorum_mvcc::MemoryLimit::new(self.id, self.boot, crate::memory::APPLIER_BYTES);
+            self.replica.apply.machine_mut().limit_memory(limit);
+        }
+        let entry_bytes = entries.iter().map(|entry| entry.data.len()).sum();
         let Applications {
-            replies,
+            mut replies,
             events,
             mut report,
             // Simulated clients do not log in.
@@ -355,6 +362,16 @@ impl Process {
         };
         let check = env.leases.applied(env.now, &report.leases, &events);
         env.must(check);
+        if is_limited {
+            let check = crate::memory::check_applier(&env.profile, entry_bytes, &replies, &events);
+            env.must(check.map_err(|why| format!("member {}: {why}", self.id)));
+        }
+        for unread in self.replica.apply.machine_mut().take_unread() {
+            match unread.read(&|_| usize::MAX) {
+                Ok(applied) => replies.push(applied),
+                Err(error) => env.fail(format!("member {} cannot read an answer: {error}", self.id)),
+            }
+        }
         for applied in replies {
             let answer = Answer::Applied {
                 revision: applied.revision,

@@ -57,8 +57,8 @@ impl Process {
     /// Revisions that were applied.
     pub(crate) fn feed_watchers(&mut self, env: &mut Env, mut revisions: Vec<RevisionEvents>) {
         if env.has_bug(Bug::WatchEventLost)
-            && env.random.one_in(100)
-            && let Some(last) = revisions.last_mut()
+            && let Some(last) = revisions.last_mut().filter(|last| last.events.len() > 1)
+            && env.random.one_in(10)
         {
             last.events = last.events[1..].into();
         }

@@ -115,7 +115,7 @@ fn c_planted_bugs_are_found() {
 }
 
 /// Members of two versions apply the same entries, through crashes, snapshots and changes of membership: their digests
-/// agree, no member stops, and the feature level rises as soon as the last member is upgraded, not before.
+/// agree, no member stops, and the feature level rises after the last member is upgraded, not before.
 #[test]
 fn d_members_are_upgraded_one_at_a_time() {
     require_determinism();
