@@ -57,6 +57,7 @@ mod queue;
 mod session;
 mod shared;
 mod snapshot;
+mod upgrade;
 mod watch;
 
 use std::sync::{Arc, Mutex, PoisonError};

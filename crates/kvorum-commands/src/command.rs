@@ -108,7 +108,10 @@ pub fn run(command: Command) -> Result<(), Failure> {
 }
 
 /// Runs a client command.
-fn client(args: ClientArgs, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub(crate) fn client(
+    args: ClientArgs,
+    command: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
     // Boxed, so that `block_on` and `run_with_diagnosis` are compiled once, not for each command.
     block_on(crate::diagnosis::run_with_diagnosis(args, Box::pin(command)))
 }

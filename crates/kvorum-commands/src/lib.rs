@@ -32,6 +32,7 @@ mod table;
 pub mod tree;
 pub mod txn;
 pub mod ui;
+pub mod upgrade;
 pub mod upkeep;
 pub mod watch;
 

@@ -201,6 +201,7 @@ pub fn table(answers: &[Answer]) -> String {
     }
     let header = [
         "NAME", "ENDPOINT", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "REVISION", "KEYS", "SIZE", "UP",
+        "VERSION", "LEVEL",
     ];
     let mut rows: Vec<Vec<String>> = vec![header.map(String::from).to_vec()];
     let mut remarks = String::new();
@@ -220,6 +221,12 @@ pub fn table(answers: &[Answer]) -> String {
                     status.keys.to_string(),
                     rounded_size(status.db_bytes),
                     format_duration(up),
+                    status.version.clone(),
+                    // Members of version 0.2.0 and older do not report it.
+                    match status.cluster_feature_level {
+                        0 => "-".to_owned(),
+                        level => level.to_string(),
+                    },
                 ]);
                 for note in notes(status) {
                     // Writing to a string cannot fail.
@@ -243,6 +250,16 @@ pub fn table(answers: &[Answer]) -> String {
                 rows.push(vec![name, answer.endpoint.clone(), state.to_owned()]);
             }
         }
+    }
+    let mut statuses = answers.iter().filter_map(|a| a.status.as_ref().ok());
+    if let Some(status) =
+        statuses.find(|status| (1..status.feature_level).contains(&status.cluster_feature_level))
+    {
+        let level = status.feature_level;
+        let _ = writeln!(
+            remarks,
+            "the upgrade to feature level {level} is not finished; see `kvorum upgrade status`"
+        );
     }
     aligned(&rows) + &remarks
 }
@@ -291,6 +308,7 @@ fn to_json(answer: &Answer) -> Value {
         "pending_writes": status.pending_writes,
         "uptime_ms": status.uptime_ms,
         "feature_level": status.feature_level,
+        "cluster_feature_level": status.cluster_feature_level,
         "errors": status.errors,
         "members": members,
     })
@@ -317,6 +335,9 @@ mod tests {
             keys: 4,
             db_bytes: 20_000_000,
             uptime_ms: 61_000,
+            version: "0.3.0".into(),
+            feature_level: 5,
+            cluster_feature_level: 4,
             ..Default::default()
         };
         status.set_role(role);
@@ -356,13 +377,14 @@ mod tests {
             },
         ];
         let expected = "\
-NAME    ENDPOINT  ROLE         TERM  COMMIT  APPLIED  LAG  REVISION  KEYS  SIZE   UP
-node-1  h:7401    leader          3     120      120    0        17     4  19MiB  1m1s
-node-2  h:7402    candidate       3     100       99   21        17     4  19MiB  1m1s
+NAME    ENDPOINT  ROLE         TERM  COMMIT  APPLIED  LAG  REVISION  KEYS  SIZE   UP    VERSION  LEVEL
+node-1  h:7401    leader          3     120      120    0        17     4  19MiB  1m1s  0.3.0        4
+node-2  h:7402    candidate       3     100       99   21        17     4  19MiB  1m1s  0.3.0        4
 node-3  h:7403    unavailable
 node-2: CUT OFF from the majority: no writes, no linearizable reads
 node-2: the disk is full
 node-3: cannot connect to h:7403: connection refused
+the upgrade to feature level 5 is not finished; see `kvorum upgrade status`
 ";
         assert_eq!(table(&answers), expected);
         assert_eq!(diagnosis(&answers), None, "node-1 leads");

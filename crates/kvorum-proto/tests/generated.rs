@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
@@ -15,6 +15,7 @@ const FILES: [&str; 10] = [
     "kv_pb/kv.proto",
     "raft_pb/raft.proto",
     "kvorum/v1/kvorum.proto",
+    "kvorum/v1/upgrade.proto",
     "grpc/health/v1/health.proto",
 ];
 

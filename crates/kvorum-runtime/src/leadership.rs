@@ -19,6 +19,7 @@ use kvorum_api::names::member_label;
 use kvorum_node::{NodeStatus, Readiness};
 
 use crate::survivor::rescue_command;
+use crate::upgrade_log::UpgradeLog;
 
 /// Tracks which leader and readiness changes are already logged. Used only by the replica thread.
 #[derive(Debug, Default)]
@@ -33,6 +34,7 @@ pub(crate) struct Leadership {
     was_ready: Cell<bool>,
     was_published: Cell<bool>,
     was_in_doubt: Cell<bool>,
+    upgrade: UpgradeLog,
 }
 
 /// A change of the leader that must be logged.
@@ -74,6 +76,7 @@ impl Leadership {
             ),
             None => {}
         }
+        self.upgrade.note(status);
         let in_doubt = status.last.index.saturating_sub(status.commit);
         let is_stuck = status.is_stranded && status.readiness == Readiness::CatchingUp && in_doubt > 0;
         if first(&self.was_in_doubt, is_stuck) {

@@ -45,6 +45,7 @@ mod shutdown;
 mod snapshots;
 mod space;
 mod survivor;
+mod upgrade_log;
 
 pub use directory::is_initialized;
 pub use ending::{End, ServeError, StartError};

@@ -108,6 +108,7 @@ impl KvorumService {
                 .members
                 .get(&status.id)
                 .map_or(0, |record| record.feature_level),
+            cluster_feature_level: status.cluster.feature_level,
             errors: [errors(&status), core.handle.problems()].concat(),
             members: members(&status),
         }

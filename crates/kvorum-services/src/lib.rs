@@ -21,6 +21,7 @@ mod range_encoding;
 mod range_stream;
 mod snapshot;
 pub mod table;
+mod upgrade;
 
 pub use auth::AuthService;
 pub use cluster::ClusterService;

@@ -11,6 +11,7 @@ use kvorum_proto::kvorum::v1::kvorum_server::Kvorum;
 use kvorum_proto::v3electionpb::election_server::Election;
 use kvorum_proto::v3lockpb::lock_server::Lock;
 
+use crate::upgrade::UpgradeService;
 use crate::{
     AuthService, ClusterService, ElectionService, EtcdKv, EtcdLease, EtcdWatch, HealthService, KvorumService,
     LockService, MaintenanceService, range_encoding,
@@ -34,6 +35,7 @@ pub fn add(builder: RoutesBuilder, core: &Core, watch: &WatchHandle) -> RoutesBu
         .service(maintenance(MaintenanceService::new(core())).message_bytes_max(bytes_max))
         .service(cluster(ClusterService::new(core())).message_bytes_max(bytes_max))
         .service(auth(AuthService::new(core())).message_bytes_max(bytes_max))
+        .service(upgrade(UpgradeService(core())).message_bytes_max(bytes_max))
         .service(health(HealthService::new(core())).message_bytes_max(bytes_max))
 }
 
@@ -64,6 +66,13 @@ fn lease(lease: EtcdLease) -> Service<EtcdLease> {
             lease.lease_time_to_live(request)
         })
         .unary("LeaseLeases", |lease, request| lease.lease_leases(request))
+}
+
+fn upgrade(upgrade: UpgradeService) -> Service<UpgradeService> {
+    Service::new("kvorum.v1.Upgrade", upgrade)
+        .unary("Status", |upgrade, request| Box::pin(upgrade.status(request)))
+        .unary("Hold", |upgrade, request| Box::pin(upgrade.hold(request)))
+        .unary("Finish", |upgrade, request| Box::pin(upgrade.finish(request)))
 }
 
 fn maintenance(maintenance: MaintenanceService) -> Service<MaintenanceService> {

@@ -2,18 +2,20 @@
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use kvorum_cli::failure::{self, Code, Failure};
 use kvorum_commands::in_background;
+use kvorum_mvcc::FEATURE_LEVEL;
 
 use crate::{demo, etcd, serve};
 
 #[derive(Parser)]
 #[command(
     name = "kvorum",
-    version,
+    version = version(),
     about = "A replicated key-value store with etcd's v3 API",
     max_term_width = 110
 )]
@@ -35,6 +37,8 @@ pub enum Command {
     Config(serve::ConfigArgs),
     /// Measure the throughput and latency of a cluster
     Bench(kvorum_bench::BenchArgs),
+    /// Show, hold or finish the upgrade of a cluster
+    Upgrade(kvorum_commands::upgrade::UpgradeArgs),
     /// Print the version
     Version,
     #[command(flatten)]
@@ -54,15 +58,15 @@ const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Operate a cluster",
         &[
-            "status", "member", "snapshot", "restore", "compact", "defrag", "alarm", "auth", "user", "role",
-            "cert", "bench", "send",
+            "status", "member", "upgrade", "snapshot", "restore", "compact", "defrag", "alarm", "auth",
+            "user", "role", "cert", "bench", "send",
         ],
     ),
     ("Replace etcd", &["etcd", "etcdctl"]),
 ];
 
 /// Examples for the help of commands.
-const EXAMPLES: [(&str, &str); 27] = [
+const EXAMPLES: [(&str, &str); 28] = [
     (
         "cert",
         "kvorum cert member a --host 10.0.0.1\n  kvorum cert client alice",
@@ -113,6 +117,7 @@ const EXAMPLES: [(&str, &str); 27] = [
         "member",
         "kvorum member list\n  kvorum member replace b --peer 10.0.0.4:2380",
     ),
+    ("upgrade", "kvorum upgrade status\n  kvorum upgrade finish"),
     ("snapshot", "kvorum snapshot save backup.snapshot"),
 ];
 
@@ -122,6 +127,13 @@ const HELP_TEMPLATE: &str = "\
 {usage-heading} {usage}
 
 {before-help}{all-args}{after-help}";
+
+/// The version, and the newest feature level that it runs.
+fn version() -> &'static str {
+    static TEXT: LazyLock<String> =
+        LazyLock::new(|| format!("{} (feature level {FEATURE_LEVEL})", env!("CARGO_PKG_VERSION")));
+    &TEXT
+}
 
 /// The definition of the command line, with its help.
 fn definition() -> clap::Command {
@@ -228,8 +240,9 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Config(args) => serve::print_config(&args),
         Command::Bench(args) => kvorum_bench::run(args),
         Command::Demo(args) => in_background(demo::run(args)),
+        Command::Upgrade(args) => kvorum_commands::upgrade::run(args),
         Command::Version => {
-            println!("kvorum {}", env!("CARGO_PKG_VERSION"));
+            println!("kvorum {}", version());
             Ok(())
         }
         Command::Other(command) => kvorum_commands::run(command),

@@ -97,6 +97,7 @@ const AUTH: &str = "etcdserverpb.Auth";
 const LOCK: &str = "v3lockpb.Lock";
 const ELECTION: &str = "v3electionpb.Election";
 const KVORUM: &str = "kvorum.v1.Kvorum";
+const UPGRADE: &str = "kvorum.v1.Upgrade";
 const KV_STORE: &str = "kv.KVStore";
 const RAFT_KV: &str = "kv_pb.KVService";
 const RAFT_INFO: &str = "raft_pb.RaftService";
@@ -179,6 +180,10 @@ pub static METHODS: &[MethodInfo] = &[
     write(KVORUM, "JoinTokenDelete", Admin, M::Kvorum),
     operate(KVORUM, "TransferLeadership", Admin, M::Kvorum),
     operate(KVORUM, "Export", Keys, M::KvorumExport).shape(ServerStream),
+
+    read(UPGRADE, "Status", User, M::Kvorum),
+    write(UPGRADE, "Hold", Admin, M::Kvorum),
+    write(UPGRADE, "Finish", Admin, M::Kvorum),
 
     write(KV_STORE, "Put", Keys, M::KvPut),
     read(KV_STORE, "Get", Keys, M::KvGet),

@@ -1,0 +1,115 @@
+//! The service `kvorum.v1.Upgrade`: shows, holds and finishes the upgrade to a newer feature level.
+
+use kvorum_api::audit::Subject;
+use kvorum_api::member_list::members;
+use kvorum_api::metrics::Method;
+use kvorum_api::names::member_label;
+use kvorum_api::shared::Core;
+use kvorum_model::Command;
+use kvorum_node::{NodeStatus, Upgrade};
+use kvorum_proto::kvorum::v1::{UpgradeRequest, UpgradeResponse};
+use kvorum_proto::{Outcome, refused};
+use tonic::{Request, Response, Status};
+
+use crate::Context;
+
+#[derive(Clone, Debug)]
+pub(crate) struct UpgradeService(pub Core);
+
+impl UpgradeService {
+    pub async fn status(
+        &self,
+        request: Request<UpgradeRequest>,
+    ) -> Result<Response<UpgradeResponse>, Status> {
+        let call = async {
+            let context = Context::of(&request, &self.0.handle)?;
+            self.0.require_token(&context, Subject::Nothing)?;
+            self.0.require_user(&context).await?;
+            self.0.barrier(&context).await?;
+            Ok(response(&self.applied()))
+        };
+        self.0.counted(Method::Kvorum, call).await
+    }
+
+    pub async fn hold(&self, request: Request<UpgradeRequest>) -> Result<Response<UpgradeResponse>, Status> {
+        let call = async {
+            let context = self.begin_change(&request).await?;
+            let upgrade = Upgrade::of(&self.applied());
+            if !upgrade.is_held {
+                self.write(&context, upgrade.hold()).await?;
+            }
+            let after = response(&self.applied());
+            match after.held {
+                true => Ok(after),
+                false => Err(refusal(format!(
+                    "the upgrade to feature level {} finished before it could be held",
+                    after.feature_level
+                ))),
+            }
+        };
+        self.0.counted(Method::Kvorum, call).await
+    }
+
+    pub async fn finish(
+        &self,
+        request: Request<UpgradeRequest>,
+    ) -> Result<Response<UpgradeResponse>, Status> {
+        let call = async {
+            let context = self.begin_change(&request).await?;
+            let status = self.applied();
+            let upgrade = Upgrade::of(&status);
+            if let Some(raise) = upgrade.finish() {
+                self.write(&context, raise).await?;
+            } else if upgrade.target > upgrade.level {
+                let label = |id: &u64| member_label(&status, &self.0.handle.identity().founders, *id);
+                let older: Vec<String> = upgrade.older.iter().map(label).collect();
+                return Err(refusal(format!(
+                    "cannot finish the upgrade to feature level {}: upgrade and start {} first",
+                    upgrade.target,
+                    older.join(", ")
+                )));
+            }
+            Ok(response(&self.applied()))
+        };
+        self.0.counted(Method::Kvorum, call).await
+    }
+
+    /// Checks that the caller is an administrator, and waits until this member has applied all earlier changes.
+    async fn begin_change(&self, request: &Request<UpgradeRequest>) -> Result<Context, Status> {
+        let context = Context::of(request, &self.0.handle)?;
+        let checks = async {
+            self.0.require_token(&context, Subject::Nothing)?;
+            self.0.require_admin(&context, Subject::Nothing).await?;
+            Ok(self.0.barrier(&context).await?)
+        };
+        checks.await.map_err(|status| Outcome::NotApplied.mark(status))?;
+        Ok(context)
+    }
+
+    async fn write(&self, context: &Context, command: Command) -> Result<(), Status> {
+        let applied = self.0.write(context, command).await?;
+        applied.result.map(drop).map_err(|error| refused(&error))
+    }
+
+    /// The replica's status with the members as of the last applied entry. The published status may be older.
+    fn applied(&self) -> NodeStatus {
+        let mut status = NodeStatus::clone(&self.0.handle.status());
+        (status.configuration, status.cluster) = self.0.membership();
+        status
+    }
+}
+
+fn refusal(text: String) -> Status {
+    Outcome::NotApplied.mark(Status::failed_precondition(format!("kvorum: {text}")))
+}
+
+fn response(status: &NodeStatus) -> UpgradeResponse {
+    let upgrade = Upgrade::of(status);
+    UpgradeResponse {
+        feature_level: upgrade.level,
+        target_level: upgrade.target,
+        held: upgrade.is_held,
+        finishes_in_ms: upgrade.finishes_in_ms(status.time_ms),
+        members: members(status),
+    }
+}
