@@ -5,6 +5,9 @@
 //! gone. It then deletes the key, or revokes the lease if the call created it. Servers delete the keys of canceled
 //! requests themselves. But they do not notice if an answer is on its way to a caller that is gone.
 //!
+//! A lock that the lease held before the call is not released: its holder has not given it up. The task therefore reads
+//! the holder before it sends the call.
+//!
 //! The task ends with its runtime. What it has not released by then is released when the lease expires.
 
 use std::collections::HashMap;
@@ -21,7 +24,8 @@ use tokio::time::{Instant, sleep};
 use crate::call::{Backoff, Call};
 use crate::proto::etcd;
 use crate::proto::etcd::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::{Client, Error};
+use crate::proto::etcd::range_request::{SortOrder, SortTarget};
+use crate::{Client, Error, prefix_range};
 
 /// TTL of the lease that is created for a call without one, in seconds. etcd's servers use the same.
 const LEASE_TTL_S: i64 = 60;
@@ -115,9 +119,8 @@ impl Client {
                     client.claim_with_new_lease(name, call, answer, kept).await;
                 }
                 _ => {
-                    let key = key_of(&name, lease);
-                    let call = call(name, lease);
-                    client.claim_with_lease(key, lease, call, answer, kept).await;
+                    let call = call(name.clone(), lease);
+                    client.claim_with_lease(&name, lease, call, answer, kept).await;
                 }
             }
         });
@@ -133,14 +136,21 @@ impl Client {
 
     async fn claim_with_lease(
         &self,
-        key: Bytes,
+        name: &[u8],
         lease: i64,
         call: Call,
         answer: oneshot::Sender<Result<Bytes, Error>>,
         mut kept: oneshot::Receiver<()>,
     ) {
-        let _claimed = tokio::select! {
-            claimed = self.inner.claims.claim(&key) => claimed,
+        let key = key_of(name, lease);
+        let prepare = async {
+            (
+                self.inner.claims.claim(&key).await,
+                self.held_since(name, &key).await,
+            )
+        };
+        let (_claimed, held_since) = tokio::select! {
+            prepared = prepare => prepared,
             _ = &mut kept => return,
         };
         let progress = Progress::default();
@@ -150,7 +160,7 @@ impl Client {
             _ = &mut kept => {
                 progress.abandoned.store(true, Ordering::Relaxed);
                 if progress.sent.load(Ordering::Relaxed) {
-                    self.release(&key, Some(waiting)).await;
+                    self.release(&key, held_since, Some(waiting)).await;
                 }
             }
             result = &mut waiting => {
@@ -158,42 +168,75 @@ impl Client {
                 // The caller may be gone, or go before it takes the answer.
                 let _ = answer.send(result);
                 if kept.await.is_err() && is_held {
-                    self.release(&key, None::<Pin<&mut std::future::Pending<()>>>).await;
+                    self.release(&key, held_since, None::<Pin<&mut std::future::Pending<()>>>).await;
                 }
             }
         }
     }
 
-    /// Deletes the key of a caller that went away.
-    ///
-    /// `waiting` is the call for the lock, if it has not ended. The server may still execute it. So before the call has
-    /// ended, a missing key proves nothing.
-    async fn release<T>(&self, key: &Bytes, mut waiting: Option<Pin<&mut impl Future<Output = T>>>) {
-        let until = Instant::now() + RELEASE_TIME_MAX;
+    /// The create revision of `key`, if it holds the lock `name` now. Waits for a server without a time limit.
+    async fn held_since(&self, name: &[u8], key: &Bytes) -> Option<i64> {
+        let (first, range_end) = prefix_range(&[name, b"/"].concat());
+        let oldest = etcd::RangeRequest {
+            key: first,
+            range_end,
+            limit: 1,
+            keys_only: true,
+            sort_order: SortOrder::Ascend.into(),
+            sort_target: SortTarget::Create.into(),
+            ..Default::default()
+        };
         let mut backoff = Backoff::new();
-        while Instant::now() < until {
-            let has_ended = waiting.is_none();
-            match beside(&mut waiting, self.delete_once(key)).await {
-                Ok(true) => return,
-                Ok(false) if has_ended => return,
-                // The caller no longer has permission to write there.
-                Err(Error::Rejected { .. }) => return,
-                Ok(false) | Err(_) => beside(&mut waiting, sleep(backoff.next())).await,
+        loop {
+            match self.range(oldest.clone()).await {
+                Ok(found) => {
+                    let holder = found.kvs.first().filter(|holder| holder.key == key);
+                    return holder.map(|holder| holder.create_revision);
+                }
+                Err(Error::Unavailable { .. } | Error::Unknown { .. }) => sleep(backoff.next()).await,
+                // The call for the lock reads the same range, so it reports the refusal.
+                Err(_) => return None,
             }
         }
     }
 
-    /// Deletes a key; false if there is none. A key that is created later is not deleted, even if the answer is lost
-    /// and the request arrives late. So this needs no session.
-    async fn delete_once(&self, key: &Bytes) -> Result<bool, Error> {
-        let Some(found) = self.get(key.clone()).await? else {
-            return Ok(false);
+    /// Deletes the key of a caller that went away, unless it has the create revision `held_since`.
+    ///
+    /// `waiting` is the call for the lock, if it has not ended. The server may still execute it. So before the call has
+    /// ended, a missing key proves nothing.
+    async fn release<T>(
+        &self,
+        key: &Bytes,
+        held_since: Option<i64>,
+        mut waiting: Option<Pin<&mut impl Future<Output = T>>>,
+    ) {
+        let until = Instant::now() + RELEASE_TIME_MAX;
+        let mut backoff = Backoff::new();
+        while Instant::now() < until {
+            let has_ended = waiting.is_none();
+            match beside(&mut waiting, self.delete_once(key, held_since)).await {
+                Ok(Some(true)) => return,
+                Ok(None) if has_ended => return,
+                // The caller no longer has permission to write there.
+                Err(Error::Rejected { .. }) => return,
+                Ok(None | Some(false)) | Err(_) => beside(&mut waiting, sleep(backoff.next())).await,
+            }
+        }
+    }
+
+    /// Reads a key and deletes it. Returns `None` if there is nothing to delete, and `false` if the key changed between
+    /// the two steps. A key that a later call creates or adopts is not deleted, even if the answer is lost and the
+    /// request arrives late. So this needs no session.
+    async fn delete_once(&self, key: &Bytes, held_since: Option<i64>) -> Result<Option<bool>, Error> {
+        let found = self.get(key.clone()).await?;
+        let Some(found) = found.filter(|found| Some(found.create_revision) != held_since) else {
+            return Ok(None);
         };
         let is_the_same = etcd::Compare {
             result: CompareResult::Equal.into(),
-            target: CompareTarget::Create.into(),
+            target: CompareTarget::Mod.into(),
             key: key.clone(),
-            target_union: Some(TargetUnion::CreateRevision(found.create_revision)),
+            target_union: Some(TargetUnion::ModRevision(found.mod_revision)),
             ..Default::default()
         };
         let delete = etcd::DeleteRangeRequest {
@@ -209,7 +252,7 @@ impl Client {
             failure: Vec::new(),
         };
         let (written, _) = self.write_idempotent("/etcdserverpb.KV/Txn", request).await;
-        written.map(|_: etcd::TxnResponse| true)
+        written.map(|answer: etcd::TxnResponse| Some(answer.succeeded))
     }
 
     async fn claim_with_new_lease(

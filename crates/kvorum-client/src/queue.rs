@@ -25,8 +25,11 @@ impl Client {
     /// Dropping the future, for example by a timeout, cancels the call. If the lease waits for the lock or holds it by
     /// then, its key is deleted in the background. A lease that was created for the call is revoked. This needs a
     /// server and this runtime. If the process ends before, the lock is free when the lease expires, so choose a short
-    /// TTL. A later call with the same name and lease waits until the release is done. If an earlier call with the same
-    /// name and lease holds the lock, dropping this one releases it, too.
+    /// TTL. A later call with the same name and lease waits until the release is done. If the lease held the lock
+    /// before this call, it keeps the lock.
+    ///
+    /// Clones of a client order their calls and releases. Separate clients do not: a release of one deletes the key
+    /// that another has just acquired with the same name and lease. Give each client its own lease.
     ///
     /// # Errors
     /// [`Error::Rejected`], for example if the lease does not exist or expires in the meantime.
@@ -40,7 +43,8 @@ impl Client {
     /// The call is carried out even if its future is dropped, as long as the runtime lives.
     ///
     /// # Errors
-    /// As for every write: see [`Error`].
+    /// As for every write: see [`Error`]. After [`Error::Unknown`], the request may still be applied later, so do not
+    /// take the same lock with the same lease again: revoke the lease.
     pub async fn unlock(&self, key: impl Into<Bytes>) -> Result<lock::UnlockResponse, Error> {
         let request = lock::UnlockRequest { key: key.into() };
         let client = self.clone();
@@ -88,7 +92,7 @@ impl Client {
     /// The call is carried out even if its future is dropped, as long as the runtime lives.
     ///
     /// # Errors
-    /// As for every write: see [`Error`].
+    /// As for [`Client::unlock`].
     pub async fn resign(&self, leader: election::LeaderKey) -> Result<election::ResignResponse, Error> {
         let request = election::ResignRequest { leader: Some(leader) };
         let client = self.clone();
@@ -108,7 +112,7 @@ impl Client {
         }))
     }
 
-    /// Sends a call that waits for others. Sending it again with the same lease changes nothing.
+    /// Sends a call that waits for others. Sending it again with the same lease keeps the place in the queue.
     pub(crate) async fn wait(&self, call: &Call, lease: i64, progress: &Progress) -> Result<Bytes, Error> {
         let (mut started, mut backoff, mut logins) = (Instant::now(), Backoff::new(), 0);
         while !progress.is_abandoned() {

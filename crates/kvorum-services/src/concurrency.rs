@@ -6,11 +6,22 @@
 //! compete for the same locks as the callers of this module.
 //!
 //! This module reads and writes keys through the KV service with the caller's gRPC metadata, so the caller's
-//! permissions apply. If the caller disconnects during a request, its [`QueueEntry`] is dropped, which deletes its key.
+//! permissions apply.
 //!
 //! etcd's clients put their key and read the oldest key in one transaction. This module reads the oldest key after the
-//! transaction, because that read may have to skip many deleted keys. Inside the transaction, it would delay all other
-//! writes. The result is the same: any key created between the put and the read is newer than the caller's key.
+//! transaction, at the transaction's revision, because that read may have to skip many deleted keys. Inside the
+//! transaction, it would delay all other writes.
+//!
+//! A request that fails or is canceled *withdraws*: it deletes its key. But all requests with the same name and lease
+//! share one key, they may run on different members, and a withdrawal may be applied arbitrarily late. Three rules keep
+//! a withdrawal from deleting the key of a holder:
+//!
+//! 1. A request succeeds only if, at some revision, the key is the oldest and this request is its last writer. A request
+//!    that finds the key therefore writes it again: it *adopts* the key.
+//! 2. A withdrawal deletes the key only if the withdrawing request is still its last writer.
+//! 3. A request that adopts the oldest key never withdraws.
+//!
+//! After a success, rule 2 stops the requests that wrote the key before, and rule 3 stops those that write it later.
 
 use std::time::{Duration, Instant};
 
@@ -34,6 +45,8 @@ use kvorum_api::watching::{StreamAnswers, StreamRequests, WatchHandle};
 
 /// TTL of the lease that is created if a request has no lease, in seconds.
 const LEASE_TTL_S: i64 = 60;
+/// Maximum number of attempts to create or adopt a key. An attempt fails if the key is deleted between its two steps.
+const JOINS_MAX: usize = 10;
 /// Maximum number of attempts to delete the key of a caller that no longer waits.
 const WITHDRAWALS_MAX: usize = 10;
 /// Pause between two attempts to delete the key of a caller that no longer waits.
@@ -140,6 +153,30 @@ fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
     }
 }
 
+/// The condition that the last write of `key` has this revision.
+fn written_at(key: &Bytes, revision: i64) -> pb::Compare {
+    pb::Compare {
+        target: CompareTarget::Mod.into(),
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..created_at(key, 0)
+    }
+}
+
+/// The transaction that deletes the key of `condition` if the condition holds.
+fn delete_if(condition: pb::Compare) -> pb::TxnRequest {
+    let delete = pb::DeleteRangeRequest {
+        key: condition.key.clone(),
+        ..pb::DeleteRangeRequest::default()
+    };
+    pb::TxnRequest {
+        compare: vec![condition],
+        success: vec![pb::RequestOp {
+            request: Some(pb::request_op::Request::RequestDeleteRange(delete)),
+        }],
+        failure: Vec::new(),
+    }
+}
+
 /// The transaction that puts the caller's key or, if the key exists already, reads it.
 fn standing(key: &Bytes, lease: i64, value: Bytes) -> pb::TxnRequest {
     use pb::request_op::Request::{RequestPut, RequestRange};
@@ -232,77 +269,39 @@ impl Queues {
         Ok(self.lease.grant(caller.request(request)).await?.id)
     }
 
-    /// Adds the caller's key to the queue of the lock or election `name`. The write runs in a separate task. If the
-    /// caller disconnects, that task finishes the write and then deletes the key.
+    /// Creates or adopts the caller's key in the queue of the lock or election `name`. Without a `value`, a new key is
+    /// empty and an adopted key keeps its value.
     pub(crate) async fn join(
         &self,
         caller: &Caller,
         name: &[u8],
         lease: i64,
-        value: Bytes,
+        value: Option<Bytes>,
     ) -> Result<QueueEntry, Status> {
-        let (queues, own_caller, prefix) = (self.clone(), caller.clone(), prefix_of(name));
-        let joining = tokio::spawn(async move {
-            let lease = queues.lease_or_new(&own_caller, lease).await?;
-            queues.enqueue(own_caller, prefix, lease, value).await
-        });
+        let prefix = prefix_of(name);
         let joined = async {
-            match joining.await {
-                Ok(joined) => joined.map_err(step_failed),
-                Err(_) => Err(Status::unavailable("etcdserver: server stopped")),
+            let lease = self.lease_or_new(caller, lease).await.map_err(step_failed)?;
+            // Waiting in the queue requires a watch on older keys, so check the permission before writing the key.
+            let context = Context::of(&caller.request(()), &self.core.handle).map_err(step_failed)?;
+            let passed = self.core.may_watch(&context, &below(&prefix)).await;
+            passed.map_err(|error| step_failed(status_of(&error)))?;
+            for _ in 0..JOINS_MAX {
+                let entry = QueueEntry::new(self, caller, &prefix, lease);
+                let mut entry = to_the_end(entry.create(value.clone().unwrap_or_default())).await?;
+                // Adoption is a step of its own, so that a request that is canceled by now does not prevent the
+                // withdrawal of the request that created the key.
+                if entry.written.is_none() {
+                    entry = to_the_end(entry.adopt(value.clone())).await?;
+                }
+                if entry.written.is_some() {
+                    return Ok(entry);
+                }
             }
+            Err(Status::unavailable(
+                "kvorum: cannot join the queue: other requests with the same lease keep deleting the key; try again",
+            ))
         };
-        // If the caller disconnects here, `joining` still finishes. Its [`QueueEntry`] is then dropped, which deletes
-        // the key.
         self.within(caller, joined).await
-    }
-
-    async fn enqueue(
-        self,
-        caller: Caller,
-        prefix: Bytes,
-        lease: i64,
-        value: Bytes,
-    ) -> Result<QueueEntry, Status> {
-        // Waiting in the queue requires a watch on older keys, so check the watch permission before writing the key.
-        let context = Context::of(&caller.request(()), &self.core.handle)?;
-        let passed = self.core.may_watch(&context, &below(&prefix)).await;
-        passed.map_err(|error| status_of(&error))?;
-        let key = key_of(&prefix, lease);
-        let answer = self.txn(&caller, standing(&key, lease, value)).await?;
-        let earlier = found(&answer, 0);
-        let revision = earlier
-            .as_ref()
-            .map_or(revision_of(answer.header.as_ref()), |kv| kv.create_revision);
-        let mut place = QueueEntry {
-            queues: self,
-            caller,
-            prefix,
-            key,
-            lease,
-            revision,
-            header: answer.header,
-            earlier,
-            is_first: false,
-            is_kept: false,
-        };
-        // A local read is enough to find the oldest key: this member has already applied the transaction above, and
-        // therefore the creation of every older key.
-        let oldest = pb::RangeRequest {
-            serializable: true,
-            ..end_of_queue(&place.prefix, None)
-        };
-        let oldest = place
-            .queues
-            .get(&place.caller, oldest)
-            .await?
-            .kvs
-            .into_iter()
-            .next();
-        // If the caller's key has been deleted already, `is_first` is `false`. [`QueueEntry::still_there`] detects the
-        // deletion later.
-        place.is_first = oldest.is_some_and(|oldest| oldest.create_revision == revision);
-        Ok(place)
     }
 
     /// Writes a new value and lease to a key, if the key still has the create revision in `request`.
@@ -325,18 +324,7 @@ impl Queues {
     /// `request` holds a key and a create revision. Deletes the key if it still has that create revision.
     pub(crate) async fn resign(&self, request: Request<(Bytes, i64)>) -> Result<pb::TxnResponse, Status> {
         let (metadata, extensions, (key, revision)) = request.into_parts();
-        let compare = vec![created_at(&key, revision)];
-        let delete = pb::DeleteRangeRequest {
-            key,
-            ..pb::DeleteRangeRequest::default()
-        };
-        let txn = pb::TxnRequest {
-            compare,
-            success: vec![pb::RequestOp {
-                request: Some(pb::request_op::Request::RequestDeleteRange(delete)),
-            }],
-            failure: Vec::new(),
-        };
+        let txn = delete_if(created_at(&key, revision));
         let request = Request::from_parts(metadata, extensions, txn);
         Ok(self.kv.transact(request).await?.into_inner())
     }
@@ -394,8 +382,10 @@ impl Queues {
             }
         };
         tokio::select! {
-            result = wait => result,
+            biased;
+            // First, so that `wait` begins no further step for a caller that has given up.
             () = late => Err(Status::deadline_exceeded("context deadline exceeded")),
+            result = wait => result,
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => {
                 Err(Status::unavailable("etcdserver: server stopped"))
             }
@@ -403,6 +393,17 @@ impl Queues {
                 Err(Status::unavailable("etcdserver: no leader"))
             }
         }
+    }
+}
+
+/// Runs a write of a queue entry in a separate task. If the request is canceled, that task still learns the write's
+/// revision and then drops the entry, which withdraws it.
+async fn to_the_end(
+    write: impl Future<Output = Result<QueueEntry, Status>> + Send + 'static,
+) -> Result<QueueEntry, Status> {
+    match tokio::spawn(write).await {
+        Ok(written) => written.map_err(step_failed),
+        Err(_) => Err(Status::unavailable("etcdserver: server stopped")),
     }
 }
 
@@ -439,8 +440,8 @@ impl Watching {
     }
 }
 
-/// A caller's key in the wait queue of a lock or election. Dropping the entry deletes the key, unless
-/// [`QueueEntry::keep`] was called.
+/// A request's key in the wait queue of a lock or election. Dropping the entry withdraws it, unless
+/// [`QueueEntry::acquire`] has succeeded.
 pub(crate) struct QueueEntry {
     queues: Queues,
     caller: Caller,
@@ -451,80 +452,140 @@ pub(crate) struct QueueEntry {
     pub(crate) revision: i64,
     /// The response header of the transaction that put or found the key.
     pub(crate) header: Option<pb::ResponseHeader>,
-    /// The record of the caller's key, if an earlier request with the same lease had already created the key.
-    pub(crate) earlier: Option<KeyValue>,
-    /// Whether the caller's key was the oldest in the queue when this `QueueEntry` was created.
-    pub(crate) is_first: bool,
-    is_kept: bool,
+    /// The response header of this request's write of the key.
+    written: Option<pb::ResponseHeader>,
+    /// Whether the key is known to be the oldest at the revision of that write.
+    is_first: bool,
+    may_withdraw: bool,
 }
 
 impl QueueEntry {
-    /// Waits until the queue contains no key that is older than the caller's key.
-    pub(crate) async fn wait_until_first(&self) -> Result<(), Status> {
-        let wait = async {
-            loop {
-                // At least 1, because a `max_create_revision` of 0 disables the filter.
-                let before = end_of_queue(&self.prefix, Some((self.revision - 1).max(1)));
-                let answer = self.queues.get(&self.caller, before).await.map_err(step_failed)?;
-                let Some(last) = answer.kvs.into_iter().next() else {
-                    return Ok(());
-                };
-                let seen = revision_of(answer.header.as_ref());
-                self.queues.deleted(&self.caller, last.key, seen).await?;
-            }
-        };
-        self.queues.within(&self.caller, wait).await
+    fn new(queues: &Queues, caller: &Caller, prefix: &Bytes, lease: i64) -> QueueEntry {
+        QueueEntry {
+            queues: queues.clone(),
+            caller: caller.clone(),
+            prefix: prefix.clone(),
+            key: key_of(prefix, lease),
+            lease,
+            revision: 0,
+            header: None,
+            written: None,
+            is_first: false,
+            may_withdraw: false,
+        }
     }
 
-    /// Reads the key. Returns the response header, and whether the key still exists with the same create revision.
-    pub(crate) async fn still_there(&self) -> Result<(Option<pb::ResponseHeader>, bool), Status> {
+    /// Creates the key. If it exists, only reads its create revision.
+    async fn create(mut self, value: Bytes) -> Result<QueueEntry, Status> {
+        let txn = standing(&self.key, self.lease, value);
+        let answer = self.queues.txn(&self.caller, txn).await?;
+        self.header = answer.header;
+        if let Some(earlier) = found(&answer, 0) {
+            self.revision = earlier.create_revision;
+            return Ok(self);
+        }
+        self.revision = revision_of(answer.header.as_ref());
+        self.written = answer.header;
+        self.may_withdraw = true;
+        self.is_first = self.was_first().await? == Some(true);
+        Ok(self)
+    }
+
+    /// Writes the key that [`QueueEntry::create`] found, unless it has been deleted since.
+    async fn adopt(mut self, value: Option<Bytes>) -> Result<QueueEntry, Status> {
+        self.written = self.rewrite(value).await?;
+        if self.written.is_some() {
+            let was_first = self.was_first().await?;
+            self.is_first = was_first == Some(true);
+            self.may_withdraw = was_first == Some(false);
+        }
+        Ok(self)
+    }
+
+    /// Makes this request the last writer of the key. Returns the write's header, or `None` if the key was deleted.
+    async fn rewrite(&self, value: Option<Bytes>) -> Result<Option<pb::ResponseHeader>, Status> {
+        let put = pb::PutRequest {
+            key: self.key.clone(),
+            ignore_value: value.is_none(),
+            value: value.unwrap_or_default(),
+            lease: self.lease,
+            ..pb::PutRequest::default()
+        };
+        let request = self.caller.request((put, self.revision));
+        let answer = self.queues.proclaim(request).await?;
+        Ok(answer.header.filter(|_| answer.succeeded))
+    }
+
+    /// Whether the key was the oldest at the revision of this request's write. `None` if that revision is compacted.
+    async fn was_first(&self) -> Result<Option<bool>, Status> {
+        let oldest = pb::RangeRequest {
+            revision: revision_of(self.written.as_ref()),
+            // This member has applied the write.
+            serializable: true,
+            ..end_of_queue(&self.prefix, None)
+        };
+        match self.queues.get(&self.caller, oldest).await {
+            Ok(oldest) => Ok(oldest.kvs.first().map(|kv| kv.create_revision == self.revision)),
+            Err(status) if status.code() == Code::OutOfRange => Ok(None),
+            Err(status) => Err(status),
+        }
+    }
+
+    /// Waits until the caller holds the lock or leads, and returns the header of a revision at which it does. Fails
+    /// with the message `expired` if the key was deleted, for example with its lease. Withdraws if it fails.
+    pub(crate) async fn acquire(&mut self, expired: &str) -> Result<pb::ResponseHeader, Status> {
+        let held = match self.is_first {
+            true => Ok(self.written),
+            false => self.queues.within(&self.caller, self.wait()).await,
+        };
+        let held = held.and_then(|held| held.ok_or_else(|| Status::unknown(expired)));
+        if held.is_ok() {
+            self.may_withdraw = false;
+        } else if let Some(withdrawn) = self.start_withdrawal() {
+            // The key is usually gone before the caller gets the error. If not, the withdrawal continues.
+            let _ = tokio::time::timeout(WITHDRAWAL_TIMEOUT, withdrawn).await;
+        }
+        held
+    }
+
+    /// Waits until the key is the oldest and this request is its last writer. `None` if the key was deleted.
+    async fn wait(&self) -> Result<Option<pb::ResponseHeader>, Status> {
+        self.wait_until_first().await?;
         let get = pb::RangeRequest {
             key: self.key.clone(),
             ..pb::RangeRequest::default()
         };
         let answer = self.queues.get(&self.caller, get).await.map_err(step_failed)?;
-        let is_there = answer
-            .kvs
-            .first()
-            .is_some_and(|kv| kv.create_revision == self.revision);
-        Ok((answer.header, is_there))
+        match answer.kvs.first() {
+            Some(kv) if kv.mod_revision == revision_of(self.written.as_ref()) => Ok(answer.header),
+            // Another request has adopted the key during the wait, and may still withdraw.
+            Some(kv) if kv.create_revision == self.revision => self.rewrite(None).await.map_err(step_failed),
+            _ => Ok(None),
+        }
     }
 
-    /// From now on, dropping this `QueueEntry` does not delete the key.
-    pub(crate) fn keep(&mut self) {
-        self.is_kept = true;
-    }
-
-    /// Changes the value of the key.
-    pub(crate) async fn proclaim(&self, value: Bytes) -> Result<pb::TxnResponse, Status> {
-        let put = pb::PutRequest {
-            key: self.key.clone(),
-            value,
-            lease: self.lease,
-            ..pb::PutRequest::default()
-        };
-        self.queues
-            .proclaim(self.caller.request((put, self.revision)))
-            .await
-    }
-
-    /// Deletes the key. Waits up to [`WITHDRAWAL_TIMEOUT`], so that the key is usually gone before the caller gets the
-    /// response.
-    pub(crate) async fn withdraw(mut self) {
-        if let Some(withdrawn) = self.start_withdrawal() {
-            // If the deletion takes longer, it continues in the background.
-            let _ = tokio::time::timeout(WITHDRAWAL_TIMEOUT, withdrawn).await;
+    /// Waits until the queue contains no key that is older than the caller's key.
+    async fn wait_until_first(&self) -> Result<(), Status> {
+        loop {
+            // At least 1, because a `max_create_revision` of 0 disables the filter.
+            let before = end_of_queue(&self.prefix, Some((self.revision - 1).max(1)));
+            let answer = self.queues.get(&self.caller, before).await.map_err(step_failed)?;
+            let Some(last) = answer.kvs.into_iter().next() else {
+                return Ok(());
+            };
+            let seen = revision_of(answer.header.as_ref());
+            self.queues.deleted(&self.caller, last.key, seen).await?;
         }
     }
 
     fn start_withdrawal(&mut self) -> Option<tokio::task::JoinHandle<()>> {
-        if std::mem::replace(&mut self.is_kept, true) {
+        if !std::mem::take(&mut self.may_withdraw) {
             return None;
         }
         // `try_current` fails only while the process exits. The key then remains until its lease expires.
         let runtime = tokio::runtime::Handle::try_current().ok()?;
-        let (queues, caller, key) = (self.queues.clone(), self.caller.clone(), self.key.clone());
-        Some(runtime.spawn(withdraw(queues, caller, key, self.revision)))
+        let txn = delete_if(written_at(&self.key, revision_of(self.written.as_ref())));
+        Some(runtime.spawn(withdraw(self.queues.clone(), self.caller.clone(), txn)))
     }
 }
 
@@ -536,9 +597,9 @@ impl Drop for QueueEntry {
 
 /// Deletes the key of a caller that has stopped waiting. Retries temporary errors, such as a missing Raft leader,
 /// because the key would otherwise remain as long as its lease.
-async fn withdraw(queues: Queues, caller: Caller, key: Bytes, revision: i64) {
+async fn withdraw(queues: Queues, caller: Caller, txn: pb::TxnRequest) {
     for _ in 0..WITHDRAWALS_MAX {
-        let Err(status) = queues.resign(caller.request((key.clone(), revision))).await else {
+        let Err(status) = queues.txn(&caller, txn.clone()).await else {
             return;
         };
         if !matches!(status.code(), Code::Unavailable | Code::ResourceExhausted) {

@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::Streamed;
-use crate::concurrency::{Caller, QueueEntry, Queues, below, is_delete, prefix_of, step_failed};
+use crate::concurrency::{Caller, Queues, below, is_delete, prefix_of, step_failed};
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
 use kvorum_api::watching::WatchHandle;
@@ -35,12 +35,9 @@ impl ElectionService {
     async fn handle_campaign(&self, request: Request<CampaignRequest>) -> Result<CampaignResponse, Status> {
         let caller = Caller::of(&request);
         let CampaignRequest { name, lease, value } = request.into_inner();
-        let mut place = self.0.join(&caller, &name, lease, value.clone()).await?;
-        if let Err(status) = wait(&place, value).await {
-            place.withdraw().await;
-            return Err(status);
-        }
-        place.keep();
+        let mut place = self.0.join(&caller, &name, lease, Some(value)).await?;
+        // If the key is deleted during the wait, etcd reports success, although the caller is not the leader.
+        place.acquire("election: session is expired").await?;
         Ok(CampaignResponse {
             header: place.header.take(),
             leader: Some(LeaderKey {
@@ -109,29 +106,6 @@ fn no_leader_key() -> Status {
 
 fn not_leader() -> Status {
     Status::unknown("election: not leader")
-}
-
-/// Waits until the caller wins the election. If an earlier campaign left the caller's key with a different value, first
-/// writes `value` to that key.
-async fn wait(place: &QueueEntry, value: bytes::Bytes) -> Result<(), Status> {
-    if place
-        .earlier
-        .as_ref()
-        .is_some_and(|earlier| earlier.value != value)
-        && !place.proclaim(value).await.map_err(step_failed)?.succeeded
-    {
-        return Err(not_leader());
-    }
-    if place.is_first {
-        return Ok(());
-    }
-    place.wait_until_first().await?;
-    match place.still_there().await? {
-        (_, true) => Ok(()),
-        // The caller's key was deleted during the wait, for example because its lease expired. etcd would report
-        // success, although the caller is not the election's leader.
-        (_, false) => Err(Status::unknown("election: session is expired")),
-    }
 }
 
 /// Sends the election leader's key and value to `answers`. Sends them again whenever that leader or its value

@@ -7,7 +7,7 @@ use kvorum_proto::v3lockpb::lock_server::Lock;
 use kvorum_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use tonic::{Request, Response, Status};
 
-use crate::concurrency::{Caller, QueueEntry, Queues, step_failed};
+use crate::concurrency::{Caller, Queues, step_failed};
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
 use kvorum_api::watching::WatchHandle;
@@ -25,22 +25,12 @@ impl LockService {
     async fn acquire(&self, request: Request<LockRequest>) -> Result<LockResponse, Status> {
         let caller = Caller::of(&request);
         let LockRequest { name, lease } = request.into_inner();
-        let mut place = self.0.join(&caller, &name, lease, bytes::Bytes::new()).await?;
-        let answer = match place.is_first {
-            true => Ok(place.header.take()),
-            false => wait(&place).await,
-        };
-        match answer {
-            Ok(header) => {
-                place.keep();
-                let key = place.key.clone();
-                Ok(LockResponse { header, key })
-            }
-            Err(status) => {
-                place.withdraw().await;
-                Err(status)
-            }
-        }
+        let mut entry = self.0.join(&caller, &name, lease, None).await?;
+        let header = entry.acquire("mutex: session is expired").await?;
+        Ok(LockResponse {
+            header: Some(header),
+            key: entry.key.clone(),
+        })
     }
 
     async fn release(&self, request: Request<UnlockRequest>) -> Result<UnlockResponse, Status> {
@@ -54,15 +44,6 @@ impl LockService {
         Ok(UnlockResponse {
             header: deleted.header,
         })
-    }
-}
-
-/// Waits for the lock, then reads the caller's key to verify that it still exists. Returns the read's response header.
-async fn wait(place: &QueueEntry) -> Result<Option<pb::ResponseHeader>, Status> {
-    place.wait_until_first().await?;
-    match place.still_there().await? {
-        (header, true) => Ok(header),
-        (_, false) => Err(Status::unknown("mutex: session is expired")),
     }
 }
 

@@ -100,11 +100,11 @@ async fn a_lock_is_the_oldest_key_below_its_name() {
     grant(&server, 0x1f).await;
     let held = locks.lock(lock(0x1f)).await.unwrap().into_inner();
     assert_eq!((&held.key[..], held.header.unwrap().revision), (&b"l/1f"[..], 2));
-    // The same lease holds it already.
+    // The same lease holds it already. The request writes the key again.
     let again = locks.lock(lock(0x1f)).await.unwrap().into_inner();
     assert_eq!(
         (&again.key[..], again.header.unwrap().revision),
-        (&b"l/1f"[..], 2)
+        (&b"l/1f"[..], 3)
     );
     let mut kv = client(&server).await;
     let record = kv
@@ -115,12 +115,13 @@ async fn a_lock_is_the_oldest_key_below_its_name() {
         .kvs
         .remove(0);
     assert_eq!((record.value.as_ref(), record.lease), (&b""[..], 0x1f));
+    assert_eq!((record.create_revision, record.version), (2, 2));
 
     let given_up = locks.unlock(unlock(0x1f)).await.unwrap().into_inner();
-    assert_eq!(given_up.header.unwrap().revision, 3);
+    assert_eq!(given_up.header.unwrap().revision, 4);
     // To give it up twice is no error, and changes nothing.
     let given_up = locks.unlock(unlock(0x1f)).await.unwrap().into_inner();
-    assert_eq!(given_up.header.unwrap().revision, 3);
+    assert_eq!(given_up.header.unwrap().revision, 4);
 
     // Without a lease one of sixty seconds is granted.
     let held = locks.lock(lock(0)).await.unwrap().into_inner();

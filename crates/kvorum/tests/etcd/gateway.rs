@@ -161,7 +161,8 @@ fn of_turns() -> Vec<Call> {
     vec![
         post("lease/grant", json!({"TTL": 600, "ID": 88})),
         post("lock/lock", json!({"name": name, "lease": "88"})),
-        post("lock/lock", json!({"name": name, "lease": 88})),
+        // A second lock with the same name and lease differs on purpose: see `intended.rs`.
+        post("lock/lock", json!({"name": b("m"), "lease": 88})),
         post("lock/lock", json!({"name": name, "lease": 99})),
         post("lock/unlock", json!({"key": b("l/58")})),
         post("lock/unlock", json!({})),

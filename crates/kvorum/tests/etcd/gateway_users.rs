@@ -214,6 +214,9 @@ fn of_callers() -> Vec<Call> {
         post("cluster/member/remove", json!({"ID": 5})),
         post("lock/lock", json!({"name": b("b"), "lease": 77})),
         post("lock/lock", json!({"name": b("own/l"), "lease": 77})),
+        // The next caller must not find these keys: a repeated lock differs on purpose (`intended.rs`).
+        post("lock/unlock", json!({"key": b("b/4d")})),
+        post("lock/unlock", json!({"key": b("own/l/4d")})),
         post("election/leader", json!({"name": b("b")})),
         post("auth/user/list", json!({})),
         post("auth/user/get", json!({"name": "me"})),

@@ -7,10 +7,12 @@
 use kvorum_client::proto::etcd::range_request::{SortOrder, SortTarget};
 use kvorum_client::proto::etcd::request_op::Request as Op;
 use kvorum_client::proto::etcd::{self, RequestOp, TxnRequest};
+use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::call::{Answer, Request, Server};
 use crate::cluster::Cluster;
+use crate::gateway::{b, call, post};
 use crate::reference::Reference;
 use crate::watches::Stream;
 
@@ -218,4 +220,27 @@ async fn intended_differences_are_still_there() {
     assert_eq!(created, None);
     let created = Stream::open(&theirs, 0).create(&theirs, request).await;
     assert_eq!(created, Some(-1));
+    // A request that finds its key writes it again, so that the withdrawal of an earlier request cannot delete it.
+    let address = &cluster.members[0].client;
+    assert_eq!(versions_after_two_requests(address).await, ["2", "2"]);
+    assert_eq!(versions_after_two_requests(&reference.client).await, ["1", "1"]);
+}
+
+/// The versions of the keys of a lock and of an election, after two equal requests for each.
+async fn versions_after_two_requests(address: &str) -> Vec<Value> {
+    let send = async |path, body| {
+        let (status, answer) = call(address, "", &post(path, body)).await;
+        assert_eq!(status, 200, "{path}: {answer}");
+        serde_json::from_str::<Value>(&answer).unwrap()
+    };
+    send("lease/grant", json!({"TTL": 600, "ID": 1})).await;
+    let mut versions = Vec::new();
+    for (path, name) in [("lock/lock", "l"), ("election/campaign", "e")] {
+        for _ in 0..2 {
+            send(path, json!({"name": b(name), "lease": 1})).await;
+        }
+        let found = send("kv/range", json!({"key": b(&format!("{name}/1"))})).await;
+        versions.push(found["kvs"][0]["version"].clone());
+    }
+    versions
 }

@@ -2,6 +2,7 @@
 //! the command line.
 
 mod dropped;
+mod retried;
 
 use std::process::Stdio;
 
