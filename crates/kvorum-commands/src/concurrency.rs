@@ -33,7 +33,7 @@ use crate::{ClientArgs, Output, TIMEOUT, bytes};
 const NOT_ACQUIRED: u8 = 6;
 /// Time limit for looking up the holder of a lock after `--timeout` has expired. The error message names the holder.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
-/// Pause between attempts to revoke a lease.
+/// Pause between attempts to renew or revoke a lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Grace period between SIGTERM and SIGKILL for the child command.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -443,16 +443,18 @@ fn print(record: &KeyValue, json: bool) -> Result<(), Failure> {
     out.end()
 }
 
-/// Calls `renew`, which returns the new TTL, after each third of `ttl`. Returns as soon as the lease may have expired.
-/// `renewed` is the time at which the last successful renewal was sent.
+/// Calls `renew`, which returns the new TTL, after each third of `ttl`, and soon after a failure. Returns as soon as
+/// the lease may have expired. `renewed` is the time at which the last successful renewal was sent.
 async fn renew_until_lost<F: Future<Output = Result<i64, Error>>>(
     renewed: &mut Instant,
     ttl: Duration,
     renew: impl Fn() -> F,
 ) {
     loop {
+        // A slow answer must not delay the next renewal: the TTL counts from the request.
+        let pause = (ttl / 3).saturating_sub(renewed.elapsed()).max(RETRY_PAUSE);
         let attempt = async {
-            sleep(ttl / 3).await;
+            sleep(pause).await;
             (Instant::now(), renew().await)
         };
         match tokio::time::timeout_at(*renewed + ttl, attempt).await {
@@ -466,6 +468,20 @@ async fn renew_until_lost<F: Future<Output = Result<i64, Error>>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn lease_survives_an_outage_that_ends_just_before_its_ttl() {
+        let (start, ttl) = (Instant::now(), Duration::from_secs(9));
+        let renew = || async {
+            let is_up = start.elapsed() > Duration::from_secs(8);
+            is_up.then_some(9).ok_or(Error::Unavailable {
+                message: String::new(),
+            })
+        };
+        let mut renewed = start;
+        let lost = timeout(3 * ttl, renew_until_lost(&mut renewed, ttl, renew)).await;
+        assert!(lost.is_err(), "lost after {:?}", start.elapsed());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_renewal_does_not_postpone_the_loss_of_the_lease() {

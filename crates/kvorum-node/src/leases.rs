@@ -183,13 +183,13 @@ impl Node {
             excess.iter().map(|call| call.id).collect(),
             ReadFailure::Overloaded,
         );
-        self.leases.held.extend(calls.into_iter().map(|call| Question {
+        let questions = calls.into_iter().map(|call| Question {
             asker: Asker::Here(call.id),
             lease: call.lease,
             ask: call.ask,
             deadline: call.deadline,
-        }));
-        self.ask_leases(context);
+        });
+        self.lease_questions_arrived(context, questions);
     }
 
     /// Another member's callers' questions: the lease, what, and how long the caller still waits.
@@ -211,7 +211,21 @@ impl Node {
             ask,
             deadline: now.saturating_add(patience),
         });
-        self.leases.held.extend(questions);
+        self.lease_questions_arrived(context, questions);
+    }
+
+    fn lease_questions_arrived(
+        &mut self,
+        context: &mut Context<'_>,
+        questions: impl Iterator<Item = Question>,
+    ) {
+        self.leases.lessor.runs(context.now);
+        for question in questions {
+            if question.ask == LeaseAsk::KeepAlive {
+                self.leases.lessor.renewal_arrived(context.now, question.lease);
+            }
+            self.leases.held.push(question);
+        }
         self.ask_leases(context);
     }
 
@@ -327,6 +341,7 @@ impl Node {
         if !self.is_primary() {
             return self.leases.held.extend(questions);
         }
+        self.leases.lessor.runs(context.now);
         let (now, patience) = (context.now, 2 * self.options.raft.election_timeout);
         let (mut answers, mut clears) = (Answers::default(), Vec::new());
         for question in questions {
@@ -364,6 +379,7 @@ impl Node {
 
     /// Something was applied: the lessor follows it before anybody is answered from it.
     pub(crate) fn follow_leases(&mut self, context: &Context<'_>, report: &ApplyReport) {
+        self.leases.lessor.runs(context.now);
         if let Some(all) = &report.all_leases {
             self.leases.lessor.reset(all);
         }
@@ -440,6 +456,7 @@ impl Node {
 
     /// Proposes the ends of leases that are due, and what remains of others.
     pub(crate) fn propose_lease_ends(&mut self, context: &mut Context<'_>) {
+        self.leases.lessor.runs(context.now);
         if !self.is_primary() || self.is_transferring() {
             return;
         }

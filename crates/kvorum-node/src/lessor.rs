@@ -9,6 +9,9 @@
 //! - a lease whose end was proposed is never renewed in that term;
 //! - proposals carry the term, and a later term's log does not obey them (the state machine sees to it).
 //!
+//! A lease also does not end because the primary is slow. A renewal counts from its arrival, however long its answer
+//! takes, and the time in which the primary did not run does not count.
+//!
 //! Work is bounded: each call of [`Lessor::due`] takes what its budget allows, and the rest stays due.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +29,8 @@ const REVOKE_RETRY: Micros = 3 * SECOND;
 pub(crate) const REVOKING_MAX: usize = 128;
 /// Longest of these rests: where others make it slow, leases end all the same.
 const REST_MAX: Micros = 10_000;
+/// Ten times the interval of the node's sweeps. After a longer gap between two of them, the process was paused or starved.
+const GAP_MAX: Micros = SECOND / 2;
 /// Remainders in one entry: about 16 KiB.
 const CHECKPOINTS_MAX: usize = 680;
 
@@ -87,6 +92,8 @@ pub(crate) struct Lessor {
     /// No end is proposed before.
     rest_until: Micros,
     checkpoint_interval: Micros,
+    /// The last time at which the primary is known to have run.
+    ran_at: Micros,
     /// Renewals that were answered, for the metrics.
     pub(crate) renewed: u64,
 }
@@ -164,7 +171,7 @@ impl Lessor {
     /// This member leads in `term`, and has applied an entry of it.
     pub(crate) fn promote(&mut self, now: Micros, term: Term) {
         self.demote();
-        self.primary_in = term;
+        (self.primary_in, self.ran_at) = (term, now);
         for (id, lease) in &mut self.leases {
             lease.start(now, self.checkpoint_interval);
             self.wakes.insert((lease.wake, *id));
@@ -210,6 +217,27 @@ impl Lessor {
                     }
                 }
             }
+        }
+    }
+
+    /// Notes that this member runs; precedes every use of the deadlines. After a gap longer than [`GAP_MAX`], the primary
+    /// postpones all deadlines by the gap, because no renewal could reach it.
+    pub(crate) fn runs(&mut self, now: Micros) {
+        let gap = now.saturating_sub(std::mem::replace(&mut self.ran_at, now));
+        if self.primary_in != 0 && gap > GAP_MAX {
+            for lease in self.leases.values_mut().filter(|lease| !lease.revoking) {
+                lease.deadline = lease.deadline.saturating_add(gap);
+            }
+        }
+    }
+
+    /// A renewal has arrived, and waits for its confirmation. This promises nothing: only [`Lessor::renew`] does.
+    pub(crate) fn renewal_arrived(&mut self, now: Micros, id: i64) {
+        if let Some(lease) = self.leases.get_mut(&id)
+            && !lease.revoking
+            && lease.deadline > now
+        {
+            lease.deadline = lease.deadline.max(now.saturating_add(seconds(lease.ttl_s)));
         }
     }
 

@@ -5,5 +5,6 @@ mod common;
 mod forwards;
 mod founding;
 mod join_tokens;
+mod leases;
 mod pacing;
 mod upgrade;
