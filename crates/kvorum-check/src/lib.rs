@@ -10,7 +10,8 @@
 //! | [`watch`] | did a watcher see exactly the changes of that order? | yes |
 //! | [`digest`] | did all members compute the same state? | – |
 //!
-//! [`Evidence::check`] runs them all. The rules common to all of them:
+//! [`Evidence::check`] runs them all. [`timeline`] judges what a [`History`] cannot express: any transaction, lists with
+//! options, and locks. The rules common to all of them:
 //!
 //! - A write that ended in an error which does not say "not applied" counts as *maybe*: it may take effect
 //!   at any time after its invocation, once, or never.
@@ -26,6 +27,7 @@ pub mod digest;
 pub mod history;
 pub mod linear;
 pub mod replay;
+pub mod timeline;
 pub mod watch;
 
 #[cfg(test)]
