@@ -1,7 +1,8 @@
 //! The open connections of one server. If the connection limit is reached, this module chooses the connection to close.
 //!
 //! To accept a new connection at the limit, the server closes the longest-idle connection. If none has been idle long
-//! enough, the new connection can only be used for a health check.
+//! enough, the new connection can only be used for a health check. A connection whose TLS handshake waits for the client
+//! is closed first: otherwise half-open handshakes, which need no certificate, would displace all other clients.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -40,10 +41,10 @@ impl Connections {
     }
 
     /// Registers a connection, and increments `worker`, the connection count of the worker that serves it.
-    pub(crate) fn enter(self: &Arc<Self>, worker: Arc<AtomicUsize>) -> Slot {
+    pub(crate) fn enter(self: &Arc<Self>, worker: Arc<AtomicUsize>, is_handshaking: bool) -> Slot {
         let (number, activity) = (
             self.next.fetch_add(1, Ordering::Relaxed),
-            Arc::new(Activity::new()),
+            Arc::new(Activity::new(is_handshaking)),
         );
         self.open().insert(number, activity.clone());
         worker.fetch_add(1, Ordering::Relaxed);
@@ -67,9 +68,22 @@ impl Connections {
         if since.elapsed() < idle_min {
             return None;
         }
-        idlest.is_leaving.store(true, Ordering::Relaxed);
-        idlest.leave.notify_one();
-        Some(idlest.clone())
+        Some(idlest.evict())
+    }
+
+    /// Like [`Self::close_idlest`], for the TLS handshake that has waited longest for its client. It is closed if it has
+    /// waited for `idle_min`, or if such handshakes are more than a quarter of all connections.
+    pub(crate) fn close_stalled_handshake(&self, idle_min: Duration) -> Option<Arc<Activity>> {
+        let open = self.open();
+        let mut count = 0;
+        let (since, oldest) = open
+            .values()
+            .filter(|activity| activity.is_handshaking.load(Ordering::Relaxed))
+            .filter_map(|activity| Some((activity.idle_since()?, activity)))
+            .inspect(|_| count += 1)
+            .min_by_key(|(since, _)| *since)?;
+        let are_many = count > (open.len() / 4).max(1);
+        (are_many || since.elapsed() >= idle_min).then(|| oldest.evict())
     }
 }
 
@@ -104,18 +118,21 @@ pub(crate) struct Activity {
     idle_since: AtomicU64,
     /// When the first byte of the current request header arrived. 0 if no header is being received. HTTP/1 only.
     header_since: AtomicU64,
+    /// Whether the TLS handshake is unfinished.
+    is_handshaking: AtomicBool,
     is_leaving: AtomicBool,
     leave: Notify,
     closed: Notify,
 }
 
 impl Activity {
-    fn new() -> Self {
+    fn new(is_handshaking: bool) -> Self {
         Activity {
             came: Instant::now(),
             requests: AtomicUsize::new(0),
             idle_since: AtomicU64::new(1),
             header_since: AtomicU64::new(0),
+            is_handshaking: AtomicBool::new(is_handshaking),
             is_leaving: AtomicBool::new(false),
             leave: Notify::new(),
             closed: Notify::new(),
@@ -154,6 +171,17 @@ impl Activity {
         if self.is_idle() && self.header_since.load(Ordering::Relaxed) == 0 {
             self.header_since.store(self.now(), Ordering::Relaxed);
         }
+    }
+
+    /// Records that the TLS handshake is over.
+    pub(crate) fn note_handshake_end(&self) {
+        self.is_handshaking.store(false, Ordering::Relaxed);
+    }
+
+    fn evict(self: &Arc<Self>) -> Arc<Self> {
+        self.is_leaving.store(true, Ordering::Relaxed);
+        self.leave.notify_one();
+        self.clone()
     }
 
     /// Waits until the server evicts this connection to make room for a new one.
@@ -208,7 +236,7 @@ mod tests {
     #[test]
     fn the_connection_that_was_idle_longest_is_closed_first_and_a_busy_one_never() {
         let connections = Arc::new(Connections::new(Arc::default()));
-        let places: Vec<Slot> = (0..3).map(|_| connections.enter(Arc::default())).collect();
+        let places: Vec<Slot> = (0..3).map(|_| connections.enter(Arc::default(), false)).collect();
         let close = || {
             let closed = connections.close_idlest(Duration::ZERO)?;
             places

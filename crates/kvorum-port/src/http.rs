@@ -6,6 +6,7 @@
 //!
 //! The server protects itself against overload and faulty clients:
 //! - When connections or file descriptors run out, new connections replace idle ones (see [`crate::connections`]).
+//! - TLS handshakes run on one thread of their own (see [`crate::handshakes`]).
 //! - A client that sends an incomplete header, or does not answer a ping, is disconnected after a timeout.
 //! - Too many streams, resets or header bytes are answered with the errors that HTTP defines for them.
 //! - After an error of `accept`, the server waits and tries again.
@@ -32,6 +33,7 @@ use self::service::AnyService;
 use crate::address::Address;
 use crate::connections::Slot;
 use crate::descriptors::Share;
+use crate::handshakes::Handshakes;
 use crate::sockets::{self, Socket};
 use crate::traffic::Traffic;
 
@@ -224,6 +226,8 @@ pub struct HttpServer {
     traffic: Arc<Traffic>,
     phase: watch::Sender<Phase>,
     connections_max: usize,
+    /// Set if a socket has TLS.
+    pub(crate) handshakes: Option<Arc<Handshakes>>,
     workers: Vec<thread::JoinHandle<()>>,
     /// This channel disconnects when all workers have ended.
     ended: std_mpsc::Receiver<()>,
@@ -286,6 +290,7 @@ impl HttpServer {
             traffic: traffic.clone(),
             phase,
             connections_max: 0,
+            handshakes: None,
             workers: Vec::new(),
             ended,
         };
@@ -305,8 +310,24 @@ impl HttpServer {
             };
             server.workers.extend(host.spawn(number, work)?);
         }
+        if listeners
+            .iter()
+            .any(|(socket, _)| matches!(socket, Socket::Tls(..)))
+        {
+            let (handshakes, thread) = Handshakes::start(traffic, server.draining())?;
+            server.handshakes = Some(handshakes);
+            server.workers.push(thread);
+        }
         server.open_gate(listeners, worker_handles, limits)?;
         Ok(server)
+    }
+
+    /// Completes when the server stops accepting connections.
+    fn draining(&self) -> impl Future<Output = ()> + use<> {
+        let mut phase = self.phase.subscribe();
+        async move {
+            let _ = phase.wait_for(|phase| *phase >= Phase::Draining).await;
+        }
     }
 
     /// Starts a dedicated thread that accepts connections, so that a busy worker does not delay new connections.
@@ -321,11 +342,11 @@ impl HttpServer {
             .build()?;
         let gate = Arc::new(Gate::new(worker_handles, limits, self.traffic.clone()));
         self.connections_max = gate.connections_max();
-        let mut phase = self.phase.subscribe();
+        let draining = self.draining();
         let guard = runtime.enter();
         let listeners = listeners
             .into_iter()
-            .map(|(listener, service)| Ok((listener.into_acceptor()?, service)))
+            .map(|(listener, service)| Ok((listener.into_acceptor(self.handshakes.as_ref())?, service)))
             .collect::<io::Result<Vec<_>>>()?;
         drop(guard);
         let accept = move || {
@@ -333,7 +354,7 @@ impl HttpServer {
                 for (listener, service) in listeners {
                     tokio::spawn(gate.clone().accept(listener, service));
                 }
-                let _ = phase.wait_for(|phase| *phase >= Phase::Draining).await;
+                draining.await;
             });
         };
         self.workers

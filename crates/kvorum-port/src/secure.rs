@@ -13,6 +13,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::connections::Activity;
+use crate::handshakes::Handshakes;
 use crate::origin;
 
 /// The first byte of a TLS connection: the record type "handshake".
@@ -31,23 +33,31 @@ pub struct Secured {
 }
 
 /// A pending TLS handshake. It uses the server certificates that were current when the connection was accepted.
+#[derive(Clone)]
 pub(crate) struct Handshake {
     tls: Arc<ServerTls>,
     config: Arc<ServerConfig>,
+    thread: Arc<Handshakes>,
 }
 
 impl Handshake {
-    pub(crate) fn new(tls: &Arc<ServerTls>) -> Self {
+    pub(crate) fn new(tls: &Arc<ServerTls>, thread: &Arc<Handshakes>) -> Self {
         Handshake {
             tls: tls.clone(),
             config: tls.config(),
+            thread: thread.clone(),
         }
     }
 
     /// Performs the handshake, or fails after `at_most`. Errors are logged.
-    pub(crate) async fn make(self, stream: TcpStream, at_most: Duration) -> io::Result<Negotiated> {
+    pub(crate) async fn make(
+        self,
+        stream: TcpStream,
+        at_most: Duration,
+        activity: Option<&Arc<Activity>>,
+    ) -> io::Result<Negotiated> {
         let client = stream.peer_addr()?;
-        let made = tokio::time::timeout(at_most, self.exchange(stream, client)).await;
+        let made = tokio::time::timeout(at_most, self.exchange(stream, client, activity)).await;
         let made = made.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         if let Err(error) = &made
             // `NotConnected` is not logged: the client closed without sending anything, as TCP port checks do.
@@ -58,7 +68,12 @@ impl Handshake {
         made
     }
 
-    async fn exchange(&self, stream: TcpStream, client: SocketAddr) -> io::Result<Negotiated> {
+    async fn exchange(
+        &self,
+        stream: TcpStream,
+        client: SocketAddr,
+        activity: Option<&Arc<Activity>>,
+    ) -> io::Result<Negotiated> {
         let mut first = [0];
         match stream.peek(&mut first).await {
             Ok(0) | Err(_) => return Err(io::ErrorKind::NotConnected.into()),
@@ -73,7 +88,13 @@ impl Handshake {
                 return Err(io::Error::other("the client uses plaintext"));
             }
         }
-        let acceptor = TlsAcceptor::from(self.config.clone());
+        let busy = activity.map(Activity::begin);
+        self.thread.run(busy, self.clone().accept(stream, client)).await
+    }
+
+    /// The expensive part, which runs on the handshake thread. The socket stays registered with the worker's runtime.
+    async fn accept(self, stream: TcpStream, client: SocketAddr) -> io::Result<Negotiated> {
+        let acceptor = TlsAcceptor::from(self.config);
         let stream = match acceptor.accept(stream).into_fallible().await {
             Ok(stream) => stream,
             Err((error, stream)) => {

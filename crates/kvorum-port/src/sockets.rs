@@ -15,6 +15,8 @@ use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
+use crate::connections::Activity;
+use crate::handshakes::Handshakes;
 use crate::secure::{Handshake, Negotiated, SecureStream, Secured};
 
 /// Idle time after which the system sends the first TCP keepalive probe (etcd's value).
@@ -144,11 +146,14 @@ impl Socket {
         }
     }
 
-    /// Registers the socket with this thread's Tokio runtime.
-    pub(crate) fn into_acceptor(self) -> io::Result<Acceptor> {
+    /// Registers the socket with this thread's Tokio runtime. A TLS socket needs `handshakes`.
+    pub(crate) fn into_acceptor(self, handshakes: Option<&Arc<Handshakes>>) -> io::Result<Acceptor> {
         Ok(match self {
             Socket::Tcp(listener) => Acceptor::Tcp(TcpListener::from_std(listener)?),
-            Socket::Tls(listener, tls) => Acceptor::Tls(TcpListener::from_std(listener)?, tls),
+            Socket::Tls(listener, tls) => {
+                let handshakes = handshakes.expect("a server with TLS has a handshake thread");
+                Acceptor::Tls(TcpListener::from_std(listener)?, tls, handshakes.clone())
+            }
             Socket::Unix(listener, file) => Acceptor::Unix(UnixListener::from_std(listener)?, file),
         })
     }
@@ -157,7 +162,7 @@ impl Socket {
 /// A socket that accepts connections.
 pub(crate) enum Acceptor {
     Tcp(TcpListener),
-    Tls(TcpListener, Arc<ServerTls>),
+    Tls(TcpListener, Arc<ServerTls>, Arc<Handshakes>),
     Unix(
         UnixListener,
         #[allow(dead_code, reason = "dropping it removes the file")] SocketFile,
@@ -168,9 +173,9 @@ impl Acceptor {
     pub(crate) async fn accept(&self) -> io::Result<Accepted> {
         match self {
             Acceptor::Tcp(listener) => listener.accept().await?.0.into_std().map(Accepted::Tcp),
-            Acceptor::Tls(listener, tls) => {
+            Acceptor::Tls(listener, tls, handshakes) => {
                 let stream = listener.accept().await?.0.into_std()?;
-                Ok(Accepted::Tls(stream, Handshake::new(tls)))
+                Ok(Accepted::Tls(stream, Handshake::new(tls, handshakes)))
             }
             Acceptor::Unix(listener, _) => listener.accept().await?.0.into_std().map(Accepted::Unix),
         }
@@ -214,13 +219,19 @@ impl Accepted {
 
     /// Registers the connection with this thread's Tokio runtime. On a TLS port, also performs the handshake, with
     /// `at_most` as the timeout.
-    pub(crate) async fn into_connection(self, at_most: Duration) -> io::Result<Connection> {
+    pub(crate) async fn into_connection(
+        self,
+        at_most: Duration,
+        activity: Option<&Arc<Activity>>,
+    ) -> io::Result<Connection> {
         Ok(match self {
             Accepted::Tcp(stream) => Connection::Tcp(tuned(stream)?),
-            Accepted::Tls(stream, handshake) => match handshake.make(tuned(stream)?, at_most).await? {
-                Negotiated::Plaintext(stream) => Connection::Tcp(stream),
-                Negotiated::Tls(stream) => Connection::Tls(stream),
-            },
+            Accepted::Tls(stream, handshake) => {
+                match handshake.make(tuned(stream)?, at_most, activity).await? {
+                    Negotiated::Plaintext(stream) => Connection::Tcp(stream),
+                    Negotiated::Tls(stream) => Connection::Tls(stream),
+                }
+            }
             Accepted::Unix(stream) => Connection::Unix(UnixStream::from_std(stream)?),
         })
     }

@@ -18,6 +18,10 @@ pub struct Traffic {
     pub(crate) refused: Counter,
     /// Idle connections that the server closed to accept new ones.
     pub(crate) replaced: Counter,
+    /// TLS handshakes that wait for the handshake thread.
+    pub(crate) handshakes_waiting: AtomicU64,
+    /// Connections with an unfinished TLS handshake that the server closed to accept new ones.
+    pub(crate) handshakes_closed: Counter,
 }
 
 /// Counts one connection in [`Traffic::plaintext`] until dropped.
@@ -74,5 +78,15 @@ impl Traffic {
             "Idle connections closed to make room for new ones.",
         )
         .sample(&[], self.replaced.get());
+        page.gauge(
+            "kvorum_client_handshakes_waiting",
+            "TLS handshakes of clients that wait for the handshake thread.",
+        )
+        .sample(&[], self.handshakes_waiting.load(Ordering::Relaxed));
+        page.counter(
+            "kvorum_client_handshakes_closed_total",
+            "Unfinished TLS handshakes of clients closed to make room for new connections.",
+        )
+        .sample(&[], self.handshakes_closed.get());
     }
 }

@@ -52,7 +52,10 @@ pub(super) async fn serve_connection(
     });
     let takes_tls = matches!(stream, sockets::Accepted::Tls(..));
     let opened = async {
-        let connection = stream.into_connection(limits.header_timeout).await?;
+        let connection = stream
+            .into_connection(limits.header_timeout, Some(activity))
+            .await?;
+        activity.note_handshake_end();
         let client = limits
             .names_clients
             .then(|| ClientAddress(connection.client().into()));
@@ -155,7 +158,7 @@ pub(super) async fn answer_probe(
         }
     });
     let answer = async {
-        let stream = stream.into_connection(LEAVE_TIMEOUT).await.ok()?;
+        let stream = stream.into_connection(LEAVE_TIMEOUT, None).await.ok()?;
         let sniffed = SniffedStream::first_bytes(stream, LEAVE_TIMEOUT);
         match tokio::time::timeout(LEAVE_TIMEOUT, sniffed).await.ok()?.ok()? {
             (_, true) => traffic.refused.add_one(),

@@ -1,13 +1,13 @@
 //! Accepts new connections and distributes them to the workers. When the connection limit is reached, a new connection
-//! replaces an idle one.
+//! replaces an unfinished TLS handshake or an idle connection.
 //!
 //! If all connections are busy, a few more are accepted for health checks, so that a busy member does not look like a
 //! failed one.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc};
 
@@ -15,6 +15,7 @@ use super::service::AnyService;
 use super::{Accepted, HttpLimits, LEAVE_TIMEOUT, Ticket};
 use crate::connections::Connections;
 use crate::descriptors::{Capacity, Share};
+use crate::repeated::Repeated;
 use crate::sockets::{self, Acceptor};
 use crate::traffic::Traffic;
 
@@ -24,8 +25,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const WAITING_MAX: usize = 16;
 /// Maximum number of connections above the connection limit. They are accepted for health checks only.
 const PROBES_MAX: usize = 4;
-/// Minimum interval between two log messages about refused connections.
-const REFUSALS_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// The channel that passes new connections to a worker, and a counter of the worker's connections.
 pub(super) struct WorkerHandle {
@@ -43,8 +42,8 @@ pub(super) struct Gate {
     probes: Arc<Semaphore>,
     /// Number of new connections that wait for a slot while idle connections are being closed.
     waiting: AtomicUsize,
-    /// The time of the last log message about refused connections, and the number of refusals since.
-    refusals: Mutex<(Option<Instant>, u64)>,
+    refusals: Repeated,
+    closed_handshakes: Repeated,
 }
 
 impl Gate {
@@ -66,7 +65,8 @@ impl Gate {
             },
             probes: Arc::new(Semaphore::new(probes)),
             waiting: AtomicUsize::new(0),
-            refusals: Mutex::default(),
+            refusals: Repeated::default(),
+            closed_handshakes: Repeated::default(),
         }
     }
 
@@ -77,7 +77,10 @@ impl Gate {
     pub(super) async fn accept(self: Arc<Self>, listener: Acceptor, service: AnyService) {
         loop {
             match listener.accept().await {
-                Ok(stream) => self.admit(stream, service.clone()),
+                Ok(stream) => match self.close_handshake_for(stream).await {
+                    Ok(stream) => self.admit(stream, service.clone()),
+                    Err(_) => self.refuse(),
+                },
                 // The client closed the connection before it was accepted.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -87,6 +90,28 @@ impl Gate {
                 }
             }
         }
+    }
+
+    /// If `stream` exceeds the connection limit, closes a stalled TLS handshake to make room for it. A handshake closes
+    /// at once, so further connections wait in the listen backlog meanwhile, and none is refused.
+    async fn close_handshake_for(&self, stream: sockets::Accepted) -> io::Result<sockets::Accepted> {
+        if self.has_room(&stream, self.waiting.load(Ordering::Relaxed)) {
+            return Ok(stream);
+        }
+        let Some(stalled) = self.connections.close_stalled_handshake(self.limits.idle_min) else {
+            return Ok(stream);
+        };
+        if let Some(closed) = self.closed_handshakes.note() {
+            tracing::warn!(
+                closed,
+                open = self.connections.len(),
+                "closed an unfinished TLS handshake to accept a new connection: the connection limit is reached"
+            );
+        }
+        // After a timeout, `admit` finds no room.
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, stalled.closed()).await;
+        self.traffic.handshakes_closed.add_one();
+        stream.with_lowest_number()
     }
 
     /// Passes the connection to a worker. If the connection limit is reached, closes an idle connection first. If none
@@ -140,25 +165,21 @@ impl Gate {
         self.note_refusal("refused a connection: the limit is reached, and no open connection is idle");
     }
 
-    /// Counts a refusal and logs the count with the reason `why`, at most once per [`REFUSALS_LOGGED_EVERY`]. A failed
+    /// Counts a refusal and logs the count with the reason `why`, at intervals. A failed
     /// `accept` also counts as a refusal, and so does a connection that is limited to health checks.
     fn note_refusal(&self, why: &str) {
-        let mut refusals = self.refusals.lock().expect("no holder of the lock panics");
-        let (logged, count) = &mut *refusals;
-        *count += 1;
-        if logged.is_some_and(|logged| logged.elapsed() < REFUSALS_LOGGED_EVERY) {
-            return;
+        if let Some(refused) = self.refusals.note() {
+            tracing::warn!(
+                refused,
+                open = self.connections.len(),
+                "{why}; raise connections-max or the limit of open files (ulimit -n, LimitNOFILE=)"
+            );
         }
-        tracing::warn!(
-            refused = *count,
-            open = self.connections.len(),
-            "{why}; raise connections-max or the limit of open files (ulimit -n, LimitNOFILE=)"
-        );
-        (*logged, *count) = (Some(Instant::now()), 0);
     }
 
     fn let_in(&self, stream: sockets::Accepted, service: AnyService) {
-        let enter = |worker: &Arc<AtomicUsize>| Ticket::Full(self.connections.enter(worker.clone()));
+        let is_tls = matches!(stream, sockets::Accepted::Tls(..));
+        let enter = |worker: &Arc<AtomicUsize>| Ticket::Full(self.connections.enter(worker.clone(), is_tls));
         self.hand_over(stream, service, enter);
     }
 
