@@ -1,11 +1,13 @@
-//! What the tests of several crates share: random numbers from a seed, options of a consensus core, and the
-//! durable state of a modelled Raft member.
+//! What the tests of several crates share: random numbers from a seed, options of a consensus core, the
+//! durable state of a modelled Raft member, and the report of a skipped test.
 //! No crate of the program depends on it.
 
 mod disk;
 mod options;
 mod random;
+mod skip;
 
 pub use disk::{Disk, Machine, Misuse};
 pub use options::raft_options;
 pub use random::Random;
+pub use skip::skip;

@@ -250,20 +250,24 @@ async fn a_member_that_cannot_have_what_it_asks_for() {
     assert_eq!(&found.value[..], b"v");
 }
 
-/// A directory in which this user may not write. Root may everywhere, so under root there is nothing to see.
+/// A directory in which this user may not write. Root may write everywhere, so its member runs without capabilities.
 async fn forbidden_directory(member: &mut Member, path: &std::path::Path) {
     use std::os::unix::fs::PermissionsExt;
     let parent = path.join("forbidden");
     fs::create_dir(&parent).unwrap();
     fs::set_permissions(&parent, fs::Permissions::from_mode(0o500)).unwrap();
     member.data_dir = parent.join("data");
-    if fs::create_dir(parent.join("probe")).is_ok() {
-        eprintln!("skipped: this user may write in a directory of mode 0500");
-    } else {
-        member
-            .refused(&[])
-            .await
-            .failed(FAILED, &["forbidden", "another --data-dir"]);
+    let mut serve = member.command(&[]);
+    if rustix::process::geteuid().is_root() {
+        let mut unprivileged = tokio::process::Command::new("setpriv");
+        unprivileged.args(["--bounding-set=-all", "--inh-caps=-all"]);
+        unprivileged
+            .arg(serve.as_std().get_program())
+            .args(serve.as_std().get_args());
+        crate::program::clean(unprivileged.kill_on_drop(true));
+        serve = unprivileged;
     }
+    let ran = crate::program::Ran::of(serve).await;
+    ran.failed(FAILED, &["forbidden", "another --data-dir"]);
     fs::set_permissions(&parent, fs::Permissions::from_mode(0o700)).unwrap();
 }

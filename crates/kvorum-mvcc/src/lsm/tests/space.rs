@@ -23,18 +23,28 @@ fn a_full_disk_is_waited_for_and_loses_nothing() {
         .env(DIR, dir.path())
         .output();
     match output {
-        Ok(output) if output.status.success() => {}
+        Ok(output) if output.status.success() => assert_ran(&output),
         Ok(output) if output.status.code() == Some(77) || output.stdout.is_empty() => {
-            eprintln!("not run: this machine allows no mount namespace");
+            kvorum_testkit::skip(&format!("this machine allows no mount namespace: {output:?}"));
         }
         other => panic!("{other:?}"),
     }
 }
 
+/// The child also succeeds if no test has the given name.
+fn assert_ran(child: &std::process::Output) {
+    assert!(
+        String::from_utf8_lossy(&child.stdout).contains(" 1 passed"),
+        "{child:?}"
+    );
+}
+
 #[test]
 #[ignore = "runs only as the child of the test above"]
 fn on_a_small_disk() {
-    let Some(dir) = std::env::var_os(DIR) else { return };
+    let Some(dir) = std::env::var_os(DIR) else {
+        return kvorum_testkit::skip("only its parent starts it");
+    };
     let dir = Path::new(&dir);
     let store = LsmStore::create(&dir.join("store"), small()).unwrap();
     let ballast = dir.join("ballast");
