@@ -81,6 +81,12 @@ pub async fn run(args: TxnArgs) -> Result<(), Failure> {
     out.end()
 }
 
+/// Entry point for `kvorum-fuzz`: whether `input` is a well-formed transaction.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) -> bool {
+    decoded(input.to_vec()).and_then(|text| parse(&text)).is_ok()
+}
+
 /// Decodes the input as text. On failure, the message explains how to escape binary data.
 fn decoded(bytes: Vec<u8>) -> Result<String, String> {
     text::decode(bytes)

@@ -124,6 +124,12 @@ pub fn translate(
     }
 }
 
+/// Entry point for `kvorum-fuzz`: whether the file `/etc/hosts` with this content gives the host `node` a domain.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz_hosts(hosts: &[u8]) -> bool {
+    Host::from_hosts("node", hosts).domain().is_some()
+}
+
 /// True if a variable is set in the environment or in the default `.env`.
 pub fn is_set(name: &str) -> bool {
     let variables = Variables::read(std::env::vars_os(), EnvFile::Default, std::path::Path::new(""));

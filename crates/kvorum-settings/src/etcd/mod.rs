@@ -10,6 +10,8 @@ mod cluster;
 mod command_line;
 mod config_file;
 mod flags;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod help;
 mod plan;
 #[cfg(test)]

@@ -19,7 +19,7 @@ impl Host {
         Host::from_hosts(&node, &hosts)
     }
 
-    fn from_hosts(node: &str, hosts: &[u8]) -> Host {
+    pub(super) fn from_hosts(node: &str, hosts: &[u8]) -> Host {
         // Tolerate invalid UTF-8, because comments in `/etc/hosts` may have any encoding.
         let hosts = String::from_utf8_lossy(hosts);
         let name = node.split('.').next().unwrap_or_default().to_owned();

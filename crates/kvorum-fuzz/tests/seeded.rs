@@ -1,0 +1,147 @@
+//! Runs each target on random changes of its examples. The same seed gives the same inputs.
+//!
+//! `KVORUM_FUZZ_SEED` selects other inputs, `KVORUM_FUZZ_TIMES` multiplies their number, and `KVORUM_FUZZ_TARGET`
+//! selects one target.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::panic;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use kvorum_fuzz::Target;
+use kvorum_testkit::Random;
+
+/// Panics on all threads. A server survives the panic of a request, and the store turns some into errors.
+static PANICS: AtomicU64 = AtomicU64::new(0);
+
+/// Values at the edges of lengths and integers, and characters with a meaning in some syntax.
+const PIECES: &[&[u8]] = &[
+    &[0],
+    &[0x7f],
+    &[0x80],
+    &[0xff],
+    &[0; 8],
+    &[0xff; 4],
+    &[0xff; 8],
+    &[0xff, 0xff, 0xff, 0x7f],
+    &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f],
+    &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1],
+    b"0",
+    b"-1",
+    b"4294967296",
+    b"9223372036854775807",
+    b"18446744073709551615",
+    b"1e999",
+    b"null",
+    b"\"",
+    b"'",
+    b"\\",
+    b"\n",
+    b"\r",
+    b" ",
+    b"%",
+    b"=",
+    b",",
+    b":",
+    b".",
+    b"/",
+    b"#",
+    b"${",
+    b"{",
+    b"}",
+    b"[",
+    b"]",
+    "é".as_bytes(),
+    "\u{200b}".as_bytes(),
+    "😀".as_bytes(),
+];
+
+fn setting(name: &str) -> u64 {
+    std::env::var(name).map_or(1, |value| value.parse().unwrap())
+}
+
+fn change(input: &mut Vec<u8>, examples: &[Vec<u8>], random: &mut Random) {
+    let at = random.below(input.len() as u64 + 1) as usize;
+    let end = input.len().min(at + 1 + random.about(6) as usize);
+    let piece = *random.pick(PIECES);
+    let (replaced, new) = match random.below(10) {
+        0 | 1 if at < end => (at..at + 1, vec![input[at] ^ 1 << random.below(8)]),
+        2 if at < end => (at..at + 1, vec![input[at].wrapping_add(*random.pick(&[1, 255]))]),
+        3 => (at..end, Vec::new()),
+        4 => (at..end, input[at..end].repeat(*random.pick(&[2, 3, 300]))),
+        5 => (at..at, piece.to_vec()),
+        6 => {
+            let other = random.pick(examples);
+            let from = random.below(other.len() as u64 + 1) as usize;
+            (at..input.len(), other[from..].to_vec())
+        }
+        7 => {
+            // Replaces the next decimal number, if there is one.
+            let digits = |from: usize, wanted| {
+                from + input[from..]
+                    .iter()
+                    .take_while(|byte| byte.is_ascii_digit() == wanted)
+                    .count()
+            };
+            let start = digits(at, false);
+            (
+                start..digits(start, true),
+                (random.next() >> random.pick(&[0, 1, 8, 31, 63]))
+                    .to_string()
+                    .into(),
+            )
+        }
+        _ => (at..input.len().min(at + piece.len()), piece.to_vec()),
+    };
+    input.splice(replaced, new);
+}
+
+fn run(target: &Target) -> Result<(), String> {
+    let name = target.name;
+    let check = |input: &[u8]| {
+        let before = PANICS.load(Ordering::SeqCst);
+        let accepted = panic::catch_unwind(|| (target.check)(input)).ok();
+        let accepted = accepted.filter(|_| PANICS.load(Ordering::SeqCst) == before);
+        accepted
+            .map(u64::from)
+            .ok_or_else(|| format!("{name} panics at b\"{}\"", input.escape_ascii()))
+    };
+    let examples = (target.examples)();
+    let valid = examples
+        .iter()
+        .map(|example| check(example))
+        .sum::<Result<u64, _>>()?;
+    let mut random = Random::new(setting("KVORUM_FUZZ_SEED"));
+    let (rounds, mut accepted) = (target.rounds * setting("KVORUM_FUZZ_TIMES"), 0);
+    for _ in 0..rounds {
+        let mut input = random.pick(&examples).clone();
+        for _ in 0..*random.pick(&[1, 1, 2, 4]) {
+            change(&mut input, &examples, &mut random);
+        }
+        accepted += check(&input)?;
+    }
+    let report = format!(
+        "{name}: accepted {valid} of {} examples, {accepted} of {rounds} inputs",
+        examples.len()
+    );
+    println!("{report}");
+    // Otherwise the examples are out of date, or the inputs do not reach the parser.
+    let is_effective = 2 * valid > examples.len() as u64 && accepted < rounds;
+    if is_effective { Ok(()) } else { Err(report) }
+}
+
+#[test]
+fn no_input_breaks_a_parser() {
+    let print = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        PANICS.fetch_add(1, Ordering::SeqCst);
+        print(panic);
+    }));
+    let targets =
+        kvorum_fuzz::selected().map_or_else(|| kvorum_fuzz::targets().collect(), |target| vec![target]);
+    let failures: Vec<String> = targets
+        .into_iter()
+        .filter_map(|target| run(target).err())
+        .collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
