@@ -108,6 +108,14 @@ impl Node {
         }
     }
 
+    /// Whether the digests of a majority show that it has applied entries that this member has not.
+    pub(crate) fn majority_has_applied_more(&self) -> bool {
+        // Digests far ahead are not kept, but the next ones are: a peer sends each of them.
+        let mut ahead = self.keeping.heard.range(self.applied + 1..);
+        let configuration = self.raft.latest_configuration();
+        ahead.any(|(_, heard)| configuration.has_quorum(|id| heard.contains_key(&id)))
+    }
+
     /// There may be more to remove than was found.
     pub(crate) fn look_again_soon(&mut self, now: Micros) {
         self.keeping.next_look = self.keeping.next_look.min(now + BUSY_INTERVAL);

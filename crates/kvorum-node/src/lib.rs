@@ -9,10 +9,12 @@
 //! (renewals and questions) with `lessor` (when leases end), `readiness` (what may be answered after a start),
 //! `membership` (changes, records, promotion), `upgrade` (when the feature level rises),
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
+//! `slowness` (a member that is slower than the majority), `health`,
 //! [`peers`] (what members decide about each other, beside the replica).
 
 mod apply_driver;
 mod clock;
+mod health;
 mod housekeeping;
 mod installs;
 mod interface;
@@ -27,12 +29,14 @@ mod readiness;
 mod reads;
 pub mod recovery;
 pub mod shell;
+mod slowness;
 mod status;
 mod upgrade;
 mod wire;
 mod writes;
 
 pub use apply_driver::{Applications, ApplyDriver, ApplyError};
+pub use health::Health;
 pub use interface::{
     AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Housekeeping, Input, LeaseCall, Options,
     Proposal, ReadFailure, ReadRequest, Staged, WriteFailure,

@@ -17,6 +17,7 @@ use crate::membership::Membership;
 use crate::pacing::Pacing;
 use crate::readiness::CatchUp;
 use crate::reads::Reads;
+use crate::slowness::Slowness;
 use crate::upgrade::Upgrading;
 use crate::wire::{PeerBody, PeerMessage};
 use crate::writes::Writes;
@@ -24,7 +25,7 @@ use crate::writes::Writes;
 /// A member with a full disk that applies nothing for so long refuses what waits for that.
 const STUCK_AFTER: Micros = 250_000;
 /// How often waiting requests are looked through for deadlines.
-const SWEEP_INTERVAL: Micros = 50_000;
+pub(crate) const SWEEP_INTERVAL: Micros = 50_000;
 
 /// One step's time and effects.
 pub(crate) struct Context<'a> {
@@ -69,6 +70,7 @@ pub struct Node {
     pub(crate) clock: ClusterClock,
     pub(crate) writes: Writes,
     pub(crate) pacing: Pacing,
+    pub(crate) slowness: Slowness,
     pub(crate) reads: Reads,
     pub(crate) leases: LeaseRoom,
     pub(crate) membership: Membership,
@@ -142,6 +144,7 @@ impl Node {
             clock: ClusterClock::new(time_ms, now),
             writes: Writes::default(),
             pacing: Pacing::default(),
+            slowness: Slowness::default(),
             reads: Reads::default(),
             leases,
             membership: Membership::default(),
@@ -315,6 +318,11 @@ impl Node {
             // A snapshot's message comes with the snapshot, never alone.
             PeerBody::Raft(message) if matches!(message.body, MessageBody::Snapshot { .. }) => {}
             PeerBody::Raft(message) if message.from == from && message.to == to => {
+                if let MessageBody::Append { commit, .. } = message.body
+                    && from == self.raft.leader()
+                {
+                    self.slowness.note_leader_index(commit);
+                }
                 self.step_raft(context, kvorum_raft::Input::Message(message));
             }
             PeerBody::Raft(_) => {}
@@ -392,6 +400,7 @@ impl Node {
             self.leader_changes += 1;
         }
         (self.known, self.known_since) = (role, self.now);
+        self.slowness.forget_leader();
         self.leaderless_since = if role.1 == 0 {
             self.leaderless_since.or(Some(self.now))
         } else {
@@ -411,6 +420,7 @@ impl Node {
         self.release_held(context);
         self.expire_forwards(context);
         self.refresh_pacing();
+        self.measure_lags(context);
         self.refresh_reads(context);
         self.refresh_leases(context);
         self.expire_changes(context);

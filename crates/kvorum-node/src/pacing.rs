@@ -1,10 +1,12 @@
-//! Slows a heavy write load down to the speed of the slowest voter's applier.
+//! Slows a heavy write load down to the speed at which a majority of the voters applies it.
 //!
-//! A commit needs only a majority of logs. So the clients of fast members could write more than a slow member can apply,
-//! until all requests to that member time out. To prevent that, each voter reports its *lag*: the time since its oldest
-//! unapplied entry was committed. The other members delay the writes of their clients by the difference to their own lag.
+//! A commit needs only a majority of logs. So the clients of one fast member could write more than the others can apply,
+//! until the requests to all others time out. To prevent that, each voter reports its *lag*: the time since its oldest
+//! unapplied entry was committed. A member delays the writes of its clients by the difference between the lag of the
+//! fastest majority and its own.
 //!
 //! A failing member must not hold the cluster back:
+//! - The lag of a member that no majority needs delays nobody. That member sheds its own clients (`slowness`).
 //! - A light load is never delayed.
 //! - A member reports only when it has applied something. A report expires after about twice its lag, or when the
 //!   connection breaks.
@@ -13,7 +15,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_raft::{Index, MemberId, Micros};
+use kvorum_raft::{Configuration, Index, MemberId, Micros};
 
 use crate::interface::{Proposal, WriteFailure};
 use crate::node::{Context, Node};
@@ -42,6 +44,8 @@ pub(crate) struct Pacing {
     /// by the retry that takes it.
     delayed: VecDeque<(Micros, Proposal)>,
     check_at: Micros,
+    /// Writes that were delayed since the start.
+    pub(crate) delayed_total: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,15 +80,32 @@ impl Pacing {
         self.delayed.len()
     }
 
-    /// Takes the first `at_least` delayed writes, and those behind them that have waited long enough or fit the credit.
-    fn take_due(&mut self, now: Micros, at_least: usize) -> Vec<Proposal> {
-        let slowest = self.peers.values().map(|report| report.lag_at(now)).max();
-        let delay = slowest.unwrap_or(0).saturating_sub(self.own.lag_at(now));
+    /// The peers that report a lag.
+    pub(crate) fn lagging(&self) -> Vec<MemberId> {
+        self.peers.keys().copied().collect()
+    }
+
+    /// How long the writes of member `own` wait under a heavy load.
+    pub(crate) fn delay(&self, now: Micros, own: MemberId, configuration: &Configuration) -> Micros {
+        if self.peers.is_empty() || configuration.is_empty() {
+            return 0;
+        }
+        let lag = |id| match self.peers.get(&id) {
+            _ if id == own => self.own.lag_at(now),
+            report => report.map_or(0, |report| report.lag_at(now)),
+        };
+        let of_majority = Micros::MAX - configuration.quorum_value(|id| Micros::MAX - lag(id));
+        of_majority.saturating_sub(lag(own))
+    }
+
+    /// Takes the first `at_least` delayed writes, and those behind them that have waited for `delay` or fit the credit.
+    fn take_due(&mut self, now: Micros, delay: Micros, at_least: usize) -> Vec<Proposal> {
         let mut count = 0;
         while let Some((since, proposal)) = self.delayed.get(count)
             && (count < at_least || now - since >= delay || proposal.command.len() <= self.credit)
         {
             self.credit = self.credit.saturating_sub(proposal.command.len());
+            self.delayed_total += u64::from(now > *since);
             count += 1;
         }
         self.delayed
@@ -133,13 +154,22 @@ impl Node {
         }
     }
 
-    /// Proposes the writes of this member's clients, or delays them.
+    pub(crate) fn write_delay(&self) -> Micros {
+        self.pacing
+            .delay(self.now, self.id(), self.raft.latest_configuration())
+    }
+
+    /// Proposes the writes of this member's clients, delays them, or sheds them.
     pub(crate) fn admit(&mut self, context: &mut Context<'_>, proposals: Vec<Proposal>) {
+        if self.sheds(proposals.len()) {
+            let seqs = proposals.iter().map(|proposal| proposal.seq);
+            return context.fail(seqs.collect(), WriteFailure::Overloaded);
+        }
         let now = self.now;
         self.pacing
             .delayed
             .extend(proposals.into_iter().map(|proposal| (now, proposal)));
-        let due = self.pacing.take_due(now, 0);
+        let due = self.pacing.take_due(now, self.write_delay(), 0);
         self.propose(context, due);
     }
 
@@ -156,7 +186,7 @@ impl Node {
             .iter()
             .rposition(is_urgent)
             .map_or(0, |last| last + 1);
-        let due = pacing.take_due(now, urgent);
+        let due = self.pacing.take_due(now, self.write_delay(), urgent);
         self.propose(context, due);
     }
 

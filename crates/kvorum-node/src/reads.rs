@@ -77,7 +77,10 @@ impl Node {
             context.out.push(Effect::ReadsReady(ids.collect()));
         } else if self.is_stuck() {
             context.fail_reads(ids.collect(), ReadFailure::NoSpace);
+        } else if self.sheds(asked.reads.len()) {
+            context.fail_reads(ids.collect(), ReadFailure::Overloaded);
         } else {
+            self.slowness.note_leader_index(index);
             self.reads.confirmed.entry(index).or_default().extend(ids);
         }
     }

@@ -290,6 +290,9 @@ impl Node {
         if let Some(batch) = self.writes.forwarded.remove(&id) {
             let seqs = batch.proposals.iter().map(|proposal| proposal.seq).collect();
             self.writes.note_in_log(term, first, seqs);
+            if term == self.raft.term() {
+                self.slowness.note_leader_index(first);
+            }
         }
     }
 

@@ -550,6 +550,11 @@ impl Raft {
         self.applied
     }
 
+    /// The own log is durable up to here.
+    pub fn persisted(&self) -> Index {
+        self.writes.persisted()
+    }
+
     /// The end of the log.
     pub fn last(&self) -> LogId {
         self.log.last()

@@ -13,6 +13,7 @@
 mod apply_thread;
 mod clock;
 mod compactor;
+mod condition;
 mod dial;
 mod directory;
 mod drain;

@@ -36,6 +36,7 @@ use tonic::Status;
 
 use crate::apply_thread::{Applier, ApplyWork};
 use crate::clock;
+use crate::condition::Condition;
 use crate::dial::Calls;
 use crate::directory::Directory;
 use crate::ending::ServeError;
@@ -280,8 +281,10 @@ impl Member {
                         initial_member_names(options),
                     ),
                 );
-                Box::new(move |status| {
+                let mut condition = Condition::new(port.clone(), &metrics, initial_member_names(options));
+                Box::new(move |status, health| {
                     leadership.note(&status);
+                    condition.note(clock::now(), &status, health);
                     port.publish_node(status);
                 })
             },

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::mailbox::{Batch, Mailbox};
 use kvorum_api::pending::Pending;
 use kvorum_mvcc::ClusterState;
-use kvorum_node::{Effect, Input, LeaseCall, Node, NodeStatus, Proposal, ReadRequest};
+use kvorum_node::{Effect, Health, Input, LeaseCall, Node, NodeStatus, Proposal, ReadRequest};
 use kvorum_raft::{Message, Micros};
 
 use crate::apply_thread::ApplyWork;
@@ -37,14 +37,14 @@ pub(crate) struct Outlets {
     pub(crate) peers: PeerNet,
     pub(crate) send_snapshot: Box<dyn Fn(Message) + Send>,
     pub(crate) cluster_changed: OnCluster,
-    pub(crate) publish: Box<dyn Fn(NodeStatus) + Send>,
+    pub(crate) publish: Box<dyn FnMut(NodeStatus, Health) + Send>,
 }
 
 /// Runs the event loop until `stop` is set or the replica stops itself. `stop` is checked after each wake-up.
 pub(crate) async fn run(
     mut node: Node,
     mailbox: &Mailbox<Input>,
-    outlets: Outlets,
+    mut outlets: Outlets,
     stop: &AtomicBool,
 ) -> End {
     let (mut batch, mut effects) = (Batch::default(), Vec::new());
@@ -76,7 +76,7 @@ pub(crate) async fn run(
         feed(&mut node, &mut batch, &mut effects);
         for effect in effects.drain(..) {
             if let Some(end) = carry_out(effect, &outlets) {
-                (outlets.publish)(node.status());
+                (outlets.publish)(node.status(), node.health());
                 return end;
             }
         }
@@ -93,7 +93,7 @@ pub(crate) async fn run(
         );
         if now >= publish_at || noted != published {
             (publish_at, published) = (now + STATUS_INTERVAL, noted);
-            (outlets.publish)(node.status());
+            (outlets.publish)(node.status(), node.health());
         }
     }
 }

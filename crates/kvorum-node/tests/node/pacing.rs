@@ -1,11 +1,13 @@
-//! Three replicas with instant disks and network. Member 3 has a slow applier, and clients write to member 1.
+//! Three replicas with instant disks and network. Clients write to member 1; the others may have slow appliers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use kvorum_model::{Command, Envelope, MemberRecord, Origin, PutRequest};
 use kvorum_mvcc::{ClusterState, FEATURE_LEVEL};
-use kvorum_node::{ApplyReport, Effect, Input, Node, PeerBody, PeerMessage, Proposal, WriteFailure};
+use kvorum_node::{
+    AdminRequest, ApplyReport, Effect, Input, Node, PeerBody, PeerMessage, Proposal, WriteFailure,
+};
 use kvorum_raft::{Entry, LogId, Micros, Raft, Restored, founders_entry};
 
 use crate::common::options;
@@ -22,6 +24,8 @@ struct Cluster {
     now: Micros,
     writes: u64,
     reports: usize,
+    /// Writes that were refused with `Overloaded`.
+    shed: usize,
     /// The longest time that a write took.
     latency: Micros,
     /// The longest time that an entry waited for an applier.
@@ -58,13 +62,18 @@ impl Cluster {
         cluster
     }
 
-    /// Runs for `ms` with this many writes in flight. Each ms, member 3 applies `slow` entries, and the others ten.
+    /// Runs for `ms` with this many writes in flight. Each ms, member 1 applies ten entries, and the others `slow`.
     fn run(&mut self, ms: u64, clients: usize, slow: usize) {
+        self.run_at(ms, clients, [10, slow, slow]);
+    }
+
+    /// The same with the entries that each member applies in a ms.
+    fn run_at(&mut self, ms: u64, clients: usize, speeds: [usize; 3]) {
         for _ in 0..ms {
             self.now += MS;
             let writes = (self.in_flight.len()..clients).map(|_| self.write()).collect();
             self.step(0, Input::Propose(writes));
-            for (at, entries) in [10, 10, slow].into_iter().enumerate() {
+            for (at, entries) in speeds.into_iter().enumerate() {
                 if self.now >= self.nodes[at].next_deadline() {
                     self.step(at, Input::Tick);
                 }
@@ -124,6 +133,11 @@ impl Cluster {
             at,
             Input::Applied(ApplyReport {
                 applied,
+                digests: index
+                    .is_multiple_of(1024)
+                    .then_some((index, 0))
+                    .into_iter()
+                    .collect(),
                 ..ApplyReport::default()
             }),
         );
@@ -148,6 +162,10 @@ impl Cluster {
                         seqs,
                         why: WriteFailure::Stopping,
                     } => self.in_flight.retain(|seq, _| !seqs.contains(seq)),
+                    Effect::WritesFailed {
+                        seqs,
+                        why: WriteFailure::Overloaded,
+                    } if at == 2 => self.shed += seqs.len(),
                     Effect::WritesFailed { .. } | Effect::Fatal(_) => panic!("{effect:?}"),
                     _ => {}
                 }
@@ -156,13 +174,31 @@ impl Cluster {
     }
 
     fn report(&mut self, lag: Micros) {
-        let body = PeerBody::Lag(lag);
-        self.step(0, Input::Peer(PeerMessage { from: 3, to: 1, body }));
+        for from in [2, 3] {
+            let body = PeerBody::Lag(lag);
+            self.step(0, Input::Peer(PeerMessage { from, to: 1, body }));
+        }
+    }
+
+    /// Transfers leadership to this member.
+    fn lead(&mut self, id: u64) {
+        let leader = self.nodes[0].leader() as usize - 1;
+        let (request, deadline) = (AdminRequest::Transfer(id), self.now + 1000 * MS);
+        self.step(
+            leader,
+            Input::Admin {
+                id: 1,
+                request,
+                deadline,
+            },
+        );
+        self.run(200, 0, 10);
+        assert_eq!(self.nodes[0].leader(), id);
     }
 }
 
 #[test]
-fn a_heavy_load_runs_at_the_speed_of_the_slowest_applier() {
+fn a_heavy_load_runs_at_the_speed_of_the_appliers_of_a_majority() {
     let mut cluster = Cluster::new(FEATURE_LEVEL);
     // Uses up the credit.
     cluster.run(500, 10, 10);
@@ -179,6 +215,51 @@ fn a_heavy_load_runs_at_the_speed_of_the_slowest_applier() {
         "{}",
         cluster.writes
     );
+    let health = cluster.nodes[0].health();
+    assert!(health.write_delay > 0 && health.writes_delayed > 0, "{health:?}");
+    assert_eq!(health.lagging, [2, 3]);
+}
+
+#[test]
+fn a_member_that_no_majority_needs_delays_nobody() {
+    let mut cluster = Cluster::new(FEATURE_LEVEL);
+    cluster.lead(1);
+    // Uses up the credit.
+    cluster.run(500, 10, 10);
+    let before = cluster.writes;
+    cluster.run_at(3000, 50, [10, 10, 2]);
+    assert!(cluster.reports > 0);
+    assert!(cluster.writes - before >= 30_000, "{}", cluster.writes - before);
+    assert_eq!(cluster.nodes[0].health().writes_delayed, 0);
+}
+
+#[test]
+fn a_follower_that_is_far_behind_sheds_its_clients_until_it_has_caught_up() {
+    let mut cluster = Cluster::new(FEATURE_LEVEL);
+    cluster.lead(1);
+    let is_shed = |cluster: &mut Cluster| {
+        let (write, before) = (cluster.write(), cluster.shed);
+        cluster.in_flight.remove(&write.seq);
+        cluster.step(2, Input::Propose(vec![write]));
+        cluster.shed > before
+    };
+    cluster.run_at(2500, 1, [10, 10, 0]);
+    assert!(!is_shed(&mut cluster));
+    cluster.run_at(1000, 1, [10, 10, 0]);
+    assert!(is_shed(&mut cluster));
+    assert_eq!(cluster.nodes[2].health().requests_shed, 1);
+    cluster.run(1000, 1, 10);
+    assert!(!is_shed(&mut cluster));
+}
+
+#[test]
+fn a_leader_with_a_slow_applier_hands_over_only_to_a_faster_majority() {
+    for (speeds, hands_over) in [([10, 10, 0], true), ([10, 0, 0], false)] {
+        let mut cluster = Cluster::new(FEATURE_LEVEL);
+        cluster.lead(3);
+        cluster.run_at(4000, 1, speeds);
+        assert_eq!(cluster.nodes[0].leader() != 3, hands_over, "{speeds:?}");
+    }
 }
 
 #[test]

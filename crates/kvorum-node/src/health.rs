@@ -1,0 +1,43 @@
+//! What keeps a replica from working at full speed.
+
+use kvorum_raft::{MemberId, Micros};
+
+use crate::node::Node;
+
+/// The health of a replica at one moment. Counters begin at the start of the process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// How far this member's state is behind the cluster's, in steps of 50 ms.
+    pub apply_lag: Micros,
+    /// On the leader: how long entries wait for the disks of a majority, in steps of 50 ms.
+    pub commit_lag: Micros,
+    /// How long this member delays its clients' writes under a heavy load, because a majority applies more slowly.
+    pub write_delay: Micros,
+    /// The peers that report a lag.
+    pub lagging: Vec<MemberId>,
+    /// Writes that were delayed.
+    pub writes_delayed: u64,
+    /// Whether this member is so far behind that it refuses writes and linearizable reads.
+    pub is_shedding: bool,
+    /// Requests that were refused for that reason.
+    pub requests_shed: u64,
+    /// How often this member began to transfer leadership because a majority without it was faster.
+    pub slow_handovers: u64,
+}
+
+impl Node {
+    /// The replica's health now. For people and metrics, not for each request.
+    pub fn health(&self) -> Health {
+        Health {
+            apply_lag: self.slowness.apply.get(),
+            commit_lag: self.slowness.commit.get(),
+            write_delay: self.write_delay(),
+            lagging: self.pacing.lagging(),
+            writes_delayed: self.pacing.delayed_total,
+            is_shedding: self.is_shedding(),
+            requests_shed: self.slowness.shed_total,
+            slow_handovers: self.slowness.handovers,
+        }
+    }
+}

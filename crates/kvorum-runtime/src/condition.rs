@@ -1,0 +1,231 @@
+//! Shows the replica's [`Health`] to operators: as metrics, in the log, and among the errors of `status`.
+//!
+//! Metrics show every value at once. The log and `status` show a problem only after it has lasted for a while, because
+//! short delays are normal.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use kvorum_api::handle::ReplicaPort;
+use kvorum_api::metrics::Metrics;
+use kvorum_api::names::member_label;
+use kvorum_metrics::Exposition;
+use kvorum_node::{Health, NodeStatus};
+use kvorum_raft::Micros;
+
+/// A smaller lag is no problem.
+const LAG_NORMAL: Micros = 200_000;
+/// A problem is reported after it was present for this much longer than it was absent, and ends the other way round.
+const PERSISTENCE: Micros = 2_000_000;
+/// The least time between two warnings about one problem. A problem that lasts is repeated at this interval.
+const WARNING_INTERVAL: Micros = 60_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Problem {
+    Behind,
+    Shedding,
+    SlowCommits,
+    Paced,
+}
+
+impl Problem {
+    /// The log message for the end of the problem.
+    fn ended(self) -> &'static str {
+        match self {
+            Problem::Behind => "this member has caught up",
+            Problem::Shedding => "this member accepts requests again",
+            Problem::SlowCommits => "writes no longer wait for the disks of a majority",
+            Problem::Paced => "writes are no longer delayed for the appliers of a majority",
+        }
+    }
+}
+
+/// The problems that `health` shows, each with its description.
+fn problems(health: &Health, label: impl Fn(u64) -> String) -> BTreeMap<Problem, String> {
+    let time = |micros: Micros| Duration::from_millis(micros / 1000);
+    let mut problems = BTreeMap::new();
+    if health.is_shedding {
+        let text = format!(
+            "this member is {:?} behind the cluster and refuses writes and linearizable reads until it has caught up: \
+             check its disk, processor and network",
+            time(health.apply_lag)
+        );
+        problems.insert(Problem::Shedding, text);
+    } else if health.apply_lag >= LAG_NORMAL {
+        let text = format!(
+            "requests to this member wait {:?} until it has applied the entries: check its disk, processor and network",
+            time(health.apply_lag)
+        );
+        problems.insert(Problem::Behind, text);
+    }
+    if health.commit_lag >= LAG_NORMAL {
+        let text = format!(
+            "writes wait {:?} until a majority has them on disk: check the members' disks and the network",
+            time(health.commit_lag)
+        );
+        problems.insert(Problem::SlowCommits, text);
+    }
+    if health.write_delay > 0 {
+        let lagging: Vec<String> = health.lagging.iter().map(|id| label(*id)).collect();
+        let text = format!(
+            "heavy write loads are delayed by {:?} because no majority applies them faster: check the disks and \
+             processors of {}",
+            time(health.write_delay),
+            lagging.join(", ")
+        );
+        problems.insert(Problem::Paced, text);
+    }
+    problems
+}
+
+/// The recent past of one problem.
+#[derive(Debug, Default)]
+struct Tracked {
+    /// Between 0 and [`PERSISTENCE`].
+    weight: Micros,
+    text: String,
+    is_reported: bool,
+    /// Whether the log has a warning without an end.
+    is_logged: bool,
+    warn_from: Micros,
+}
+
+impl Tracked {
+    /// `text` describes the problem if it is present. `elapsed` is the time since the last call.
+    fn update(&mut self, elapsed: Micros, text: Option<String>) {
+        match text {
+            Some(text) => (self.weight, self.text) = (PERSISTENCE.min(self.weight + elapsed), text),
+            None => self.weight = self.weight.saturating_sub(elapsed),
+        }
+        self.is_reported = self.weight == PERSISTENCE || (self.is_reported && self.weight > 0);
+    }
+}
+
+/// Used only by the replica thread.
+pub(crate) struct Condition {
+    port: ReplicaPort,
+    /// Configured names of the initial members, by ID.
+    initial_members: BTreeMap<u64, String>,
+    /// The last health, shared with the metrics.
+    health: Arc<Mutex<Health>>,
+    tracked: BTreeMap<Problem, Tracked>,
+    noted_at: Micros,
+}
+
+impl Condition {
+    pub(crate) fn new(port: ReplicaPort, metrics: &Metrics, initial_members: BTreeMap<u64, String>) -> Self {
+        let health = Arc::<Mutex<Health>>::default();
+        metrics.source({
+            let health = health.clone();
+            move |page| render(&health.lock().expect("no panic while held"), page)
+        });
+        Condition {
+            port,
+            initial_members,
+            health,
+            tracked: BTreeMap::new(),
+            noted_at: 0,
+        }
+    }
+
+    pub(crate) fn note(&mut self, now: Micros, status: &NodeStatus, health: Health) {
+        // One sample after a pause of the process says little about that pause.
+        let elapsed = (now - std::mem::replace(&mut self.noted_at, now)).min(PERSISTENCE / 4);
+        let mut present = problems(&health, |id| member_label(status, &self.initial_members, id));
+        for problem in present.keys() {
+            self.tracked.entry(*problem).or_default();
+        }
+        for (problem, tracked) in &mut self.tracked {
+            tracked.update(elapsed, present.remove(problem));
+            if tracked.is_reported && now >= tracked.warn_from {
+                (tracked.is_logged, tracked.warn_from) = (true, now + WARNING_INTERVAL);
+                tracing::warn!("{}", tracked.text);
+            } else if !tracked.is_reported && std::mem::take(&mut tracked.is_logged) {
+                tracing::info!("{}", problem.ended());
+            }
+        }
+        let reported = self.tracked.values().filter(|tracked| tracked.is_reported);
+        self.port
+            .publish_problems(reported.map(|tracked| tracked.text.clone()).collect());
+        self.tracked
+            .retain(|_, tracked| tracked.weight > 0 || now < tracked.warn_from);
+
+        let handovers = health.slow_handovers;
+        let before = std::mem::replace(&mut *self.health.lock().expect("no panic while held"), health);
+        if handovers > before.slow_handovers {
+            tracing::warn!(
+                "transferring leadership because a majority without this member is faster: check its disk and processor"
+            );
+        }
+    }
+}
+
+fn render(health: &Health, page: &mut Exposition) {
+    for (name, help, micros) in [
+        (
+            "kvorum_apply_lag_seconds",
+            "How far this member's state is behind the cluster's, in steps of 50 ms.",
+            health.apply_lag,
+        ),
+        (
+            "kvorum_commit_lag_seconds",
+            "On the leader: how long entries wait for the disks of a majority, in steps of 50 ms.",
+            health.commit_lag,
+        ),
+        (
+            "kvorum_write_delay_seconds",
+            "How long this member delays a heavy write load because no majority applies it faster.",
+            health.write_delay,
+        ),
+    ] {
+        page.gauge(name, help).sample_float(&[], micros as f64 / 1e6);
+    }
+    for (name, help, count) in [
+        (
+            "kvorum_writes_delayed_total",
+            "Writes that were delayed because no majority applied them faster.",
+            health.writes_delayed,
+        ),
+        (
+            "kvorum_requests_shed_total",
+            "Writes and linearizable reads that were refused because this member was far behind.",
+            health.requests_shed,
+        ),
+        (
+            "kvorum_slow_leader_transfers_total",
+            "Leadership transfers that this member began because a majority without it was faster.",
+            health.slow_handovers,
+        ),
+    ] {
+        page.counter(name, help).sample(&[], count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_is_reported_only_while_it_persists() {
+        let mut tracked = Tracked::default();
+        let present = [1, 0, 1, 1, 1, 1, 0, 1, 0, 0, 0, 0];
+        let reported = present.map(|present| {
+            tracked.update(PERSISTENCE / 4, (present == 1).then(String::new));
+            u8::from(tracked.is_reported)
+        });
+        assert_eq!(reported, [0, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 0]);
+    }
+
+    #[test]
+    fn each_cause_of_a_delay_is_described() {
+        let mut health = Health::default();
+        assert!(problems(&health, |id| id.to_string()).is_empty());
+        (health.apply_lag, health.commit_lag, health.write_delay) = (300_000, 450_000, 70_000);
+        health.lagging = vec![2, 3];
+        let found = problems(&health, |id| format!("m{id}"));
+        assert!(found[&Problem::Behind].contains("wait 300ms"));
+        assert!(found[&Problem::SlowCommits].contains("wait 450ms"));
+        assert!(found[&Problem::Paced].contains("70ms") && found[&Problem::Paced].ends_with("m2, m3"));
+    }
+}
