@@ -1,8 +1,11 @@
 //! What keeps a replica from working at full speed.
 
+use std::collections::BTreeMap;
+
 use kvorum_raft::{MemberId, Micros};
 
 use crate::node::Node;
+use crate::retention::Setback;
 
 /// The health of a replica at one moment. Counters begin at the start of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +27,14 @@ pub struct Health {
     pub requests_shed: u64,
     /// How often this member began to transfer leadership because a majority without it was faster.
     pub slow_handovers: u64,
+    /// On the leader: bytes of the log that are kept for peers that catch up from a snapshot.
+    pub pinned_log_bytes: u64,
+    /// The bound of those bytes.
+    pub pinned_log_bytes_max: u64,
+    /// On the leader: the peers for which it could not keep the log, until they have caught up.
+    pub setbacks: BTreeMap<MemberId, Setback>,
+    /// How often that happened.
+    pub setbacks_total: u64,
 }
 
 impl Node {
@@ -38,6 +49,10 @@ impl Node {
             is_shedding: self.is_shedding(),
             requests_shed: self.slowness.shed_total,
             slow_handovers: self.slowness.handovers,
+            pinned_log_bytes: self.pinned_bytes(),
+            pinned_log_bytes_max: self.pinned_bytes_max(),
+            setbacks: self.retention.setbacks.clone(),
+            setbacks_total: self.retention.setbacks_total,
         }
     }
 }

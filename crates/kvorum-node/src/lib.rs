@@ -9,7 +9,7 @@
 //! (renewals and questions) with `lessor` (when leases end), `readiness` (what may be answered after a start),
 //! `membership` (changes, records, promotion), `upgrade` (when the feature level rises),
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
-//! `slowness` (a member that is slower than the majority), `health`,
+//! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `health`,
 //! [`peers`] (what members decide about each other, beside the replica).
 
 mod apply_driver;
@@ -28,6 +28,7 @@ pub mod peers;
 mod readiness;
 mod reads;
 pub mod recovery;
+mod retention;
 pub mod shell;
 mod slowness;
 mod status;
@@ -44,6 +45,7 @@ pub use interface::{
 pub use log_driver::{LogDriver, LogReader};
 pub use node::Node;
 pub use readiness::Readiness;
+pub use retention::Setback;
 pub use status::{NodeStatus, PeerStatus};
 pub use upgrade::Upgrade;
 pub use wire::{Lane, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, WireError};

@@ -17,6 +17,7 @@ use crate::membership::Membership;
 use crate::pacing::Pacing;
 use crate::readiness::CatchUp;
 use crate::reads::Reads;
+use crate::retention::Retention;
 use crate::slowness::Slowness;
 use crate::upgrade::Upgrading;
 use crate::wire::{PeerBody, PeerMessage};
@@ -71,6 +72,7 @@ pub struct Node {
     pub(crate) writes: Writes,
     pub(crate) pacing: Pacing,
     pub(crate) slowness: Slowness,
+    pub(crate) retention: Retention,
     pub(crate) reads: Reads,
     pub(crate) leases: LeaseRoom,
     pub(crate) membership: Membership,
@@ -145,6 +147,7 @@ impl Node {
             writes: Writes::default(),
             pacing: Pacing::default(),
             slowness: Slowness::default(),
+            retention: Retention::default(),
             reads: Reads::default(),
             leases,
             membership: Membership::default(),
@@ -252,6 +255,9 @@ impl Node {
                 self.step_raft(context, kvorum_raft::Input::SnapshotBuilt { peer, meta });
             }
             Input::SnapshotSent { peer, ok } => {
+                if !ok {
+                    self.unpin_for(peer);
+                }
                 self.step_raft(context, kvorum_raft::Input::SnapshotSent { peer, ok });
             }
             Input::SnapshotReceived {
@@ -421,6 +427,7 @@ impl Node {
         self.expire_forwards(context);
         self.refresh_pacing();
         self.measure_lags(context);
+        self.refresh_pins();
         self.refresh_reads(context);
         self.refresh_leases(context);
         self.expire_changes(context);
@@ -540,7 +547,12 @@ impl Node {
             Core::NeedSnapshot { peer, at_least } => {
                 context.out.push(Effect::BuildSnapshot { peer, at_least })
             }
-            Core::SendSnapshot(message) => context.out.push(Effect::SendSnapshot(message)),
+            Core::SendSnapshot(message) => {
+                if let MessageBody::Snapshot { meta, .. } = &message.body {
+                    self.pin_for(message.to, meta.last.index);
+                }
+                context.out.push(Effect::SendSnapshot(message));
+            }
             Core::Install(meta) => {
                 let staged = self.installs.hand(meta.last);
                 let staged =

@@ -43,6 +43,8 @@ pub struct Raft {
     pub(crate) flushed: Index,
     /// What no live member needs any more, as the leader says (LG4).
     pub(crate) keep_above: Index,
+    /// As leader, nothing above this index is purged, whatever the byte limit says (LG4).
+    pub(crate) pinned: Option<Index>,
     pub(crate) leader: MemberId,
     pub(crate) state: State,
     pub(crate) clock: Clock,
@@ -166,6 +168,7 @@ impl Raft {
             apply_fetch: None,
             flushed: applied,
             keep_above: 0,
+            pinned: None,
             leader: 0,
             state: State::Follower,
             clock,

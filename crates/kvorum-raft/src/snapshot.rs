@@ -223,6 +223,17 @@ impl Raft {
         active.map(|peer| peer.needs_above()).min()
     }
 
+    /// Keeps the entries above `index` beyond the byte limit for as long as this member leads; `None` ends that. The
+    /// caller bounds the size of the log then (LG4).
+    pub fn pin_log(&mut self, index: Option<Index>) {
+        self.pinned = index;
+    }
+
+    /// Bytes of the log's entries above `index`, rounded up.
+    pub fn log_bytes_above(&self, index: Index) -> u64 {
+        self.log.bytes_above(index)
+    }
+
     /// LG4: the flushed part of the log goes, but for what live peers need within the byte limit.
     pub(crate) fn purge(&mut self) {
         let needed = if self.is_leader() {
@@ -246,6 +257,7 @@ impl Raft {
             .unwrap_or(Index::MAX);
         let to = needed
             .max(beyond_limit)
+            .min(self.pinned.filter(|_| self.is_leader()).unwrap_or(Index::MAX))
             .min(self.flushed)
             .min(self.applied)
             .min(reading - 1);

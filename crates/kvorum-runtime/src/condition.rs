@@ -11,8 +11,10 @@ use kvorum_api::handle::ReplicaPort;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::names::member_label;
 use kvorum_metrics::Exposition;
-use kvorum_node::{Health, NodeStatus};
+use kvorum_node::{Health, NodeStatus, Setback};
 use kvorum_raft::Micros;
+
+use crate::space::mebibytes;
 
 /// A smaller lag is no problem.
 const LAG_NORMAL: Micros = 200_000;
@@ -27,6 +29,7 @@ enum Problem {
     Shedding,
     SlowCommits,
     Paced,
+    Setback,
 }
 
 impl Problem {
@@ -37,6 +40,7 @@ impl Problem {
             Problem::Shedding => "this member accepts requests again",
             Problem::SlowCommits => "writes no longer wait for the disks of a majority",
             Problem::Paced => "writes are no longer delayed for the appliers of a majority",
+            Problem::Setback => "no member lacks the log after its snapshot any more",
         }
     }
 }
@@ -75,6 +79,20 @@ fn problems(health: &Health, label: impl Fn(u64) -> String) -> BTreeMap<Problem,
             lagging.join(", ")
         );
         problems.insert(Problem::Paced, text);
+    }
+    let setbacks = health.setbacks.iter().map(|(id, setback)| {
+        let why = match setback {
+            Setback::LogBound(bytes) => format!(
+                "the log that it needs after the snapshot exceeded {}: write less, speed up its network and disk, free \
+                 space on this member's disk, or raise --log-bytes-max",
+                mebibytes(*bytes)
+            ),
+            _ => "it has made no progress for a minute: check that member and its network".to_owned(),
+        };
+        format!("member {} cannot catch up from its snapshot, because {why}", label(*id))
+    });
+    if !health.setbacks.is_empty() {
+        problems.insert(Problem::Setback, setbacks.collect::<Vec<_>>().join("; "));
     }
     problems
 }
@@ -197,8 +215,27 @@ fn render(health: &Health, page: &mut Exposition) {
             "Leadership transfers that this member began because a majority without it was faster.",
             health.slow_handovers,
         ),
+        (
+            "kvorum_catch_up_failures_total",
+            "Times that the leader could not keep the log for a member that catches up from a snapshot.",
+            health.setbacks_total,
+        ),
     ] {
         page.counter(name, help).sample(&[], count);
+    }
+    for (name, help, value) in [
+        (
+            "kvorum_catch_up_log_bytes",
+            "On the leader: bytes of the log that are kept for members that catch up from a snapshot.",
+            health.pinned_log_bytes,
+        ),
+        (
+            "kvorum_catch_up_log_bytes_max",
+            "The bound of kvorum_catch_up_log_bytes.",
+            health.pinned_log_bytes_max,
+        ),
+    ] {
+        page.gauge(name, help).sample(&[], value);
     }
 }
 

@@ -6,3 +6,19 @@ use kvorum_node::Input;
 
 /// Passes an input to the replica.
 pub type InputSender = Arc<dyn Fn(Input) + Send + Sync>;
+
+/// What the replica's mailbox carries beside the requests of clients.
+#[derive(Debug)]
+pub(crate) enum Notice {
+    Input(Input),
+    /// See [`kvorum_node::Node::note_space`].
+    Space {
+        free_bytes: u64,
+        store_bytes: u64,
+    },
+    /// Another frame of the snapshot for this peer was sent.
+    SnapshotProgress(u64),
+}
+
+/// Passes a notice to the replica. Notices and inputs of one thread stay in order.
+pub(crate) type NoticeSender = Arc<dyn Fn(Notice) + Send + Sync>;

@@ -44,7 +44,7 @@ use crate::ending::StartError;
 use crate::ending::{End, OnEnd};
 use crate::handshake::own_hello;
 use crate::identity::{initial_member_names, initial_members_by_id};
-use crate::inbox::InputSender;
+use crate::inbox::{InputSender, Notice, NoticeSender};
 use crate::leadership::Leadership;
 use crate::listeners::ClientListener;
 use crate::log_metrics::LogMetrics;
@@ -56,7 +56,7 @@ use crate::replica_thread::{self, Outlets};
 use crate::roster::{cluster_watcher, initial_members};
 use crate::shutdown::{Ending, task, thread};
 use crate::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
-use crate::space::SpaceWatch;
+use crate::space::{SpaceWatch, report_free_space};
 
 /// How long a stopping member waits for its threads.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -141,7 +141,7 @@ impl Member {
 
         let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
         let writes = WriteBudget::new(options.write_limit());
-        let mailbox: Arc<Mailbox<Input>> = Arc::new(Mailbox::new(options.requests_max, writes.clone()));
+        let mailbox: Arc<Mailbox<Notice>> = Arc::new(Mailbox::new(options.requests_max, writes.clone()));
         let shown = Shown {
             cluster_id: identity.cluster_id(),
             member_id: identity.member,
@@ -167,7 +167,11 @@ impl Member {
         );
         let inbox: InputSender = {
             let mailbox = mailbox.clone();
-            Arc::new(move |input| mailbox.send(input))
+            Arc::new(move |input| mailbox.send(Notice::Input(input)))
+        };
+        let notices: NoticeSender = {
+            let mailbox = mailbox.clone();
+            Arc::new(move |notice| mailbox.send(notice))
         };
         let (ending, ended) = watch::channel(None);
         let ending = Ending(Arc::new(ending));
@@ -261,7 +265,7 @@ impl Member {
         let sender = SnapshotSender {
             net: net.clone(),
             built: built.clone(),
-            inbox: inbox.clone(),
+            notices: notices.clone(),
             runtime: runtime.clone(),
         };
         let outlets = Outlets {
@@ -289,6 +293,11 @@ impl Member {
                 })
             },
         };
+        runtime.spawn(report_free_space(
+            log_need.dir.clone(),
+            handle.clone(),
+            notices.clone(),
+        ));
         let space = Arc::new(SpaceWatch::new(log_need, store_need, inbox.clone()));
         log_disk.report_to(space.clone());
         let applier = Applier {

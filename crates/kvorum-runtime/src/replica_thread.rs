@@ -19,6 +19,7 @@ use kvorum_raft::{Message, Micros};
 use crate::apply_thread::ApplyWork;
 use crate::clock;
 use crate::ending::End;
+use crate::inbox::Notice;
 use crate::log_thread::{FetchWork, LogWork};
 use crate::peers::PeerNet;
 
@@ -43,7 +44,7 @@ pub(crate) struct Outlets {
 /// Runs the event loop until `stop` is set or the replica stops itself. `stop` is checked after each wake-up.
 pub(crate) async fn run(
     mut node: Node,
-    mailbox: &Mailbox<Input>,
+    mailbox: &Mailbox<Notice>,
     mut outlets: Outlets,
     stop: &AtomicBool,
 ) -> End {
@@ -106,10 +107,17 @@ fn is_voter(node: &Node) -> bool {
 
 /// Passes a batch to the event loop. Inputs from peers and other threads go first: they may complete pending requests,
 /// which makes room for the new requests in the batch.
-fn feed(node: &mut Node, batch: &mut Batch<Input>, effects: &mut Vec<Effect>) {
+fn feed(node: &mut Node, batch: &mut Batch<Notice>, effects: &mut Vec<Effect>) {
     let (now, instant) = (clock::now(), Instant::now());
-    for input in batch.others.drain(..) {
-        node.step(now, input, effects);
+    for notice in batch.others.drain(..) {
+        match notice {
+            Notice::Input(input) => node.step(now, input, effects),
+            Notice::Space {
+                free_bytes,
+                store_bytes,
+            } => node.note_space(free_bytes, store_bytes),
+            Notice::SnapshotProgress(peer) => node.note_snapshot_progress(peer),
+        }
     }
     if !batch.reads.is_empty() {
         let reads = batch.reads.drain(..);

@@ -24,7 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::handshake::encode;
-use crate::inbox::InputSender;
+use crate::inbox::{InputSender, Notice, NoticeSender};
 use crate::peers::PeerNet;
 
 /// Maximum number of frames that are buffered between the disk and the connection.
@@ -52,7 +52,7 @@ impl Built {
 pub(crate) struct SnapshotSender {
     pub(crate) net: PeerNet,
     pub(crate) built: Built,
-    pub(crate) inbox: InputSender,
+    pub(crate) notices: NoticeSender,
     pub(crate) runtime: tokio::runtime::Handle,
 }
 
@@ -75,7 +75,7 @@ impl SnapshotSender {
                     false
                 }
             };
-            (sender.inbox)(Input::SnapshotSent { peer, ok });
+            (sender.notices)(Notice::Input(Input::SnapshotSent { peer, ok }));
         });
     }
 
@@ -138,8 +138,10 @@ impl SnapshotSender {
             message: encoded(message),
             ..SnapshotChunk::default()
         };
+        let (notices, peer) = (self.notices.clone(), message.to);
         let read = tokio::task::spawn_blocking(move || {
-            let result = stream_frames(&mut reader, resume_at, first, last, &chunks);
+            let progress = || notices(Notice::SnapshotProgress(peer));
+            let result = stream_frames(&mut reader, resume_at, first, last, &chunks, progress);
             (reader, result)
         });
         let answer = client.snapshot(ReceiverStream::new(receiver)).await;
@@ -166,6 +168,7 @@ fn stream_frames(
     first: SnapshotChunk,
     last: SnapshotChunk,
     chunks: &mpsc::Sender<SnapshotChunk>,
+    progress: impl Fn(),
 ) -> Result<(), Status> {
     let unreadable =
         |error: kvorum_mvcc::StoreError| Status::internal(format!("cannot read the snapshot: {error}"));
@@ -189,6 +192,8 @@ fn stream_frames(
         {
             return Ok(());
         }
+        reader.renew();
+        progress();
         let due = Duration::from_micros(sent * 1_000_000 / RATE_BYTES);
         if let Some(early) = due.checked_sub(started.elapsed()) {
             std::thread::park_timeout(early);

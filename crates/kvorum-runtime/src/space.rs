@@ -1,13 +1,18 @@
 //! Tracks whether the log's disk and the store's disk are full. Notifies the replica when either becomes full, and when
-//! both have space again. Also logs each change.
+//! both have space again. Also logs each change, and reports the free space on the log's disk.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Mutex;
+use std::time::Duration;
 
+use kvorum_api::handle::ReplicaHandle;
 use kvorum_node::Input;
 
-use crate::inbox::InputSender;
+use crate::inbox::{InputSender, Notice, NoticeSender};
+
+/// How often the replica is told the free space.
+const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parts of a member that need disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +88,21 @@ impl SpaceWatch {
             // Sent while the lock is held, so that the replica receives the changes in order.
             (self.inbox)(Input::Space { exhausted });
         }
+    }
+}
+
+/// Tells the replica the free space in `log_dir` and the size of the store, until the runtime stops.
+pub(crate) async fn report_free_space(log_dir: PathBuf, replica: ReplicaHandle, notices: NoticeSender) {
+    loop {
+        let dir = log_dir.clone();
+        let found = tokio::task::spawn_blocking(move || rustix::fs::statvfs(&dir)).await;
+        // If the free space is unknown, the log stays within its limit.
+        let disk = found.ok().and_then(Result::ok);
+        notices(Notice::Space {
+            free_bytes: disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            store_bytes: replica.store_metrics().disk_bytes,
+        });
+        tokio::time::sleep(FREE_SPACE_INTERVAL).await;
     }
 }
 

@@ -6,11 +6,12 @@
 //!
 //! A view that has been superseded holds memory and dead files. It is tracked from then on, and after
 //! [`Options::view_age_max`](super::Options::view_age_max) it is ended: what it held is let go, and its next
-//! read gets an error. The store never lets go of anything under a view that it has not ended. What the last
+//! read gets an error. A view that was [renewed](View::renew) meanwhile gets that time again. The store never lets go of anything under a view that it has not ended. What the last
 //! holder of a superseded state lets go is freed by the [`Graveyard`].
 
 use std::collections::VecDeque;
 use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,7 @@ pub(super) struct ViewState {
     number: SeqNo,
     /// Empty once the view was ended.
     shape: RwLock<Option<Arc<Shape>>>,
+    is_renewed: AtomicBool,
     graveyard: Arc<Graveyard>,
     /// Keeps the directory for as long as something reads it; let go after the shape.
     home: Arc<Generation>,
@@ -98,6 +100,7 @@ impl Published {
         let current = Arc::new(ViewState {
             number,
             shape: RwLock::new(Some(Arc::new(shape))),
+            is_renewed: AtomicBool::new(false),
             graveyard,
             home,
         });
@@ -158,6 +161,11 @@ impl Published {
             match view.upgrade() {
                 None => {}
                 Some(_) if since.elapsed() <= age_max => break,
+                Some(view) if view.is_renewed.swap(false, Ordering::Relaxed) => {
+                    inner
+                        .superseded
+                        .push_back((Instant::now(), Arc::downgrade(&view)));
+                }
                 Some(view) => view.end(),
             }
             inner.superseded.pop_front();
@@ -195,6 +203,7 @@ impl Inner {
         let next = Arc::new(ViewState {
             number,
             shape: RwLock::new(Some(shape)),
+            is_renewed: AtomicBool::new(false),
             graveyard: self.current.graveyard.clone(),
             home: self.current.home.clone(),
         });
@@ -243,6 +252,10 @@ impl View for LsmView {
             }),
             Err(fault) => Box::new(std::iter::once(Err(fault.into()))),
         }
+    }
+
+    fn renew(&self) {
+        self.state.is_renewed.store(true, Ordering::Relaxed);
     }
 
     fn read_each<T: Send>(

@@ -112,6 +112,11 @@ impl<V: View> SnapshotReader<V> {
         }
     }
 
+    /// Keeps the store from ending this snapshot's view for its age. A long transfer calls this as it makes progress.
+    pub fn renew(&self) {
+        self.view.renew();
+    }
+
     /// Chunk `number` comes next. The receiver may have the chunks before it from another reader of the same state.
     pub fn resume(&mut self, number: u64) {
         self.resume_at = number;

@@ -123,6 +123,9 @@ pub trait View: Clone + Send + Sync + 'static {
     /// that it walks over, deleted ones included, counts against the bound of [`crate::walk_at_most`].
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_>;
 
+    /// Asks the engine not to end this view for its age yet, because its reader makes progress.
+    fn renew(&self) {}
+
     /// Calls `read` for each key, and returns the results in the order of the keys. An engine whose reads wait for a disk
     /// makes several calls at the same time.
     fn read_each<T: Send>(
