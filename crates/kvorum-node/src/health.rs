@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kvorum_raft::{MemberId, Micros};
 
+use crate::damage::Rebuild;
 use crate::node::Node;
 use crate::retention::Setback;
 
@@ -35,6 +36,10 @@ pub struct Health {
     pub setbacks: BTreeMap<MemberId, Setback>,
     /// How often that happened.
     pub setbacks_total: u64,
+    /// What this member needs, while its store is damaged.
+    pub rebuild: Option<Rebuild>,
+    /// How often a damaged store was replaced.
+    pub rebuilds: u64,
 }
 
 impl Node {
@@ -53,6 +58,8 @@ impl Node {
             pinned_log_bytes_max: self.pinned_bytes_max(),
             setbacks: self.retention.setbacks.clone(),
             setbacks_total: self.retention.setbacks_total,
+            rebuild: self.rebuild(),
+            rebuilds: self.damage.rebuilds,
         }
     }
 }

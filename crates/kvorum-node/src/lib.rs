@@ -9,11 +9,13 @@
 //! (renewals and questions) with `lessor` (when leases end), `readiness` (what may be answered after a start),
 //! `membership` (changes, records, promotion), `upgrade` (when the feature level rises),
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
-//! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `health`,
+//! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `damage` (a
+//! damaged store), `health`,
 //! [`peers`] (what members decide about each other, beside the replica).
 
 mod apply_driver;
 mod clock;
+mod damage;
 mod health;
 mod housekeeping;
 mod installs;
@@ -37,6 +39,7 @@ mod wire;
 mod writes;
 
 pub use apply_driver::{Applications, ApplyDriver, ApplyError};
+pub use damage::Rebuild;
 pub use health::Health;
 pub use interface::{
     AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Housekeeping, Input, LeaseCall, Options,

@@ -7,10 +7,11 @@ use kvorum_mvcc::{ClusterState, Terms};
 use kvorum_raft::{Index, LogId, MemberId, MessageBody, Micros, Raft, Role, Seq, Token};
 
 use crate::clock::ClusterClock;
+use crate::damage::Damage;
 use crate::housekeeping::Keeping;
 use crate::installs::Installs;
 use crate::interface::{
-    AdminError, AdminReply, ApplyReport, Effect, Input, Options, ReadFailure, WriteFailure,
+    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, Options, ReadFailure, WriteFailure,
 };
 use crate::leases::LeaseRoom;
 use crate::membership::Membership;
@@ -73,6 +74,7 @@ pub struct Node {
     pub(crate) pacing: Pacing,
     pub(crate) slowness: Slowness,
     pub(crate) retention: Retention,
+    pub(crate) damage: Damage,
     pub(crate) reads: Reads,
     pub(crate) leases: LeaseRoom,
     pub(crate) membership: Membership,
@@ -148,6 +150,7 @@ impl Node {
             pacing: Pacing::default(),
             slowness: Slowness::default(),
             retention: Retention::default(),
+            damage: Damage::default(),
             reads: Reads::default(),
             leases,
             membership: Membership::default(),
@@ -218,20 +221,32 @@ impl Node {
         rest.map_or(due, |at| due.min(at))
     }
 
-    /// One input in, effects appended to `out`. `now` never goes back between calls.
-    pub fn step(&mut self, now: Micros, input: Input, out: &mut Vec<Effect>) {
+    /// Begins a step at `now`.
+    pub(crate) fn context<'a>(&mut self, now: Micros, out: &'a mut Vec<Effect>) -> Context<'a> {
         self.now = self.now.max(now);
-        let context = &mut Context {
+        Context {
             now: self.now,
             from: self.id(),
             out,
-        };
+        }
+    }
+
+    /// One input in, effects appended to `out`. `now` never goes back between calls.
+    pub fn step(&mut self, now: Micros, input: Input, out: &mut Vec<Effect>) {
+        let context = &mut self.context(now, out);
         match input {
             Input::Tick => self.step_raft(context, kvorum_raft::Input::Tick),
             Input::Peer(message) => self.peer_message(context, message),
             Input::Propose(proposals) => self.admit(context, proposals),
             Input::Read(reads) => self.read(context, reads),
             Input::Leases(calls) => self.lease_calls(context, calls),
+            Input::Admin { id, request, .. }
+                if self.raft.is_damaged()
+                    && self.raft.is_leader()
+                    && !matches!(request, AdminRequest::Transfer(_)) =>
+            {
+                context.admin_done(id, Err(AdminError::Busy));
+            }
             Input::Admin {
                 id,
                 request,
@@ -273,7 +288,7 @@ impl Node {
                 context.out.extend(dropped.into_iter().map(Effect::DropStaged));
             }
             Input::Installed { meta, report } => {
-                self.step_raft(context, kvorum_raft::Input::SnapshotInstalled(meta));
+                self.installed(context, meta);
                 self.installs.installed(report.applied, self.issued);
                 self.reached(context, report);
             }
@@ -306,12 +321,7 @@ impl Node {
 
     /// The last step before a clean stop: the log gets the newest commit mark.
     pub fn close(&mut self, now: Micros, out: &mut Vec<Effect>) {
-        self.now = self.now.max(now);
-        let context = &mut Context {
-            now: self.now,
-            from: self.id(),
-            out,
-        };
+        let context = &mut self.context(now, out);
         self.with_raft(context, |raft, now, effects| raft.mark_commit(now, effects));
     }
 
@@ -416,8 +426,10 @@ impl Node {
         self.release_held(context);
         self.ask(context);
         self.leases_follow_role(context);
-        self.introduce(context);
-        self.catch_up(context);
+        if !self.raft.is_damaged() {
+            self.introduce(context);
+            self.catch_up(context);
+        }
     }
 
     fn sweep(&mut self, context: &mut Context<'_>) {
@@ -431,11 +443,15 @@ impl Node {
         self.refresh_reads(context);
         self.refresh_leases(context);
         self.expire_changes(context);
-        self.introduce(context);
-        self.promote_ready(context);
-        self.follow_upgrade(context);
-        self.look_after(context);
-        self.catch_up(context);
+        if !self.raft.is_damaged() {
+            self.introduce(context);
+            self.promote_ready(context);
+            self.follow_upgrade(context);
+            self.look_after(context);
+            self.catch_up(context);
+        }
+        self.refuse_if_damaged(context);
+        self.install_fetched(context);
         self.refuse_if_stuck(context);
         if self.leaderless_for(self.now) > self.leader_patience() {
             self.abandon_writes(context);
@@ -460,7 +476,7 @@ impl Node {
         }
         if self.is_stuck() {
             self.abandon_writes(context);
-            self.refuse_reads(context);
+            self.refuse_reads(context, ReadFailure::NoSpace);
         }
     }
 
@@ -493,7 +509,7 @@ impl Node {
         self.with_raft(context, |raft, now, effects| raft.step(now, input, effects));
     }
 
-    fn with_raft(
+    pub(crate) fn with_raft(
         &mut self,
         context: &mut Context<'_>,
         step: impl FnOnce(&mut Raft, Micros, &mut Vec<kvorum_raft::Effect>),

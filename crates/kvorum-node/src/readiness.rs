@@ -6,6 +6,8 @@
 //!
 //! Without a leader only one case is clear: nothing behind the commit mark of the log could change the state. That is then
 //! all that this member ever had, and is enough for local reads.
+//!
+//! A replica with a damaged store answers nothing. After the rebuild it catches up as after a start.
 
 use kvorum_raft::{Index, Micros, Raft, Token};
 
@@ -53,6 +55,14 @@ impl CatchUp {
         }
     }
 
+    /// The new store may be older than what the damaged one showed, so only a leader can confirm it.
+    pub(crate) fn after_rebuild(raft: &Raft) -> CatchUp {
+        CatchUp {
+            whole_at: None,
+            ..CatchUp::new(raft)
+        }
+    }
+
     /// Whether this read index was asked for here.
     pub(crate) fn asked(&self, token: Token) -> bool {
         self.asked.is_some_and(|(asked, _)| asked == token)
@@ -65,14 +75,18 @@ impl CatchUp {
 }
 
 impl Node {
-    /// What this replica may answer since its start.
+    /// What this replica may answer. It falls only when the store is found damaged.
     pub fn readiness(&self) -> Readiness {
-        self.catch_up.readiness
+        match self.raft.is_damaged() {
+            true => Readiness::CatchingUp,
+            false => self.catch_up.readiness,
+        }
     }
 
-    /// Whether this replica could answer more only with a leader, and has waited for one in vain since its start.
+    /// Whether this replica could answer more only with a leader, and has waited for one in vain since its start; or its
+    /// store is damaged. Requests should not wait for it then.
     pub fn is_stranded(&self) -> bool {
-        self.catch_up.is_stranded
+        self.catch_up.is_stranded || self.raft.is_damaged()
     }
 
     /// A leader confirmed the state up to this index.

@@ -44,10 +44,10 @@ impl Node {
         self.ask(context);
     }
 
-    /// A full disk keeps this member from applying what the reads wait for.
-    pub(crate) fn refuse_reads(&mut self, context: &mut Context<'_>) {
+    /// This member cannot apply what the reads wait for.
+    pub(crate) fn refuse_reads(&mut self, context: &mut Context<'_>, why: ReadFailure) {
         let confirmed = std::mem::take(&mut self.reads.confirmed).into_values().flatten();
-        context.fail_reads(confirmed.collect(), ReadFailure::NoSpace);
+        context.fail_reads(confirmed.collect(), why);
     }
 
     /// Asks the core for everything that is held, if there is a leader to confirm it.
@@ -73,7 +73,9 @@ impl Node {
             return;
         };
         let ids = asked.reads.iter().map(|read| read.id);
-        if index <= self.applied {
+        if self.raft.is_damaged() {
+            context.fail_reads(ids.collect(), ReadFailure::Stopping);
+        } else if index <= self.applied {
             context.out.push(Effect::ReadsReady(ids.collect()));
         } else if self.is_stuck() {
             context.fail_reads(ids.collect(), ReadFailure::NoSpace);

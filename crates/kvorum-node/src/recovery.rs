@@ -11,7 +11,7 @@ use kvorum_raft::{
 use kvorum_wal::{Base, Disk, Recovered, Wal, WalError, Write};
 
 use crate::apply_driver::{ApplyDriver, ApplyError, configuration};
-use crate::interface::Options;
+use crate::interface::{ApplyReport, Options};
 use crate::log_driver::{LogDriver, encoded, entry_from_log, entry_to_log};
 use crate::node::Node;
 
@@ -86,6 +86,43 @@ pub fn assemble<D: Disk, S: Store>(
         node,
         log: LogDriver::new(wal),
         apply,
+    })
+}
+
+/// Assembles a replica whose store is so damaged that it cannot be opened. `placeholder` is an empty state machine that
+/// takes the store's place until the rebuild. The replica begins as after [`Node::store_damaged`].
+pub fn assemble_damaged<D: Disk, S: Store>(
+    options: Options,
+    wal: Wal<D>,
+    recovered: Recovered,
+    placeholder: StateMachine<S>,
+    now: Micros,
+) -> Result<Replica<D, S>, RecoveryError> {
+    // Any state from the log's base on can be brought up to date from the log.
+    let applied = LogId {
+        term: recovered.base.term,
+        index: recovered.base.index,
+    };
+    let time_ms = recovered_time(&recovered);
+    let raft = Raft::new(options.raft.clone(), restore(recovered, applied)?, now)
+        .map_err(|error| RecoveryError::Start(error.to_string()))?;
+    let report = ApplyReport {
+        applied,
+        flushed: applied.index,
+        ..ApplyReport::default()
+    };
+    let node = Node::new(
+        options,
+        raft.with_damaged_state(),
+        report,
+        placeholder.cluster(),
+        time_ms,
+        now,
+    );
+    Ok(Replica {
+        node,
+        log: LogDriver::new(wal),
+        apply: ApplyDriver::new(placeholder),
     })
 }
 

@@ -81,9 +81,10 @@ impl Slowness {
 }
 
 impl Node {
-    /// A member with a full disk does not shed: the leader makes its clients' writes.
+    /// A leader, a member with a full disk and a damaged one refuse or delegate requests in their own ways.
     pub(crate) fn is_shedding(&self) -> bool {
-        self.slowness.apply.get() > BEHIND_MAX && !self.raft.is_leader() && !self.space_exhausted
+        let has_own_answer = self.raft.is_leader() || self.space_exhausted || self.raft.is_damaged();
+        self.slowness.apply.get() > BEHIND_MAX && !has_own_answer
     }
 
     /// Whether the caller must refuse these requests. Counts them if so.

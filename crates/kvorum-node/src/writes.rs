@@ -97,7 +97,10 @@ impl Node {
         if proposals.is_empty() {
             return;
         }
-        if self.raft.is_leader() && !self.is_transferring() {
+        if self.raft.is_damaged() {
+            let seqs = proposals.iter().map(|proposal| proposal.seq);
+            context.fail(seqs.collect(), WriteFailure::Stopping);
+        } else if self.raft.is_leader() && !self.is_transferring() {
             self.propose_here(context, proposals);
         } else if self.is_stuck() {
             // The leader could write them, but nobody here would hear what came of it.
@@ -225,7 +228,7 @@ impl Node {
         id: u64,
         commands: Vec<Bytes>,
     ) {
-        let refusal = if !self.raft.is_leader() || self.is_transferring() {
+        let refusal = if !self.raft.is_leader() || self.is_transferring() || self.raft.is_damaged() {
             Some(Refusal::NotLeader)
         } else if self.space_exhausted && (self.is_log_blocked() || commands.iter().any(needs_space)) {
             Some(Refusal::NoSpace)

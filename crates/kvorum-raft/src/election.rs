@@ -376,7 +376,7 @@ impl Raft {
         }
         let oldest = self.writes.oldest_open();
         let stalls = oldest.is_some_and(|since| self.clock.now - since > self.clock.t_min / 2);
-        self.gave_way = self.cannot_write && !self.gave_way;
+        self.gave_way = self.is_hindered() && !self.gave_way;
         stalls || self.gave_way
     }
 

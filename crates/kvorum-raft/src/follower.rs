@@ -107,7 +107,7 @@ impl Raft {
         self.keep_above = self.keep_above.max(keep);
         self.purge();
         let (round, boot) = (self.round_heard, self.options.boot);
-        let installing = self.installing.is_some() || self.cannot_write;
+        let installing = self.installing.is_some() || self.is_hindered();
         self.send(
             from,
             MessageBody::HeartbeatReply {

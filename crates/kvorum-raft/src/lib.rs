@@ -13,6 +13,7 @@ mod blocks;
 mod clock;
 pub mod codec;
 mod configuration;
+mod damage;
 mod election;
 mod follower;
 pub mod interface;

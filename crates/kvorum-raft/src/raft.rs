@@ -69,6 +69,8 @@ pub struct Raft {
     pub(crate) conflicting: BTreeSet<MemberId>,
     /// The shell could not write what a leader accepts (FL4).
     pub(crate) cannot_write: bool,
+    /// The state machine is damaged (FL6).
+    pub(crate) is_damaged: bool,
     /// It let the others go first when its election timeout passed last.
     pub(crate) gave_way: bool,
     pub(crate) outbox: Outbox,
@@ -183,6 +185,7 @@ impl Raft {
             owed: 0,
             conflicting: BTreeSet::new(),
             cannot_write: false,
+            is_damaged: false,
             gave_way: false,
             outbox,
             reported,
@@ -215,7 +218,7 @@ impl Raft {
         }
     }
 
-    fn run(&mut self, now: Micros, out: &mut Vec<Effect>, act: impl FnOnce(&mut Raft)) {
+    pub(crate) fn run(&mut self, now: Micros, out: &mut Vec<Effect>, act: impl FnOnce(&mut Raft)) {
         let start = out.len();
         std::mem::swap(&mut self.outbox.effects, out);
         if !self.clock.advance(now) {
@@ -326,6 +329,7 @@ impl Raft {
     fn hand_out(&mut self) {
         let limit = self.commit.min(self.writes.persisted());
         while self.installing.is_none()
+            && !self.is_damaged
             && self.apply_fetch.is_none()
             && self.handed < limit
             && self.applies.len() < APPLIES_MAX

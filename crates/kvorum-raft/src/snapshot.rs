@@ -32,6 +32,9 @@ impl Raft {
 
     /// Asks for a snapshot for an active peer that needs one.
     pub(crate) fn ask_for_snapshot(&mut self, id: MemberId) {
+        if self.is_damaged {
+            return;
+        }
         let since = self.active_since();
         let at_least = self.log.base().index.max(self.member_since(id));
         let Some(peer) = self.peer_mut(id) else { return };
@@ -168,6 +171,7 @@ impl Raft {
         let done = self
             .installing
             .take_if(|installing| installing.meta.last.index <= meta.last.index);
+        self.is_damaged = false;
         if meta.last.index <= self.applied {
             return;
         }
@@ -261,7 +265,7 @@ impl Raft {
             .min(self.flushed)
             .min(self.applied)
             .min(reading - 1);
-        if to <= self.log.base().index || self.installing.is_some() {
+        if to <= self.log.base().index || self.installing.is_some() || self.is_damaged {
             return;
         }
         self.log.compact(to);

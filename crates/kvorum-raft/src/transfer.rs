@@ -179,12 +179,13 @@ impl Raft {
         }
     }
 
-    /// FL3, FL4: a leader whose own disk stalls or is full hands over, if the others are well.
+    /// FL3, FL4: a leader whose own disk stalls or is full hands over, if the others are well. FL6: a damaged one
+    /// does so even if the majority needs it, because it can still acknowledge.
     pub(crate) fn hand_over_if_disk_fails(&mut self) {
         let Some(leader) = self.as_leader() else { return };
         let oldest = self.writes.oldest_open();
         let stalls = oldest.is_some_and(|since| self.clock.now - since > self.clock.t_max());
-        if !(stalls || self.cannot_write) || leader.transfer.is_some() {
+        if !(stalls || self.is_hindered()) || leader.transfer.is_some() {
             return;
         }
         let (me, t_max) = (self.options.id, self.clock.t_max());
@@ -192,7 +193,10 @@ impl Raft {
             .log
             .configuration()
             .has_quorum(|id| id != me && leader.is_live(self, id, t_max));
-        if let Some(target) = self.best_successor().filter(|_| others) {
+        // Only the answer to a heartbeat says whether the target is damaged, too.
+        let has_answered = |id: &MemberId| leader.peers.get(id).is_some_and(|peer| peer.boot.is_some());
+        let is_fit = |id: &MemberId| if self.is_damaged { has_answered(id) } else { others };
+        if let Some(target) = self.best_successor().filter(is_fit) {
             self.start_transfer(target, false);
         }
     }

@@ -1,5 +1,5 @@
 //! The applier thread. It applies committed entries, completes the waiting requests and publishes watch events. Between
-//! batches it maintains the store.
+//! batches it maintains the store. If the store turns out to be damaged, it only waits for the snapshot that replaces it.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use crate::clock;
 use crate::inbox::InputSender;
+use crate::rebuild::Rebuilder;
 use crate::snapshots::{Built, Stage};
 use crate::space::{Part, SpaceWatch};
 
@@ -77,16 +78,50 @@ pub(crate) struct Applier {
     pub(crate) space: Arc<SpaceWatch>,
     /// Pending defragmentation requests.
     pub(crate) defragmenting: Vec<oneshot::Sender<Rewrite>>,
+    pub(crate) rebuilder: Rebuilder,
 }
 
 impl Applier {
     /// Runs until [`ApplyWork::Stop`], or until all senders are gone.
     ///
     /// # Errors
-    /// Fails if an entry cannot be applied, a snapshot cannot be built or installed, or store maintenance fails. The
-    /// member must then stop.
+    /// Fails if an entry cannot be applied, a snapshot cannot be built or installed, or store maintenance fails, and the
+    /// cause is not a damaged store. The member must then stop.
     pub(crate) fn run(mut self, work: &Receiver<ApplyWork>) -> Result<(), String> {
+        // Work that was taken from the queue and is next. It outlives a failure, because it may be an install.
         let mut pending = None;
+        loop {
+            if self.rebuilder.is_damaged() && !self.await_rebuild(pending.take().into_iter().chain(work))? {
+                return Ok(());
+            }
+            let Err(error) = self.serve(work, &mut pending) else {
+                return Ok(());
+            };
+            let Some(why) = self.driver.machine().store().damage() else {
+                return Err(error);
+            };
+            self.wanted.clear();
+            self.defragmenting.clear();
+            self.rebuilder.begin(why);
+            self.watch.end_streams();
+        }
+    }
+
+    /// Drops all work on the damaged store until a snapshot is installed. Returns false if the applier must stop instead.
+    fn await_rebuild(&mut self, work: impl Iterator<Item = ApplyWork>) -> Result<bool, String> {
+        for next in work {
+            match next {
+                ApplyWork::Install { staged, meta } => return self.install(staged, meta).map(|()| true),
+                ApplyWork::DropStaged(staged) => drop(self.stage.take(staged)),
+                ApplyWork::Stop => break,
+                _ => {}
+            }
+        }
+        Ok(false)
+    }
+
+    /// Does the work until the applier must stop, or until an error.
+    fn serve(&mut self, work: &Receiver<ApplyWork>, pending: &mut Option<ApplyWork>) -> Result<(), String> {
         loop {
             let next = match pending.take() {
                 Some(next) => next,
@@ -105,7 +140,7 @@ impl Applier {
                         match work.try_recv() {
                             Ok(ApplyWork::Apply(more)) => entries.extend(more),
                             Ok(other) => {
-                                pending = Some(other);
+                                *pending = Some(other);
                                 break;
                             }
                             Err(_) => break,
@@ -251,10 +286,14 @@ impl Applier {
         let machine = self.stage.take(staged);
         let machine =
             machine.ok_or_else(|| format!("cannot install the snapshot at {last:?}: it is not staged"))?;
-        machine
-            .store()
-            .make_current(record_of(last))
-            .map_err(|error| error.to_string())?;
+        let (store, record) = (machine.store(), record_of(last));
+        let replaced = match self.rebuilder.is_damaged() {
+            true => store
+                .replace_damaged(record)
+                .map(|aside| self.rebuilder.end(&aside)),
+            false => store.make_current(record),
+        };
+        replaced.map_err(|error| error.to_string())?;
         let report = self.driver.install(machine);
         self.port.forget_tokens();
         tracing::info!(index = last.index, "installed a snapshot");

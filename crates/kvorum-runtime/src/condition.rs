@@ -56,7 +56,7 @@ fn problems(health: &Health, label: impl Fn(u64) -> String) -> BTreeMap<Problem,
             time(health.apply_lag)
         );
         problems.insert(Problem::Shedding, text);
-    } else if health.apply_lag >= LAG_NORMAL {
+    } else if health.apply_lag >= LAG_NORMAL && health.rebuild.is_none() {
         let text = format!(
             "requests to this member wait {:?} until it has applied the entries: check its disk, processor and network",
             time(health.apply_lag)
@@ -120,20 +120,22 @@ impl Tracked {
     }
 }
 
+/// The replica's last published health.
+pub(crate) type SharedHealth = Arc<Mutex<Health>>;
+
 /// Used only by the replica thread.
 pub(crate) struct Condition {
     port: ReplicaPort,
     /// Configured names of the initial members, by ID.
     initial_members: BTreeMap<u64, String>,
-    /// The last health, shared with the metrics.
-    health: Arc<Mutex<Health>>,
+    pub(crate) health: SharedHealth,
     tracked: BTreeMap<Problem, Tracked>,
     noted_at: Micros,
 }
 
 impl Condition {
     pub(crate) fn new(port: ReplicaPort, metrics: &Metrics, initial_members: BTreeMap<u64, String>) -> Self {
-        let health = Arc::<Mutex<Health>>::default();
+        let health = SharedHealth::default();
         metrics.source({
             let health = health.clone();
             move |page| render(&health.lock().expect("no panic while held"), page)
@@ -220,6 +222,11 @@ fn render(health: &Health, page: &mut Exposition) {
             "Times that the leader could not keep the log for a member that catches up from a snapshot.",
             health.setbacks_total,
         ),
+        (
+            "kvorum_store_rebuilds_total",
+            "Damaged stores that were replaced by a peer's snapshot.",
+            health.rebuilds,
+        ),
     ] {
         page.counter(name, help).sample(&[], count);
     }
@@ -233,6 +240,11 @@ fn render(health: &Health, page: &mut Exposition) {
             "kvorum_catch_up_log_bytes_max",
             "The bound of kvorum_catch_up_log_bytes.",
             health.pinned_log_bytes_max,
+        ),
+        (
+            "kvorum_store_damaged",
+            "1 while this member's store is damaged; it serves no requests then.",
+            u64::from(health.rebuild.is_some()),
         ),
     ] {
         page.gauge(name, help).sample(&[], value);

@@ -31,6 +31,7 @@ use crate::handshake::own_hello;
 use crate::identity::{Identity, IdentityError, configured_member_id, configured_token_hash};
 use crate::log_disk::LogDisk;
 use crate::ownership;
+use crate::rebuild::describe;
 use crate::refusals::forbids;
 use crate::self_join::{self, JoinEndpoint};
 use crate::space::Need;
@@ -195,14 +196,18 @@ impl Directory {
     }
 
     /// Opens the store. A missing store is created empty and later rebuilt from the log. Fails if the store is missing
-    /// and the log no longer has all entries.
+    /// and the log no longer has all entries. The inner error says why the store is damaged.
     pub(crate) fn open_store(
         &self,
         recovered: &Recovered,
         options: &kvorum_mvcc::lsm::Options,
-    ) -> Result<LsmStore, StartError> {
+    ) -> Result<Result<LsmStore, String>, StartError> {
         let dir = self.store_dir();
-        let directory_error = |error| store_error(&dir, &self.identity.name, error);
+        let opened = |result| match result {
+            Ok(store) => Ok(Ok(store)),
+            Err(StoreError::Corrupt(why)) => Ok(Err(why)),
+            Err(error) => Err(store_error(&dir, error)),
+        };
         // The store's files are world-readable and may be outside the data directory, so their directory needs its own
         // access restriction.
         let made = self.disk.create_dir(&dir).and_then(|()| restrict(&dir));
@@ -210,10 +215,14 @@ impl Directory {
             dir: dir.clone(),
             why: format!("{error}; make this user its owner, or choose another --store-dir"),
         })?;
-        if LsmStore::exists(&dir).map_err(directory_error)? {
-            return LsmStore::open(&dir, options.clone()).map_err(directory_error);
+        if LsmStore::exists(&dir) != Ok(false) {
+            return opened(LsmStore::open(&dir, options.clone()));
         }
         if recovered.base.index > 0 {
+            // Data without the file that points to it is a damaged store, not a missing one.
+            if let Err(StoreError::Corrupt(why)) = LsmStore::open(&dir, options.clone()) {
+                return Ok(Err(why));
+            }
             return Err(StartError::Directory {
                 dir: self.path.clone(),
                 why: format!(
@@ -229,7 +238,19 @@ impl Directory {
                 dir.display()
             );
         }
-        LsmStore::create(&dir, options.clone()).map_err(directory_error)
+        opened(LsmStore::create(&dir, options.clone()))
+    }
+
+    /// The error of a member whose store is damaged and that has no peer to rebuild it from.
+    pub(crate) fn damaged_alone(&self, why: &str) -> StartError {
+        let dir = self.store_dir();
+        let damage = describe(&dir, why, &kvorum_mvcc::lsm::damaged_files(&dir));
+        let why = format!(
+            "{damage}, and this member has no peer to rebuild it from; restore a backup with `kvorum restore`; if its \
+             cluster has other members, {}",
+            replace_it(&self.identity.name)
+        );
+        StartError::Directory { dir, why }
     }
 
     pub(crate) fn log_dir(&self) -> PathBuf {
@@ -281,12 +302,8 @@ fn log_error(error: WalError) -> StartError {
     }
 }
 
-fn store_error(dir: &Path, name: &str, error: StoreError) -> StartError {
+pub(crate) fn store_error(dir: &Path, error: StoreError) -> StartError {
     match error {
-        StoreError::Corrupt(what) => StartError::Directory {
-            dir: dir.to_owned(),
-            why: format!("the store is damaged: {what}; {}", replace_it(name)),
-        },
         StoreError::NoSpace => StartError::NoSpace {
             dir: dir.to_owned(),
             bytes: SMALL_FILES_BYTES,

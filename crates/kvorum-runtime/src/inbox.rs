@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use kvorum_node::Input;
+use kvorum_node::{Input, Staged};
+use kvorum_raft::LogId;
 
 /// Passes an input to the replica.
 pub type InputSender = Arc<dyn Fn(Input) + Send + Sync>;
 
 /// What the replica's mailbox carries beside the requests of clients.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // Nearly all notices are inputs; a box would cost each of them an allocation.
 pub(crate) enum Notice {
     Input(Input),
     /// See [`kvorum_node::Node::note_space`].
@@ -18,6 +20,13 @@ pub(crate) enum Notice {
     },
     /// Another frame of the snapshot for this peer was sent.
     SnapshotProgress(u64),
+    /// See [`kvorum_node::Node::store_damaged`].
+    StoreDamaged,
+    /// See [`kvorum_node::Node::rebuild_received`].
+    RebuildReceived {
+        staged: Staged,
+        last: LogId,
+    },
 }
 
 /// Passes a notice to the replica. Notices and inputs of one thread stay in order.

@@ -61,7 +61,7 @@ impl Leadership {
     }
 
     /// Logs what has changed since the last status.
-    pub(crate) fn note(&self, status: &NodeStatus) {
+    pub(crate) fn note(&self, status: &NodeStatus, is_damaged: bool) {
         match self.leader_change(status.leader) {
             Some(LeaderChange::Leader) if status.leader == status.id => {
                 tracing::info!(term = status.term, "became the leader");
@@ -78,7 +78,8 @@ impl Leadership {
         }
         self.upgrade.note(status);
         let in_doubt = status.last.index.saturating_sub(status.commit);
-        let is_stuck = status.is_stranded && status.readiness == Readiness::CatchingUp && in_doubt > 0;
+        let is_stuck =
+            !is_damaged && status.is_stranded && status.readiness == Readiness::CatchingUp && in_doubt > 0;
         if first(&self.was_in_doubt, is_stuck) {
             tracing::warn!(
                 "refusing requests: no majority has confirmed the last {in_doubt} entries of this member's log \

@@ -35,6 +35,7 @@ mod outage_log;
 mod ownership;
 mod peer_service;
 mod peers;
+mod rebuild;
 mod refusals;
 mod replica_thread;
 mod restore;

@@ -23,22 +23,22 @@ use kvorum_api::shared::Core;
 use kvorum_api::watching::{WatchHandle, watch_hub};
 use kvorum_api::write_budget::WriteBudget;
 use kvorum_mvcc::watch::HubOptions;
-use kvorum_mvcc::{StateMachine, StoreError, lsm};
+use kvorum_mvcc::{LsmStore, OpenError, StateMachine, StoreError, lsm};
 use kvorum_node::peers::Links;
-use kvorum_node::recovery::{Replica, assemble};
+use kvorum_node::recovery::{Replica, assemble, assemble_damaged};
 use kvorum_node::{AdminRequest, Input};
 use kvorum_port::Share;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::sockets::Socket;
 use kvorum_wal::VoteCopy;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tonic::Status;
 
 use crate::apply_thread::{Applier, ApplyWork};
 use crate::clock;
 use crate::condition::Condition;
 use crate::dial::Calls;
-use crate::directory::Directory;
+use crate::directory::{Directory, store_error};
 use crate::ending::ServeError;
 use crate::ending::StartError;
 use crate::ending::{End, OnEnd};
@@ -47,11 +47,13 @@ use crate::identity::{initial_member_names, initial_members_by_id};
 use crate::inbox::{InputSender, Notice, NoticeSender};
 use crate::leadership::Leadership;
 use crate::listeners::ClientListener;
+use crate::log_disk::LogDisk;
 use crate::log_metrics::LogMetrics;
 use crate::log_thread::{LogWork, run_reader, run_writer};
 use crate::node_options::{node_options, random};
 use crate::peer_service::{self, DrainSignal, PeerService};
 use crate::peers::{PeerNet, WINDOW_BYTES};
+use crate::rebuild::Rebuilder;
 use crate::replica_thread::{self, Outlets};
 use crate::roster::{cluster_watcher, initial_members};
 use crate::shutdown::{Ending, task, thread};
@@ -114,30 +116,19 @@ impl Member {
             skip: options.skip_entries.iter().copied().collect(),
             ..kvorum_mvcc::Options::default()
         };
-        let (wal, recovered) = directory.open_log()?;
-        if recovered.report.torn_tail.is_some() {
-            tracing::info!("truncated an incomplete, unacknowledged write at the end of the log");
-        }
-        if matches!(recovered.report.vote_copy, VoteCopy::Missing | VoteCopy::Bad) {
-            tracing::warn!("restored the missing or damaged copy of the vote from the log");
-        }
-        let store = directory.open_store(&recovered, &store_options)?;
-        let install = store.install_record().map_err(StartError::other)?;
-        let mut machine = StateMachine::open(store, machine_options.clone()).map_err(StartError::other)?;
         let identity = directory.identity.clone();
         let boot = random()? as u64;
         let piece_bytes = options.memtable_bytes / 4;
-        machine.limit_memory(kvorum_mvcc::MemoryLimit::new(identity.member, boot, piece_bytes));
         let node_options = node_options(options, &identity, boot)?;
         let record = node_options.record.clone();
-        let installed = install.map(|record| (record.index, record.term));
-        let Replica { node, log, apply } =
-            assemble(node_options, wal, recovered, machine, installed, clock::now())
-                .map_err(StartError::other)?;
-        if let Some(record) = install {
-            let store = apply.machine().store();
-            store.clear_install_record(record).map_err(StartError::other)?;
-        }
+        let (Replica { node, log, mut apply }, damage) = recover(
+            &mut directory,
+            node_options,
+            &store_options,
+            machine_options.clone(),
+        )?;
+        let limit = kvorum_mvcc::MemoryLimit::new(identity.member, boot, piece_bytes);
+        apply.machine_mut().limit_memory(limit);
 
         let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
         let writes = WriteBudget::new(options.write_limit());
@@ -211,12 +202,32 @@ impl Member {
         let (built, stage) = (Built::default(), Stage::default());
         let (log_need, store_need) = directory.needs(options);
         let log_disk = directory.log_disk.clone();
+        let mut condition = Condition::new(port.clone(), &metrics, initial_member_names(options));
+        let rebuilder = Rebuilder::new(
+            directory.store_dir(),
+            net.clone(),
+            port.clone(),
+            notices.clone(),
+            condition.health.clone(),
+        );
+        if let Some(why) = damage {
+            rebuilder.begin(why);
+        }
+        let sender = SnapshotSender {
+            net: net.clone(),
+            built: built.clone(),
+            notices: notices.clone(),
+            runtime: runtime.clone(),
+            state: apply.machine().reader(),
+            rebuilds: Arc::new(Semaphore::new(1)),
+        };
         let receiver = SnapshotReceiver::new(
             directory.store_dir(),
             store_options,
             machine_options,
             stage.clone(),
-            inbox.clone(),
+            notices.clone(),
+            rebuilder.clone(),
         );
         let (phase, phases) = watch::channel(Phase::Serving);
         let drain = options.shares_peer_port().then(|| DrainSignal {
@@ -228,6 +239,7 @@ impl Member {
                 inbox.clone(),
                 net.clone(),
                 receiver,
+                sender.clone(),
                 metrics.clone(),
                 handle.clone(),
                 drain,
@@ -262,12 +274,6 @@ impl Member {
             options.etcd.watch_progress.max(WATCH_PROGRESS_MIN),
             metrics.clone(),
         );
-        let sender = SnapshotSender {
-            net: net.clone(),
-            built: built.clone(),
-            notices: notices.clone(),
-            runtime: runtime.clone(),
-        };
         let outlets = Outlets {
             pending: port.pending().clone(),
             log: log_work.clone(),
@@ -285,9 +291,8 @@ impl Member {
                         initial_member_names(options),
                     ),
                 );
-                let mut condition = Condition::new(port.clone(), &metrics, initial_member_names(options));
                 Box::new(move |status, health| {
-                    leadership.note(&status);
+                    leadership.note(&status, health.rebuild.is_some());
                     condition.note(clock::now(), &status, health);
                     port.publish_node(status);
                 })
@@ -316,6 +321,7 @@ impl Member {
             piece_bytes,
             space: space.clone(),
             defragmenting: Vec::new(),
+            rebuilder,
         };
         let stop = Arc::new(AtomicBool::new(false));
         let log_reader = log.reader();
@@ -561,6 +567,48 @@ impl Member {
             join_by(deadline, thread);
         }
     }
+}
+
+/// Opens the log and the store, and assembles the replica. If the store is too damaged to open, the replica starts without
+/// it, and the reason is returned, too.
+fn recover(
+    directory: &mut Directory,
+    node_options: kvorum_node::Options,
+    store_options: &lsm::Options,
+    machine_options: kvorum_mvcc::Options,
+) -> Result<(Replica<LogDisk, LsmStore>, Option<String>), StartError> {
+    let (wal, recovered) = directory.open_log()?;
+    if recovered.report.torn_tail.is_some() {
+        tracing::info!("truncated an incomplete, unacknowledged write at the end of the log");
+    }
+    if matches!(recovered.report.vote_copy, VoteCopy::Missing | VoteCopy::Bad) {
+        tracing::warn!("restored the missing or damaged copy of the vote from the log");
+    }
+    let opened = directory.open_store(&recovered, store_options)?;
+    let why = match opened.map(|store| StateMachine::open(store, machine_options.clone())) {
+        Err(why) | Ok(Err(OpenError::Store(StoreError::Corrupt(why)))) => why,
+        Ok(Err(error)) => return Err(StartError::other(error)),
+        Ok(Ok(machine)) => {
+            let install = machine.store().install_record().map_err(StartError::other)?;
+            let installed = install.map(|record| (record.index, record.term));
+            let replica = assemble(node_options, wal, recovered, machine, installed, clock::now());
+            let replica = replica.map_err(StartError::other)?;
+            if let Some(record) = install {
+                let store = replica.apply.machine().store();
+                store.clear_install_record(record).map_err(StartError::other)?;
+            }
+            return Ok((replica, None));
+        }
+    };
+    let dir = directory.store_dir();
+    let placeholder = LsmStore::placeholder(&dir).map_err(|error| store_error(&dir, error))?;
+    let placeholder = StateMachine::open(placeholder, machine_options).map_err(StartError::other)?;
+    let replica = assemble_damaged(node_options, wal, recovered, placeholder, clock::now());
+    let replica = replica.map_err(StartError::other)?;
+    if replica.node.raft().latest_configuration().members().len() == 1 {
+        return Err(directory.damaged_alone(&why));
+    }
+    Ok((replica, Some(why)))
 }
 
 /// Joins a thread, or detaches it if it is still running at `deadline`.

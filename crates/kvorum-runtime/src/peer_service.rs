@@ -32,7 +32,7 @@ use crate::handshake::{decode, encode};
 use crate::inbox::InputSender;
 use crate::log_metrics::note_message;
 use crate::peers::PeerNet;
-use crate::snapshots::SnapshotReceiver;
+use crate::snapshots::{SnapshotReceiver, SnapshotSender};
 
 /// How often a draining member checks whether requests are still pending.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
@@ -55,6 +55,7 @@ pub struct PeerService {
     inbox: InputSender,
     net: PeerNet,
     snapshots: SnapshotReceiver,
+    sender: SnapshotSender,
     metrics: Arc<Metrics>,
     handle: ReplicaHandle,
     drain: Option<DrainSignal>,
@@ -104,6 +105,7 @@ impl PeerService {
         inbox: InputSender,
         net: PeerNet,
         snapshots: SnapshotReceiver,
+        sender: SnapshotSender,
         metrics: Arc<Metrics>,
         handle: ReplicaHandle,
         drain: Option<DrainSignal>,
@@ -112,6 +114,7 @@ impl PeerService {
             inbox,
             net,
             snapshots,
+            sender,
             metrics,
             handle,
             drain,
@@ -252,6 +255,13 @@ impl Peer for PeerService {
         self.net.judge(&hello)?;
         if hello.member == 0 {
             return Err(Status::permission_denied("only members can send snapshots"));
+        }
+        if let Some(at_least) = first.rebuild_from {
+            if !self.is_member(hello.member) {
+                return Err(Status::permission_denied("only members can ask for snapshots"));
+            }
+            let sent = self.sender.send_for_rebuild(hello.member, at_least).await;
+            return sent.map(Response::new);
         }
         let peer_metrics = self.metrics.peers.of(hello.member);
         let received = self

@@ -26,7 +26,7 @@ use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::peer_client::PeerClient;
 use kvorum_proto::kvorum::v1::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerJoinRequest, PeerWriteRequest,
-    PeerWriteResponse,
+    PeerWriteResponse, SnapshotChunk,
 };
 use kvorum_raft::MessageBody;
 use tokio::sync::mpsc;
@@ -331,9 +331,21 @@ impl PeerNet {
         written.map(tonic::Response::into_inner)
     }
 
+    /// Asks `peer` for a snapshot that covers `at_least`, to replace this member's damaged store. Returns when the snapshot
+    /// has arrived.
+    pub(crate) async fn request_rebuild(&self, peer: u64, at_least: u64) -> Result<(), Status> {
+        let request = SnapshotChunk {
+            hello: Some(encode(self.hello(peer))),
+            rebuild_from: Some(at_least),
+            ..SnapshotChunk::default()
+        };
+        let mut client = self.client(peer).await?;
+        client.snapshot(tokio_stream::iter([request])).await.map(drop)
+    }
+
     /// Tries the addresses of `peer` in order, and returns the first connection that succeeds.
     async fn client(&self, peer: u64) -> Result<PeerClient<Channel>, Status> {
-        let mut last = Status::unavailable("the leader's address is not known yet");
+        let mut last = Status::unavailable("the member's address is not known yet");
         for address in self.addresses(peer) {
             match self.shared.calls.connect(&address).await {
                 Ok(client) => return Ok(client),

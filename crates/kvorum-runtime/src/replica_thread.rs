@@ -117,6 +117,8 @@ fn feed(node: &mut Node, batch: &mut Batch<Notice>, effects: &mut Vec<Effect>) {
                 store_bytes,
             } => node.note_space(free_bytes, store_bytes),
             Notice::SnapshotProgress(peer) => node.note_snapshot_progress(peer),
+            Notice::StoreDamaged => node.store_damaged(now, effects),
+            Notice::RebuildReceived { staged, last } => node.rebuild_received(now, staged, last, effects),
         }
     }
     if !batch.reads.is_empty() {

@@ -4,6 +4,9 @@
 //! A member receives one snapshot at a time. If a transfer breaks off, the receiver keeps the chunks that it has
 //! loaded, and the sender resumes at the next one. A complete and verified snapshot is staged until the Raft core
 //! decides whether to install it.
+//!
+//! The leader sends a snapshot when its Raft core says so. Any healthy member sends one to a peer that asks for it because
+//! its store is damaged (`rebuild`).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,19 +16,20 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kvorum_api::metrics::Transfers;
 use kvorum_mvcc::lsm::{self, Installer};
-use kvorum_mvcc::{LsmStore, SnapshotReader, SnapshotSink, StateMachine, Store};
+use kvorum_mvcc::{LsmStore, Reader, SnapshotReader, SnapshotSink, StateMachine, Store};
 use kvorum_node::peers::Tries;
 use kvorum_node::{Input, Staged};
 use kvorum_proto::kvorum::v1::{SnapshotChunk, SnapshotDone, SnapshotOffer};
-use kvorum_raft::{LogId, Message, MessageBody};
+use kvorum_raft::{Configuration, LogId, Message, MessageBody, SnapshotMeta};
 use sha2::{Digest, Sha256};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::handshake::encode;
-use crate::inbox::{InputSender, Notice, NoticeSender};
+use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
+use crate::rebuild::Rebuilder;
 
 /// Maximum number of frames that are buffered between the disk and the connection.
 const FRAMES_AHEAD: usize = 4;
@@ -54,6 +58,9 @@ pub(crate) struct SnapshotSender {
     pub(crate) built: Built,
     pub(crate) notices: NoticeSender,
     pub(crate) runtime: tokio::runtime::Handle,
+    pub(crate) state: Reader<LsmStore>,
+    /// Has one permit: this member sends one snapshot for a rebuild at a time.
+    pub(crate) rebuilds: Arc<Semaphore>,
 }
 
 impl SnapshotSender {
@@ -64,7 +71,13 @@ impl SnapshotSender {
         self.runtime.spawn(async move {
             let peer = message.to;
             let peer_metrics = sender.net.peer_metrics(peer);
-            let ok = match peer_metrics.snapshots_sent.count(sender.transfer(message)).await {
+            let transfer = async {
+                let built = sender.built.take(peer);
+                let snapshot =
+                    built.ok_or_else(|| Status::internal("no snapshot was built for this peer"))?;
+                sender.transfer(message, snapshot, false).await
+            };
+            let ok = match peer_metrics.snapshots_sent.count(transfer).await {
                 Ok(()) => true,
                 Err(status) => {
                     tracing::warn!(
@@ -79,18 +92,82 @@ impl SnapshotSender {
         });
     }
 
-    async fn transfer(&self, message: Message) -> Result<(), Status> {
+    /// Sends a snapshot of the current state to `peer`, whose store is damaged.
+    ///
+    /// # Errors
+    /// `ResourceExhausted` if the peer should wait and ask this member again. `Unavailable` if this member is damaged, not
+    /// ready or behind `at_least`, or if the transfer fails.
+    pub(crate) async fn send_for_rebuild(&self, peer: u64, at_least: u64) -> Result<SnapshotDone, Status> {
+        let replica = &self.net.shared.replica;
+        if replica.damage().is_some() {
+            return Err(Status::unavailable("its store is damaged, too"));
+        }
+        let status = replica.status();
+        let is_fed = status
+            .peers
+            .iter()
+            .any(|fed| fed.id == peer && fed.state == "snapshot");
+        let Some(_permit) = self.rebuilds.try_acquire().ok().filter(|_| !is_fed) else {
+            return Err(Status::resource_exhausted("it sends another snapshot"));
+        };
+        let snapshot = self.state.view().snapshot();
+        let header = snapshot.header();
+        if !replica.is_ready() || header.index < at_least {
+            return Err(Status::unavailable("it has not caught up yet"));
+        }
+        let meta = SnapshotMeta {
+            last: LogId {
+                term: header.term,
+                index: header.index,
+            },
+            configuration: Configuration::decode(&header.configuration)
+                .map_err(|error| Status::internal(error.to_string()))?,
+        };
+        let message = Message {
+            cluster: replica.identity().cluster_id,
+            from: status.id,
+            to: peer,
+            term: status.term,
+            body: MessageBody::Snapshot {
+                epoch: 0,
+                round: 0,
+                meta,
+            },
+        };
+        tracing::info!(
+            peer = self.net.shared.label(peer),
+            "sending a snapshot to replace the peer's damaged store"
+        );
+        let peer_metrics = self.net.peer_metrics(peer);
+        let sent = peer_metrics
+            .snapshots_sent
+            .count(self.transfer(message, snapshot, true))
+            .await;
+        sent.map_err(|status| Status::unavailable(status.message()))?;
+        Ok(SnapshotDone {
+            complete: true,
+            next_chunk: 0,
+        })
+    }
+
+    async fn transfer(
+        &self,
+        message: Message,
+        snapshot: SnapshotReader<View>,
+        is_rebuild: bool,
+    ) -> Result<(), Status> {
         let peer = message.to;
-        let snapshot = self
-            .built
-            .take(peer)
-            .ok_or_else(|| Status::internal("no snapshot was built for this peer"))?;
+        let offer = SnapshotOffer {
+            id: snapshot_id(&message),
+            is_rebuild,
+            ..SnapshotOffer::default()
+        };
         let mut snapshot = Some(snapshot);
         let mut last = Status::unavailable("the peer's address is not known");
         let mut tries = Tries::default();
         while let Some(address) = tries.next(&self.net.addresses(peer)).map(str::to_owned) {
             let reader = snapshot.take().expect("each attempt returns it");
-            let (reader, result) = self.try_once(&address, &message, reader).await?;
+            let (reader, result) = self.try_once(&address, offer.clone(), &message, reader).await?;
             match result {
                 Ok(()) => return Ok(()),
                 Err(status) => last = status,
@@ -106,19 +183,15 @@ impl SnapshotSender {
     async fn try_once(
         &self,
         address: &str,
+        offer: SnapshotOffer,
         message: &Message,
         mut reader: SnapshotReader<View>,
     ) -> Result<(SnapshotReader<View>, Result<(), Status>), Status> {
-        let id = snapshot_id(message);
         let mut client = match self.net.shared.calls.connect(address).await {
             Ok(client) => client,
             Err(status) => return Ok((reader, Err(status))),
         };
         let hello = encode(self.net.hello(message.to));
-        let offer = SnapshotOffer {
-            id: id.clone(),
-            ..SnapshotOffer::default()
-        };
         let question = SnapshotChunk {
             hello: Some(hello.clone()),
             offer: Some(offer.clone()),
@@ -259,7 +332,8 @@ struct ReceiverShared {
     store_options: lsm::Options,
     machine_options: kvorum_mvcc::Options,
     stage: Stage,
-    inbox: InputSender,
+    notices: NoticeSender,
+    rebuilder: Rebuilder,
     /// The received part of an interrupted transfer, if any. [`ReceiverShared::load`] takes it out to resume.
     partial: Mutex<Option<Partial>>,
 }
@@ -275,7 +349,8 @@ impl SnapshotReceiver {
         store_options: lsm::Options,
         machine_options: kvorum_mvcc::Options,
         stage: Stage,
-        inbox: InputSender,
+        notices: NoticeSender,
+        rebuilder: Rebuilder,
     ) -> Self {
         let partial = Mutex::new(None);
         let shared = ReceiverShared {
@@ -283,7 +358,8 @@ impl SnapshotReceiver {
             store_options,
             machine_options,
             stage,
-            inbox,
+            notices,
+            rebuilder,
             partial,
         };
         SnapshotReceiver {
@@ -308,18 +384,18 @@ impl SnapshotReceiver {
                 next_chunk: self.shared.next_chunk(&offer.id),
             });
         };
-        transfers.count(self.load(offer.id, next, chunks)).await
+        transfers.count(self.load(offer, next, chunks)).await
     }
 
     async fn load(
         &self,
-        id: Bytes,
+        offer: SnapshotOffer,
         first: SnapshotChunk,
         mut chunks: Streaming<SnapshotChunk>,
     ) -> Result<SnapshotDone, Status> {
         let (frames, receiver) = mpsc::channel(FRAMES_AHEAD);
         let shared = self.shared.clone();
-        let load = tokio::task::spawn_blocking(move || shared.load(id, receiver));
+        let load = tokio::task::spawn_blocking(move || shared.load(offer, receiver));
         let mut chunk = Some(first);
         while let Some(some) = chunk {
             // Sending fails only if the `load` task has ended. Its result is returned below.
@@ -345,7 +421,12 @@ impl ReceiverShared {
 
     /// Loads the chunks from `frames` into a new store. The final chunk carries the sender's Raft message and completes
     /// the snapshot. If the stream ends before that chunk, the received part is kept for the next attempt.
-    fn load(&self, id: Bytes, mut frames: mpsc::Receiver<SnapshotChunk>) -> Result<SnapshotDone, Status> {
+    fn load(
+        &self,
+        offer: SnapshotOffer,
+        mut frames: mpsc::Receiver<SnapshotChunk>,
+    ) -> Result<SnapshotDone, Status> {
+        let SnapshotOffer { id, is_rebuild, .. } = offer;
         let kept = self.partial.lock().expect("no panic while held").take();
         let mut partial = match kept.filter(|partial| partial.id == id) {
             Some(partial) => partial,
@@ -356,7 +437,7 @@ impl ReceiverShared {
         };
         while let Some(chunk) = frames.blocking_recv() {
             if !chunk.message.is_empty() {
-                return self.stage(partial.sink, chunk.message);
+                return self.stage(partial.sink, chunk.message, is_rebuild);
             }
             if let Err(error) = partial.sink.push(chunk.data) {
                 return Err(Status::data_loss(error.to_string()));
@@ -373,12 +454,20 @@ impl ReceiverShared {
     fn sink(&self) -> Result<SnapshotSink<LsmStore>, Status> {
         let failed =
             |error: &dyn std::fmt::Display| Status::internal(format!("cannot receive a snapshot: {error}"));
-        let installer =
-            Installer::begin(&self.store_dir, self.store_options.clone()).map_err(|error| failed(&error))?;
+        let begin = match self.rebuilder.is_damaged() {
+            true => Installer::begin_rebuild,
+            false => Installer::begin,
+        };
+        let installer = begin(&self.store_dir, self.store_options.clone()).map_err(|error| failed(&error))?;
         SnapshotSink::new(installer.into_store()).map_err(|error| failed(&error))
     }
 
-    fn stage(&self, sink: SnapshotSink<LsmStore>, message: Bytes) -> Result<SnapshotDone, Status> {
+    fn stage(
+        &self,
+        sink: SnapshotSink<LsmStore>,
+        message: Bytes,
+        is_rebuild: bool,
+    ) -> Result<SnapshotDone, Status> {
         let message = kvorum_raft::decode_message(message);
         let message = message.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let machine = sink.finish(self.machine_options.clone());
@@ -386,11 +475,15 @@ impl ReceiverShared {
         let (term, index) = machine.applied();
         let terms = machine.terms().clone();
         let staged = self.stage.put(machine);
-        (self.inbox)(Input::SnapshotReceived {
-            staged,
-            last: LogId { term, index },
-            terms,
-            message,
+        let last = LogId { term, index };
+        (self.notices)(match is_rebuild {
+            true => Notice::RebuildReceived { staged, last },
+            false => Notice::Input(Input::SnapshotReceived {
+                staged,
+                last,
+                terms,
+                message,
+            }),
         });
         Ok(SnapshotDone {
             complete: true,

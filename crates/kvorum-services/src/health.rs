@@ -37,8 +37,11 @@ impl HealthService {
     }
 }
 
-fn answer(phase: Phase) -> HealthCheckResponse {
-    let status = if phase == Phase::Serving {
+/// How often a stream checks whether the store is damaged.
+const DAMAGE_POLL: std::time::Duration = std::time::Duration::from_secs(1);
+
+fn answer(phase: Phase, is_damaged: bool) -> HealthCheckResponse {
+    let status = if phase == Phase::Serving && !is_damaged {
         ServingStatus::Serving
     } else {
         ServingStatus::NotServing
@@ -58,7 +61,7 @@ impl Health for HealthService {
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let check = async {
             match SERVICES.contains(&request.get_ref().service.as_str()) {
-                true => Ok(answer(*self.0.phase.borrow())),
+                true => Ok(answer(*self.0.phase.borrow(), self.0.handle.damage().is_some())),
                 false => Err(Status::not_found("unknown service")),
             }
         };
@@ -71,11 +74,12 @@ impl Health for HealthService {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (changes, receiver) = tokio::sync::mpsc::channel(1);
         let is_known = SERVICES.contains(&request.get_ref().service.as_str());
-        let mut phase = self.0.phase.clone();
+        let (mut phase, replica) = (self.0.phase.clone(), self.0.handle.clone());
         tokio::spawn(async move {
             loop {
+                let is_damaged = replica.damage().is_some();
                 let change = match is_known {
-                    true => answer(*phase.borrow_and_update()),
+                    true => answer(*phase.borrow_and_update(), is_damaged),
                     false => HealthCheckResponse {
                         status: ServingStatus::ServiceUnknown.into(),
                     },
@@ -84,7 +88,13 @@ impl Health for HealthService {
                 if changes.send(Ok(change)).await.is_err() || is_over {
                     return;
                 }
+                let damage_changed = async {
+                    while replica.damage().is_some() == is_damaged {
+                        tokio::time::sleep(DAMAGE_POLL).await;
+                    }
+                };
                 tokio::select! {
+                    () = damage_changed, if is_known => {}
                     changed = phase.changed() => if changed.is_err() { return },
                     () = changes.closed() => return,
                 }

@@ -42,8 +42,8 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
     let alarm = alarms.find(|name| !query.contains(&("exclude", name)));
     let local = local_read(core);
     let mut serves = local.is_ok();
-    let mut failure = alarm
-        .map(|name| format!("ALARM {name}"))
+    let mut failure = (core.handle.damage())
+        .or_else(|| alarm.map(|name| format!("ALARM {name}")))
         .or_else(|| (status.leader == 0 && !is_local).then(|| "RAFT NO LEADER".to_owned()))
         .or_else(|| local.err().map(|why| format!("RANGE ERROR:{why}")));
     if core.surfaces.health_as_etcd {
@@ -141,7 +141,13 @@ impl Probe {
             if only.is_empty() && is_excluded(check) {
                 continue;
             }
-            match perform(core, check).await {
+            let result = match (core.handle.damage(), self) {
+                // A restart does not repair the store, and would make the rebuild begin again.
+                (Some(_), Probe::Livez) => Ok(()),
+                (Some(damage), Probe::Readyz) if *check != "non_learner" => Err(damage),
+                _ => perform(core, check).await,
+            };
+            match result {
                 Ok(()) => lines.push_str(&format!("[+]{check} ok\n")),
                 Err(why) => {
                     failed = true;

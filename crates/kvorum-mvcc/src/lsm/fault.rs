@@ -7,6 +7,8 @@ use std::any::Any;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use rustix::io::Errno;
+
 use crate::store::StoreError;
 
 /// A failure, cheap to copy because the first one latches and is handed to every later caller.
@@ -49,6 +51,7 @@ impl Fault {
         match error {
             lsm_tree::Error::Io(error) if error.to_string() == STOPPED => Self::Stopped,
             lsm_tree::Error::Io(error) => Self::io(what, error),
+            lsm_tree::Error::ChecksumMismatch { .. } => Self::Corrupt(format!("{what}: checksum mismatch")),
             other => Self::Corrupt(format!("{what}: {other}")),
         }
     }
@@ -70,6 +73,18 @@ impl std::fmt::Display for Fault {
 /// files that contradict each other and after it does so its state is unknown.
 pub(super) fn guarded<T>(what: &str, call: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T, Fault> {
     caught(what, || call().map_err(|error| Fault::tree(what, &error)))
+}
+
+/// Like [`guarded`], for a call that only reads. `EIO` is damage there: the disk cannot return what was written.
+pub(super) fn reading<T>(what: &str, call: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T, Fault> {
+    caught(what, || {
+        call().map_err(|error| match &error {
+            lsm_tree::Error::Io(io) if io.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
+                Fault::Corrupt(format!("{what}: {io}"))
+            }
+            _ => Fault::tree(what, &error),
+        })
+    })
 }
 
 /// Turns a panic into a fault.

@@ -61,7 +61,7 @@ pub(super) fn fresh_generation(dir: &Path, options: Options, number: u64) -> Res
 /// Fill [`store`](Self::store) with [`Store::ingest`], end with one [`Store::write`] that carries the final mark,
 /// then [`commit`](Self::commit). Dropping the installer instead removes what was loaded.
 pub struct Installer {
-    store: LsmStore,
+    pub(super) store: LsmStore,
 }
 
 impl Installer {
@@ -109,6 +109,18 @@ impl LsmStore {
         let home = &self.shared.home;
         if Current::read(home.dir())?.is_none_or(|current| current.generation > home.number) {
             return Err(Fault::Invalid("a newer store has taken this one's place".into()).into());
+        }
+        self.switch_to(record)
+    }
+
+    /// Writes the `CURRENT` that names this store, which is flushed.
+    pub(super) fn switch_to(&self, record: InstallRecord) -> Result<(), StoreError> {
+        let home = &self.shared.home;
+        let marker = home.path().join(layout::UNFINISHED);
+        if marker.exists() {
+            fs::remove_file(&marker)
+                .and_then(|()| layout::sync_dir(home.path()))
+                .map_err(|error| Fault::io(format_args!("removing {}", marker.display()), &error))?;
         }
         let current = Current {
             generation: home.number,

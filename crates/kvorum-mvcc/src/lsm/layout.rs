@@ -3,6 +3,7 @@
 //! ```text
 //! store/CURRENT       names the generation; may carry an install record
 //! store/g-<n>/        one generation: MANIFEST and the tree's own directory `tree/`
+//! store/damaged-<n>/  the files of a damaged store that generation n has replaced
 //! ```
 //!
 //! A generation is made complete and durable before `CURRENT` names it, so a crash at any point leaves either
@@ -13,13 +14,16 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::fault::Fault;
 
-const CURRENT: &str = "CURRENT";
+pub(super) const CURRENT: &str = "CURRENT";
+/// An empty file in a generation that is loaded beside a damaged store. It marks the generation as rubbish even if `CURRENT`
+/// cannot be read, and is removed before `CURRENT` names the generation.
+pub(super) const UNFINISHED: &str = "UNFINISHED";
 const CURRENT_MAGIC: &[u8; 4] = b"KVCU";
 const CURRENT_FORMAT: u32 = 1;
 const CURRENT_BYTES: usize = 48;
@@ -155,6 +159,8 @@ pub(super) struct Generation {
     dir: PathBuf,
     path: PathBuf,
     pub(super) number: u64,
+    /// The first damage that any reader or worker found in it.
+    damage: OnceLock<String>,
 }
 
 impl Generation {
@@ -170,7 +176,23 @@ impl Generation {
                 path.display()
             )));
         }
-        Ok(Arc::new(Self { dir, path, number }))
+        Ok(Arc::new(Self {
+            dir,
+            path,
+            number,
+            damage: OnceLock::new(),
+        }))
+    }
+
+    /// Remembers the fault if it is damage.
+    pub(super) fn note(&self, fault: &Fault) {
+        if let Fault::Corrupt(why) = fault {
+            self.damage.get_or_init(|| why.clone());
+        }
+    }
+
+    pub(super) fn damage(&self) -> Option<&String> {
+        self.damage.get()
     }
 
     /// The generation's own directory.
@@ -200,27 +222,32 @@ impl Drop for Generation {
         live.remove(&self.path);
         // Kept unless another generation is known to be current: without a readable pointer nothing is removed.
         // What cannot be removed now is removed at the next start.
-        if let Ok(Some(current)) = Current::read(&self.dir)
-            && current.generation != self.number
-        {
+        let is_replaced =
+            matches!(Current::read(&self.dir), Ok(Some(current)) if current.generation != self.number);
+        if is_replaced || self.path.join(UNFINISHED).exists() {
             let _ = fs::remove_dir_all(&self.path);
         }
     }
 }
 
-fn generation_path(dir: &Path, number: u64) -> PathBuf {
+pub(super) fn generation_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("g-{number}"))
 }
 
 /// The generations in the directory, ascending, whether `CURRENT` names them or not.
 pub(super) fn generations(dir: &Path) -> Result<Vec<u64>, Fault> {
+    numbered(dir, "g-")
+}
+
+/// The numbers of the directory's entries whose names are `prefix` and a number, ascending.
+pub(super) fn numbered(dir: &Path, prefix: &str) -> Result<Vec<u64>, Fault> {
     let list = || -> io::Result<Vec<u64>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(dir)? {
             let name = entry?.file_name();
             if let Some(number) = name
                 .to_str()
-                .and_then(|name| name.strip_prefix("g-")?.parse().ok())
+                .and_then(|name| name.strip_prefix(prefix)?.parse().ok())
             {
                 found.push(number);
             }
@@ -233,13 +260,18 @@ pub(super) fn generations(dir: &Path) -> Result<Vec<u64>, Fault> {
 
 /// Removes every generation but `keep`, except those that are open in this process.
 pub(super) fn remove_leftovers(dir: &Path, keep: Option<u64>) -> Result<(), Fault> {
+    remove_generations(dir, |number, _| Some(number) != keep)
+}
+
+/// Removes the generations that `is_rubbish` selects by number and path, except those that are open in this process.
+pub(super) fn remove_generations(dir: &Path, is_rubbish: impl Fn(u64, &Path) -> bool) -> Result<(), Fault> {
     let dir = dir
         .canonicalize()
         .map_err(|error| Fault::io(format_args!("opening {}", dir.display()), &error))?;
     for number in generations(&dir)? {
         let path = generation_path(&dir, number);
         let live = live();
-        if Some(number) != keep && !live.contains(&path) {
+        if is_rubbish(number, &path) && !live.contains(&path) {
             fs::remove_dir_all(&path)
                 .map_err(|error| Fault::io(format_args!("removing {}", path.display()), &error))?;
         }

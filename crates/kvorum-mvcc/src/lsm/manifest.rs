@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use lsm_tree::{AbstractTree, Tree};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 use super::fault::{Fault, guarded};
 use super::layout::{check_format, replace_durably, u32_at, u64_at};
 
-const MANIFEST: &str = "MANIFEST";
+pub(super) const MANIFEST: &str = "MANIFEST";
 const MAGIC: &[u8; 4] = b"KVMF";
 const FORMAT: u32 = 1;
 const HEAD_BYTES: usize = 40;
@@ -207,6 +207,23 @@ impl Manifest {
         Ok(())
     }
 
+    /// The files in `tree` that are missing, or differ from what this manifest or the tree's pointer states.
+    pub(super) fn damaged_files(&self, tree: &Path) -> Vec<PathBuf> {
+        let version = checked_version(tree);
+        // A further version may have removed tables of this one.
+        let is_newest = !matches!(version, Ok(version) if version > self.version);
+        let tables = self.tables.iter().filter_map(|(id, table)| {
+            let path = tree.join("tables").join(id.to_string());
+            let is_damaged = match checksum(&path, |_| ()) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => is_newest,
+                found => found.ok() != Some(table.checksum),
+            };
+            is_damaged.then_some(path)
+        });
+        let pointer = version.is_err().then(|| tree.join("current"));
+        pointer.into_iter().chain(tables).collect()
+    }
+
     /// Checks what the opened tree holds.
     pub(super) fn check_tree(&self, found: &Self) -> Result<(), Fault> {
         if found.version == self.version && found.tables != self.tables {
@@ -236,28 +253,32 @@ pub(super) fn scrub(tree: &Tree, mut pace: impl FnMut(u64)) -> Result<u64, Fault
     let tables: Vec<lsm_tree::Table> = guarded("listing the tables", || {
         Ok(tree.current_version().iter_tables().cloned().collect())
     })?;
-    let mut buffer = vec![0; 256 * 1024];
     let mut total = 0;
     for table in &tables {
-        let mut hash = Xxh3::new();
-        let mut read = || -> std::io::Result<()> {
-            let mut file = File::open(&*table.path)?;
-            loop {
-                let count = file.read(&mut buffer)?;
-                if count == 0 {
-                    return Ok(());
-                }
-                hash.update(&buffer[..count]);
-                total += count as u64;
-                pace(count as u64);
-            }
-        };
-        read().map_err(|error| Fault::io(format_args!("table {}", table.id()), &error))?;
-        if hash.digest128() != table.checksum().into_u128() {
+        let found = checksum(&table.path, |bytes| {
+            total += bytes;
+            pace(bytes);
+        });
+        let found = found.map_err(|error| Fault::io(format_args!("table {}", table.id()), &error))?;
+        if found != table.checksum().into_u128() {
             return Err(Fault::Corrupt(format!("table {}: checksum mismatch", table.id())));
         }
     }
     Ok(total)
+}
+
+/// The checksum of a whole table file; `pace` is told the bytes of each piece read.
+fn checksum(path: &Path, mut pace: impl FnMut(u64)) -> std::io::Result<u128> {
+    let (mut file, mut hash) = (File::open(path)?, Xxh3::new());
+    let mut buffer = vec![0; 256 * 1024];
+    loop {
+        let count = file.read(&mut buffer)?;
+        if count == 0 {
+            return Ok(hash.digest128());
+        }
+        hash.update(&buffer[..count]);
+        pace(count as u64);
+    }
 }
 
 /// The version that the tree's pointer names, if the version file has the checksum that the pointer states.

@@ -13,8 +13,8 @@
 //! - `flushed_mark` moves only after the manifest that promises it is durable.
 //!
 //! Faults survived: a kill at any instant (the prefix that was flushed is there); a full disk (data stays in
-//! memory, the work is retried); a flipped bit or a lost file (reported as corruption, never served). Any other
-//! IO error latches: the store answers no further write.
+//! memory, the work is retried); a flipped bit or a lost file (reported as corruption, never served; whoever finds it ends the store,
+//! and [`rebuild`] replaces it). Any other IO error latches: the store answers no further write.
 
 // The engine lies beyond the seam: its threads and its clock (the age of a view, the pause before a full disk is
 // tried again) decide nothing that is replicated.
@@ -26,6 +26,7 @@ mod install;
 mod layout;
 mod manifest;
 mod memtable;
+mod rebuild;
 mod shape;
 #[cfg(test)]
 mod tests;
@@ -51,6 +52,7 @@ pub use self::layout::InstallRecord;
 use self::layout::{Current, Generation};
 use self::manifest::Manifest;
 use self::memtable::Memtable;
+pub use self::rebuild::damaged_files;
 use self::shape::Tables;
 pub use self::view::LsmView;
 use self::view::Published;

@@ -18,7 +18,7 @@ use lsm_tree::merge::{BoxedIterator, Merger};
 use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::{AbstractTree, InternalValue, SeqNo, Slice, Tree, UserKey};
 
-use super::fault::{Fault, guarded};
+use super::fault::{Fault, guarded, reading};
 use super::memtable::{MemRange, Memtable};
 
 /// The newest entry of each key in key order, from both ends. Deletions are among them: they cost as much as others.
@@ -91,7 +91,7 @@ impl Shape {
 
     /// The newest version of `key` below `number`.
     pub(super) fn get(&self, key: &[u8], number: SeqNo) -> Result<Option<Bytes>, Fault> {
-        guarded("reading a key", || {
+        reading("reading a key", || {
             for memtable in &self.memtables {
                 if let Some(value) = memtable.get(key, number) {
                     return Ok(value);
@@ -109,7 +109,7 @@ impl Shape {
         number: SeqNo,
     ) -> Result<Entries, Fault> {
         let range = (from.map(Slice::from), to.map(Slice::from));
-        guarded("opening a range", || {
+        reading("opening a range", || {
             let mut sources = (self.tables.scan)(&range);
             for source in &mut sources {
                 let entries = std::mem::replace(source, Box::new(std::iter::empty()));

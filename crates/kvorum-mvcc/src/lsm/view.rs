@@ -19,7 +19,7 @@ use bytes::Bytes;
 use lsm_tree::SeqNo;
 
 use super::MARK_KEY;
-use super::fault::{Fault, guarded};
+use super::fault::{Fault, reading};
 use super::graveyard::Graveyard;
 use super::layout::Generation;
 use super::shape::{Entries, Shape};
@@ -44,6 +44,12 @@ impl ViewState {
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
             .ok_or(Fault::Expired)
+    }
+
+    /// The newest version of `key` below `number`.
+    fn get(&self, key: &[u8], number: SeqNo) -> Result<Option<Bytes>, Fault> {
+        let found = self.shape()?.get(key, number);
+        found.inspect_err(|fault| self.home.note(fault))
     }
 
     fn ended(&self) -> bool {
@@ -151,7 +157,7 @@ impl Published {
 
     /// The newest value of a key.
     pub(super) fn get_newest(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.current().shape()?.get(key, SeqNo::MAX)
+        self.current().get(key, SeqNo::MAX)
     }
 
     /// Ends the views that were superseded more than `age_max` ago.
@@ -234,7 +240,7 @@ impl View for LsmView {
         if key.is_empty() || key >= MARK_KEY {
             return Ok(None);
         }
-        Ok(self.state.shape()?.get(key, self.state.number)?)
+        Ok(self.state.get(key, self.state.number)?)
     }
 
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
@@ -245,7 +251,7 @@ impl View for LsmView {
             let entries = shape.range(from, to, self.state.number)?;
             Ok((entries, shape))
         });
-        match opened {
+        match opened.inspect_err(|fault| self.state.home.note(fault)) {
             Ok(opened) => Box::new(LsmRange {
                 opened: Some(opened),
                 state: self.state.clone(),
@@ -303,7 +309,7 @@ impl LsmRange {
         let step = if self.state.ended() {
             Err(Fault::Expired)
         } else {
-            guarded("reading a range", || {
+            reading("reading a range", || {
                 while let Some(entry) = take(entries).transpose()? {
                     walked = work::step();
                     if walked.is_err() {
@@ -317,6 +323,7 @@ impl LsmRange {
             })
         };
         let item = match step
+            .inspect_err(|fault| self.state.home.note(fault))
             .map_err(StoreError::from)
             .and_then(|item| walked.map(|()| item))
         {

@@ -562,13 +562,17 @@ impl Shared {
     }
 
     pub(super) fn latch(&self, fault: &Fault) {
+        self.home.note(fault);
         lock(&self.control).latched.get_or_insert_with(|| fault.clone());
         self.work.notify_all();
         self.progress.notify_all();
     }
 
-    /// The latched failure, if there is one.
+    /// The latched failure, if there is one. Damage that a reader has found latches here.
     pub(super) fn check(&self) -> Result<(), Fault> {
+        if let Some(why) = self.home.damage() {
+            self.latch(&Fault::Corrupt(why.clone()));
+        }
         lock(&self.control).latched.clone().map_or(Ok(()), Err)
     }
 

@@ -1,0 +1,84 @@
+//! A member whose state machine is damaged (FL6).
+//!
+//! Its log is intact, so it votes and acknowledges as before. It applies and purges nothing, sends no snapshots, and leads
+//! only until another member can. It must be able to lead at all: if it has the longest log of a bare majority, nobody
+//! else can win an election.
+//!
+//! The damage ends when a snapshot replaces the state: one that the leader sends because the log is behind, or one that
+//! the shell fetches. The second kind changes nothing in the log.
+
+use crate::interface::Effect;
+use crate::progress::{Stream, Transfer};
+use crate::raft::Raft;
+use crate::types::{Index, LogId, Micros, SnapshotMeta};
+
+impl Raft {
+    /// The state machine is damaged. It answers no `Apply` and no `NeedSnapshot` that is still open.
+    pub fn state_damaged(&mut self, now: Micros, out: &mut Vec<Effect>) {
+        if self.has_failed() {
+            return;
+        }
+        self.run(now, out, |raft| {
+            raft.is_damaged = true;
+            raft.pause_applying();
+            for peer in raft
+                .as_leader_mut()
+                .into_iter()
+                .flat_map(|leader| leader.peers.values_mut())
+            {
+                if peer.stream == Stream::Snapshot(Transfer::Building) {
+                    peer.want_snapshot();
+                }
+            }
+            raft.hand_over_if_disk_fails();
+        });
+    }
+
+    /// Makes a new core begin as after [`Raft::state_damaged`].
+    #[must_use]
+    pub fn with_damaged_state(mut self) -> Raft {
+        self.is_damaged = true;
+        self
+    }
+
+    /// Whether the state machine is damaged and not replaced yet.
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged
+    }
+
+    /// The least index of a state that can replace the damaged one.
+    pub fn rebuild_from(&self) -> Index {
+        self.handed
+    }
+
+    /// What a state that ends at `last` covers, if it can replace the damaged one now. That needs `last` to be committed
+    /// and durable here. The commit index is not raised for it, because this term's leader may not know of that commit.
+    pub fn check_rebuild(&self, last: LogId) -> Option<SnapshotMeta> {
+        let usable = self.handed..=self.commit.min(self.writes.persisted());
+        let fits = self.is_damaged
+            && self.installing.is_none()
+            && usable.contains(&last.index)
+            && self.log.has(last);
+        fits.then(|| SnapshotMeta {
+            last,
+            configuration: self.log.configuration_at(last.index).clone(),
+        })
+    }
+
+    /// The state machine durably holds the state up to `index`, which passed [`Raft::check_rebuild`].
+    pub fn state_rebuilt(&mut self, now: Micros, index: Index, out: &mut Vec<Effect>) {
+        if self.has_failed() {
+            return;
+        }
+        self.run(now, out, |raft| {
+            raft.is_damaged = false;
+            raft.restart_applying(index);
+            raft.flushed = raft.flushed.max(index);
+        });
+    }
+
+    /// Whether other members should lead instead of this one (FL4, FL6).
+    pub(crate) fn is_hindered(&self) -> bool {
+        self.cannot_write || self.is_damaged
+    }
+}

@@ -1,0 +1,190 @@
+//! Rebuilds a damaged store from a healthy peer, and tells the operator how that stands.
+//!
+//! The damaged member asks its peers in the order that the replica gives. A healthy peer sends it a snapshot in the usual
+//! way (`snapshots`). The replica decides when the snapshot is installed, and the applier installs it.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use kvorum_api::handle::ReplicaPort;
+use kvorum_mvcc::lsm;
+use kvorum_node::Rebuild;
+use tokio::task::AbortHandle;
+use tonic::Code;
+
+use crate::condition::SharedHealth;
+use crate::inbox::{Notice, NoticeSender};
+use crate::peers::PeerNet;
+
+/// The pause before each round of requests to the peers. Before the first one, a damaged leader hands over.
+const PAUSE: Duration = Duration::from_secs(1);
+/// After a failed round, the pause doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(16);
+/// The most files that a message names.
+const FILES_SHOWN: usize = 3;
+
+/// Describes the damage of the store in `dir`. `why` is what the store reported, `files` is from [`lsm::damaged_files`].
+pub(crate) fn describe(dir: &Path, why: &str, files: &[PathBuf]) -> String {
+    let mut names: Vec<String> = files
+        .iter()
+        .take(FILES_SHOWN)
+        .map(|file| file.display().to_string())
+        .collect();
+    if files.len() > FILES_SHOWN {
+        names.push(format!("{} more files", files.len() - FILES_SHOWN));
+    }
+    if names.is_empty() {
+        names.push(dir.display().to_string());
+    }
+    format!("the store is damaged in {} ({why})", names.join(", "))
+}
+
+/// Tracks whether the store is damaged, and runs the task that rebuilds it.
+#[derive(Clone)]
+pub(crate) struct Rebuilder(Arc<Shared>);
+
+struct Shared {
+    store_dir: PathBuf,
+    net: PeerNet,
+    port: ReplicaPort,
+    notices: NoticeSender,
+    health: SharedHealth,
+    /// The task, while the store is damaged. Held while the damage is published, so that a late task publishes nothing.
+    task: Mutex<Option<AbortHandle>>,
+}
+
+impl Rebuilder {
+    pub(crate) fn new(
+        store_dir: PathBuf,
+        net: PeerNet,
+        port: ReplicaPort,
+        notices: NoticeSender,
+        health: SharedHealth,
+    ) -> Self {
+        let task = Mutex::default();
+        Rebuilder(Arc::new(Shared {
+            store_dir,
+            net,
+            port,
+            notices,
+            health,
+            task,
+        }))
+    }
+
+    fn task(&self) -> MutexGuard<'_, Option<AbortHandle>> {
+        self.0.task.lock().expect("no panic while held")
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.task().is_some()
+    }
+
+    /// The store is damaged: tells the replica, and starts the rebuild.
+    pub(crate) fn begin(&self, why: String) {
+        let mut task = self.task();
+        let text = message(
+            &describe(&self.0.store_dir, &why, &[]),
+            "it checks the store's files",
+        );
+        tracing::error!("{text}");
+        self.0.port.publish_damage(Some(text));
+        (self.0.notices)(Notice::StoreDamaged);
+        *task = Some(
+            self.0
+                .net
+                .shared
+                .runtime
+                .spawn(self.clone().run(why))
+                .abort_handle(),
+        );
+    }
+
+    /// A snapshot has replaced the store, and the damaged files are in `aside`.
+    pub(crate) fn end(&self, aside: &Path) {
+        let mut task = self.task();
+        if let Some(task) = task.take() {
+            task.abort();
+        }
+        self.0.port.publish_damage(None);
+        tracing::warn!(
+            "rebuilt the damaged store from a peer's snapshot; check this member's disk, then delete the damaged files in {}",
+            aside.display()
+        );
+    }
+
+    /// Runs until [`Self::end`] aborts it.
+    async fn run(self, why: String) {
+        let dir = self.0.store_dir.clone();
+        let files = tokio::task::spawn_blocking(move || lsm::damaged_files(&dir)).await;
+        let damage = describe(&self.0.store_dir, &why, &files.unwrap_or_default());
+        let (mut pause, mut shown) = (PAUSE, String::new());
+        let mut show = |step: &str| {
+            let task = self.task();
+            if step != shown && task.as_ref().is_some_and(|task| task.id() == tokio::task::id()) {
+                step.clone_into(&mut shown);
+                let text = message(&damage, step);
+                tracing::error!("{text}");
+                self.0.port.publish_damage(Some(text));
+            }
+        };
+        show("it rebuilds the store from a healthy peer by itself, so no action is needed");
+        loop {
+            tokio::time::sleep(pause).await;
+            let wanted = self.0.health.lock().expect("no panic while held").rebuild.clone();
+            let Some(wanted) = wanted.filter(|wanted| !wanted.has_snapshot) else {
+                continue;
+            };
+            pause = match self.fetch(&wanted).await {
+                Fetched::Snapshot => {
+                    show("it has a peer's snapshot, and installs it as soon as its log has caught up");
+                    PAUSE
+                }
+                Fetched::Later(peer) => {
+                    show(&format!("it waits until {peer} has sent another snapshot"));
+                    PAUSE
+                }
+                Fetched::Nothing(reasons) => {
+                    show(&format!(
+                        "no healthy peer can send a snapshot ({reasons}), so it changes nothing and keeps asking: start \
+                         the other members, or restore the cluster from a backup with `kvorum restore` if none is healthy"
+                    ));
+                    PAUSE_MAX.min(pause * 2)
+                }
+            };
+        }
+    }
+
+    /// Asks the sources one after the other, until one has sent a snapshot or is busy.
+    async fn fetch(&self, wanted: &Rebuild) -> Fetched {
+        let mut reasons = Vec::new();
+        for &source in &wanted.sources {
+            let Err(status) = self.0.net.request_rebuild(source, wanted.at_least).await else {
+                return Fetched::Snapshot;
+            };
+            let peer = self.0.net.shared.label(source);
+            reasons.push(match status.code() {
+                Code::ResourceExhausted => return Fetched::Later(peer),
+                Code::InvalidArgument => format!("{peer}: its version is older than 0.3.0; upgrade it"),
+                _ => format!("{peer}: {}", status.message()),
+            });
+        }
+        Fetched::Nothing(match reasons.is_empty() {
+            true => "there is no leader, or no other member".to_owned(),
+            false => reasons.join("; "),
+        })
+    }
+}
+
+enum Fetched {
+    Snapshot,
+    /// This peer is healthy, but busy with another transfer.
+    Later(String),
+    /// Contains why each peer failed.
+    Nothing(String),
+}
+
+fn message(damage: &str, step: &str) -> String {
+    format!("{damage}; this member serves no requests; {step}")
+}
