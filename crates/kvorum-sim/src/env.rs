@@ -20,6 +20,7 @@ use crate::marks::{Mark, Marks};
 use crate::network::{Frame, HostId, Network};
 use crate::profile::Profile;
 use crate::trace::Trace;
+use crate::trials;
 use crate::truth::Truth;
 use crate::watchers::Connection;
 use kvorum_testkit::Random;
@@ -146,6 +147,8 @@ pub(crate) enum Event {
     CheckService,
     /// Operators make their next mistake.
     Disaster(Step),
+    /// A trial takes its next step.
+    Trial(trials::Step),
     /// Faults end; then the members must come together within a minute; then everything is looked at.
     Heal,
     Look,
@@ -197,6 +200,8 @@ pub(crate) enum ProcessEvent {
         stream: u64,
         sent: u64,
     },
+    /// A member with a damaged store asks for a snapshot.
+    Rebuild,
     /// The watch hub's turn.
     Watch,
 }
@@ -251,6 +256,7 @@ pub(crate) struct Env {
     pub disaster: bool,
     /// What the members had committed that were away in it.
     pub committed_before: BTreeMap<MemberId, LogId>,
+    pub trial: Option<trials::Running>,
     /// Faults are over.
     pub calm: bool,
     /// The first thing that went wrong by itself.
@@ -276,6 +282,7 @@ impl Env {
             restored: BTreeSet::new(),
             disaster: false,
             committed_before: BTreeMap::new(),
+            trial: None,
             calm: false,
             failure: None,
         }
@@ -348,6 +355,9 @@ impl Env {
             }
         }
         let mut delay = 20 + self.random.about(self.profile.link);
+        if frame.is_of_transfer() {
+            delay += self.net.transfer_delay;
+        }
         if is_lost {
             // TCP sends it again.
             delay += 200_000;

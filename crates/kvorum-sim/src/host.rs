@@ -7,12 +7,13 @@ use kvorum_model::{MemberRecord, Revision};
 use kvorum_mvcc::{FEATURE_LEVEL, SimStore, StateMachine};
 use kvorum_node::Readiness;
 use kvorum_node::peers::{Hello, Links, PROTOCOL};
-use kvorum_node::recovery::{RecoveryError, assemble, founding_write};
+use kvorum_node::recovery::{RecoveryError, assemble, assemble_damaged, founding_write};
 use kvorum_raft::{Index, MemberId, Micros, Term};
 use kvorum_wal::{SimDisk, VoteCopy, Wal, WalError, Write};
 
 use crate::bugs::Bug;
 use crate::connections::{Call, Response};
+use crate::damage::Rot;
 use crate::env::{Env, Event, ProcessEvent};
 use crate::marks::Mark;
 use crate::network::{Frame, HOSTS_APART, HostId};
@@ -35,6 +36,7 @@ struct Remains {
     disk: SimDisk,
     store: SimStore,
     install: Option<(Index, Term)>,
+    rot: Rot,
 }
 
 /// Why a member is not running, or that it is.
@@ -90,6 +92,7 @@ fn copied(process: &Process) -> Remains {
         disk: process.disk.fork().restart(),
         store: process.machine().store().crash(),
         install: process.install,
+        rot: process.rot,
     }
 }
 
@@ -188,6 +191,7 @@ impl Host {
             disk,
             store: SimStore::new(),
             install: None,
+            rot: Rot::Sound,
         }));
     }
 
@@ -264,15 +268,26 @@ impl Host {
         }
         let State::Down(remains) = &self.state else { return };
         let (disk, store, install) = (remains.disk.clone(), remains.store.crash(), remains.install);
+        let rot = match remains.rot {
+            Rot::Hidden | Rot::Found if env.random.one_in(2) => Rot::Hidden,
+            Rot::Sound => Rot::Sound,
+            _ => Rot::Unreadable,
+        };
+        let store = if rot == Rot::Unreadable {
+            SimStore::new()
+        } else {
+            store
+        };
         self.lives += 1;
         self.clock.zero += env.random.below(1 << 30);
         if env.net.at(&self.address).is_some() {
             self.address = env.net.fresh_address();
         }
-        match self.recover(env, disk, store, install) {
+        match self.recover(env, disk, store, install, rot) {
             Ok(mut process) => {
                 env.net.begin_life(self.id, self.lives, &self.address);
                 process.begin_connections(env);
+                process.request_rebuild(env);
                 process.wake(env);
                 self.state = State::Running(Box::new(process));
                 self.apply_disk_weather();
@@ -291,6 +306,7 @@ impl Host {
         disk: SimDisk,
         store: SimStore,
         install: Option<(Index, Term)>,
+        rot: Rot,
     ) -> Result<Process, RecoveryError> {
         let boot = if env.has_bug(Bug::BootNotFresh) {
             self.id
@@ -328,7 +344,10 @@ impl Host {
         let hard_state = recovered.hard_state;
         let options = self.options(env, boot);
         let now = self.clock.local(env.now);
-        let mut replica = assemble(options, wal, recovered, machine, install, now)?;
+        let mut replica = match rot {
+            Rot::Unreadable => assemble_damaged(options, wal, recovered, machine, now)?,
+            _ => assemble(options, wal, recovered, machine, install, now)?,
+        };
         replica.node.run_as_level(feature_level);
         replica.node.shorten_upgrade_wait(UPGRADE_WAIT);
         if replica.node.raft().latest_configuration().is_joint() {
@@ -350,7 +369,7 @@ impl Host {
             on_disk,
             links,
         );
-        process.feature_level = feature_level;
+        (process.feature_level, process.rot) = (feature_level, rot);
         Ok(process)
     }
 
@@ -449,7 +468,7 @@ impl Host {
         if store.unflushed_batches() > 0 {
             env.reach(Mark::StoreLostBatches);
         }
-        let (store, install) = (store.crash(), process.install);
+        let (store, install, rot) = (store.crash(), process.install, process.rot);
         self.cluster_uuid = process.net.links.own().cluster_uuid;
         let mut disk = process.disk.clone();
         if env.has_bug(Bug::SyncDropped)
@@ -464,7 +483,12 @@ impl Host {
         } else {
             disk.restart()
         };
-        self.state = State::Down(Box::new(Remains { disk, store, install }));
+        self.state = State::Down(Box::new(Remains {
+            disk,
+            store,
+            install,
+            rot,
+        }));
         self.paused = false;
         self.waiting.clear();
         env.net.end_life(self.id, env.now, power);
@@ -474,12 +498,31 @@ impl Host {
     pub(crate) fn is_healthy(&self) -> bool {
         let has_all = |process: &Process| {
             !process.excused
+                && process.rot == Rot::Sound
                 && !process.is_installing()
                 && process.slow_fetches.is_empty()
                 && process.machine().applied().1 >= self.owed
         };
         let disk_is_well = self.disk_delay == 0 && self.disk_capacity.is_none();
         !self.paused && disk_is_well && self.process().is_some_and(has_all)
+    }
+
+    /// Whether it is a member with a damaged store, whether it knows that or not.
+    pub(crate) fn is_rotten(&self) -> bool {
+        let rot = match &self.state {
+            State::Running(process) => process.rot,
+            State::Down(remains) => remains.rot,
+            State::Destroyed | State::Removed => Rot::Sound,
+        };
+        rot != Rot::Sound && self.is_alive()
+    }
+
+    /// A bit flips in its store.
+    pub(crate) fn rot_store(&mut self, env: &mut Env) {
+        if let Some(process) = self.process_mut().filter(|process| process.rot == Rot::Sound) {
+            env.note(format_args!("{}'s store rots", process.id));
+            process.rot = Rot::Hidden;
+        }
     }
 
     pub(crate) fn has_backup(&self) -> bool {
@@ -491,7 +534,7 @@ impl Host {
         let State::Running(process) = &self.state else {
             return;
         };
-        if !process.log_busy {
+        if !process.log_busy && process.rot == Rot::Sound {
             env.note(format_args!("{}'s directory is copied", self.id));
             self.backup = Some(Box::new(copied(process)));
         }
@@ -499,7 +542,9 @@ impl Host {
 
     /// Another machine with a copy of the directory, if it can be copied now.
     pub(crate) fn double(&self, env: &mut Env) -> Option<Host> {
-        let process = self.process().filter(|process| !process.log_busy)?;
+        let process = self
+            .process()
+            .filter(|process| !process.log_busy && process.rot == Rot::Sound)?;
         env.note(format_args!("{}'s directory is copied and started", self.id));
         let id = HOSTS_APART + env.net.fresh_number();
         let state = State::Down(Box::new(copied(process)));
@@ -633,6 +678,10 @@ impl Host {
             }
             ProcessEvent::TransferTimeout { stream, sent } => {
                 process.transfer_failed(env, stream, Some(sent));
+                None
+            }
+            ProcessEvent::Rebuild => {
+                process.request_rebuild(env);
                 None
             }
             ProcessEvent::Watch => {

@@ -10,14 +10,15 @@
 //! seeds and how to read one that failed.
 //!
 //! Rooms: `world` (phases, judgement), `env` (events, time, weather), `network`, `host` (a machine), `process` (what
-//! a crash ends) with `storage` and `transfer`, `clients`, `lessees`
+//! a crash ends) with `storage`, `transfer` and `damage`, `clients`, `lessees`
 //! (leases), `watchers`, `nemesis` (faults, administration), `profile`
 //! (what a seed draws), `truth` (what must hold between members at all times), `service` (that the cluster serves when it
-//! can), `marks`, `bugs`, `trace`.
+//! can), `trials` (that one sick member does not slow it), `marks`, `bugs`, `trace`.
 
 mod bugs;
 mod clients;
 mod connections;
+mod damage;
 mod describe;
 mod disaster;
 mod env;
@@ -34,10 +35,12 @@ mod storage;
 mod strangers;
 mod trace;
 mod transfer;
+mod trials;
 mod truth;
 mod watchers;
 mod world;
 
 pub use bugs::Bug;
 pub use marks::{Mark, Marks};
+pub use trials::Trial;
 pub use world::{CONVERGENCE_MAX, Plan, Report, run, run_all};

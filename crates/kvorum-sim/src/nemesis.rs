@@ -131,6 +131,9 @@ impl Nemesis {
                 disk_weather(env, fault, hosts.get_mut(&victim).expect("it runs"))
             }
             Fault::BrokenDisk => hosts.get_mut(&victim).expect("it runs").break_disk(env),
+            Fault::RottenStore => self.rot_store(env, hosts, victim),
+            // Each of them may take away the only sound store that is up to date.
+            Fault::Membership | Fault::LostDisk if hosts.values().any(Host::is_rotten) => {}
             Fault::Membership => self.change_membership(env, hosts),
             Fault::LostDisk => self.lose_disk(env, hosts, victim),
             Fault::Move => self.move_member(env, hosts, victim),
@@ -220,10 +223,11 @@ impl Nemesis {
             .unwrap_or_default();
         let record = cluster.members.get(&id);
         let announced = record.and_then(|record| record.peer_addresses.first().cloned());
-        if announced.is_some() && env.random.one_in(4) {
+        let is_wrong = announced.is_some() && env.random.one_in(2);
+        if is_wrong {
             env.reach(Mark::WrongAddressAnnounced);
         }
-        let address = announced.filter(|_| !env.random.one_in(4));
+        let address = announced.filter(|_| !is_wrong);
         let address = address.unwrap_or_else(|| env.net.fresh_address());
         env.note(format_args!("{id} joins at {address}"));
         let host = Host::joiner(env, id, address, cluster.uuid);
@@ -269,6 +273,17 @@ impl Nemesis {
         if settled && enough && self.asked.is_none() {
             hosts.get_mut(&victim).expect("it is a member").destroy(env);
             env.schedule(1_000_000, Event::BeginAnew { host: victim });
+        }
+    }
+
+    /// A store may rot if the membership is settled, and a majority of sound stores is left.
+    fn rot_store(&self, env: &mut Env, hosts: &mut Hosts, victim: MemberId) {
+        let Some(configuration) = configuration(hosts).filter(|found| is_settled(hosts, found)) else {
+            return;
+        };
+        let stays_sound = |id| id != victim && !hosts[&id].is_rotten();
+        if self.asked.is_none() && configuration.contains(victim) && configuration.has_quorum(stays_sound) {
+            hosts.get_mut(&victim).expect("it is a member").rot_store(env);
         }
     }
 

@@ -30,6 +30,11 @@ pub(crate) enum Frame {
         id: Token,
         bytes: Bytes,
     },
+    /// A member with a damaged store asks for a snapshot that covers this index.
+    Rebuild {
+        member: MemberId,
+        at_least: u64,
+    },
     /// A snapshot is to come, and the chunk from which on the receiver wants it.
     Offer {
         stream: u64,
@@ -80,6 +85,8 @@ pub(crate) struct Network {
     /// How many partitions block a link now, by (from, to).
     blocked: BTreeMap<(MemberId, MemberId), u32>,
     pub bad_weather: bool,
+    /// What each frame of a snapshot's transfer takes longer than others.
+    pub transfer_delay: Micros,
     /// When the last frame of a link arrives, where order is kept.
     last_arrival: BTreeMap<(MemberId, MemberId), Micros>,
     last_notice: BTreeMap<(MemberId, MemberId), Micros>,

@@ -15,18 +15,20 @@ use kvorum_node::{
     AdminError, AdminReply, AdminRequest, Effect, Input, LeaseCall, Node, PeerBody, PeerMessage, Proposal,
     ReadRequest, Staged, WriteFailure,
 };
-use kvorum_raft::{AppendResult, Entry, Index, MemberId, MessageBody, Micros, Term};
+use kvorum_raft::{AppendResult, Entry, Index, LogId, MemberId, MessageBody, Micros, Term};
 use kvorum_wal::SimDisk;
 
 use crate::bugs::Bug;
 use crate::clients::{Answer, Request};
 use crate::connections::Connections;
+use crate::damage::Rot;
 use crate::describe::Brief;
 use crate::env::{Env, Event, ProcessEvent};
 use crate::marks::Mark;
 use crate::network::{Frame, HostId};
 use crate::storage::{ApplyWork, LogWork};
 use crate::transfer::{Incoming, Outgoing};
+use crate::trials::Trial;
 use crate::watchers::Watching;
 
 /// A clock that has its own zero and runs at its own rate.
@@ -85,10 +87,18 @@ pub(crate) enum End {
     Excused,
 }
 
+/// What the other threads tell the replica.
+#[allow(clippy::large_enum_variant)] // Nearly all notices are inputs.
+pub(crate) enum Notice {
+    Input(Input),
+    StoreDamaged,
+    RebuildReceived(Staged, LogId),
+}
+
 /// What waits for the replica's thread.
 #[derive(Default)]
 struct Mailbox {
-    others: Vec<Input>,
+    others: Vec<Notice>,
     reads: Vec<ReadRequest>,
     leases: Vec<LeaseCall>,
     writes: Vec<Proposal>,
@@ -108,6 +118,7 @@ pub(crate) struct Process {
     pub disk: SimDisk,
     /// The install record of the store: set by an install, cleared when the log has followed.
     pub install: Option<(Index, Term)>,
+    pub rot: Rot,
     mailbox: Mailbox,
     run_at: Option<Micros>,
     effects: Vec<Effect>,
@@ -173,6 +184,7 @@ impl Process {
             disk,
             // The log is at the snapshot now, if it was not before: an older record has done its work.
             install: None,
+            rot: Rot::Sound,
             mailbox: Mailbox::default(),
             run_at: None,
             effects: Vec::new(),
@@ -227,7 +239,11 @@ impl Process {
 
     /// Puts an input into the mailbox and wakes the replica.
     pub(crate) fn push(&mut self, env: &mut Env, input: Input) {
-        self.mailbox.others.push(input);
+        self.notify(env, Notice::Input(input));
+    }
+
+    pub(crate) fn notify(&mut self, env: &mut Env, notice: Notice) {
+        self.mailbox.others.push(notice);
         self.wake(env);
     }
 
@@ -320,8 +336,14 @@ impl Process {
             return None;
         }
         self.run_at = None;
-        for input in std::mem::take(&mut self.mailbox.others) {
-            self.step(env, input);
+        let now = self.clock.local(env.now);
+        for notice in std::mem::take(&mut self.mailbox.others) {
+            let (node, effects) = (&mut self.replica.node, &mut self.effects);
+            match notice {
+                Notice::Input(input) => self.step(env, input),
+                Notice::StoreDamaged => node.store_damaged(now, effects),
+                Notice::RebuildReceived(staged, last) => node.rebuild_received(now, staged, last, effects),
+            }
         }
         if !self.mailbox.reads.is_empty() {
             let reads = std::mem::take(&mut self.mailbox.reads);
@@ -622,6 +644,7 @@ impl Process {
                     )),
                 }
             }
+            Frame::Rebuild { member, at_least } => self.rebuild_requested(env, member, at_least),
             Frame::Offer { stream, name } => self.offered(env, from, stream, name),
             Frame::Wanted { stream, chunk } => self.wanted_from(env, stream, chunk),
             Frame::Piece {
@@ -647,6 +670,12 @@ impl Process {
         }
         match &message.body {
             PeerBody::Raft(core) if core.body == MessageBody::Removed => self.on_removal_notice(env, message),
+            &PeerBody::Lag(lag) if env.has_bug_of(Trial::SlowDisk) => {
+                for from in self.node().raft().latest_configuration().members() {
+                    let (to, body) = (self.id, PeerBody::Lag(lag));
+                    self.push(env, Input::Peer(PeerMessage { from, to, body }));
+                }
+            }
             _ => self.push(env, Input::Peer(message)),
         }
     }

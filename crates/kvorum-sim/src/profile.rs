@@ -46,10 +46,12 @@ pub(crate) enum Fault {
     Move,
     /// A copy of a member's directory is started beside it.
     Copy,
+    /// A store is damaged. Its member finds that when it applies, sends a snapshot or starts.
+    RottenStore,
 }
 
 impl Fault {
-    const ALL: [Fault; 18] = [
+    const ALL: [Fault; 19] = [
         Fault::Kill,
         Fault::PowerLoss,
         Fault::PowerLossEverywhere,
@@ -68,6 +70,7 @@ impl Fault {
         Fault::OldBackup,
         Fault::Move,
         Fault::Copy,
+        Fault::RottenStore,
     ];
 }
 

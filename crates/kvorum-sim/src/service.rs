@@ -15,7 +15,7 @@ use crate::process::Process;
 pub(crate) const LOOK_INTERVAL: Micros = 250_000;
 /// Within so long a healthy majority serves.
 const PATIENCE: Micros = 5_000_000;
-/// A leader with a full disk hands over within this time, if others could lead.
+/// A leader with a full disk or a damaged store hands over within this time, if others could lead.
 const HANDOVER: Micros = 3_000_000;
 /// A member without a leader says so within this time.
 const SAYS_SO_WITHIN: Micros = 7_000_000;
@@ -43,7 +43,7 @@ impl Service {
             self.served_at = env.now;
         }
         let leader = nemesis::leader(hosts).and_then(|id| hosts[&id].process());
-        if !leader.is_some_and(|leader| leader.log_exhausted) {
+        if !leader.is_some_and(|leader| leader.log_exhausted || leader.knows_damage()) {
             self.had_space_at = env.now;
         }
         let states = || hosts.values().map(|host| format!("\n  {}", host.describe()));
@@ -53,7 +53,9 @@ impl Service {
         }
         if self.could_serve(env.now, hosts, self.had_space_at + HANDOVER, HANDOVER) {
             let states: String = states().collect();
-            env.fail(format!("a leader with a full disk goes on leading:{states}"));
+            env.fail(format!(
+                "a leader with a full disk or a damaged store goes on leading:{states}"
+            ));
         }
     }
 

@@ -11,6 +11,7 @@ use kvorum_wal::{Space, WalError};
 
 use crate::bugs::Bug;
 use crate::clients::Answer;
+use crate::damage::Rot;
 use crate::env::{Env, Event, ProcessEvent};
 use crate::marks::Mark;
 use crate::process::Process;
@@ -272,7 +273,13 @@ impl Process {
     /// The applier does the next thing; entries that follow each other are one batch.
     pub(crate) fn apply_done(&mut self, env: &mut Env) {
         self.apply_busy = false;
+        if self.rot == Rot::Hidden && env.random.one_in(200) {
+            self.find_damage(env);
+        }
         match self.apply.pop_front().expect("the applier is busy with it") {
+            ApplyWork::Install { staged, meta } => self.install(env, staged, meta),
+            ApplyWork::DropStaged(staged) => self.drop_staged(env, staged),
+            _ if self.knows_damage() => {}
             ApplyWork::Apply(mut entries) => {
                 while let Some(ApplyWork::Apply(more)) = self.apply.front_mut() {
                     entries.append(more);
@@ -281,8 +288,6 @@ impl Process {
                 self.apply_entries(env, entries);
             }
             ApplyWork::BuildSnapshot { peer, at_least } => self.wanted.push((peer, at_least)),
-            ApplyWork::Install { staged, meta } => self.install(env, staged, meta),
-            ApplyWork::DropStaged(staged) => self.drop_staged(env, staged),
             ApplyWork::InstallSettled(last) => {
                 self.install
                     .take_if(|install| *install == (last.index, last.term));
@@ -440,6 +445,7 @@ impl Process {
             ));
         };
         env.reach(Mark::SnapshotInstalled);
+        self.rot = Rot::Sound;
         let report = self.replica.apply.install(machine);
         self.install = (!env.has_bug(Bug::InstallRecordLost)).then_some((meta.last.index, meta.last.term));
         self.note_state(env);

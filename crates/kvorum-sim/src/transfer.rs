@@ -3,16 +3,18 @@
 //! core begins another.
 
 use bytes::{Bytes, BytesMut};
-use kvorum_mvcc::{MemView, SimStore, SnapshotReader, SnapshotSink, Terms};
+use kvorum_mvcc::{MemView, SimStore, SnapshotReader, SnapshotSink, Store, Terms};
 use kvorum_node::peers::Tries;
 use kvorum_node::{Input, PeerBody, PeerMessage};
 use kvorum_raft::{LogId, MemberId, Message, MessageBody};
 
 use crate::bugs::Bug;
+use crate::damage::{REBUILD_TERM, Rot};
 use crate::env::{Env, Event, ProcessEvent};
 use crate::marks::Mark;
 use crate::network::{Frame, HostId, SnapshotName};
-use crate::process::Process;
+use crate::process::{Notice, Process};
+use crate::trials::Trial;
 
 /// Largest piece: small, so that even small states take several.
 const PIECE_BYTES: usize = 4096;
@@ -35,6 +37,12 @@ pub(crate) struct Outgoing {
     ending: bool,
 }
 
+impl Outgoing {
+    fn is_rebuild(&self) -> bool {
+        self.name.1 == REBUILD_TERM
+    }
+}
+
 /// The transfer from a peer; what came stays when it breaks off.
 #[derive(Debug)]
 pub(crate) struct Incoming {
@@ -54,6 +62,24 @@ impl Process {
         let Some(reader) = self.views.remove(&peer) else {
             return self.push(env, Input::SnapshotSent { peer, ok: false });
         };
+        self.start_transfer(env, message, reader);
+    }
+
+    /// Whether this member sends a snapshot to `peer`, or one for a rebuild to anybody.
+    pub(crate) fn is_busy_for(&self, peer: MemberId) -> bool {
+        self.outgoing
+            .iter()
+            .any(|out| out.peer == peer || out.is_rebuild())
+    }
+
+    pub(crate) fn start_transfer(
+        &mut self,
+        env: &mut Env,
+        message: Message,
+        reader: SnapshotReader<MemView>,
+    ) {
+        let peer = message.to;
+        self.note_space(env);
         self.outgoing.retain(|other| other.peer != peer);
         let last = match &message.body {
             MessageBody::Snapshot { meta, .. } => meta.last,
@@ -82,6 +108,24 @@ impl Process {
         self.try_transfer(env, stream);
     }
 
+    /// Tells the replica how much log it may keep for transfers.
+    fn note_space(&mut self, env: &Env) {
+        if !env.has_bug_of(Trial::SlowTransfer) {
+            let free_bytes = if self.log_exhausted { 0 } else { 1 << 30 };
+            // These stores are so small that their size says little about the time of a transfer.
+            let store_bytes = self.machine().store().disk_bytes().max(64 << 10);
+            self.replica.node.note_space(free_bytes, store_bytes);
+        }
+    }
+
+    /// A transfer has ended. The core hears of those that it asked for.
+    fn transfer_ended(&mut self, env: &mut Env, at: usize, ok: bool) {
+        let out = self.outgoing.remove(at);
+        if !out.is_rebuild() {
+            self.push(env, Input::SnapshotSent { peer: out.peer, ok });
+        }
+    }
+
     /// Calls the receiver, if it was not tried too often.
     pub(crate) fn try_transfer(&mut self, env: &mut Env, stream: u64) {
         let Some(at) = self.outgoing.iter().position(|out| out.stream == stream) else {
@@ -92,10 +136,7 @@ impl Process {
         let addresses = peers.remove(&peer).unwrap_or_default();
         match self.outgoing[at].tries.next(&addresses) {
             Some(address) => self.call_for_transfer(env, peer, address.to_owned(), stream),
-            None => {
-                self.outgoing.remove(at);
-                self.push(env, Input::SnapshotSent { peer, ok: false });
-            }
+            None => self.transfer_ended(env, at, false),
         }
     }
 
@@ -128,7 +169,11 @@ impl Process {
     }
 
     fn send_of_transfer(&mut self, env: &mut Env, host: HostId, stream: u64, sent: u64, frame: Frame) {
-        env.transmit(self.host, host, frame);
+        // States have few chunks; this is how a transfer breaks off after one of them.
+        let is_stormy = env.net.bad_weather || env.net.is_divided();
+        if !(is_stormy && matches!(frame, Frame::End { .. }) && env.random.one_in(4)) {
+            env.transmit(self.host, host, frame);
+        }
         let patience = 2 * env.profile.election_timeout;
         self.after(env, patience, ProcessEvent::TransferTimeout { stream, sent });
         if !env.calm && env.random.one_in(40) {
@@ -141,6 +186,15 @@ impl Process {
     }
 
     fn send_piece(&mut self, env: &mut Env, stream: u64) {
+        // A snapshot reads the whole store.
+        if self.rot == Rot::Hidden {
+            self.find_damage(env);
+        }
+        if self.knows_damage()
+            && let Some(at) = self.outgoing.iter().position(|out| out.stream == stream)
+        {
+            return self.transfer_ended(env, at, false);
+        }
         let Some(out) = self.outgoing.iter_mut().find(|out| out.stream == stream) else {
             return;
         };
@@ -182,9 +236,9 @@ impl Process {
             return;
         };
         if self.outgoing[at].ending {
-            let peer = self.outgoing.remove(at).peer;
-            return self.push(env, Input::SnapshotSent { peer, ok: true });
+            return self.transfer_ended(env, at, true);
         }
+        self.replica.node.note_snapshot_progress(self.outgoing[at].peer);
         self.outgoing[at].number = next;
         self.send_piece(env, stream);
     }
@@ -299,15 +353,17 @@ impl Process {
                 self.staged_count += 1;
                 let staged = self.staged_count;
                 self.staged.insert(staged, machine);
-                self.push(
-                    env,
-                    Input::SnapshotReceived {
+                let last = LogId { term, index };
+                let notice = match message.term {
+                    REBUILD_TERM => Notice::RebuildReceived(staged, last),
+                    _ => Notice::Input(Input::SnapshotReceived {
                         staged,
-                        last: LogId { term, index },
+                        last,
                         terms,
                         message,
-                    },
-                );
+                    }),
+                };
+                self.notify(env, notice);
                 env.transmit(
                     self.host,
                     from,

@@ -16,6 +16,7 @@ use kvorum_raft::{MemberId, Micros};
 use crate::bugs::Bug;
 use crate::clients::{Answer, Client, key};
 use crate::connections::Response;
+use crate::damage::Rot;
 use crate::disaster::{self, Step};
 use crate::env::{Env, Event, ProcessEvent};
 use crate::host::Host;
@@ -26,6 +27,7 @@ use crate::process::Process;
 use crate::profile::{Fault, Profile};
 use crate::service::{self, Service};
 use crate::trace::Trace;
+use crate::trials::{self, Running};
 use crate::watchers::Watcher;
 use kvorum_testkit::Random;
 
@@ -142,7 +144,11 @@ struct World {
 
 /// Runs one world to its end and judges it.
 pub fn run(plan: &Plan) -> Report {
-    let mut world = World::new(plan);
+    run_with(plan, None)
+}
+
+pub(crate) fn run_with(plan: &Plan, trial: Option<Running>) -> Report {
+    let mut world = World::new(plan, trial);
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.play())) {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
@@ -184,7 +190,7 @@ pub fn run_all(plans: Vec<Plan>, each: impl Fn(&Report) + Sync) -> Vec<Report> {
 const WORLDS: u64 = 0x6b76_6f72_756d_5349;
 
 impl World {
-    fn new(plan: &Plan) -> World {
+    fn new(plan: &Plan, trial: Option<Running>) -> World {
         let mut random = Random::new(plan.seed ^ WORLDS);
         random.next();
         let mut profile = Profile::draw(&mut random, (*plan.founders.start(), *plan.founders.end()));
@@ -198,7 +204,13 @@ impl World {
         if plan.disaster {
             profile.faults.clear();
         }
+        if trial.is_some() {
+            Running::shape(&mut profile);
+        }
         let mut env = Env::new(random, profile, Trace::new(plan.trace), plan.bug);
+        if let Some(trial) = trial {
+            trial.begin(&mut env);
+        }
         if plan.disaster {
             (env.disaster, env.truth.watching) = (true, false);
             env.schedule(5_000_000, Event::Disaster(Step::Copy));
@@ -273,10 +285,12 @@ impl World {
         }
     }
 
+    /// The members that clients use.
     fn members(&self) -> Vec<MemberId> {
+        let sick = self.env.trial.as_ref().map(|trial| trial.sick);
         self.hosts
             .values()
-            .filter(|host| host.is_alive())
+            .filter(|host| host.is_alive() && Some(host.id) != sick)
             .map(|host| host.id)
             .collect()
     }
@@ -375,6 +389,7 @@ impl World {
                 env.schedule(service::LOOK_INTERVAL, Event::CheckService);
             }
             Event::Disaster(step) => disaster::go_on(env, hosts, step),
+            Event::Trial(step) => trials::go_on(env, hosts, step),
             Event::Heal => self.heal(),
             Event::Look => self.look(),
         }
@@ -461,6 +476,10 @@ impl World {
             host.resume(env);
             host.mend_disk(env);
             host.boot(env);
+            // An idle member may never read what is damaged.
+            if let Some(process) = host.process_mut().filter(|process| process.rot == Rot::Hidden) {
+                process.find_damage(env);
+            }
         }
         clients.iter_mut().for_each(|client| client.stopping = true);
         lessees.iter_mut().for_each(|lessee| lessee.stopping = true);
@@ -546,6 +565,9 @@ impl World {
                 process.machine().digest(),
                 process.node().leader(),
             );
+            if process.rot != Rot::Sound {
+                return Some(format!("the store of member {id} is damaged"));
+            }
             if process.node().readiness() != Readiness::Ready {
                 return Some(format!("member {id} has not caught up after its start"));
             }

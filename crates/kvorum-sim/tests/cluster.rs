@@ -5,7 +5,7 @@
 
 use std::sync::OnceLock;
 
-use kvorum_sim::{Bug, Mark, Marks, Plan, Report, run, run_all};
+use kvorum_sim::{Bug, Mark, Marks, Plan, Report, Trial, run, run_all};
 
 /// A seed whose world has many members, snapshots and restarts.
 const TWICE: u64 = 3;
@@ -150,4 +150,20 @@ fn e_those_with_another_history_are_kept_out() {
         marks.add(&report.marks);
     }
     assert!(marks.count(Mark::HistoryKeptOut) > 0);
+}
+
+/// One member is slow, behind or damaged: the others keep their speed, and the member recovers if it can. Each trial fails
+/// with its planted bug.
+#[test]
+fn f_one_sick_member_does_not_harm_the_others() {
+    require_determinism();
+    let worlds = std::env::var("KVORUM_SIM_TRIALS").map_or(2, |count| count.parse().unwrap());
+    for trial in Trial::ALL {
+        for seed in 1..=worlds {
+            assert_eq!(trial.run(seed).failure, None, "{trial:?}, seed {seed}");
+        }
+        let failure = (1..=4).find_map(|seed| trial.run_with_bug(seed).failure);
+        let failure = failure.unwrap_or_else(|| panic!("the bug of {trial:?} was not found"));
+        println!("{trial:?}: {}", failure.lines().next().unwrap());
+    }
 }
