@@ -133,6 +133,41 @@ data:
               summary: "{{ $labels.instance }} finds no space on its disk; writes that need space are refused."
               action: Free or add space; writing resumes by itself.
 
+          - alert: KvorumStoreDamaged
+            expr: kvorum_store_damaged{job="raft-kv-store"} == 1
+            labels:
+              severity: critical
+            annotations:
+              summary: "The store of {{ $labels.instance }} is damaged; the member serves no requests."
+              action: It rebuilds the store from a healthy peer by itself. If this lasts, kvorum status says why.
+
+          - alert: KvorumStoreRebuilt
+            expr: |
+              kvorum_store_rebuilds_total{job="raft-kv-store"} > 0
+                unless kvorum_store_rebuilds_total{job="raft-kv-store"} == kvorum_store_rebuilds_total{job="raft-kv-store"} offset 1h
+            labels:
+              severity: warning
+            annotations:
+              summary: "{{ $labels.instance }} has replaced a damaged store within the last hour."
+              action: Check its disk and memory, then delete the damaged files that its log names.
+
+          - alert: KvorumMemberCannotCatchUp
+            expr: increase(kvorum_catch_up_failures_total{job="raft-kv-store"}[30m]) > 0
+            labels:
+              severity: warning
+            annotations:
+              summary: "The leader {{ $labels.instance }} could not keep the log for a member that gets a snapshot."
+              action: kvorum status names the member and the cause.
+
+          - alert: KvorumMemberShedding
+            expr: rate(kvorum_requests_shed_total{job="raft-kv-store"}[5m]) > 0
+            for: 10m
+            labels:
+              severity: warning
+            annotations:
+              summary: "{{ $labels.instance }} is far behind and refuses requests."
+              action: Compare its disk, processor and network with the others'.
+
           - alert: KvorumSlowDisk
             expr: |
               histogram_quantile(0.99, sum by (job, instance, le) (

@@ -147,6 +147,48 @@ tests:
               summary: a uses 90% of its file descriptors.
               action: Raise the limit of open files, or lower connections-max.
 
+  - name: sick members
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_store_damaged{job="raft-kv-store", instance="a"}', values: 0x5 1x4 0x80}
+      - {series: 'kvorum_store_rebuilds_total{job="raft-kv-store", instance="a"}', values: 0x10 1x80}
+      - {series: 'kvorum_catch_up_failures_total{job="raft-kv-store", instance="b"}', values: 0x10 1x80}
+      - {series: 'kvorum_requests_shed_total{job="raft-kv-store", instance="c"}', values: 0+100x90}
+    alert_rule_test:
+      - {alertname: KvorumStoreDamaged, eval_time: 20m}
+      - {alertname: KvorumStoreRebuilt, eval_time: 8m}
+      - {alertname: KvorumStoreRebuilt, eval_time: 80m}
+      - {alertname: KvorumMemberCannotCatchUp, eval_time: 8m}
+      - {alertname: KvorumMemberShedding, eval_time: 8m}
+      - alertname: KvorumStoreDamaged
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: a, severity: critical}
+            exp_annotations:
+              summary: The store of a is damaged; the member serves no requests.
+              action: It rebuilds the store from a healthy peer by itself. If this lasts, kvorum status says why.
+      - alertname: KvorumStoreRebuilt
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: a, severity: warning}
+            exp_annotations:
+              summary: a has replaced a damaged store within the last hour.
+              action: Check its disk and memory, then delete the damaged files that its log names.
+      - alertname: KvorumMemberCannotCatchUp
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: b, severity: warning}
+            exp_annotations:
+              summary: The leader b could not keep the log for a member that gets a snapshot.
+              action: kvorum status names the member and the cause.
+      - alertname: KvorumMemberShedding
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: c, severity: warning}
+            exp_annotations:
+              summary: c is far behind and refuses requests.
+              action: Compare its disk, processor and network with the others'.
+
   - name: a slow disk, and slow writes
     interval: 10s
     input_series:
