@@ -1,4 +1,5 @@
-//! Three replicas with instant disks and network. Clients write to member 1; the others may have slow appliers.
+//! Three replicas with instant disks and network. Clients write to member 1; the others may have slow appliers,
+//! and member 3 may need a snapshot that never arrives.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -6,13 +7,15 @@ use std::sync::Arc;
 use kvorum_model::{Command, Envelope, MemberRecord, Origin, PutRequest};
 use kvorum_mvcc::{ClusterState, FEATURE_LEVEL};
 use kvorum_node::{
-    AdminRequest, ApplyReport, Effect, Input, Node, PeerBody, PeerMessage, Proposal, WriteFailure,
+    AdminRequest, ApplyReport, Effect, Input, Node, PeerBody, PeerMessage, Proposal, Setback, WriteFailure,
 };
-use kvorum_raft::{Entry, LogId, Micros, Raft, Restored, founders_entry};
+use kvorum_raft::{Entry, LogId, Micros, Raft, Restored, SnapshotMeta, founders_entry};
 
 use crate::common::options;
 
 const MS: Micros = 1000;
+/// The limit of the log, in bytes.
+const RETAINED: u64 = 8 << 20;
 
 #[derive(Default)]
 struct Cluster {
@@ -26,6 +29,10 @@ struct Cluster {
     reports: usize,
     /// Writes that were refused with `Overloaded`.
     shed: usize,
+    /// Member 3 hears nothing.
+    is_third_cut_off: bool,
+    /// The end of the last snapshot that was sent.
+    snapshot: Option<LogId>,
     /// The longest time that a write took.
     latency: Micros,
     /// The longest time that an entry waited for an applier.
@@ -45,6 +52,8 @@ impl Cluster {
                 ..MemberRecord::default()
             });
             (options.raft.seed, options.raft.cache_bytes_max) = (id, 1 << 30);
+            options.raft.retain_bytes_max = RETAINED;
+            options.raft.entry_bytes_max = 2 << 20;
             // Ten writes in 50 ms are a light load.
             options.forward_bytes_max = 64 * 1024;
             let raft = Raft::new(options.raft.clone(), restored, 0).unwrap();
@@ -133,6 +142,8 @@ impl Cluster {
             at,
             Input::Applied(ApplyReport {
                 applied,
+                // Only the tests of snapshots purge the log.
+                flushed: index * u64::from(self.is_third_cut_off || self.snapshot.is_some()),
                 digests: index
                     .is_multiple_of(1024)
                     .then_some((index, 0))
@@ -151,6 +162,16 @@ impl Cluster {
             for effect in effects {
                 match effect {
                     Effect::Persist(persist) => inputs.push_back((at, Input::Persisted(persist.seq))),
+                    Effect::Send(message) if message.to == 3 && self.is_third_cut_off => {}
+                    Effect::BuildSnapshot { peer, .. } => {
+                        let raft = self.nodes[at].raft();
+                        let (term, index) = (raft.term(), raft.applied());
+                        let (last, configuration) =
+                            (LogId { term, index }, raft.latest_configuration().clone());
+                        self.snapshot = Some(last);
+                        let meta = SnapshotMeta { last, configuration };
+                        inputs.push_back((at, Input::SnapshotBuilt { peer, meta }));
+                    }
                     Effect::Send(message) => {
                         self.reports += usize::from(matches!(message.body, PeerBody::Lag(_)));
                         inputs.push_back((message.to as usize - 1, Input::Peer(message)));
@@ -178,6 +199,34 @@ impl Cluster {
             let body = PeerBody::Lag(lag);
             self.step(0, Input::Peer(PeerMessage { from, to: 1, body }));
         }
+    }
+
+    /// Writes so many MiB, one each sweep.
+    fn fill(&mut self, mebibytes: usize) {
+        for _ in 0..mebibytes {
+            let mut write = self.write();
+            write.command = [&write.command[..], &[0; 1 << 20]].concat().into();
+            self.step(0, Input::Propose(vec![write]));
+            self.run(50, 0, 10);
+        }
+    }
+
+    /// Member 1 leads, and has begun to send a snapshot to member 3. Returns the snapshot's index, too.
+    fn with_transfer(free_bytes: u64) -> (Cluster, u64) {
+        let mut cluster = Cluster::new(FEATURE_LEVEL);
+        cluster.lead(1);
+        cluster.nodes[0].note_space(free_bytes, 0);
+        cluster.is_third_cut_off = true;
+        cluster.fill(12);
+        cluster.is_third_cut_off = false;
+        cluster.run(500, 0, 10);
+        let index = cluster.snapshot.unwrap().index;
+        (cluster, index)
+    }
+
+    /// Whether the leader's log has all entries above this index.
+    fn has_log_above(&self, index: u64) -> bool {
+        self.nodes[0].status().first <= index + 1
     }
 
     /// Transfers leadership to this member.
@@ -322,4 +371,30 @@ fn a_delay_ends_with_the_lag_the_connection_the_member_or_halfway_to_the_deadlin
         cluster.run(220, 0, 10);
         assert!(cluster.in_flight.is_empty());
     }
+}
+
+#[test]
+fn the_log_is_kept_for_a_transfer_up_to_five_times_its_limit_and_within_half_of_the_free_space() {
+    for (free_mib, bound_mib) in [(1000, 40), (24, 20)] {
+        let (mut cluster, index) = Cluster::with_transfer(free_mib << 20);
+        cluster.fill(bound_mib - 1);
+        assert!(cluster.has_log_above(index) && cluster.nodes[0].health().setbacks.is_empty());
+        cluster.fill(3);
+        assert!(!cluster.has_log_above(index));
+        let setback = Setback::LogBound((bound_mib as u64) << 20);
+        assert_eq!(cluster.nodes[0].health().setbacks, [(3, setback)].into());
+    }
+}
+
+#[test]
+fn the_log_is_kept_for_a_transfer_only_while_it_makes_progress() {
+    let (mut cluster, index) = Cluster::with_transfer(1 << 40);
+    cluster.fill(12);
+    cluster.run(50_000, 0, 10);
+    cluster.nodes[0].note_snapshot_progress(3);
+    cluster.run(50_000, 0, 10);
+    assert!(cluster.has_log_above(index));
+    cluster.run(11_000, 0, 10);
+    assert!(!cluster.has_log_above(index));
+    assert_eq!(cluster.nodes[0].health().setbacks, [(3, Setback::Stalled)].into());
 }

@@ -235,3 +235,53 @@ fn damage_met_by_the_scrub_ends_the_store() {
     assert!(matches!(store.maintain(), Err(StoreError::Corrupt(_))));
     assert!(matches!(store.flush(), Err(StoreError::Corrupt(_))));
 }
+
+#[test]
+fn damage_met_by_a_view_ends_the_store_and_its_file_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::create(dir.path(), Options::default()).unwrap();
+    fill(&store, 1..=700);
+    store.flush().unwrap();
+    assert_eq!(crate::lsm::damaged_files(dir.path()), [] as [PathBuf; 0]);
+    let table = files(&dir.path().join("g-1/tree/tables")).remove(0);
+    let mut bytes = fs::read(&table).unwrap();
+    bytes[100] ^= 1;
+    fs::write(&table, bytes).unwrap();
+    assert_eq!(store.damage(), None);
+    assert!(matches!(all(&store), Err(StoreError::Corrupt(_))));
+    assert!(store.damage().is_some());
+    assert!(matches!(store.maintain(), Err(StoreError::Corrupt(_))));
+    assert_eq!(crate::lsm::damaged_files(dir.path()), [table]);
+}
+
+#[test]
+fn a_rebuild_changes_nothing_until_it_is_complete_and_keeps_the_last_two_damaged_stores() {
+    use crate::lsm::{InstallRecord, Installer};
+    let dir = tempfile::tempdir().unwrap();
+    sample(dir.path());
+    for mark in 1..=3 {
+        fs::write(dir.path().join("CURRENT"), b"x").unwrap();
+        let before = files(dir.path());
+        drop(Installer::begin_rebuild(dir.path(), small()).unwrap());
+        drop(LsmStore::placeholder(dir.path()).unwrap());
+        assert_eq!(files(dir.path()), before);
+
+        let store = Installer::begin_rebuild(dir.path(), small())
+            .unwrap()
+            .into_store();
+        store.write(batch(mark)).unwrap();
+        let aside = store
+            .replace_damaged(InstallRecord { index: mark, term: 1 })
+            .unwrap();
+        assert_eq!(fs::read(aside.join("CURRENT")).unwrap(), b"x");
+        assert!(aside.join(format!("g-{mark}/MANIFEST")).exists());
+        drop(store);
+        assert_eq!(LsmStore::open(dir.path(), small()).unwrap().flushed_mark(), mark);
+    }
+    let mut names: Vec<_> = fs::read_dir(dir.path())
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name())
+        .collect();
+    names.sort();
+    assert_eq!(names, ["CURRENT", "damaged-3", "damaged-4", "g-4"]);
+}

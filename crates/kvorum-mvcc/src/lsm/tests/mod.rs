@@ -278,6 +278,26 @@ fn an_old_view_is_ended_with_an_error_and_a_young_one_is_not() {
 }
 
 #[test]
+fn a_view_that_is_renewed_outlives_its_age() {
+    let dir = tempfile::tempdir().unwrap();
+    let view_age_max = Duration::from_millis(200);
+    let options = Options {
+        view_age_max,
+        ..Options::default()
+    };
+    let store = LsmStore::create(dir.path(), options).unwrap();
+    fill(&store, 1..=50);
+    let view = store.view();
+    view.renew();
+    store.write(batch(51)).unwrap();
+    for is_readable in [true, false] {
+        std::thread::sleep(view_age_max + Duration::from_millis(5));
+        store.maintain().unwrap();
+        assert_eq!(view.get(b"d/00001").is_ok(), is_readable);
+    }
+}
+
+#[test]
 fn a_long_view_holds_what_it_reads_and_nothing_else() {
     let dir = tempfile::tempdir().unwrap();
     let store = LsmStore::create(dir.path(), small()).unwrap();
