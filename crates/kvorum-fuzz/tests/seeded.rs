@@ -145,3 +145,22 @@ fn no_input_breaks_a_parser() {
         .collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
+
+/// With valid checksums, such an index or batch number must be refused before recovery counts on from it.
+#[test]
+fn log_with_any_number_at_its_maximum_does_not_overflow() {
+    let log = kvorum_fuzz::targets()
+        .find(|target| target.name == "log")
+        .unwrap();
+    let example = (log.examples)().remove(0);
+    let frames = (0..example.len()).filter(|at| example[*at..].starts_with(b"KVFR"));
+    let mut opened = 0;
+    for end in frames.chain([example.len()]) {
+        for at in 0..end - 8 {
+            let mut input = example[..end].to_vec();
+            input[at..at + 8].fill(0xff);
+            opened += usize::from((log.check)(&input));
+        }
+    }
+    assert!(opened > 0);
+}

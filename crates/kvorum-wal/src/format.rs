@@ -22,6 +22,9 @@ pub const IDENTITY_BYTES_MAX: usize = 64;
 /// The newest format this version reads, and the one it writes.
 pub const FORMAT_VERSION: u32 = 1;
 
+/// The highest index or batch number that is read. No log gets there, and counting on from it cannot overflow.
+pub const NUMBER_MAX: u64 = u64::MAX / 2;
+
 const SEGMENT_MAGIC: [u8; 8] = *b"KVORUMSG";
 const VOTE_MAGIC: [u8; 8] = *b"KVORUMVT";
 const FRAME_MAGIC: [u8; 4] = *b"KVFR";
@@ -365,6 +368,9 @@ pub fn decode_entry(bytes: &Bytes, at: usize, seed: u32) -> Result<(Entry, usize
 
 fn decode_base(bytes: &Bytes, at: usize) -> Result<(Base, usize), &'static str> {
     let fixed = bytes.get(at..at + 20).ok_or("a base is cut short")?;
+    if u64_at(fixed, 0) > NUMBER_MAX {
+        return Err("the index of a base is too high");
+    }
     let length = u32_at(fixed, 16) as usize;
     let end = (at + 20)
         .checked_add(length)
@@ -390,6 +396,9 @@ pub fn decode_record(bytes: &Bytes, at: usize, seed: u32) -> Result<(Record, usi
                 vote: u64_at(fields, 8),
             };
             let next_index = u64_at(fields, 16);
+            if next_index > NUMBER_MAX {
+                return Err("the next index of a head is too high");
+            }
             let (base, end) = decode_base(bytes, at + 25)?;
             Ok((
                 Record::Head(Head {

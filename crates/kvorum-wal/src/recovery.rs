@@ -347,6 +347,9 @@ fn replay_last<F: DiskFile>(
 
 /// Batches are numbered without gaps, and each is written after everything before it was durable.
 fn check_order<F>(replay: &Replay<F>, frame: &Frame) -> Result<(), &'static str> {
+    if frame.header.batch > crate::format::NUMBER_MAX {
+        return Err("the number of a batch is too high");
+    }
     if replay.batch != frame.header.batch.checked_sub(1) {
         return Err("a batch is out of order");
     }
