@@ -97,8 +97,7 @@ impl Url {
     /// # Errors
     /// The port is invalid, or the host is a name other than `localhost`. etcd refuses such names, too.
     pub fn bind_address(&self) -> Result<Address, String> {
-        let (host, port) = self.rest().rsplit_once(':').expect("checked when it was parsed");
-        if host.is_empty() {
+        if let Some(("", port)) = self.rest().rsplit_once(':') {
             // As in Go, an empty host means every interface.
             return format!("*:{port}")
                 .parse()
@@ -196,6 +195,7 @@ mod tests {
         let refused = bind("http://example.com:1").unwrap_err();
         assert_eq!(refused, "expected IP in URL for binding (http://example.com:1)");
         assert!(bind("http://127.0.0.1:99999").is_err());
+        assert!(bind("unix://a.sock").is_err());
     }
 
     #[test]
