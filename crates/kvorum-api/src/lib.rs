@@ -18,6 +18,7 @@ pub mod jwt;
 pub mod local;
 pub mod mailbox;
 pub mod member_list;
+pub mod memory;
 pub mod metrics;
 pub mod names;
 pub mod options;
@@ -40,5 +41,5 @@ pub use options::etcd as etcd_options;
 pub use options::{Address, CompatOptions, InitialMember, OptionsError, ServeOptions};
 #[allow(deprecated)]
 pub use options::{Founder, SurfaceOptions};
-pub use shared::access::reads;
+pub use shared::access::{list, reads};
 pub use shared::{Core, access, delegation, joining, operations};

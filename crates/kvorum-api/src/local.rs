@@ -88,10 +88,15 @@ pub trait SnapshotFrames: Send {
 /// Read access to this member's state machine. Methods may read from the disk unless they are documented as cheap.
 ///
 /// Each call reads from one view: a consistent, point-in-time version of the store. Only the results of
-/// [`Self::snapshot`] and [`Self::list`] keep their view open after the call.
+/// [`Self::pinned`], [`Self::snapshot`] and [`Self::list`] keep their view open after the call.
 pub trait LocalState: Send + Sync {
     /// A summary of the current state; cheap.
     fn facts(&self) -> StateSummary;
+
+    /// The present state, unchanged by later writes and compactions; `None` if this state cannot keep a view open.
+    fn pinned(&self) -> Option<Arc<dyn LocalState>> {
+        None
+    }
 
     /// Reads a range. Fails if the answer takes more than `bytes_max` bytes of memory.
     fn range(
@@ -121,6 +126,11 @@ pub trait LocalState: Send + Sync {
     /// Returns the number of records that the request would read, or `None` if counting needs a scan. This call is
     /// cheap.
     fn records_of(&self, _request: &RangeRequest) -> Option<u64> {
+        None
+    }
+
+    /// The size of the newest value of a key, in bytes; `None` if that needs a read. This call is cheap.
+    fn value_bytes(&self, _key: &[u8]) -> Option<usize> {
         None
     }
 
@@ -218,6 +228,10 @@ fn on_sound_view<S: Store, T>(
 }
 
 impl<S: Store> LocalState for Reader<S> {
+    fn pinned(&self) -> Option<Arc<dyn LocalState>> {
+        Some(Arc::new(Reader::pinned(self)))
+    }
+
     fn facts(&self) -> StateSummary {
         let view = self.view();
         StateSummary {
@@ -261,6 +275,10 @@ impl<S: Store> LocalState for Reader<S> {
     ) -> Result<Option<AtRevision<Listing>>, StateError> {
         let AtRevision { revision, answer } = on_sound_view(self, |view| view.list(request, measure))?;
         Ok(answer.map(|answer| AtRevision { revision, answer }))
+    }
+
+    fn value_bytes(&self, key: &[u8]) -> Option<usize> {
+        self.view().value_bytes(key)
     }
 
     fn records_of(&self, request: &RangeRequest) -> Option<u64> {

@@ -210,6 +210,10 @@ impl Call<'_> {
         result
     }
 
+    pub(crate) fn method(&self) -> Method {
+        self.method
+    }
+
     fn end_with(mut self, code: Code) {
         self.is_over = true;
         self.metrics.finish(self.method, self.started, code);

@@ -14,7 +14,7 @@ use crate::write_budget::Arriving;
 pub enum Received {
     /// From a client. The bytes do not count against the memory limit for writes.
     Wire(Incoming),
-    /// From a client, for a method that writes. The bytes count against the memory limit for writes.
+    /// From a client, for a method with one request. The bytes count against the memory limit for writes.
     Write(Arriving<Incoming>),
     /// From this member itself, for example from the JSON gateway.
     Within(Body),

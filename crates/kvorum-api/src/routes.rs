@@ -7,6 +7,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Request, Response};
@@ -25,6 +26,7 @@ use crate::audit::{self, Audit, RequestAudit};
 use crate::context::{requires_leader, timeout_of};
 use crate::errors::{ReadError, WriteError, not_by_learner};
 use crate::handle::ReplicaHandle;
+use crate::memory::ClientMemory;
 use crate::methods::{MethodInfo, Shape, Start, describe};
 use crate::metrics::Metrics;
 use crate::received::Received;
@@ -258,9 +260,21 @@ fn method_of(path: &str) -> (&str, &str) {
 }
 
 /// The routes of one listener. Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct Routes {
     listener: Arc<Listener>,
+    /// The number of requests in progress.
+    open: Arc<AtomicUsize>,
+}
+
+/// The port clones the routes for each connection, so each clone counts its own requests.
+impl Clone for Routes {
+    fn clone(&self) -> Self {
+        Routes {
+            listener: self.listener.clone(),
+            open: Arc::default(),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -270,6 +284,7 @@ struct Listener {
     /// Describes what the listener serves. Included in errors for unsupported requests.
     purpose: Option<&'static str>,
     audit: Audit,
+    memory: Option<ClientMemory>,
 }
 
 /// Builds [`Routes`].
@@ -281,6 +296,7 @@ pub struct RoutesBuilder {
     /// Whether the gRPC services are hidden from clients and available only to the `rest` handler.
     without_grpc: bool,
     audit: Audit,
+    memory: Option<ClientMemory>,
 }
 
 type MakeRest = Box<dyn FnOnce(Services) -> Arc<dyn Rest>>;
@@ -326,6 +342,12 @@ impl RoutesBuilder {
         self
     }
 
+    /// Limits the memory for requests in progress and their responses.
+    pub fn memory(mut self, memory: ClientMemory) -> Self {
+        self.memory = Some(memory);
+        self
+    }
+
     /// Records requests in this audit log.
     pub fn audited(mut self, audit: Audit) -> Self {
         self.audit = audit;
@@ -363,8 +385,12 @@ impl RoutesBuilder {
             },
             purpose: self.purpose,
             audit: self.audit,
+            memory: self.memory,
         });
-        Routes { listener }
+        Routes {
+            listener,
+            open: Arc::default(),
+        }
     }
 }
 
@@ -406,23 +432,57 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
 
     fn call(&self, request: Request<Incoming>) -> Routed {
         let is_grpc = is_grpc(&request);
-        let mut request = match is_grpc {
+        let request = match is_grpc {
             true => request,
             false => with_current_path(request),
         };
+        let (service, method) = method_of(request.uri().path());
+        let found = is_grpc.then(|| self.listener.grpc.find(service)).flatten();
+        let found = found.map(|entry| (entry, entry.service.describe(method)));
+        let row = found.map(|(_, row)| row);
+        // Health checks and the calls of other members do not compete with clients for memory.
+        let memory = self.listener.memory.as_ref();
+        let Some(memory) = memory.filter(|_| row.is_none_or(|row| row.start != Start::Always)) else {
+            return self.audited(request, is_grpc, found);
+        };
+        let is_stream = row.is_some_and(|row| row.shape != Shape::Unary);
+        let Some(admitted) = memory.admit(&self.open, is_stream) else {
+            return Routed::Done(Some(too_many_requests(is_grpc)));
+        };
+        let (memory, routed) = (memory.clone(), self.audited(request, is_grpc, found));
+        Routed::Rest(Box::pin(async move {
+            let Ok(response) = routed.await;
+            memory.send_admitted(response, admitted)
+        }))
+    }
+}
+
+/// The service and the method of a gRPC request, if this listener has the service.
+type Found<'a> = Option<(&'a Entry, &'static MethodInfo)>;
+
+fn too_many_requests(is_grpc: bool) -> Response<Body> {
+    if is_grpc {
+        return Status::from(WriteError::Overloaded).into_http();
+    }
+    let mut response = plain(429, format!("{}\n", WriteError::Overloaded));
+    let outcome = http::HeaderValue::from_static(Outcome::NotApplied.as_str());
+    response.headers_mut().insert(kvorum_proto::OUTCOME, outcome);
+    response
+}
+
+impl Routes {
+    fn audited(&self, mut request: Request<Incoming>, is_grpc: bool, found: Found<'_>) -> Routed {
         let Some(audit) = self.audit(&request, is_grpc) else {
-            return self.route(request, is_grpc);
+            return self.route(request, is_grpc, found);
         };
         if let Some(refused) = audit.refused() {
             return Routed::Done(Some(refused));
         }
         request.extensions_mut().insert(audit.clone());
-        Routed::Rest(audit.answer(self.route(request, is_grpc)))
+        Routed::Rest(audit.answer(self.route(request, is_grpc, found)))
     }
-}
 
-impl Routes {
-    fn route(&self, request: Request<Incoming>, is_grpc: bool) -> Routed {
+    fn route(&self, request: Request<Incoming>, is_grpc: bool, found: Found<'_>) -> Routed {
         if !is_grpc {
             return match &self.listener.rest {
                 Some(rest) => Routed::Rest(rest.call(request)),
@@ -435,16 +495,16 @@ impl Routes {
         if request.version() < http::Version::HTTP_2 {
             return Routed::Done(Some(plain(505, "gRPC needs HTTP/2\n")));
         }
-        let (service, method) = method_of(request.uri().path());
-        match self.listener.grpc.find(service) {
-            Some(entry) => {
-                let method = entry.service.describe(method);
+        match found {
+            Some((entry, method)) => {
                 let is_write = method.is_write;
                 if let Err(refused) = self.listener.grpc.admit(method, request.headers()) {
                     return Routed::Done(Some(refused.into_http()));
                 }
                 let request = request.map(|body| match &self.listener.grpc.0.writes {
-                    Some(budget) if is_write => Received::Write(Arriving::new(body, budget)),
+                    Some(budget) if method.counts_body() => {
+                        Received::Write(Arriving::of_message(body, budget))
+                    }
                     _ => Received::Wire(body),
                 });
                 Routed::Grpc {
@@ -453,7 +513,7 @@ impl Routes {
                 }
             }
             None => {
-                let why = format!("unknown service {service}");
+                let why = format!("unknown service {}", method_of(request.uri().path()).0);
                 let text = self
                     .listener
                     .purpose

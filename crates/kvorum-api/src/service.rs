@@ -9,17 +9,17 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::Request as HttpRequest;
-use kvorum_proto::codec::{AnyMessage, Outgoing, Received as ReceivedAs, decode};
+use kvorum_proto::codec::{Outgoing, Received as ReceivedAs, decode};
 use prost::Message;
 use tokio_stream::{Stream, StreamExt};
 use tonic::codec::Codec;
-use tonic::server::{ClientStreamingService, Grpc, ServerStreamingService, StreamingService};
+use tonic::server::{ClientStreamingService, Grpc, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::answering::GrpcAnswering;
 use crate::methods::{MethodInfo, describe};
 use crate::received::Received;
-use crate::unary::{self, Encoded};
+use crate::unary::{self, Encoded, EncodedStream};
 
 /// The future of a method's response.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'a>>;
@@ -124,8 +124,34 @@ impl<S: Send + Sync + 'static> Service<S> {
         A: Message + 'static,
         T: Stream<Item = Result<A, Status>> + Send + 'static,
     {
-        let handler = self.handler(call, decoded, outgoing);
+        let handler = self.handler(call, decoded, |answers| encoded(answers, Encoded::whole));
         self.server_streaming(name, handler)
+    }
+
+    /// Like [`Self::bidirectional`], but `encode` encodes the answers, so that a large one can leave in pieces.
+    pub fn bidirectional_encoded<Q, A, T>(
+        self,
+        name: &'static str,
+        call: impl for<'a> Fn(&'a S, Request<Streaming<Q>>) -> Answer<'a, T> + Send + Sync + 'static,
+        encode: fn(A) -> Encoded,
+    ) -> Self
+    where
+        Q: Message + Default + 'static,
+        A: 'static,
+        T: Stream<Item = Result<A, Status>> + Send + 'static,
+    {
+        let handler = self.handler(call, Ok, std::convert::identity);
+        self.method(name, false, move |request, bytes_max| {
+            let answer = unary::refuse_compression(request.headers()).map(|()| {
+                let request = request
+                    .map(|body| Streaming::new_request(ReceivedAs::<Q>::default(), body, None, bytes_max));
+                (handler.0)(Request::from_http(request))
+            });
+            Box::pin(async move {
+                let answer = async { Ok(answer?.await?.map(|answers| encoded(answers, encode))) };
+                Ok(unary::respond_stream(answer.await))
+            })
+        })
     }
 
     /// Adds a method with a stream of requests and a stream of answers.
@@ -203,12 +229,12 @@ impl<S> Service<S> {
         })
     }
 
-    fn server_streaming(self, name: &'static str, handler: Handler<Bytes, Answers>) -> Self {
+    fn server_streaming(self, name: &'static str, handler: Handler<Bytes, EncodedStream>) -> Self {
         self.method(name, false, move |request, bytes_max| {
             let handler = handler.clone();
             Box::pin(async move {
-                let mut grpc = grpc(AnyMessage, bytes_max);
-                Ok(grpc.server_streaming(handler, request).await)
+                let answer = async { (handler.0)(unary::receive(request, bytes_max).await?).await };
+                Ok(unary::respond_stream(answer.await))
             })
         })
     }
@@ -267,6 +293,13 @@ fn decoded<Q: Message + Default>(request: Request<Bytes>) -> Result<Request<Q>, 
     Ok(Request::from_parts(metadata, extensions, decode(message)?))
 }
 
+fn encoded<A: 'static>(
+    answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
+    encode: fn(A) -> Encoded,
+) -> EncodedStream {
+    Box::pin(answers.map(move |answer| answer.map(encode)))
+}
+
 fn outgoing<A, T>(answers: T) -> Answers
 where
     A: Message + 'static,
@@ -289,16 +322,6 @@ struct Handler<Q, A>(Arc<dyn Fn(Request<Q>) -> Answer<'static, A> + Send + Sync>
 impl<Q, A> Clone for Handler<Q, A> {
     fn clone(&self) -> Self {
         Handler(self.0.clone())
-    }
-}
-
-impl ServerStreamingService<Bytes> for Handler<Bytes, Answers> {
-    type Response = Outgoing;
-    type ResponseStream = Answers;
-    type Future = Answer<'static, Answers>;
-
-    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        (self.0)(request)
     }
 }
 

@@ -10,7 +10,7 @@ use tokio_stream::Stream;
 use tonic::{Code, Response, Status};
 
 use crate::errors::ReadError;
-use crate::metrics::{Method, Metrics};
+use crate::metrics::{Call, Method, Metrics};
 use crate::shared::Core;
 
 /// A stream that requires a leader ends after this many election timeouts without one (etcd's `maxNoLeaderCnt`).
@@ -25,6 +25,8 @@ pub struct Streamed<S> {
     /// Completes when no leader has been known for three election timeouts. `None` if the caller does not require a
     /// leader.
     leaderless: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// Whether the items are messages, and not pieces of one message.
+    has_messages: bool,
     is_over: bool,
 }
 
@@ -51,8 +53,22 @@ impl Core {
             method,
             started: call.goes_on(),
             leaderless,
+            has_messages: true,
             is_over: false,
         }))
+    }
+
+    /// Ends a unary `call` when the last of `pieces` is taken, or with their first error.
+    pub fn ending_with<S>(&self, call: Call<'_>, pieces: S) -> Streamed<S> {
+        Streamed {
+            answers: pieces,
+            metrics: self.metrics.clone(),
+            method: call.method(),
+            started: call.goes_on(),
+            leaderless: None,
+            has_messages: false,
+            is_over: false,
+        }
     }
 }
 
@@ -85,7 +101,8 @@ where
             }
         };
         match &next {
-            Some(Ok(_)) => self.metrics.message_out(self.method),
+            Some(Ok(_)) if self.has_messages => self.metrics.message_out(self.method),
+            Some(Ok(_)) => {}
             Some(Err(status)) => self.finish(status.code()),
             None => self.finish(Code::Ok),
         }

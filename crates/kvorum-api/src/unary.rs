@@ -1,7 +1,8 @@
-//! gRPC's framing for calls with one request and one response.
+//! gRPC's framing for single requests, and for responses.
 //!
 //! tonic treats a unary call as two buffered streams, and encodes the whole response before sending the first byte.
 //! This module avoids copying a single-frame request, and encodes a large response in pieces while the client reads.
+//! It also encodes streams of responses, because tonic keeps a buffer of the largest message for each stream.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
-use http_body::{Body as HttpBody, Frame};
+use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt;
 use prost::Message;
 use tokio_stream::Stream;
@@ -17,6 +18,7 @@ use tonic::body::Body;
 use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
+use crate::memory::PIECE_BYTES;
 use crate::received::Received;
 
 /// Size of gRPC's message prefix: a one-byte compression flag and a four-byte length.
@@ -40,6 +42,8 @@ pub(crate) async fn receive(
             received = data;
         } else {
             let mut joined = BytesMut::from(received);
+            // `is_whole_message` has checked the announced size.
+            joined.reserve(announced_bytes(&joined).unwrap_or(0).saturating_sub(joined.len()));
             joined.extend_from_slice(&data);
             received = joined.freeze();
         }
@@ -58,7 +62,13 @@ pub(crate) async fn receive(
     ))
 }
 
-fn refuse_compression(headers: &HeaderMap) -> Result<(), Status> {
+/// The size of a message with its prefix, if `start` contains the prefix.
+pub(crate) fn announced_bytes(start: &[u8]) -> Option<usize> {
+    let [_, length @ ..] = start.first_chunk::<PREFIX_BYTES>()?;
+    (u32::from_be_bytes(*length) as usize).checked_add(PREFIX_BYTES)
+}
+
+pub(crate) fn refuse_compression(headers: &HeaderMap) -> Result<(), Status> {
     let Some(encoding) = headers
         .get("grpc-encoding")
         .filter(|encoding| *encoding != "identity")
@@ -101,15 +111,32 @@ pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Status {
 
 /// Converts the result of a method to an HTTP response.
 pub(crate) fn respond(result: Result<Response<Encoded>, Status>) -> http::Response<Body> {
-    let (metadata, mut encoded, extensions) = match result {
+    respond_with(result, |encoded| encoded.with_prefix().map(Body::new))
+}
+
+/// Converts the result of a method with a stream of responses to an HTTP response.
+pub(crate) fn respond_stream(result: Result<Response<EncodedStream>, Status>) -> http::Response<Body> {
+    respond_with(result, |messages| {
+        Ok(Body::new(Messages {
+            messages: Some(messages),
+            current: None,
+            end: None,
+        }))
+    })
+}
+
+fn respond_with<T>(
+    result: Result<Response<T>, Status>,
+    body: impl FnOnce(T) -> Result<Body, Status>,
+) -> http::Response<Body> {
+    let (metadata, message, extensions) = match result {
         Ok(response) => response.into_parts(),
         Err(status) => return status.into_http(),
     };
-    let Ok(length) = u32::try_from(encoded.length) else {
-        return Status::resource_exhausted("grpc: the response is larger than 4 GiB").into_http();
+    let mut response = match body(message) {
+        Ok(body) => http::Response::new(body),
+        Err(status) => return status.into_http(),
     };
-    encoded.first[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
-    let mut response = http::Response::new(Body::new(encoded));
     *response.headers_mut() = metadata.into_headers();
     response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     *response.extensions_mut() = extensions;
@@ -158,6 +185,40 @@ impl Encoded {
     }
 }
 
+impl Encoded {
+    fn with_prefix(mut self) -> Result<Self, Status> {
+        let too_large = |_| Status::resource_exhausted("grpc: the response is larger than 4 GiB");
+        let length = u32::try_from(self.length).map_err(too_large)?;
+        self.first[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+        Ok(self)
+    }
+
+    /// The next piece of the message; `None` if the message is complete.
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Vec<u8>>, Status>> {
+        let piece = match &mut self.rest {
+            Some(rest) if self.first.is_empty() => ready!(rest.as_mut().poll_next(context)).transpose()?,
+            _ => Some(std::mem::take(&mut self.first)),
+        };
+        self.sent += piece.as_ref().map_or(0, Vec::len);
+        if piece.is_none() && self.sent != PREFIX_BYTES + self.length {
+            return Poll::Ready(Err(Status::internal(
+                "kvorum: the response does not have its announced size",
+            )));
+        }
+        Poll::Ready(Ok(piece))
+    }
+}
+
+/// The last frame of a response.
+fn trailers(end: Result<(), Status>) -> Result<Frame<Bytes>, Status> {
+    let mut trailers = HeaderMap::with_capacity(1);
+    match end {
+        Ok(()) => drop(trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"))),
+        Err(status) => status.add_header(&mut trailers)?,
+    }
+    Ok(Frame::trailers(trailers))
+}
+
 impl HttpBody for Encoded {
     type Data = Bytes;
     type Error = Status;
@@ -166,35 +227,87 @@ impl HttpBody for Encoded {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let first = std::mem::take(&mut self.first);
-        let piece = match &mut self.rest {
-            None => return Poll::Ready(None),
-            Some(rest) if first.is_empty() => ready!(rest.as_mut().poll_next(context)),
-            Some(_) => Some(Ok(first)),
-        };
-        Poll::Ready(Some(Ok(match piece {
-            Some(Ok(piece)) => {
-                self.sent += piece.len();
-                Frame::data(piece.into())
-            }
+        if self.rest.is_none() {
+            return Poll::Ready(None);
+        }
+        Poll::Ready(Some(match ready!(self.poll_piece(context)) {
+            Ok(Some(piece)) => Ok(Frame::data(piece.into())),
             end => {
                 self.rest = None;
-                let mut trailers = HeaderMap::with_capacity(1);
-                match end {
-                    Some(Err(status)) => status.add_header(&mut trailers)?,
-                    _ if self.sent != PREFIX_BYTES + self.length => {
-                        Status::internal("kvorum: the response does not have its announced size")
-                            .add_header(&mut trailers)?
-                    }
-                    _ => drop(trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"))),
-                }
-                Frame::trailers(trailers)
+                trailers(end.map(drop))
             }
-        })))
+        }))
     }
 
     fn is_end_stream(&self) -> bool {
         self.rest.is_none()
+    }
+
+    /// Only an upper bound, because an exact size would become the header `content-length`.
+    fn size_hint(&self) -> SizeHint {
+        let mut hint = SizeHint::new();
+        hint.set_upper((PREFIX_BYTES + self.length) as u64);
+        hint
+    }
+}
+
+pub(crate) type EncodedStream = Pin<Box<dyn Stream<Item = Result<Encoded, Status>> + Send>>;
+
+/// The body of a stream of responses. Small messages that are ready together share a frame.
+struct Messages {
+    /// `None` once the stream has ended.
+    messages: Option<EncodedStream>,
+    current: Option<Encoded>,
+    /// How the stream ended, until the trailers are sent.
+    end: Option<Result<(), Status>>,
+}
+
+impl Messages {
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Vec<u8>>, Status>> {
+        while let Some(messages) = &mut self.messages {
+            if let Some(current) = &mut self.current
+                && let Some(piece) = ready!(current.poll_piece(context))?
+            {
+                return Poll::Ready(Ok(Some(piece)));
+            }
+            self.current = None;
+            match ready!(messages.as_mut().poll_next(context)) {
+                Some(message) => self.current = Some(message?.with_prefix()?),
+                None => break,
+            }
+        }
+        Poll::Ready(Ok(None))
+    }
+}
+
+impl HttpBody for Messages {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let mut data = Vec::new();
+        while self.messages.is_some() && data.len() < PIECE_BYTES {
+            match self.poll_piece(context) {
+                Poll::Ready(Ok(Some(piece))) if data.is_empty() => data = piece,
+                Poll::Ready(Ok(Some(piece))) => data.extend_from_slice(&piece),
+                Poll::Ready(end) => {
+                    (self.messages, self.current, self.end) = (None, None, Some(end.map(drop)))
+                }
+                Poll::Pending if data.is_empty() => return Poll::Pending,
+                Poll::Pending => break,
+            }
+        }
+        Poll::Ready(match data.is_empty() {
+            true => self.end.take().map(trailers),
+            false => Some(Ok(Frame::data(data.into()))),
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.messages.is_none() && self.end.is_none()
     }
 }
 

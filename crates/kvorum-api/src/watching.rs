@@ -5,17 +5,22 @@
 //!   in its queue are dropped, and the hub reads them from history instead.
 //! - A stream's channel holds one batch of answers. Further answers wait in the hub's bounded buffer. If a client stops
 //!   reading answers, the server stops reading that client's requests.
+//! - Batches count in a [`Budget`] until they are sent. While it is overdrawn, large events wait, and streams whose
+//!   clients do not read are ended.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use kvorum_model::{Event, Revision};
 use kvorum_mvcc::watch::{CatchUpBudget, Hub, HubOptions, StreamId, WatchOutput, WatchRequest};
 use kvorum_mvcc::{ReadError, Reader, RevisionEvents, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc};
 
+use crate::budget::{Budget, Held};
+use crate::memory::PIECE_BYTES;
 use crate::metrics::Metrics;
 use crate::shared::access::MayWatch;
 
@@ -31,10 +36,24 @@ pub const STREAM_WATCHERS_MAX: usize = 65_536;
 /// The error text when a stream already has the maximum number of watchers.
 const TOO_MANY_WATCHERS: &str = "kvorum: too many watchers on one stream; open another stream";
 
+/// The same for all streams together.
+const TOO_MANY_IN_ALL: &str =
+    "kvorum: too many watchers on this member; use another member, or raise --memory-budget";
+/// The member accepts one watcher for this many bytes of the budget for events.
+const BUDGET_BYTES_PER_WATCHER: usize = 128;
+/// A value of this size counts once for all streams that get it together.
+const SHARED_VALUE_BYTES: usize = 1024;
+/// Interval at which the hub's thread checks whether an overdrawn budget has room again.
+const BUDGET_POLL: Duration = Duration::from_millis(10);
+
+/// Answers for one stream, and their memory.
+type Batch = (Vec<WatchOutput>, Vec<Held>);
+
 /// A message from a watch stream to the hub's thread.
 #[derive(Debug)]
 enum Request {
-    Open(mpsc::Sender<Vec<WatchOutput>>, Arc<FlowControl>),
+    /// The flag says whether the batches count in the budget.
+    Open(mpsc::Sender<Batch>, Arc<FlowControl>, bool),
     Create(WatchRequest),
     /// The caller may not watch the range. Contains the error text.
     Refuse(String),
@@ -76,6 +95,8 @@ struct Shared {
     arrived: Condvar,
     next_stream: AtomicU64,
     wants_previous: AtomicBool,
+    /// The budget for events, once a stream has named it.
+    budget: OnceLock<Budget>,
 }
 
 impl Shared {
@@ -119,7 +140,8 @@ impl WatchHandle {
         let bytes = |revision: &RevisionEvents| revision.events.iter().map(event_bytes).sum::<usize>();
         let mut queue = self.0.lock();
         queue.revision_bytes += revisions.iter().map(bytes).sum::<usize>();
-        if queue.revision_bytes > BACKLOG_BYTES_MAX {
+        let bytes_max = self.0.budget.get().map_or(usize::MAX, Budget::max);
+        if queue.revision_bytes > BACKLOG_BYTES_MAX.min(bytes_max) {
             queue.revisions.clear();
             queue.revision_bytes = 0;
             queue.reset_to = Some(last);
@@ -156,6 +178,17 @@ impl WatchHandle {
 
     /// Opens a stream.
     pub fn open(&self) -> (StreamRequests, StreamAnswers) {
+        self.open_stream(false)
+    }
+
+    /// Opens a stream whose events count in `budget`, which must be the same for all streams. The hub's own buffers get
+    /// a limit of the same size. The stream's response must carry [`Held::within`] this budget.
+    pub fn open_within(&self, budget: &Budget) -> (StreamRequests, StreamAnswers) {
+        self.0.budget.get_or_init(|| budget.clone());
+        self.open_stream(true)
+    }
+
+    fn open_stream(&self, is_counted: bool) -> (StreamRequests, StreamAnswers) {
         let id = self.0.next_stream.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = mpsc::channel(1);
         let flow_control = FlowControl {
@@ -163,7 +196,8 @@ impl WatchHandle {
             requests: Semaphore::new(STREAM_REQUESTS_MAX),
         };
         let flow_control = Arc::new(flow_control);
-        self.0.request(id, Request::Open(sender, flow_control.clone()));
+        self.0
+            .request(id, Request::Open(sender, flow_control.clone(), is_counted));
         let requests = StreamRequests {
             id,
             shared: self.0.clone(),
@@ -176,6 +210,7 @@ impl WatchHandle {
                 shared: self.0.clone(),
                 flow_control,
                 receiver,
+                held: Vec::new(),
             },
         )
     }
@@ -238,7 +273,9 @@ pub struct StreamAnswers {
     id: u64,
     shared: Arc<Shared>,
     flow_control: Arc<FlowControl>,
-    receiver: mpsc::Receiver<Vec<WatchOutput>>,
+    receiver: mpsc::Receiver<Batch>,
+    /// The memory of the last answers, until the next poll.
+    held: Vec<Held>,
 }
 
 impl StreamAnswers {
@@ -247,7 +284,12 @@ impl StreamAnswers {
         &mut self,
         context: &mut std::task::Context<'_>,
     ) -> std::task::Poll<Option<Vec<WatchOutput>>> {
-        let polled = self.receiver.poll_recv(context);
+        self.held.clear();
+        let polled = self.receiver.poll_recv(context).map(|batch| {
+            let outputs;
+            (outputs, self.held) = batch?;
+            Some(outputs)
+        });
         if matches!(polled, std::task::Poll::Ready(Some(_)))
             && self.flow_control.wants_ready.swap(false, Ordering::AcqRel)
         {
@@ -267,7 +309,8 @@ impl Drop for StreamAnswers {
 #[derive(Debug)]
 struct Outlet {
     stream: StreamId,
-    answers: mpsc::Sender<Vec<WatchOutput>>,
+    answers: mpsc::Sender<Batch>,
+    is_counted: bool,
     flow_control: Arc<FlowControl>,
     /// When the watchers with `progress_notify` get their next progress notification.
     notify_at: Option<Instant>,
@@ -282,6 +325,12 @@ pub struct WatchDriver<S: Store> {
     by_stream: HashMap<StreamId, u64>,
     /// IDs of the streams that are owed a flow-control permit. An ID appears once for each permit.
     owing: Vec<u64>,
+    /// IDs of the streams whose channel was full when last seen.
+    behind: BTreeSet<u64>,
+    /// The memory of the large values that have left the hub in this round, by their addresses.
+    values: HashMap<usize, (Bytes, Held)>,
+    is_overdrawn: bool,
+    watchers: usize,
     notifications: BTreeSet<(Instant, u64)>,
     progress_interval: Duration,
     metrics: Arc<Metrics>,
@@ -303,6 +352,10 @@ pub fn watch_hub<S: Store>(
         outlets: HashMap::new(),
         by_stream: HashMap::new(),
         owing: Vec::new(),
+        behind: BTreeSet::new(),
+        values: HashMap::new(),
+        is_overdrawn: false,
+        watchers: 0,
         notifications: BTreeSet::new(),
         progress_interval,
         metrics,
@@ -323,6 +376,7 @@ impl<S: Store> WatchDriver<S> {
             if queue.stopped {
                 return Ok(());
             }
+            self.note_memory();
             if let Some(revision) = queue.reset_to.take() {
                 self.hub.reset(revision);
             }
@@ -357,6 +411,8 @@ impl<S: Store> WatchDriver<S> {
             for stream in ready {
                 self.move_output(stream);
             }
+            self.values.clear();
+            self.note_memory();
             self.grant_permits();
             self.count();
             // Must come after `move_output`, which frees the buffer space that lagging watchers need to catch up.
@@ -381,7 +437,12 @@ impl<S: Store> WatchDriver<S> {
                 .first()
                 .map(|(at, _)| at.saturating_duration_since(Instant::now()));
             (queue.asleep, queue.has_streams) = (true, !self.outlets.is_empty());
-            let wait = next.unwrap_or(Duration::from_secs(3600));
+            let longest = if self.is_overdrawn {
+                BUDGET_POLL
+            } else {
+                Duration::from_secs(3600)
+            };
+            let wait = next.map_or(longest, |next| next.min(longest));
             let (woken, timeout) = self
                 .shared
                 .arrived
@@ -400,7 +461,7 @@ impl<S: Store> WatchDriver<S> {
     }
 
     fn handle(&mut self, id: u64, request: Request) {
-        if let Request::Open(answers, flow_control) = request {
+        if let Request::Open(answers, flow_control, is_counted) = request {
             let stream = self.hub.open();
             self.by_stream.insert(stream, id);
             self.outlets.insert(
@@ -408,6 +469,7 @@ impl<S: Store> WatchDriver<S> {
                 Outlet {
                     stream,
                     answers,
+                    is_counted,
                     flow_control,
                     notify_at: None,
                 },
@@ -424,11 +486,17 @@ impl<S: Store> WatchDriver<S> {
         ) {
             self.owing.push(id);
         }
+        let budget = self.shared.budget.get();
+        let watchers_max = budget.map_or(usize::MAX, |budget| budget.max() / BUDGET_BYTES_PER_WATCHER);
         match request {
             Request::Create(_) if self.hub.watchers_of(stream) >= STREAM_WATCHERS_MAX => {
                 self.hub.refuse(stream, TOO_MANY_WATCHERS);
             }
+            Request::Create(_) if outlet.is_counted && self.watchers >= watchers_max => {
+                self.hub.refuse(stream, TOO_MANY_IN_ALL)
+            }
             Request::Create(request) => {
+                self.watchers += 1;
                 if request.progress_notify {
                     self.schedule(id);
                 }
@@ -462,19 +530,55 @@ impl<S: Store> WatchDriver<S> {
 
     /// Moves the answers that the hub has queued for a stream to the stream's channel, unless the channel is full.
     fn move_output(&mut self, stream: StreamId) {
-        let outlet = &self.outlets[&self.by_stream[&stream]];
+        let id = self.by_stream[&stream];
+        let outlet = &self.outlets[&id];
         // Set `wants_ready` before trying to send. If it were set after a failed send, `StreamAnswers::poll` could
         // empty the channel in between, miss the flag, and never wake this thread with `Ready`.
         outlet.flow_control.wants_ready.store(true, Ordering::Release);
         match outlet.answers.try_reserve() {
             Ok(place) => {
                 outlet.flow_control.wants_ready.store(false, Ordering::Release);
-                place.send(self.hub.take(stream));
+                let outputs = self.hub.take(stream);
+                let budget = self.shared.budget.get().filter(|_| outlet.is_counted);
+                let held = budget.map(|budget| charge(budget, &outputs, &mut self.values));
+                place.send((outputs, held.unwrap_or_default()));
+                self.hub.set_behind(stream, true);
+                self.behind.insert(id);
             }
             Err(mpsc::error::TrySendError::Full(())) => {}
             // The stream was dropped. Its `Close` request follows.
             Err(mpsc::error::TrySendError::Closed(())) => drop(self.hub.take(stream)),
         }
+    }
+
+    /// Tells the hub which streams have emptied their channels, and whether the budget is overdrawn.
+    fn note_memory(&mut self) {
+        let WatchDriver {
+            behind, outlets, hub, ..
+        } = self;
+        behind.retain(|id| {
+            let Some(outlet) = outlets.get(id) else {
+                return false;
+            };
+            // A lagging watcher may wait for this stream to read. The order matters as in `move_output`.
+            if hub.has_lagging() {
+                outlet.flow_control.wants_ready.swap(true, Ordering::AcqRel);
+            }
+            let is_behind = outlet.answers.capacity() == 0;
+            if !is_behind {
+                hub.set_behind(outlet.stream, false);
+            }
+            is_behind
+        });
+        let Some(budget) = self.shared.budget.get() else {
+            return;
+        };
+        self.is_overdrawn = budget.free() == 0;
+        if self.is_overdrawn {
+            budget.end_stalled();
+        }
+        hub.limit_queues(budget.max());
+        hub.set_short_of_memory(self.is_overdrawn);
     }
 
     /// Releases the flow-control permits of handled requests, so that the streams can send more requests. A stream gets
@@ -516,17 +620,52 @@ impl<S: Store> WatchDriver<S> {
         }
     }
 
-    fn count(&self) {
+    fn count(&mut self) {
         self.metrics
             .watch_streams
             .store(self.outlets.len() as u64, Ordering::Relaxed);
         let (watchers, slow) = self.hub.watchers();
+        self.watchers = watchers;
         self.metrics.watchers.store(watchers as u64, Ordering::Relaxed);
         self.metrics.slow_watchers.store(slow as u64, Ordering::Relaxed);
         self.metrics
             .pending_events
             .store(self.hub.pending_events() as u64, Ordering::Relaxed);
     }
+}
+
+/// Counts the events of `outputs` in `budget`. `values` has the large values that other streams got in this round.
+fn charge(budget: &Budget, outputs: &[WatchOutput], values: &mut HashMap<usize, (Bytes, Held)>) -> Vec<Held> {
+    let (mut held, mut own_bytes) = (Vec::new(), 0);
+    for output in outputs {
+        let WatchOutput::Events { events, .. } = output else {
+            continue;
+        };
+        own_bytes += size_of_val(&events[..]);
+        for kv in events
+            .iter()
+            .flat_map(|event| [&event.kv].into_iter().chain(&event.prev_kv))
+        {
+            own_bytes += kv.key.len();
+            if kv.value.len() < SHARED_VALUE_BYTES {
+                own_bytes += kv.value.len();
+                continue;
+            }
+            // The map keeps the value, so that no other value gets its address.
+            let count = || (kv.value.clone(), budget.charge(kv.value.len()).into());
+            held.push(
+                values
+                    .entry(kv.value.as_ptr().addr())
+                    .or_insert_with(count)
+                    .1
+                    .clone(),
+            );
+        }
+    }
+    if own_bytes > PIECE_BYTES {
+        held.push(budget.charge(own_bytes).into());
+    }
+    held
 }
 
 #[cfg(test)]

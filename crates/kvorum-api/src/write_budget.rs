@@ -12,10 +12,12 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use kvorum_proto::Outcome;
+use tokio::time::Sleep;
 use tonic::Status;
 
 use crate::budget::{Budget, Reserved};
@@ -27,6 +29,9 @@ const COMMAND_OVERHEAD_BYTES: usize = 512;
 /// Bytes per incoming message that do not count against the budget. Small messages can therefore be received even if
 /// the budget is exhausted.
 const SMALL_MESSAGE_BYTES: usize = 16 * 1024;
+
+/// A body that holds a reservation fails if none of it arrives for this time.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The error type that tonic and http-body-util accept.
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -102,6 +107,10 @@ impl AsRef<[u8]> for Held {
 
 /// The body of an incoming write request. Received bytes count against the budget until the body is dropped.
 ///
+/// A body that announces its size reserves all of it at once. Otherwise many bodies that arrive side by side could fill
+/// the budget with their first halves, and none would complete. A body does not wait for memory: its unread data would
+/// fill the HTTP/2 window of the connection and block the bodies that do have memory.
+///
 /// If the budget runs out, the remaining data is read and discarded, and then the body fails with
 /// `etcdserver: too many requests`. Failing at once would reset the stream while the client is still sending. The
 /// HTTP/2 library counts each frame on a reset stream as an error, and closes the connection after too many.
@@ -110,8 +119,12 @@ pub struct Arriving<B> {
     budget: WriteBudget,
     /// `None` while the message is small enough to need no reservation.
     reserved: Option<Reserved>,
-    uncounted: usize,
+    received: usize,
+    /// Whether the body begins with gRPC's message prefix.
+    is_message: bool,
     is_refused: bool,
+    /// Runs while a body with a reservation waits for data.
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl<B> Arriving<B> {
@@ -121,24 +134,55 @@ impl<B> Arriving<B> {
             body,
             budget: budget.clone(),
             reserved: None,
-            uncounted: SMALL_MESSAGE_BYTES,
+            received: 0,
+            is_message: false,
             is_refused: false,
+            pause: None,
         }
     }
 
-    /// Reserves memory for newly received data of length `bytes`. Returns false if the data does not fit the budget.
-    fn count(&mut self, bytes: usize) -> bool {
-        let free = bytes.min(self.uncounted);
-        self.uncounted -= free;
-        if bytes == free {
-            return true;
+    /// Like [`Self::new`], for a body that is one gRPC message.
+    pub(crate) fn of_message(body: B, budget: &WriteBudget) -> Self {
+        Arriving {
+            is_message: true,
+            ..Arriving::new(body, budget)
         }
+    }
+}
+
+impl<B: Body> Arriving<B> {
+    /// The size of the whole body, if its header or its `first` data states it.
+    fn announced(&self, first: &[u8]) -> Option<usize> {
+        match self.is_message {
+            true => crate::unary::announced_bytes(first),
+            false => usize::try_from(self.body.size_hint().exact()?)
+                .ok()?
+                .checked_add(first.len()),
+        }
+    }
+
+    /// Reserves memory for newly received data. Returns false if the data does not fit the budget.
+    fn count(&mut self, data: &[u8]) -> bool {
         let Shared {
             bytes: budget,
             refused,
         } = &*self.budget.0;
-        let reserved = self.reserved.get_or_insert_with(|| budget.nothing());
-        let has_room = reserved.grow(bytes - free);
+        let announced = (self.received == 0).then(|| self.announced(data)).flatten();
+        self.received += data.len();
+        // A larger body exceeds the limit for requests, and gets that error from its reader.
+        let has_room = match announced.filter(|bytes| *bytes <= budget.max() / 2) {
+            Some(..=SMALL_MESSAGE_BYTES) => true,
+            Some(bytes) => {
+                self.reserved = budget.reserve_leaving_some(bytes - SMALL_MESSAGE_BYTES);
+                self.reserved.is_some()
+            }
+            None if self.received <= SMALL_MESSAGE_BYTES => true,
+            None => {
+                let reserved = self.reserved.get_or_insert_with(|| budget.nothing());
+                let missing = (self.received - SMALL_MESSAGE_BYTES).saturating_sub(reserved.bytes());
+                missing == 0 || reserved.grow(missing)
+            }
+        };
         if !has_room {
             refused.add_one();
         }
@@ -158,10 +202,22 @@ where
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         loop {
-            match ready!(Pin::new(&mut self.body).poll_frame(context)) {
+            let Poll::Ready(polled) = Pin::new(&mut self.body).poll_frame(context) else {
+                if self.reserved.is_none() {
+                    return Poll::Pending;
+                }
+                let pause = self
+                    .pause
+                    .get_or_insert_with(|| Box::pin(tokio::time::sleep(PAUSE_MAX)));
+                ready!(pause.as_mut().poll(context));
+                let status =
+                    Status::deadline_exceeded("kvorum: the rest of the request did not arrive in time");
+                return Poll::Ready(Some(Err(Outcome::NotApplied.mark(status).into())));
+            };
+            self.pause = None;
+            match polled {
                 Some(Ok(frame)) => {
-                    let bytes = frame.data_ref().map_or(0, Bytes::len);
-                    if !self.is_refused && self.count(bytes) {
+                    if !self.is_refused && frame.data_ref().is_none_or(|data| self.count(data)) {
                         return Poll::Ready(Some(Ok(frame)));
                     }
                     self.is_refused = true;
@@ -234,6 +290,28 @@ mod tests {
         let small = SMALL_MESSAGE_BYTES;
         assert_eq!(read(&budget, [small - 1, 1, 0]).await.unwrap(), small);
         assert!(read(&budget, [small, 1, 0]).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn of_many_messages_that_arrive_side_by_side_some_complete() {
+        const HALF: usize = 100_000;
+        let budget = WriteBudget::new(10 * HALF);
+        let body = |_| {
+            let first = [&[0][..], &(2 * HALF as u32).to_be_bytes(), &[0; HALF]].concat();
+            let frames = [first, vec![0; HALF]].map(|data| Ok::<_, BoxError>(Frame::data(Bytes::from(data))));
+            Arriving::of_message(
+                http_body_util::StreamBody::new(tokio_stream::iter(frames)),
+                &budget,
+            )
+        };
+        let (mut bodies, mut complete): (Vec<_>, _) = ((0..20).map(body).collect(), 0);
+        for body in &mut bodies {
+            drop(body.frame().await);
+        }
+        for body in &mut bodies {
+            complete += usize::from(matches!(body.frame().await, Some(Ok(_))));
+        }
+        assert_eq!(complete, 4);
     }
 
     #[tokio::test]

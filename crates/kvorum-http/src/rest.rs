@@ -246,7 +246,11 @@ fn debug_vars(core: &Core) -> serde_json::Value {
 /// Renders the metrics on a blocking thread, because rendering reads files in `/proc`.
 async fn metrics(core: &Core) -> Response<Body> {
     let shared = core.clone();
-    let render = move || shared.metrics.render(&shared.handle, shared.etcd_version);
+    let render = move || {
+        let mut memory = kvorum_api::metrics::Exposition::default();
+        shared.reads.memory().render(&mut memory);
+        shared.metrics.render(&shared.handle, shared.etcd_version) + &memory.into_text()
+    };
     let page = match blocking(render).await {
         Ok(page) => page,
         Err(status) => return error_response(status.into()),

@@ -54,6 +54,7 @@ pub fn add_services(builder: RoutesBuilder, core: &Core, watch: WatchHandle) -> 
         .replica(core.handle.clone())
         .counting(core.metrics.clone())
         .writes(core.writes.clone())
+        .memory(core.reads.memory().clone())
         .audited(core.audit.clone());
     compat::add(table::add(builder, core, &watch), core)
 }

@@ -10,10 +10,12 @@ use tonic::{Request, Response, Status};
 
 use crate::range_stream::{self, RangeStream, is_streamable};
 use crate::{Context, Streamed, range_encoding, requires_leader};
-use kvorum_api::access::reads::{Answered, Listed};
+use kvorum_api::access::reads::Answered;
+use kvorum_api::budget::Held;
 use kvorum_api::handle::WriteError;
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
+use kvorum_api::unary::Encoded;
 
 /// Interval at which a `physical` compaction checks whether the old revisions are removed from the store.
 const REMOVAL_POLL: Duration = Duration::from_millis(10);
@@ -79,22 +81,22 @@ impl EtcdKv {
         Ok((context, request))
     }
 
-    /// Serves the method `Range`. The result is the input of [`range_encoding::encode`].
-    pub(crate) async fn list(
+    /// Serves the method `Range`. A long answer is sent while it is read.
+    pub(crate) async fn encoded_range(
         &self,
         request: Request<pb::RangeRequest>,
-    ) -> Result<Response<(pb::ResponseHeader, Listed)>, Status> {
+    ) -> Result<Response<Encoded>, Status> {
         let call = self.0.metrics.begin(Method::Range);
-        call.end(
-            async {
-                let (context, request) = self.prepare(request).await?;
-                let Answered { seen, held } = self.0.list(&context, request, range_encoding::measure).await?;
-                let mut response = Response::new((self.0.header(seen.revision), seen.answer));
-                response.extensions_mut().extend(held_extension(held));
-                Ok(response)
-            }
-            .await,
-        )
+        let list = async {
+            let (context, request) = self.prepare(request).await?;
+            self.0.read(&context, request).await
+        };
+        match list.await {
+            Ok(list) if list.is_whole() => call.end(Ok(range_encoding::whole(&self.0, list.into_first()))),
+            // Boxed, so that the future of a short read stays small.
+            Ok(list) => Box::pin(range_encoding::in_parts(&self.0, list, call)).await,
+            Err(status) => call.end(Err(status)),
+        }
     }
 
     pub(crate) async fn read(
@@ -103,9 +105,10 @@ impl EtcdKv {
     ) -> Result<Response<pb::RangeResponse>, Status> {
         let (context, request) = self.prepare(request).await?;
         let Answered { seen, held } = self.0.range(&context, request).await?;
-        let mut response = Response::new(range_response(seen.answer, self.0.header(seen.revision)));
-        response.extensions_mut().extend(held_extension(held));
-        Ok(response)
+        Ok(holding(
+            range_response(seen.answer, self.0.header(seen.revision)),
+            held,
+        ))
     }
 
     pub(crate) async fn transact(
@@ -125,9 +128,10 @@ impl EtcdKv {
             }
             self.0.metrics.txns.add_one();
             let Answered { seen, held } = self.0.read_txn(&context, txn).await?;
-            let mut response = Response::new(txn_response(seen.answer, self.0.header(seen.revision)));
-            response.extensions_mut().extend(held_extension(held));
-            return Ok(response);
+            return Ok(holding(
+                txn_response(seen.answer, self.0.header(seen.revision)),
+                held,
+            ));
         }
         let applied = self.0.write(&context, Command::Txn(txn)).await?;
         let header = self.0.header_of(&applied);
@@ -160,25 +164,16 @@ impl EtcdKv {
     }
 
     async fn stream(&self, request: Request<pb::RangeRequest>) -> Result<RangeStream, Status> {
-        let context = Context::of(&request, &self.0.handle)?;
-        let request = request.into_inner();
-        let is_local = request.serializable;
-        if !is_local {
-            self.0.refuse_as_learner()?;
-        }
-        let request = model::RangeRequest::try_from(request)?;
-        request
-            .validate(&self.0.handle.limits())
-            .map_err(|error| status_of(&error))?;
+        let (context, request) = self.prepare(request).await?;
         if !is_streamable(&request) {
             return Err(Status::unimplemented(
                 "etcdserver: RangeStream neither sorts nor filters by revision",
             ));
         }
-        if !is_local {
-            self.0.barrier(&context).await?;
-        }
-        Ok(range_stream::start(self.0.clone(), context, request))
+        Ok(range_stream::chunks(
+            &self.0,
+            self.0.read(&context, request).await?,
+        ))
     }
 }
 
@@ -205,12 +200,13 @@ pub(crate) fn unexpected(result: Result<Reply, model::Error>) -> Status {
     }
 }
 
-fn held_extension(held: Option<kvorum_api::budget::Held>) -> tonic::Extensions {
-    let mut extensions = tonic::Extensions::new();
+/// A response that keeps its memory reservation until it is sent.
+pub(crate) fn holding<T>(message: T, held: Option<Held>) -> Response<T> {
+    let mut response = Response::new(message);
     if let Some(held) = held {
-        extensions.insert(held);
+        response.extensions_mut().insert(held);
     }
-    extensions
+    response
 }
 
 #[tonic::async_trait]
@@ -227,9 +223,14 @@ impl Kv for EtcdKv {
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
-        self.0
+        let chunks = self
+            .0
             .streamed(Method::RangeStream, requires_leader, self.stream(request))
-            .await
+            .await?;
+        Ok(holding(
+            chunks.into_inner(),
+            Some(Held::within(self.0.reads.memory().responses())),
+        ))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

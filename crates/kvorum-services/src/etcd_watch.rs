@@ -17,7 +17,9 @@ use tokio::sync::oneshot;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::etcd_kv::holding;
 use crate::{Context, Streamed, requires_leader};
+use kvorum_api::budget::Held;
 use kvorum_api::handle::ReadError;
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
@@ -46,9 +48,10 @@ impl Watch for EtcdWatch {
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
+        let budget = self.core.reads.memory().events();
         let open = async {
             let context = Context::of(&request, &self.core.handle)?;
-            let (requests, answers) = self.hub.open();
+            let (requests, answers) = self.hub.open_within(budget);
             let (end, ended) = oneshot::channel();
             let core = self.core.clone();
             tokio::spawn(listen(core, context, request.into_inner(), requests, end));
@@ -59,7 +62,8 @@ impl Watch for EtcdWatch {
                 waiting: Vec::new().into_iter(),
             })
         };
-        self.core.streamed(Method::Watch, requires_leader, open).await
+        let responses = self.core.streamed(Method::Watch, requires_leader, open).await?;
+        Ok(holding(responses.into_inner(), Some(Held::within(budget))))
     }
 }
 
@@ -152,6 +156,7 @@ impl Stream for WatchStream {
             if let Some(output) = self.waiting.next() {
                 return Poll::Ready(Some(Ok(response(&self.core, output))));
             }
+            self.waiting = Default::default();
             let Some(ended) = &mut self.ended else {
                 return Poll::Ready(None);
             };

@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::stream::{self, BoxStream};
 use kvorum_model::{Command, KeyRange, MemberRecord, Reply};
 use kvorum_node::{AdminRequest, NodeStatus};
 use kvorum_proto::kvorum::v1::kvorum_server::Kvorum;
 use kvorum_proto::kvorum::v1::{self as pb, MemberSelector};
 use kvorum_proto::{Outcome, refused, status_of};
 use kvorum_raft::Role;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use crate::etcd_kv::holding;
 use crate::{Context, Streamed, requires_leader};
 use kvorum_api::audit::Subject;
+use kvorum_api::budget::Held;
+use kvorum_api::list::List;
 use kvorum_api::member_list::{joined, members, suffrage};
 use kvorum_api::metrics::Method;
 use kvorum_api::names::member_label;
@@ -412,66 +415,40 @@ impl KvorumService {
             },
         };
         self.0.require_token(&context, Subject::Range(&range))?;
-        let probe = kvorum_model::RangeRequest {
-            range: range.clone(),
+        let revision = request.revision.max(0);
+        let read = kvorum_model::RangeRequest {
+            range,
+            revision,
             ..Default::default()
         };
-        probe
-            .validate(&self.0.handle.limits())
+        read.validate(&self.0.handle.limits())
             .map_err(|error| status_of(&error))?;
         if !request.serializable {
             self.0.barrier(&context).await?;
         }
-        self.0.may_export(&context, &range).await?;
-        // The channel holds only one message, so that a slow client does not increase the memory use.
-        let (messages, receiver) = tokio::sync::mpsc::channel(1);
-        let (core, revision) = (self.0.clone(), request.revision.max(0));
-        tokio::spawn(export(core, context, range, revision, messages));
-        Ok(ReceiverStream::new(receiver))
+        let list = self.0.read(&context, read).await?;
+        let revision = if revision == 0 { list.revision() } else { revision };
+        Ok(export(list, revision))
     }
 }
 
-/// Sends a range page by page. All pages are read at the revision of the first one. Each page opens a new view of the
-/// store, so a slow client does not keep a view open.
-async fn export(
-    core: Core,
-    context: Context,
-    mut range: KeyRange,
-    mut revision: i64,
-    messages: tokio::sync::mpsc::Sender<Result<pb::ExportResponse, Status>>,
-) {
-    let mut sent = 0;
-    loop {
-        let seen = match core
-            .page(&context, range.clone(), revision, (EXPORT_RECORDS, EXPORT_BYTES))
-            .await
-        {
-            Ok(seen) => seen,
-            Err(status) => {
-                // Ignores a failed send: the client has disconnected.
-                let _ = messages.send(Err(status)).await;
-                return;
-            }
-        };
-        if revision == 0 {
-            revision = seen.revision;
-        }
-        sent += seen.answer.kvs.len() as u64;
-        let next = seen.answer.next;
-        let kvs = seen.answer.kvs.into_iter().map(Into::into).collect();
-        let total = next.is_none().then_some(sent);
-        if messages
-            .send(Ok(pb::ExportResponse { revision, kvs, total }))
-            .await
-            .is_err()
-        {
-            return;
-        }
-        match next {
-            Some(next) => range.key = next,
-            None => return,
-        }
-    }
+/// The messages of an export. `revision` is that of its records.
+fn export(list: List, revision: i64) -> ExportStream {
+    Box::pin(stream::try_unfold(
+        Some(list.into_parts()),
+        move |parts| async move {
+            let Some(mut parts) = parts else {
+                return Ok(None);
+            };
+            let chunk = parts.chunk(EXPORT_RECORDS, EXPORT_BYTES).await?;
+            let total = chunk.is_last.then_some(chunk.answer.count as u64);
+            let kvs = chunk.answer.kvs.into_iter().map(Into::into).collect();
+            Ok(Some((
+                pb::ExportResponse { revision, kvs, total },
+                (!chunk.is_last).then_some(parts),
+            )))
+        },
+    ))
 }
 
 /// This member's current problems, for the `errors` field of the status response.
@@ -492,7 +469,7 @@ fn errors(status: &NodeStatus) -> Vec<String> {
     errors
 }
 
-type ExportStream = ReceiverStream<Result<pb::ExportResponse, Status>>;
+type ExportStream = BoxStream<'static, Result<pb::ExportResponse, Status>>;
 
 impl KvorumService {
     /// Counts a call in the metrics, and converts its result to a response.
@@ -712,8 +689,13 @@ impl Kvorum for KvorumService {
         request: Request<pb::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
-        self.0
+        let messages = self
+            .0
             .streamed(Method::KvorumExport, requires_leader, self.start_export(request))
-            .await
+            .await?;
+        Ok(holding(
+            messages.into_inner(),
+            Some(Held::within(self.0.reads.memory().responses())),
+        ))
     }
 }

@@ -22,6 +22,7 @@ mod range_stream;
 mod snapshot;
 pub mod table;
 mod upgrade;
+mod watch_encoding;
 
 pub use auth::AuthService;
 pub use cluster::ClusterService;

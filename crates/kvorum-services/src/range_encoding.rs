@@ -1,23 +1,25 @@
 //! Encodes a large `RangeResponse` in pieces, so that its records are never in memory twice.
 
-use std::ops::ControlFlow;
-
-use kvorum_api::access::reads::{Listed, state_status};
-use kvorum_api::local::StateError;
+use futures_util::{StreamExt, stream};
+use kvorum_api::budget::Held;
+use kvorum_api::list::{List, Part};
+use kvorum_api::metrics::Call;
+use kvorum_api::shared::Core;
 use kvorum_api::unary::Encoded;
-use kvorum_mvcc::{Listing, Metadata};
+use kvorum_mvcc::Metadata;
 use kvorum_proto::convert::range_response;
-use kvorum_proto::etcdserverpb::{RangeResponse, ResponseHeader};
+use kvorum_proto::etcdserverpb::RangeResponse;
 use kvorum_proto::mvccpb::KeyValue;
 use prost::{Message, length_delimiter_len};
-use tokio_stream::StreamExt;
-use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::{Response, Status};
+
+use crate::etcd_kv::holding;
 
 /// Target size of one piece of a large response, in bytes. Records are never split, so a piece can be larger.
 const PIECE_BYTES: usize = 128 * 1024;
 
 /// Size of a record in an encoded `RangeResponse`, in bytes.
-pub(crate) fn measure(key_bytes: usize, metadata: &Metadata) -> usize {
+fn measure(key_bytes: usize, metadata: &Metadata) -> usize {
     let field = |bytes| match bytes {
         0 => 0,
         _ => 1 + length_delimiter_len(bytes) + bytes,
@@ -26,56 +28,53 @@ pub(crate) fn measure(key_bytes: usize, metadata: &Metadata) -> usize {
     field(field(key_bytes) + numbers + field(metadata.value_bytes))
 }
 
-pub(crate) fn encode((header, listed): (ResponseHeader, Listed)) -> Encoded {
-    let response = match listed {
-        Listed::Read(answer) => range_response(answer, header),
-        Listed::Unread(listing) => return encode_while_reading(header, listing),
-    };
-    match fitting(&response.kvs) == response.kvs.len() {
+/// The response for a list whose first part is the whole answer.
+pub(crate) fn whole(core: &Core, Part { seen, held }: Part) -> Response<Encoded> {
+    let response = range_response(seen.answer, core.header(seen.revision));
+    let encoded = match fitting(&response.kvs) == response.kvs.len() {
         true => Encoded::whole(response),
         false => Encoded::in_pieces(response.encoded_len(), pieces(response)),
-    }
+    };
+    holding(encoded, held)
 }
 
-/// Reads the records on another thread, while the connection encodes and sends them.
-///
-/// The thread holds a view of the store open, so it must not wait for a slow client. It therefore sends into an
-/// unbounded channel. That is safe, because the request has already reserved memory for the whole response.
-fn encode_while_reading(header: ResponseHeader, listing: Listing) -> Encoded {
-    let mut part = RangeResponse {
-        header: Some(header),
-        ..RangeResponse::default()
+/// The response for a list that is sent while it is read. `call` ends with the last piece.
+pub(crate) async fn in_parts(
+    core: &Core,
+    mut list: List,
+    call: Call<'_>,
+) -> Result<Response<Encoded>, Status> {
+    let size = match list.size(measure).await {
+        Ok(size) => size,
+        Err(status) => return call.end(Err(status)),
     };
-    let end = RangeResponse {
-        more: listing.more,
-        count: listing.count,
-        ..RangeResponse::default()
+    let mut header = Some(core.header(list.revision()));
+    let without_records = RangeResponse {
+        header,
+        kvs: Vec::new(),
+        more: size.more,
+        count: size.count,
     };
-    let length = part.encoded_len() + listing.bytes + end.encoded_len();
-    let (parts, receiver) = tokio::sync::mpsc::unbounded_channel();
-    tokio::task::spawn_blocking(move || {
-        let mut bytes = 0;
-        let read = listing.read(|kv| {
-            let kv = KeyValue::from(kv);
-            bytes += memory_of(&kv);
-            part.kvs.push(kv);
-            if bytes >= PIECE_BYTES {
-                bytes = 0;
-                if parts.send(Ok(std::mem::take(&mut part))).is_err() {
-                    return ControlFlow::Break(());
-                }
-            }
-            ControlFlow::Continue(())
-        });
-        (part.more, part.count) = (end.more, end.count);
-        // Sending fails only if the client has cancelled the call.
-        let _ = parts.send(read.map(|()| part));
+    let length = without_records.encoded_len() + size.bytes;
+    let pieces = list.into_parts().flat_map(move |part| match part {
+        Ok(Part { seen, held }) => {
+            let response = RangeResponse {
+                header: header.take(),
+                ..range_response(seen.answer, Default::default())
+            };
+            let keeping_memory = move |piece| {
+                let _ = &held;
+                Ok(piece)
+            };
+            stream::iter(pieces(response).map(keeping_memory)).left_stream()
+        }
+        Err(status) => stream::iter([Err(status)]).right_stream(),
     });
-    let pieces = UnboundedReceiverStream::new(receiver).map(|part| match part {
-        Ok(part) => Ok(part.encode_to_vec()),
-        Err(error) => Err(state_status(StateError::Failed(error))),
-    });
-    Encoded::streamed(length, pieces)
+    let encoded = Encoded::streamed(length, core.ending_with(call, pieces));
+    Ok(holding(
+        encoded,
+        Some(Held::within(core.reads.memory().responses())),
+    ))
 }
 
 /// Size of a record in memory, in bytes. The fixed part counts, so that a piece of small records is ready early, too.
@@ -99,7 +98,7 @@ fn pieces(mut response: RangeResponse) -> impl Iterator<Item = Vec<u8>> {
     let mut records = std::mem::take(&mut response.kvs).into_iter();
     let parts = std::iter::from_fn(move || {
         let count = fitting(records.as_slice());
-        (count > 0).then(|| RangeResponse {
+        (count > 0 || header.is_some()).then(|| RangeResponse {
             header: header.take(),
             kvs: records.by_ref().take(count).collect(),
             ..RangeResponse::default()

@@ -14,7 +14,7 @@ use kvorum_proto::v3lockpb::lock_server::Lock;
 use crate::upgrade::UpgradeService;
 use crate::{
     AuthService, ClusterService, ElectionService, EtcdKv, EtcdLease, EtcdWatch, HealthService, KvorumService,
-    LockService, MaintenanceService, range_encoding,
+    LockService, MaintenanceService, watch_encoding,
 };
 use kvorum_api::routes::RoutesBuilder;
 use kvorum_api::service::Service;
@@ -43,8 +43,8 @@ fn kv(kv: EtcdKv) -> Service<EtcdKv> {
     Service::new("etcdserverpb.KV", kv)
         .unary_encoded(
             "Range",
-            |kv, request| Box::pin(kv.list(request)),
-            range_encoding::encode,
+            |kv, request| Box::pin(kv.encoded_range(request)),
+            std::convert::identity,
         )
         .stream("RangeStream", |kv, request| kv.range_stream(request))
         .unary("Put", |kv, request| kv.put(request))
@@ -54,7 +54,11 @@ fn kv(kv: EtcdKv) -> Service<EtcdKv> {
 }
 
 fn watch(watch: EtcdWatch) -> Service<EtcdWatch> {
-    Service::new("etcdserverpb.Watch", watch).bidirectional("Watch", |watch, request| watch.watch(request))
+    Service::new("etcdserverpb.Watch", watch).bidirectional_encoded(
+        "Watch",
+        |watch, request| watch.watch(request),
+        watch_encoding::encode,
+    )
 }
 
 fn lease(lease: EtcdLease) -> Service<EtcdLease> {

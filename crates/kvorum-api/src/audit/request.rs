@@ -4,8 +4,9 @@
 //! response is ready. In between, [`crate::shared::access`] and [`Core::write`](crate::shared::Core) add the user, the
 //! accessed objects and any error. The individual APIs therefore need no audit code.
 //!
-//! A request normally produces one line, written when the response is ready. There are two exceptions:
+//! A request normally produces one line, written when the response is ready. There are three exceptions:
 //!
+//! - A list that breaks off after its first part gets a second line, which reports the failure.
 //! - Work done after the request has ended gets a separate line. For example, a canceled lock request deletes its key.
 //! - If the client streams its requests, each audited operation on the stream gets a separate line.
 
@@ -121,6 +122,21 @@ impl RequestAudit {
     pub(crate) fn denied(&self, subject: Subject<'_>, error: &dyn Display) {
         let refusal = || Some(Refusal::new(Outcome::Denied, error));
         self.step(subject, false, refusal, None);
+    }
+
+    /// Records that a response which is sent while it is read will not be complete. If the request has a line already,
+    /// this adds a second one.
+    pub(crate) fn broke_off(&self, subject: Subject<'_>, error: &dyn Display) {
+        if let Some(entry) = &self.0
+            && (entry.log.reads || entry.method.kind == Kind::Change)
+        {
+            self.step(
+                subject,
+                false,
+                || Some(Refusal::new(Outcome::Failed, error)),
+                None,
+            );
+        }
     }
 
     /// Records the start of a write, so that the audit line lists the write's keys even if the write fails.

@@ -260,6 +260,11 @@ impl MethodInfo {
         format!("{}/{}", self.service, self.name)
     }
 
+    /// Whether the body of a request counts against the memory for writes: it is one message from a client.
+    pub(crate) fn counts_body(&self) -> bool {
+        self.is_write || (self.name != "*" && self.shape != Shape::Bidirectional)
+    }
+
     const fn shape(self, shape: Shape) -> Self {
         MethodInfo { shape, ..self }
     }

@@ -16,6 +16,7 @@
 //!
 //! Each function reports the accessed objects, and any denial, to the audit log ([`crate::audit`]).
 
+pub mod list;
 pub mod reads;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use kvorum_mvcc::{AuthState, LeaseRecord, Page};
 use kvorum_proto::{refused, status_of};
 use tonic::Status;
 
+use self::list::List;
 use self::reads::Answered;
 use crate::audit::{Proof, Subject};
 use crate::context::Context;
@@ -244,30 +246,53 @@ impl Core {
 
 /// Methods that authorize and run reads.
 impl Core {
-    /// Reads a range. For a linearizable read, call [`Core::barrier`] first.
+    /// Begins to read a range. A long answer in key order comes in several parts, so that it can be sent while it is
+    /// read. For a linearizable read, call [`Core::barrier`] first.
+    pub async fn read(&self, context: &Context, request: RangeRequest) -> Result<List, Status> {
+        let in_parts = list::can_come_in_parts(&request);
+        self.read_as(context, request, in_parts).await
+    }
+
+    /// Like [`Core::read`], but collects the answer in one part.
     pub async fn range(
         &self,
         context: &Context,
         request: RangeRequest,
     ) -> Result<Answered<RangeResponse>, Status> {
-        let passed = self.may_read(context, &request.range).await?;
-        let answered = self.reads.range_within_budget(request).await?;
-        self.confirm(context, passed).map_err(|error| status_of(&error))?;
-        Ok(answered)
+        Ok(self.read_as(context, request, false).await?.first)
     }
 
-    /// Like [`Core::range`], but may return a large answer as [`reads::Listed::Unread`]: its size is known, and its
-    /// records are read later.
+    async fn read_as(
+        &self,
+        context: &Context,
+        request: RangeRequest,
+        in_parts: bool,
+    ) -> Result<List, Status> {
+        let passed = self.may_read(context, &request.range).await?;
+        let list = if !in_parts {
+            List::of(self.reads.whole(request, context.deadline).await?)
+        } else if let Some(answered) = self.reads.whole_if_short(&request) {
+            List::of(answered?)
+        } else {
+            Box::pin(List::begin(self, context, passed.0.clone(), request)).await?
+        };
+        self.confirm(context, passed).map_err(|error| status_of(&error))?;
+        Ok(list)
+    }
+
+    /// Like [`Core::range`].
+    #[deprecated = "use `read`"]
     pub async fn list(
         &self,
         context: &Context,
         request: RangeRequest,
-        measure: kvorum_mvcc::Measure,
+        _measure: kvorum_mvcc::Measure,
     ) -> Result<Answered<reads::Listed>, Status> {
-        let passed = self.may_read(context, &request.range).await?;
-        let answered = self.reads.list(request, measure).await?;
-        self.confirm(context, passed).map_err(|error| status_of(&error))?;
-        Ok(answered)
+        let Answered { seen, held } = self.range(context, request).await?;
+        Ok(Answered {
+            seen: seen.map(reads::Listed::Read),
+            held,
+        })
     }
 
     /// Runs a transaction that only reads. For a linearizable one, call [`Core::barrier`] first.
@@ -284,13 +309,14 @@ impl Core {
             .permit(context, Subject::Txn(&txn), check)
             .await
             .map_err(|error| status_of(&error))?;
-        let answered = self.reads.txn_within_budget(txn).await?;
+        let answered = self.reads.txn(txn, context.deadline).await?;
         self.confirm(context, passed).map_err(|error| status_of(&error))?;
         Ok(answered)
     }
 
     /// Reads the first page of a range. For further pages, call this function again with the rest of the range. Each
     /// call checks the permission.
+    #[deprecated = "use `read`"]
     pub async fn page(
         &self,
         context: &Context,
@@ -308,6 +334,7 @@ impl Core {
     }
 
     /// Like [`Core::page`], but the values are empty.
+    #[deprecated = "use `read`"]
     pub async fn page_of_keys(
         &self,
         context: &Context,
@@ -325,11 +352,15 @@ impl Core {
     }
 
     /// Counts the keys of a range at a revision.
+    #[deprecated = "use `read`"]
     pub async fn count(&self, context: &Context, range: KeyRange, at: Revision) -> Result<i64, Status> {
-        let passed = self.may_read(context, &range).await?;
-        let count = self.reads.count(range, at).await?;
-        self.confirm(context, passed).map_err(|error| status_of(&error))?;
-        Ok(count)
+        let request = RangeRequest {
+            range,
+            revision: at,
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        Ok(self.range(context, request).await?.seen.answer.count)
     }
 
     async fn may_read(&self, context: &Context, range: &KeyRange) -> Result<Passed, Status> {
@@ -339,6 +370,7 @@ impl Core {
     }
 
     /// Checks whether the caller may export a range. [`Self::page`] checks again for each page.
+    #[deprecated = "use `read`"]
     pub async fn may_export(&self, context: &Context, range: &KeyRange) -> Result<(), Status> {
         self.may_read(context, range).await.map(|_| ())
     }

@@ -1,71 +1,252 @@
-//! An in-process gRPC client for the member's own services. It encodes messages using their protobuf descriptors.
+//! An in-process gRPC client for the member's own services. It converts responses to JSON while they arrive, so that a
+//! long list is never in memory as a whole.
 
-use std::convert::Infallible;
-use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
-use http::{Request, Response};
-use kvorum_api::routes::{GrpcAnswering, Services};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use kvorum_api::budget::{Budget, Held};
 use prost_reflect::prost::Message;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
-use tonic::Status;
+use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
+use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
+use tokio_stream::{Stream, StreamExt};
 use tonic::body::Body;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::{Code, Status};
 
-/// A gRPC codec for dynamic protobuf messages. The descriptor gives the message type to decode.
-#[derive(Clone, Debug)]
-pub(super) struct ByDescriptor(pub(super) MessageDescriptor);
+use super::{Caller, Gateway, Method, json};
 
-impl Codec for ByDescriptor {
-    type Encode = DynamicMessage;
-    type Decode = DynamicMessage;
-    type Encoder = Self;
-    type Decoder = Self;
+/// Size of gRPC's message prefix: a one-byte compression flag and a four-byte length.
+const PREFIX_BYTES: usize = 5;
+/// The fields of an incomplete message are converted once they have this many bytes.
+const BATCH_BYTES: usize = 16 * 1024;
+/// Maximum time that a large field of a stream waits for memory.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn encoder(&mut self) -> Self {
-        self.clone()
-    }
-
-    fn decoder(&mut self) -> Self {
-        self.clone()
-    }
-}
-
-impl Encoder for ByDescriptor {
-    type Item = DynamicMessage;
-    type Error = Status;
-
-    fn encode(&mut self, message: DynamicMessage, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        message
-            .encode(out)
-            .map_err(|error| Status::internal(error.to_string()))
-    }
-}
-
-impl Decoder for ByDescriptor {
-    type Item = DynamicMessage;
-    type Error = Status;
-
-    fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
-        DynamicMessage::decode(self.0.clone(), bytes)
-            .map(Some)
-            .map_err(|error| Status::internal(error.to_string()))
+impl Gateway {
+    /// Calls a method. Fails if the service refuses the call before it responds.
+    pub(super) async fn start(
+        &self,
+        method: &Method,
+        caller: Caller,
+        requests: impl Stream<Item = DynamicMessage> + Send + 'static,
+    ) -> Result<Responses, Status> {
+        let frames = requests.map(|message| Ok::<_, Status>(Frame::data(framed(&message))));
+        let mut request = http::Request::new(Body::new(StreamBody::new(frames)));
+        *request.uri_mut() = method.path.clone().into();
+        *request.headers_mut() = caller.metadata.into_headers();
+        request.extensions_mut().insert(caller.audit);
+        let Ok(response) = self.0.services.call_within(request).await;
+        let (mut head, body) = response.into_parts();
+        check(&head.headers)?;
+        let budget = self.0.core.reads.memory().responses();
+        Ok(Responses {
+            held: head.extensions.remove(),
+            // A unary response has reserved its memory itself.
+            budget: method.descriptor.is_server_streaming().then(|| budget.clone()),
+            ..Responses::new(body, method.descriptor.output())
+        })
     }
 }
 
-/// Makes the member's services usable as a gRPC channel.
-#[derive(Clone)]
-pub(super) struct Within(pub(super) Services);
+fn framed(message: &DynamicMessage) -> Bytes {
+    let length = message.encoded_len();
+    let mut out = BytesMut::with_capacity(PREFIX_BYTES + length);
+    out.put_u8(0);
+    out.put_u32(length as u32);
+    message.encode_raw(&mut out);
+    out.freeze()
+}
 
-impl tonic::codegen::Service<Request<Body>> for Within {
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = GrpcAnswering;
+/// Fails if headers or trailers contain a gRPC error.
+fn check(headers: &http::HeaderMap) -> Result<(), Status> {
+    let failed = Status::from_header_map(headers).filter(|status| status.code() != Code::Ok);
+    failed.map_or(Ok(()), Err)
+}
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
+/// A piece of the JSON of one response.
+pub(super) struct Text {
+    pub(super) json: Vec<u8>,
+    /// Whether the piece begins the response.
+    pub(super) is_first: bool,
+    /// Whether the piece ends the response.
+    pub(super) is_last: bool,
+}
+
+/// The responses of a call.
+pub(super) struct Responses {
+    /// The memory reservation of the service's response.
+    pub(super) held: Option<Held>,
+    body: Body,
+    descriptor: MessageDescriptor,
+    budget: Option<Budget>,
+    received: BytesMut,
+    /// The bytes of the current message that are not converted yet; `None` between messages.
+    left: Option<usize>,
+    /// The last field that was written of the current message. If it is a list, its `]` is not written yet.
+    last_field: Option<FieldDescriptor>,
+}
+
+impl Responses {
+    fn new(body: Body, descriptor: MessageDescriptor) -> Self {
+        Responses {
+            held: None,
+            body,
+            descriptor,
+            budget: None,
+            received: BytesMut::new(),
+            left: None,
+            last_field: None,
+        }
     }
 
-    fn call(&mut self, request: Request<Body>) -> GrpcAnswering {
-        self.0.call_within(request)
+    /// The next piece of JSON; `None` after the last response.
+    pub(super) async fn next(&mut self) -> Result<Option<Text>, Status> {
+        let is_first = self.left.is_none();
+        let mut reserved = None;
+        loop {
+            if self.left.is_none() && self.received.len() >= PREFIX_BYTES {
+                self.received.advance(1);
+                self.left = Some(self.received.get_u32() as usize);
+            }
+            if let Some(left) = self.left {
+                let (complete, next_field) = match self.received.len() >= left {
+                    true => (left, 0),
+                    false => complete_fields(&self.received),
+                };
+                if complete == left || complete >= BATCH_BYTES {
+                    self.left = (complete < left).then(|| left - complete);
+                    return self.convert(complete, is_first).map(Some);
+                }
+                if let Some(budget) = self
+                    .budget
+                    .as_ref()
+                    .filter(|_| next_field > BATCH_BYTES && reserved.is_none())
+                {
+                    // The field, and its JSON with values in base64.
+                    let bytes = (3 * next_field).min(budget.max());
+                    let memory = budget.reserve_until(bytes, Instant::now() + MEMORY_TIMEOUT).await;
+                    let text = "kvorum: timed out waiting for memory for the response; retry";
+                    reserved = Some(memory.ok_or_else(|| Status::unavailable(text))?);
+                }
+            }
+            match self.body.frame().await.transpose()?.map(Frame::into_data) {
+                Some(Ok(data)) => self.received.extend_from_slice(&data),
+                Some(Err(trailers)) => check(&trailers.into_trailers().unwrap_or_default())?,
+                None if self.left.is_none() => return Ok(None),
+                None => return Err(Status::internal("kvorum: the response ends within a message")),
+            }
+        }
+    }
+
+    /// Converts the first `bytes` of the received data. Protobuf decodes some fields of a message like a whole message,
+    /// and the elements of a list follow each other.
+    fn convert(&mut self, bytes: usize, is_first: bool) -> Result<Text, Status> {
+        let fields = self.received.split_to(bytes).freeze();
+        if bytes > self.received.len() {
+            // Frees the buffer, which may be large.
+            self.received = BytesMut::from(&self.received[..]);
+        }
+        let message = DynamicMessage::decode(self.descriptor.clone(), fields);
+        let message = message.map_err(|error| Status::internal(error.to_string()))?;
+        let object = json::write(&message, "", "");
+        let mut members = &object[1..object.len() - 1];
+        let mut json = Vec::with_capacity(object.len() + 16);
+        if is_first {
+            json.push(b'{');
+        }
+        let mut fields = message.fields().map(|(field, _)| field);
+        if let Some(first) = fields.next() {
+            match &self.last_field {
+                Some(last) if *last == first => members = &members[first.name().len() + r#""":["#.len()..],
+                Some(last) if last.is_list() => json.push(b']'),
+                _ => {}
+            }
+            json.extend(self.last_field.is_some().then_some(b','));
+            let last = self.last_field.insert(fields.last().unwrap_or(first));
+            json.extend_from_slice(&members[..members.len() - usize::from(last.is_list())]);
+        }
+        let is_last = self.left.is_none();
+        if is_last {
+            json.extend(
+                self.last_field
+                    .take()
+                    .filter(FieldDescriptor::is_list)
+                    .map(|_| b']'),
+            );
+            json.push(b'}');
+        }
+        Ok(Text {
+            json,
+            is_first,
+            is_last,
+        })
+    }
+}
+
+/// The size of the complete fields at the start of `data`, and the size of the next field if it is known, or else 0.
+fn complete_fields(data: &[u8]) -> (usize, usize) {
+    let field_bytes = |field: &[u8]| {
+        let mut rest = field;
+        let content = match decode_key(&mut rest).ok()?.1 {
+            WireType::Varint => decode_varint(&mut rest).map(|_| 0).ok()?,
+            WireType::LengthDelimited => decode_varint(&mut rest).ok()? as usize,
+            WireType::SixtyFourBit => 8,
+            _ => 4,
+        };
+        Some(field.len() - rest.len() + content)
+    };
+    let mut complete = 0;
+    loop {
+        match field_bytes(&data[complete..]) {
+            Some(bytes) if complete + bytes <= data.len() => complete += bytes,
+            next => return (complete, next.unwrap_or(0)),
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use prost_reflect::DescriptorPool;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_json_does_not_depend_on_the_frames() {
+        let pool = DescriptorPool::decode(kvorum_proto::DESCRIPTORS).unwrap();
+        let descriptor = pool.get_message_by_name("etcdserverpb.RangeResponse").unwrap();
+        let kv = |n: usize| {
+            format!(
+                r#"{{"key":"YQ==","value":"{}"}}"#,
+                "QUFB".repeat(1 + n * n % 9000)
+            )
+        };
+        let kvs = (0..100).map(kv).collect::<Vec<_>>().join(",");
+        let texts = [
+            format!(r#"{{"header":{{"revision":"7"}},"kvs":[{kvs}],"more":true,"count":"300"}}"#),
+            "{}".to_owned(),
+            format!(r#"{{"kvs":[{kvs}]}}"#),
+            format!(r#"{{"kvs":[{}],"count":"1"}}"#, kv(90)),
+        ];
+        let wire = texts
+            .iter()
+            .flat_map(|text| framed(&json::read(&descriptor, text.as_bytes()).unwrap()));
+        let wire: Vec<u8> = wire.collect();
+        for frame_bytes in [3, 1000, 20_000, wire.len()] {
+            let frames = wire
+                .chunks(frame_bytes)
+                .map(|data| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(data))));
+            let body = Body::new(StreamBody::new(tokio_stream::iter(frames.collect::<Vec<_>>())));
+            let (mut responses, mut found) = (Responses::new(body, descriptor.clone()), Vec::<String>::new());
+            while let Some(text) = responses.next().await.unwrap() {
+                found.extend(text.is_first.then(String::new));
+                found
+                    .last_mut()
+                    .unwrap()
+                    .push_str(str::from_utf8(&text.json).unwrap());
+            }
+            assert!(found == texts, "in frames of {frame_bytes}");
+        }
     }
 }

@@ -17,15 +17,13 @@ mod stream;
 mod websocket;
 
 use std::collections::HashMap;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 
 use http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, StatusCode};
-use http_body::{Frame, SizeHint};
-use http_body_util::Full;
+use http_body::Frame;
+use http_body_util::{Full, StreamBody};
 use hyper::body::Incoming;
 use kvorum_api::audit::RequestAudit;
 use kvorum_api::budget::{Held, hold};
@@ -34,13 +32,13 @@ use kvorum_api::methods::{METHODS, MethodInfo};
 use kvorum_api::routes::Services;
 use kvorum_api::shared::{Core, WIRE_OVERHEAD_BYTES};
 use kvorum_proto::{OUTCOME, Outcome};
-use prost_reflect::{DescriptorPool, MethodDescriptor};
+use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use serde_json::json;
+use tokio_stream::{Stream, StreamExt};
 use tonic::body::Body;
 use tonic::metadata::{AsciiMetadataKey, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-use self::codec::{ByDescriptor, Within};
 use crate::answers::http_status;
 use crate::bodies::{Failed, body_within, discard_body};
 
@@ -79,14 +77,6 @@ struct Method {
 struct Caller {
     metadata: MetadataMap,
     audit: RequestAudit,
-}
-
-impl Caller {
-    fn request<T>(self, message: T) -> tonic::Request<T> {
-        let mut extensions = tonic::Extensions::new();
-        extensions.insert(self.audit);
-        tonic::Request::from_parts(self.metadata, extensions, message)
-    }
 }
 
 /// The JSON gateway. Cheap to clone.
@@ -197,31 +187,31 @@ impl Gateway {
         }
         // Free the body before the call, so that a large request is not held in memory twice.
         drop(body);
-        let mut answer = self.unary(method, caller, message).await?;
-        let held = answer.extensions_mut().remove::<Held>();
-        let text = json::write(answer.get_ref(), "", "");
-        let mut response = in_json(StatusCode::OK, bytes::Bytes::new());
-        *response.body_mut() = Body::new(Pieces(text));
-        if let Some(held) = held {
-            response.extensions_mut().insert(held);
-        }
-        Ok(hold(response))
+        Ok(self.unary(method, caller, message).await?)
     }
 
     async fn unary(
         &self,
         method: &Method,
         caller: Caller,
-        message: prost_reflect::DynamicMessage,
-    ) -> Result<tonic::Response<prost_reflect::DynamicMessage>, Status> {
-        let codec = ByDescriptor(method.descriptor.output());
-        let request = caller.request(message);
-        self.client().unary(request, method.path.clone(), codec).await
-    }
-
-    /// A client for this member's services. It accepts responses of any size, because they come from this process.
-    fn client(&self) -> tonic::client::Grpc<Within> {
-        tonic::client::Grpc::new(Within(self.0.services.clone())).max_decoding_message_size(usize::MAX)
+        message: DynamicMessage,
+    ) -> Result<Response<Body>, Status> {
+        let mut responses = self.start(method, caller, tokio_stream::once(message)).await?;
+        let held = responses.held.take();
+        let first = responses.next().await?;
+        let first = first.ok_or_else(|| Status::internal("kvorum: the service did not respond"))?;
+        let response = if first.is_last {
+            // The status of the call follows its response.
+            responses.next().await?;
+            in_json(StatusCode::OK, first.json.into())
+        } else {
+            // An error on the way breaks the HTTP response off.
+            let rest = futures_util::stream::try_unfold(responses, async |mut responses| {
+                Ok(responses.next().await?.map(|text| (text.json, responses)))
+            });
+            in_pieces(first.json, rest)
+        };
+        Ok(holding(response, held))
     }
 
     /// Maximum size of a JSON request, in bytes. It is twice the limit for a protobuf request, to allow for field
@@ -231,34 +221,22 @@ impl Gateway {
     }
 }
 
-/// Size of the pieces in which a body is passed to the connection, in bytes.
-const PIECE_BYTES: usize = 64 * 1024;
+/// A JSON response whose length is not known in advance.
+fn in_pieces(
+    first: Vec<u8>,
+    rest: impl Stream<Item = Result<Vec<u8>, Status>> + Send + 'static,
+) -> Response<Body> {
+    let pieces = tokio_stream::once(Ok(first)).chain(rest);
+    let frames = pieces.map(|piece| piece.map(|piece| Frame::data(bytes::Bytes::from(piece))));
+    in_json(StatusCode::OK, bytes::Bytes::new()).map(|_| Body::new(StreamBody::new(frames)))
+}
 
-/// A response body that is passed to the connection in small pieces, so that the memory budget covers slow clients. A
-/// response leaves the budget when the connection takes its last piece. A body in one piece would leave the budget at
-/// once, while it still occupies memory.
-struct Pieces(bytes::Bytes);
-
-impl http_body::Body for Pieces {
-    type Data = bytes::Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut std::task::Context<'_>,
-    ) -> Poll<Option<Result<Frame<bytes::Bytes>, Status>>> {
-        let length = self.0.len().min(PIECE_BYTES);
-        let piece = self.0.split_to(length);
-        Poll::Ready((length > 0).then_some(Ok(Frame::data(piece))))
+/// Keeps the memory reservation of the service's response until `response` is sent.
+fn holding(mut response: Response<Body>, held: Option<Held>) -> Response<Body> {
+    if let Some(held) = held {
+        response.extensions_mut().insert(held);
     }
-
-    fn is_end_stream(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.0.len() as u64)
-    }
+    hold(response)
 }
 
 /// Converts HTTP request headers to gRPC metadata. `Authorization` loses its `Bearer` prefix, and `Grpc-Metadata-NAME`

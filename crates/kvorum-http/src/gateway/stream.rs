@@ -1,24 +1,19 @@
 //! Streaming calls: requests come from a body or a websocket, responses are lines of JSON.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
 use bytes::Bytes;
-use http::{Response, StatusCode};
-use http_body::Frame;
-use http_body_util::{BodyExt, StreamBody};
+use http::Response;
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt};
 use tonic::body::Body;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 
-use super::codec::ByDescriptor;
+use super::codec::Responses;
 use super::json::{self, Objects};
-use super::{Caller, Gateway, Method, error_body, gateway_status, in_json, note_status};
+use super::{Caller, Gateway, Method, error_body, gateway_status, holding, in_json, in_pieces, note_status};
 
 /// Maximum number of buffered requests per stream.
 const REQUESTS_WAITING_MAX: usize = 4;
@@ -33,38 +28,44 @@ pub(super) enum Source {
     Pieces(mpsc::Receiver<Bytes>),
 }
 
-/// The responses of a stream, each as one line of JSON without a trailing newline.
-pub(super) struct Lines {
-    answers: Streaming<DynamicMessage>,
+/// The responses of a stream, each as one line of JSON.
+struct Lines {
+    responses: Responses,
     /// Receives an error if the client sends an invalid request. `None` once all requests have been read successfully.
     failed: Option<oneshot::Receiver<Status>>,
-    is_over: bool,
+    is_within_line: bool,
 }
 
-impl Stream for Lines {
-    type Item = Result<Bytes, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.is_over {
-            return Poll::Ready(None);
-        }
-        let failed = self.failed.as_mut().map(|failed| Pin::new(failed).poll(context));
-        let next = match failed {
-            Some(Poll::Ready(Ok(status))) => Some(Err(status)),
-            failed => {
-                if failed.is_some_and(|failed| failed.is_ready()) {
-                    // The client has finished sending requests. The service may still send more responses.
-                    self.failed = None;
-                }
-                match Pin::new(&mut self.answers).poll_next(context) {
-                    Poll::Ready(next) => next,
-                    Poll::Pending => return Poll::Pending,
+impl Lines {
+    /// The next line, or the next piece of a long line.
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, Status> {
+        let may_fail = !self.is_within_line;
+        let failed = async {
+            if let Some(failed) = self.failed.as_mut().filter(|_| may_fail) {
+                let status = failed.await;
+                self.failed = None;
+                if let Ok(status) = status {
+                    return status;
                 }
             }
+            // The client has finished sending requests. The service may still send more responses.
+            std::future::pending().await
         };
-        let line = next.map(|answer| answer.map(|message| json::write(&message, "{\"result\":", "}")));
-        self.is_over = !matches!(line, Some(Ok(_)));
-        Poll::Ready(line)
+        let text = tokio::select! {
+            biased;
+            status = failed => return Err(status),
+            text = self.responses.next() => text?,
+        };
+        Ok(text.map(|mut text| {
+            self.is_within_line = !text.is_last;
+            if text.is_first {
+                text.json.splice(..0, *b"{\"result\":");
+            }
+            if text.is_last {
+                text.json.extend_from_slice(b"}\n");
+            }
+            text.json
+        }))
     }
 }
 
@@ -74,24 +75,16 @@ pub(super) fn error_line(status: &Status) -> Bytes {
 }
 
 impl Gateway {
-    /// Starts a streaming call and waits for the first response or error, which determines the HTTP status. Returns the
-    /// first response as a line of JSON, and a stream of the remaining responses.
+    /// Starts a streaming call and waits for the first response or error, which determines the HTTP status.
     pub(super) async fn stream(
         &self,
         method: &Method,
         caller: Caller,
         source: Source,
-    ) -> Result<(Option<Bytes>, Lines), Status> {
+    ) -> Result<Response<Body>, Status> {
         let (fail, failed) = oneshot::channel();
-        let codec = ByDescriptor(method.descriptor.output());
-        let mut client = self.client();
-        let path = method.path.clone();
-        let answers = match source {
-            Source::One(message) => {
-                client
-                    .server_streaming(caller.request(message), path, codec)
-                    .await
-            }
+        let mut responses = match source {
+            Source::One(message) => self.start(method, caller, tokio_stream::once(message)).await?,
             source => {
                 let (requests, receiver) = mpsc::channel(REQUESTS_WAITING_MAX);
                 let (input, bytes_max) = (method.descriptor.input(), self.body_bytes_max());
@@ -105,17 +98,27 @@ impl Gateway {
                         () = requests.closed() => {}
                     }
                 });
-                let requests = caller.request(ReceiverStream::new(receiver));
-                client.streaming(requests, path, codec).await
+                self.start(method, caller, ReceiverStream::new(receiver)).await?
             }
         };
+        let held = responses.held.take();
         let mut lines = Lines {
-            answers: answers?.into_inner(),
+            responses,
             failed: Some(failed),
-            is_over: false,
+            is_within_line: false,
         };
-        let first = lines.next().await.transpose()?;
-        Ok((first, lines))
+        let first = lines.next().await?;
+        let rest = futures_util::stream::try_unfold(first.is_some().then_some(lines), async |lines| {
+            let Some(mut lines) = lines else { return Ok(None) };
+            match lines.next().await {
+                Ok(piece) => Ok(piece.map(|piece| (piece, Some(lines)))),
+                // Half a line cannot be taken back, so the HTTP response breaks off.
+                Err(status) if lines.is_within_line => Err(status),
+                Err(status) if is_of_client(&status) => Ok(None),
+                Err(status) => Ok(Some((with_end(error_line(&status)), None))),
+            }
+        });
+        Ok(holding(in_pieces(first.unwrap_or_default(), rest), held))
     }
 }
 
@@ -161,25 +164,19 @@ async fn next_piece(source: &mut Source) -> Result<Option<Bytes>, Status> {
 }
 
 /// The HTTP response of a stream.
-pub(super) fn respond(started: Result<(Option<Bytes>, Lines), Status>) -> Response<Body> {
-    let (first, lines) = match started {
-        Ok(started) => started,
-        Err(status) => {
-            let mut response = in_json(gateway_status(status.code()), with_end(error_line(&status)));
-            note_status(&mut response, &status);
-            return response;
-        }
-    };
-    let lines = lines.map(|line| line.unwrap_or_else(|status| error_line(&status)));
-    let all = tokio_stream::iter(first).chain(lines);
-    let frames = all.map(|line| Ok::<_, Status>(Frame::data(with_end(line))));
-    let mut response = in_json(StatusCode::OK, Bytes::new());
-    *response.body_mut() = Body::new(StreamBody::new(frames));
-    response
+pub(super) fn respond(started: Result<Response<Body>, Status>) -> Response<Body> {
+    started.unwrap_or_else(|status| {
+        let mut response = in_json(
+            gateway_status(status.code()),
+            with_end(error_line(&status)).into(),
+        );
+        note_status(&mut response, &status);
+        response
+    })
 }
 
-fn with_end(line: Bytes) -> Bytes {
-    [line.as_ref(), b"\n"].concat().into()
+fn with_end(line: Bytes) -> Vec<u8> {
+    [line.as_ref(), b"\n"].concat()
 }
 
 /// Whether a stream ended because its client cancelled it.

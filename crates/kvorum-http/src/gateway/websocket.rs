@@ -12,15 +12,17 @@ use http::header::{
     UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use kvorum_api::memory::PIECE_BYTES;
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::{
-    CloseFrame, Message, Role, WebSocketConfig, frame::coding::CloseCode,
-};
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataValue;
@@ -28,6 +30,9 @@ use tonic::metadata::MetadataValue;
 use super::json;
 use super::stream::{Source, error_line, is_of_client};
 use super::{BEARER, Caller, Gateway, Method};
+
+/// A longer message is sent in fragments, because the websocket library keeps a buffer of its largest frame.
+const FRAGMENT_BYTES: usize = 16 * 1024;
 
 /// A valid request to open a websocket.
 pub(super) struct Upgrade {
@@ -80,6 +85,7 @@ impl Upgrade {
             if let Ok(upgraded) = upgraded.await {
                 let bytes_max = gateway.body_bytes_max();
                 let config = WebSocketConfig::default()
+                    .read_buffer_size(PIECE_BYTES)
                     .max_message_size(Some(bytes_max))
                     .max_frame_size(Some(bytes_max));
                 let socket =
@@ -174,29 +180,55 @@ impl Client {
         mut source: mpsc::Receiver<Bytes>,
     ) -> Result<(), Status> {
         let descriptor = &method.descriptor;
-        let source = if descriptor.is_client_streaming() {
-            Source::Pieces(source)
+        let response = if descriptor.is_client_streaming() {
+            gateway.stream(method, caller, Source::Pieces(source)).await?
         } else {
             let Some(piece) = source.recv().await else {
                 return Ok(());
             };
             let message = json::read(&descriptor.input(), &piece)?;
-            if !descriptor.is_server_streaming() {
-                let answer = gateway.unary(method, caller, message).await?;
-                self.send(json::write(answer.get_ref(), "", "")).await;
-                return Ok(());
+            match descriptor.is_server_streaming() {
+                true => gateway.stream(method, caller, Source::One(message)).await?,
+                false => gateway.unary(method, caller, message).await?,
             }
-            Source::One(message)
         };
-        let (first, mut lines) = gateway.stream(method, caller, source).await?;
-        let mut next = first.map(Ok);
-        while let Some(line) = next {
-            if !self.send(line?).await {
-                return Ok(());
+        let mut body = gateway.0.core.reads.memory().send(response).into_body();
+        // Each line is a message. A long line is sent in fragments.
+        let (mut waiting, mut kind) = (Vec::new(), Data::Text);
+        loop {
+            let data = match body.frame().await {
+                Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
+                // No other message can follow an incomplete one.
+                Some(Err(_)) if kind == Data::Continue => return Ok(()),
+                Some(Err(status)) => return Err(status),
+                None if waiting.is_empty() && kind == Data::Text => return Ok(()),
+                None => {
+                    self.send_fragment(waiting, kind, true).await;
+                    return Ok(());
+                }
+            };
+            for piece in data.chunks(FRAGMENT_BYTES) {
+                let (text, is_end) = piece
+                    .strip_suffix(b"\n")
+                    .map_or((piece, false), |text| (text, true));
+                waiting.extend_from_slice(text);
+                if is_end || waiting.len() >= FRAGMENT_BYTES {
+                    if !self
+                        .send_fragment(std::mem::take(&mut waiting), kind, is_end)
+                        .await
+                    {
+                        return Ok(());
+                    }
+                    kind = if is_end { Data::Text } else { Data::Continue };
+                }
             }
-            next = lines.next().await;
         }
-        Ok(())
+    }
+
+    /// Returns whether the connection is still open.
+    async fn send_fragment(&mut self, text: Vec<u8>, kind: Data, is_end: bool) -> bool {
+        let frame = Frame::message(text, OpCode::Data(kind), is_end);
+        self.0.send(Message::Frame(frame)).await.is_ok()
     }
 }
 

@@ -66,12 +66,15 @@ impl<V> Shared<V> {
 /// Gives views of the newest published state, on any thread, without waiting for the applier.
 pub struct Reader<S: Store> {
     shared: Arc<Shared<S::View>>,
+    /// The state of all views, if it is not the newest.
+    pinned: Option<Arc<Published<S::View>>>,
 }
 
 impl<S: Store> Clone for Reader<S> {
     fn clone(&self) -> Self {
         Reader {
             shared: Arc::clone(&self.shared),
+            pinned: self.pinned.clone(),
         }
     }
 }
@@ -86,7 +89,15 @@ impl<S: Store> std::fmt::Debug for Reader<S> {
 
 impl<S: Store> Reader<S> {
     pub(crate) fn new(shared: Arc<Shared<S::View>>) -> Self {
-        Reader { shared }
+        Reader { shared, pinned: None }
+    }
+
+    /// A reader whose views all show the present state. Like a view, it should be dropped soon.
+    pub fn pinned(&self) -> Self {
+        Reader {
+            shared: Arc::clone(&self.shared),
+            pinned: Some(self.view().published),
+        }
     }
 
     /// About how much memory the index of live keys takes, in bytes; `None` if there is none, so that ranges walk over the store.
@@ -98,7 +109,7 @@ impl<S: Store> Reader<S> {
     /// store keeps all that an open view sees, and may end views that live too long.
     pub fn view(&self) -> ReadView<S> {
         ReadView {
-            published: self.shared.published(),
+            published: self.pinned.clone().unwrap_or_else(|| self.shared.published()),
             shared: Arc::clone(&self.shared),
         }
     }
@@ -208,6 +219,11 @@ impl<S: Store> ReadView<S> {
         Ok(self.point(&key, None)?)
     }
 
+    /// The size of the newest value of a key, in bytes; `None` if the index of live keys does not have it.
+    pub fn value_bytes(&self, key: &[u8]) -> Option<usize> {
+        Some(self.shared.keys.latest(key, self.revision())?.value_bytes)
+    }
+
     /// One lease.
     pub fn lease(&self, id: i64) -> Result<Option<LeaseRecord>, ReadError> {
         Ok(stored_lease(&self.published.view, id)?)
@@ -288,6 +304,12 @@ impl<S: Store> ReadView<S> {
                 let left = |bytes| reserve(used + bytes).saturating_sub(used);
                 let response = self.range_reserving(range, &left).map_err(too_large)?;
                 used += response.kvs.iter().map(kv_bytes).sum::<usize>();
+                // The read of a single key does not ask for memory.
+                if used > reserve(used) {
+                    return Err(ReadError::TooLarge {
+                        bytes_max: reserve(used),
+                    });
+                }
                 responses.push(ResponseOp::Range(response));
             }
         }
@@ -351,7 +373,8 @@ impl<S: Store> ReadView<S> {
                 drop_value(&mut kv);
             }
             if !page.kvs.is_empty() && (page.kvs.len() >= records_max || bytes >= bytes_max) {
-                page.next = Some(kv.key);
+                // The key may be a slice of a block of the store, with a large value.
+                page.next = Some(Bytes::copy_from_slice(&kv.key));
                 return Ok(ControlFlow::Break(()));
             }
             bytes += kv_bytes(&kv);

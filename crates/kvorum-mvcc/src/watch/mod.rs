@@ -12,6 +12,7 @@
 //! that wants them reads those revisions from history.
 //!
 //! Faults survived: a stream that is not read costs its limit and one revision at most, and slows nobody.
+//! [`Hub::limit_queues`] bounds all streams together.
 
 mod index;
 mod ring;
@@ -27,7 +28,7 @@ use kvorum_model::{Error, Event, KeyRange, Revision, limits};
 
 use self::index::Index;
 use self::ring::Ring;
-use self::stream::{Delivery, Stream, Watcher};
+use self::stream::{Delivery, Room, Stream, Watcher};
 use crate::events::{RevisionEvents, event_bytes};
 use crate::read::{ReadError, ReadView, Reader, Wanted};
 use crate::store::Store;
@@ -154,6 +155,7 @@ impl Default for CatchUpBudget {
 pub struct Hub {
     options: HubOptions,
     ring: Ring,
+    room: Room,
     streams: BTreeMap<StreamId, Stream>,
     next_stream: u64,
     index: Index,
@@ -175,6 +177,12 @@ impl Hub {
         Hub {
             ring: Ring::new(revision, options.ring_bytes),
             options,
+            room: Room {
+                bytes: 0,
+                bytes_max: usize::MAX,
+                is_short: false,
+                copies_bytes: 0,
+            },
             streams: BTreeMap::new(),
             next_stream: 0,
             index: Index::default(),
@@ -185,6 +193,34 @@ impl Hub {
             asking: BTreeSet::new(),
             round: 0,
         }
+    }
+
+    /// Limits the events that wait on all streams together, in bytes. A watcher whose events find no room lags.
+    pub fn limit_queues(&mut self, bytes_max: usize) {
+        self.room.bytes_max = bytes_max;
+    }
+
+    /// Says whether the client of a stream has yet to begin reading what was taken last. Such streams share half of
+    /// the limit for all queues.
+    pub fn set_behind(&mut self, id: StreamId, is_behind: bool) {
+        if let Some(stream) = self.streams.get_mut(&id) {
+            stream.is_behind = is_behind;
+            stream.is_blocked &= stream.has_output();
+        }
+    }
+
+    /// Says whether too many of the events that were taken are still in memory. While they are, streams get only a
+    /// few small events at a time.
+    pub fn set_short_of_memory(&mut self, is_short: bool) {
+        if std::mem::replace(&mut self.room.is_short, is_short) && !is_short {
+            let readers = self.streams.values_mut().filter(|stream| !stream.is_behind);
+            readers.for_each(|stream| stream.is_blocked &= stream.has_output());
+        }
+    }
+
+    /// Whether any watcher lags.
+    pub fn has_lagging(&self) -> bool {
+        !self.lagging.is_empty()
     }
 
     /// The last published revision.
@@ -238,6 +274,7 @@ impl Hub {
         let Some(stream) = self.streams.remove(&id) else {
             return;
         };
+        self.room.bytes -= stream.event_bytes;
         for (watch, watcher) in stream.watchers {
             let watcher_id = WatcherId { stream: id, watch };
             self.index.remove(&watcher.range, watcher_id);
@@ -415,23 +452,47 @@ impl Hub {
         let served = self.cancel_compacted(with_room, view.compacted());
         let (near, far): (BTreeSet<_>, BTreeSet<_>) = served.into_iter().partition(|id| self.is_near(*id));
         if !near.is_empty() {
-            self.catch_up_near(near, view.compacted(), budget);
+            self.among(near, |hub, near| {
+                hub.catch_up_near(near, view.compacted(), budget)
+            });
         }
         if !far.is_empty() {
-            self.catch_up_far(far, &view, budget)?;
+            self.among(far, |hub, far| hub.catch_up_far(far, &view, budget))?;
         }
         self.answer_progress();
         Ok(!self.lagging_with_room().is_empty())
+    }
+
+    /// Runs a delivery to some watchers. If they are few, an index of only these saves a visit of all others for each
+    /// event. The delivery must not add or remove watchers.
+    fn among<T>(
+        &mut self,
+        ids: BTreeSet<WatcherId>,
+        deliver: impl FnOnce(&mut Hub, BTreeSet<WatcherId>) -> T,
+    ) -> T {
+        const FEW: usize = 1024;
+        if ids.len() > FEW {
+            return deliver(self, ids);
+        }
+        let mut index = Index::default();
+        for id in &ids {
+            index.insert(&self.watcher(*id).range, *id);
+        }
+        let all = std::mem::replace(&mut self.index, index);
+        let result = deliver(self, ids);
+        self.index = all;
+        result
     }
 
     /// Everything that waits for a stream, in order.
     pub fn take(&mut self, id: StreamId) -> Vec<WatchOutput> {
         self.ready.remove(&id);
         let fragment_bytes_max = self.options.fragment_bytes_max;
-        self.streams
-            .get_mut(&id)
-            .map(|stream| stream.take(fragment_bytes_max))
-            .unwrap_or_default()
+        let Some(stream) = self.streams.get_mut(&id) else {
+            return Vec::new();
+        };
+        self.room.bytes -= stream.event_bytes;
+        stream.take(fragment_bytes_max)
     }
 
     /// The streams for which [`Hub::take`] has something.
@@ -517,13 +578,16 @@ impl Hub {
             lagging,
             options,
             round,
+            room,
             ..
         } = self;
+        room.copies_bytes = 0;
         let revision_bytes = events.iter().map(event_bytes).sum();
         let delivery = Delivery {
             header,
             round: *round,
             revision_bytes,
+            events: events.len(),
         };
         for event in events {
             let revision = event.kv.mod_revision;
@@ -538,7 +602,7 @@ impl Hub {
                 if !meant(watcher) || watcher.next > revision || !watcher.wants(event.kind) {
                     return;
                 }
-                if stream.give(id.watch, event, delivery, options.stream_bytes_max) {
+                if stream.give(id.watch, event, delivery, options.stream_bytes_max, room) {
                     ready.insert(id.stream);
                 } else {
                     let watcher = stream.watchers.get_mut(&id.watch).expect("it was just there");
@@ -587,7 +651,8 @@ impl Hub {
             changes += events.len();
             self.deliver(&events, self.ring.newest(), |watcher| watcher.is_chosen);
             revision += 1;
-            if changes >= budget.changes {
+            let is_served = |id: &WatcherId| self.streams[&id.stream].watchers[&id.watch].is_chosen;
+            if changes >= budget.changes || !ids.iter().rev().any(is_served) {
                 break;
             }
         }

@@ -11,6 +11,21 @@ use crate::events::event_bytes;
 /// What a message takes beside its events.
 const MESSAGE_BYTES: usize = 64;
 
+/// What a stream whose client reads can always queue, in bytes.
+const SMALL_QUEUE_BYTES: usize = 8 * 1024;
+
+/// The memory that the queues of all streams share.
+#[derive(Debug)]
+pub(super) struct Room {
+    /// The weight of the events in all queues. A value counts for each queue that has it.
+    pub bytes: usize,
+    pub bytes_max: usize,
+    /// Whether too many events are on their way to clients.
+    pub is_short: bool,
+    /// The memory for the streams' own copies of the events of the present revision, without keys and values.
+    pub copies_bytes: usize,
+}
+
 /// One watcher. While it is synced it has been given, or has queued, everything up to the hub's revision.
 #[derive(Debug)]
 pub(super) struct Watcher {
@@ -81,6 +96,8 @@ pub(super) struct Delivery {
     pub round: u64,
     /// What the events of the revision weigh together.
     pub revision_bytes: usize,
+    /// The number of events of the revision.
+    pub events: usize,
 }
 
 /// Invariant: `bytes` is the weight of `queue`.
@@ -93,7 +110,11 @@ pub(super) struct Stream {
     taken: u64,
     bytes: usize,
     /// An event found no room since the last `take`.
-    is_blocked: bool,
+    pub is_blocked: bool,
+    /// The client has not begun to read what was taken last.
+    pub is_behind: bool,
+    /// The part of `bytes` that counts in the [`Room`].
+    pub event_bytes: usize,
     wants_progress: bool,
 }
 
@@ -169,8 +190,16 @@ impl Stream {
     }
 
     /// Queues an event of a watcher; false, and nothing done, if this is the watcher's first event of its revision
-    /// and the whole revision finds no room. (A revision is never divided, and an empty queue takes any.)
-    pub fn give(&mut self, watch: i64, event: &Event, delivery: Delivery, bytes_max: usize) -> bool {
+    /// and the whole revision finds no room. (A revision is never divided, and an empty queue takes any,
+    /// unless the memory of all streams is short.)
+    pub fn give(
+        &mut self,
+        watch: i64,
+        event: &Event,
+        delivery: Delivery,
+        bytes_max: usize,
+        room: &mut Room,
+    ) -> bool {
         let watcher = self
             .watchers
             .get_mut(&watch)
@@ -187,10 +216,31 @@ impl Stream {
         };
         let bytes = event_bytes(&event);
         let begins = event.kv.mod_revision != watcher.given;
-        if begins && self.bytes > 0 && self.bytes + delivery.revision_bytes > bytes_max {
-            self.is_blocked = true;
-            return false;
+        if begins {
+            let (own, all) = (
+                self.bytes + delivery.revision_bytes,
+                room.bytes + delivery.revision_bytes,
+            );
+            let is_small = own <= SMALL_QUEUE_BYTES;
+            // Streams whose clients do not read must leave room for the others.
+            let shared_fits = match self.is_behind {
+                true => all <= room.bytes_max / 2,
+                false => is_small || (!room.is_short && (self.bytes == 0 || all <= room.bytes_max)),
+            };
+            if !shared_fits || (self.bytes > 0 && own > bytes_max) {
+                self.is_blocked = true;
+                return false;
+            }
+            if !is_small && !watcher.range.is_point() {
+                // Only some streams get a huge revision at once. The others get it in the next rounds.
+                if room.copies_bytes > room.bytes_max {
+                    return false;
+                }
+                room.copies_bytes += delivery.events * size_of::<Event>();
+            }
         }
+        self.event_bytes += bytes;
+        room.bytes += bytes;
         watcher.given = event.kv.mod_revision;
         watcher.is_quiet = false;
         self.bytes += bytes;
@@ -271,7 +321,7 @@ impl Stream {
     /// Everything that waits, in order; messages that may be divided in pieces of at most about
     /// `fragment_bytes_max`.
     pub fn take(&mut self, fragment_bytes_max: usize) -> Vec<WatchOutput> {
-        (self.bytes, self.is_blocked) = (0, false);
+        (self.bytes, self.event_bytes, self.is_blocked) = (0, 0, false);
         self.taken += self.queue.len() as u64;
         let mut outputs = Vec::with_capacity(self.queue.len());
         for queued in self.queue.drain(..) {

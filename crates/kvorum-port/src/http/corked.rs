@@ -10,9 +10,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Capacity of the write buffer. A full buffer must be sent before it accepts more bytes.
 const BUFFER_BYTES_MAX: usize = 128 * 1024;
+/// Capacity of the write buffer while [`LARGE_BUFFERS_MAX`] other connections have a large one. A connection keeps a
+/// large buffer only while its client does not read.
+const SMALL_BUFFER_BYTES: usize = 16 * 1024;
+const LARGE_BUFFERS_MAX: usize = 64;
+static LARGE_BUFFERS: Semaphore = Semaphore::const_new(LARGE_BUFFERS_MAX);
 /// Maximum size of the buffer that an idle connection keeps, in bytes.
 const IDLE_BYTES_MAX: usize = 4096;
 
@@ -25,6 +31,8 @@ struct Buffered<S> {
     buffer: Vec<u8>,
     /// Number of bytes at the start of `buffer` that are already written to `stream`.
     sent: usize,
+    /// The right to a large buffer.
+    large: Option<SemaphorePermit<'static>>,
 }
 
 impl<S> Clone for Corked<S> {
@@ -36,7 +44,12 @@ impl<S> Clone for Corked<S> {
 impl<S: AsyncWrite + Unpin> Corked<S> {
     pub(super) fn new(stream: S) -> Self {
         let (buffer, sent) = (Vec::new(), 0);
-        Corked(Arc::new(Mutex::new(Buffered { stream, buffer, sent })))
+        Corked(Arc::new(Mutex::new(Buffered {
+            stream,
+            buffer,
+            sent,
+            large: None,
+        })))
     }
 
     fn lock(&self) -> MutexGuard<'_, Buffered<S>> {
@@ -66,7 +79,15 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
 
 impl<S: AsyncWrite + Unpin> Buffered<S> {
     fn is_full(&self) -> bool {
-        self.buffer.len() >= BUFFER_BYTES_MAX
+        self.buffer.len() >= self.capacity()
+    }
+
+    fn capacity(&self) -> usize {
+        if self.large.is_some() {
+            BUFFER_BYTES_MAX
+        } else {
+            SMALL_BUFFER_BYTES
+        }
     }
 
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -84,7 +105,7 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
     fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_send(context))?;
         if self.buffer.capacity() > IDLE_BYTES_MAX {
-            self.buffer = Vec::new();
+            (self.buffer, self.large) = (Vec::new(), None);
         }
         Pin::new(&mut self.stream).poll_flush(context)
     }
@@ -114,10 +135,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
         if buffered.is_full() {
             ready!(buffered.poll_send(context))?;
         }
+        let wanted = buffered.buffer.len() + slices.iter().map(|slice| slice.len()).sum::<usize>();
+        if wanted > IDLE_BYTES_MAX && buffered.large.is_none() {
+            buffered.large = LARGE_BUFFERS.try_acquire().ok();
+        }
+        let capacity = buffered.capacity();
         let buffer = &mut buffered.buffer;
         let before = buffer.len();
         for slice in slices {
-            let room = BUFFER_BYTES_MAX - buffer.len();
+            let room = capacity - buffer.len();
             if buffer.len() + slice.len() > IDLE_BYTES_MAX {
                 buffer.reserve_exact(room);
             }

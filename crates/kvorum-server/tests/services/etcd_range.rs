@@ -6,9 +6,9 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::etcd_kv::{client, op, put};
-use crate::replica::{Server, Setting, wait_until};
+use crate::replica::{Server, Setting};
 
-async fn filled(server: &Server, keys: usize, value_bytes: usize) -> KvClient<Channel> {
+pub async fn filled(server: &Server, keys: usize, value_bytes: usize) -> KvClient<Channel> {
     let mut kv = client(server).await;
     for chunk in (0..keys).collect::<Vec<_>>().chunks(100) {
         let puts = chunk
@@ -24,7 +24,7 @@ async fn filled(server: &Server, keys: usize, value_bytes: usize) -> KvClient<Ch
     kv
 }
 
-fn all() -> pb::RangeRequest {
+pub fn all() -> pb::RangeRequest {
     pb::RangeRequest {
         key: "k".into(),
         range_end: "l".into(),
@@ -33,7 +33,7 @@ fn all() -> pb::RangeRequest {
 }
 
 #[tokio::test]
-async fn unary_answers_stay_within_their_budget() {
+async fn answers_that_are_built_in_memory_stay_within_their_budget() {
     let server = Server::with(Setting {
         range_bytes_max: 4 << 20,
         ..Setting::default()
@@ -41,7 +41,10 @@ async fn unary_answers_stay_within_their_budget() {
     let mut kv = filled(&server, 500, 10_000).await;
     // 5 MB of values.
     let status = kv
-        .range(pb::RangeRequest { limit: 0, ..all() })
+        .range(pb::RangeRequest {
+            sort_order: 2,
+            ..all()
+        })
         .await
         .unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted);
@@ -71,7 +74,10 @@ async fn unary_answers_stay_within_their_budget() {
     assert!(free(), "the answer that was sent still holds memory");
 }
 
-async fn collect(kv: &mut KvClient<Channel>, request: pb::RangeRequest) -> (Vec<usize>, pb::RangeResponse) {
+pub async fn collect(
+    kv: &mut KvClient<Channel>,
+    request: pb::RangeRequest,
+) -> (Vec<usize>, pb::RangeResponse) {
     let mut stream = kv.range_stream(request).await.unwrap().into_inner();
     let (mut sizes, mut merged) = (Vec::new(), pb::RangeResponse::default());
     while let Some(chunk) = stream.message().await.unwrap() {
@@ -189,30 +195,12 @@ async fn a_stream_stays_at_its_revision() {
             ..Default::default()
         };
         kv.delete_range(delete).await.unwrap();
-        let mut rest = 0;
+        let (mut rest, mut header) = (0, None);
         while let Some(chunk) = stream.message().await.unwrap() {
-            rest += chunk.range_response.unwrap().kvs.len();
+            let chunk = chunk.range_response.unwrap();
+            (rest, header) = (rest + chunk.kvs.len(), chunk.header);
         }
         assert_eq!(10 + rest, keys);
+        assert_eq!(header.unwrap().revision, 16, "the header is that of the start");
     }
-}
-
-#[tokio::test]
-async fn streams_read_ahead_only_with_an_eighth_of_the_budget() {
-    let server = Server::with(Setting {
-        range_bytes_max: 256 << 20,
-        ..Setting::default()
-    });
-    let mut kv = filled(&server, 1500, 15_000).await;
-    let reading_ahead = collect(&mut kv, all()).await;
-    assert_eq!((reading_ahead.1.kvs.len(), server.budget.used()), (1500, 0));
-
-    let mut stalled = Vec::new();
-    for _ in 0..2 {
-        stalled.push(client(&server).await.range_stream(all()).await.unwrap());
-        assert_eq!(server.budget.used(), 18 << 20);
-    }
-    assert!(collect(&mut kv, all()).await == reading_ahead);
-    drop(stalled);
-    wait_until("the memory is released", || server.budget.used() == 0).await;
 }

@@ -315,14 +315,7 @@ async fn an_export_is_whole_sorted_and_at_one_revision() {
         revision: 99,
         ..Default::default()
     };
-    let status = client
-        .export(future)
-        .await
-        .unwrap()
-        .into_inner()
-        .message()
-        .await
-        .unwrap_err();
+    let status = client.export(future).await.unwrap_err();
     assert_eq!(status.code(), Code::OutOfRange);
 }
 

@@ -20,6 +20,7 @@ mod join_tokens;
 mod kv_store;
 mod kvorum_v1;
 mod learner;
+mod lists;
 mod maintenance;
 mod raft_kv;
 mod replica;

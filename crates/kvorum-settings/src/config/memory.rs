@@ -29,6 +29,9 @@ const SHARES: [(&str, u64, u64); 5] = [
 /// not benefit from more memory.
 const GROWING: [&str; 2] = ["cache-bytes", "range-bytes-max"];
 
+/// The default of `connections-max` at [`MEMORY_BUDGET`] and above, and its minimum at a smaller budget.
+const CONNECTIONS: (u64, u64) = (16_384, 1024);
+
 /// The memory available to this process, in bytes: the machine's memory or the cgroup limit, whichever is lower. `None`
 /// if neither can be read.
 pub fn available() -> Option<u64> {
@@ -92,13 +95,18 @@ pub(super) fn defaults(budget: Option<u64>, available: Option<u64>) -> Vec<Assig
             false => (*key, *full, share.clamp(*least, *full)),
         }
     });
+    let (full, least) = CONNECTIONS;
+    let connections = (budget / (MEMORY_BUDGET as u64 / full)).max(least);
+    let connections = (connections < full).then(|| ("connections-max", connections.to_string()));
     [("memory-budget", MEMORY_BUDGET as u64, budget)]
         .into_iter()
         .chain(shares)
         .filter(|(_, full, size)| full != size)
-        .map(|(key, _, size)| Assignment {
+        .map(|(key, _, size)| (key, format_size(size)))
+        .chain(connections)
+        .map(|(key, value)| Assignment {
             key,
-            value: format_size(size),
+            value,
             origin: origin.clone(),
         })
         .collect()
@@ -140,6 +148,7 @@ mod tests {
             "write-bytes-max=64MiB",
             "range-bytes-max=128MiB",
             "watch-ring-bytes=1MiB",
+            "connections-max=4096",
         ];
         assert_eq!(sizes(None, Some(1 << 30)), small);
         assert_eq!(sizes(Some(512 << 20), Some(8 << 30)), small);
@@ -151,7 +160,8 @@ mod tests {
                 "cache-bytes=8MiB",
                 "write-bytes-max=16MiB",
                 "range-bytes-max=32MiB",
-                "watch-ring-bytes=1MiB"
+                "watch-ring-bytes=1MiB",
+                "connections-max=1024"
             ]
         );
         let large = ["memory-budget=8GiB", "cache-bytes=128MiB", "range-bytes-max=2GiB"];

@@ -1,34 +1,42 @@
-//! Async access to the local state. Short reads run on the caller's thread, long ones on a blocking thread. Large
-//! answers reserve memory in a [`Budget`].
+//! Async access to the local state. Short reads run on the caller's thread, long ones on a blocking thread.
+//!
+//! An answer reserves its memory in the [`Budget`] for responses. If that memory is not free, the answer is dropped, and
+//! the read waits for the memory and runs again. So a waiting read holds nothing.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
-use kvorum_model::{
-    KeyRange, KeyValue, RangeRequest, RangeResponse, ResponseOp, Revision, TxnRequest, TxnResponse,
-};
-use kvorum_mvcc::{LeaseRecord, Listing, Measure, Reserve, StoreError, walk_at_most};
+use kvorum_model::{KeyValue, RangeRequest, RangeResponse, ResponseOp, TxnRequest, TxnResponse};
+use kvorum_mvcc::{LeaseRecord, Listing, Reserve, StoreError, walk_at_most};
+use tokio::sync::Semaphore;
 use tonic::Status;
 
 pub use crate::blocking::blocking;
-use crate::budget::{Budget, Held};
+use crate::budget::{Budget, Held, Reserved};
 use crate::handle::ReplicaHandle;
 use crate::local::{AtRevision, LocalState, StateError};
+use crate::memory::{ClientMemory, PIECE_BYTES};
 
 /// A range request that may read more keys than this always runs on a blocking thread.
 const SHORT_WALK_KEYS: u64 = 1024;
 /// Maximum number of records that a read may scan on the caller's thread. A longer scan would delay other requests.
 /// Deleted keys and old versions count, so even a read of a few live keys can exceed the limit.
 const SHORT_WALK_RECORDS: u64 = 4 * SHORT_WALK_KEYS;
-/// Answers up to this size, in bytes, need no memory reservation from the [`Budget`].
+/// A read may collect this many bytes before it reserves them. A read on the caller's thread collects no more.
 const SMALL_ANSWER_BYTES: usize = 1024 * 1024;
+/// While memory is short, a record above this size is read on a blocking thread.
+const LARGE_RECORD_BYTES: usize = 64 * 1024;
+/// Maximum number of reads on blocking threads. Each has a stack, and data that it has not reserved yet.
+const LONG_READS_MAX: usize = 16;
 
 /// Async access to the local state.
 #[derive(Clone, Debug)]
 pub struct Reads {
     handle: ReplicaHandle,
-    budget: Budget,
+    memory: ClientMemory,
+    threads: Arc<Semaphore>,
 }
 
 /// An answer with its memory reservation.
@@ -39,7 +47,7 @@ pub struct Answered<T> {
     pub held: Option<Held>,
 }
 
-/// The answer to a range request.
+/// The answer of the deprecated `Core::list`.
 pub enum Listed {
     /// All records are in memory.
     Read(RangeResponse),
@@ -47,64 +55,94 @@ pub enum Listed {
     Unread(Listing),
 }
 
+/// The result of one run of a read.
+enum Attempt<T> {
+    Done(Result<Answered<T>, StateError>),
+    /// The answer needs this many bytes, which are not free.
+    Needs(usize),
+}
+
 impl Reads {
-    /// Creates a reader for the state of this replica. Large answers reserve memory in `budget`.
+    /// Creates a reader for the state of this replica. Answers reserve memory in `budget`. The other limits of
+    /// [`ClientMemory`] follow from its size.
     pub fn new(handle: ReplicaHandle, budget: Budget) -> Self {
-        Reads { handle, budget }
+        Reads {
+            handle,
+            memory: ClientMemory::new(budget),
+            threads: Arc::new(Semaphore::new(LONG_READS_MAX)),
+        }
+    }
+
+    /// The budgets for the requests of clients.
+    pub fn memory(&self) -> &ClientMemory {
+        &self.memory
     }
 
     /// Reserves memory for reading ahead of a client; `None` if other answers may need it.
+    #[deprecated = "`Core::read` reads ahead by itself"]
     pub fn reserve_read_ahead(&self, bytes: usize) -> Option<Held> {
-        self.budget.reserve_spare(bytes).map(Held::new)
+        let budget = self.memory.responses();
+        budget.has_spare(bytes).then(|| budget.charge(bytes).into())
     }
 
-    /// Reads a range, and reserves memory if the answer is large.
-    pub(super) async fn range_within_budget(
+    /// Reads a range in one part.
+    pub(super) async fn whole(
         &self,
         request: RangeRequest,
+        deadline: Instant,
     ) -> Result<Answered<RangeResponse>, Status> {
-        let state = self.handle.state().clone();
-        let may_be_short = may_be_short(&*state, &request);
+        let state = self.handle.state();
+        let reserved = match self.large_record(&request) {
+            Some(bytes) => Some(Box::pin(self.reserve(bytes, deadline)).await?),
+            None => None,
+        };
+        let may_be_short = reserved.is_none() && may_be_short(&**state, &request);
         let read =
             move |state: &dyn LocalState, reserve: &Reserve<'_>| state.range_reserving(&request, reserve);
-        self.within_budget(state, may_be_short, read, range_bytes).await
+        self.within_budget(state, may_be_short, reserved, deadline, read, range_bytes)
+            .await
     }
 
-    /// Reads a range. For a large answer, only computes the size and returns [`Listed::Unread`], so that the caller can
-    /// stream the records. If the key index cannot supply the size, as for a filtered range, reads all records now.
-    pub(super) async fn list(
-        &self,
-        request: RangeRequest,
-        measure: Measure,
-    ) -> Result<Answered<Listed>, Status> {
-        let state = self.handle.state();
-        if may_be_short(&**state, &request)
-            && let Some(seen) = if_short(|| state.range(&request, SMALL_ANSWER_BYTES))
-        {
-            let seen = seen.map_err(state_status)?.map(Listed::Read);
-            return Ok(Answered { seen, held: None });
+    /// The size of the answer for a single key, if memory is short and the index shows a large record. Such a read
+    /// should wait before it runs, and not delay the other requests of its thread.
+    fn large_record(&self, request: &RangeRequest) -> Option<usize> {
+        let budget = self.memory.responses();
+        if budget.has_spare(0) || !request.range.is_point() || request.keys_only || request.count_only {
+            return None;
         }
-        let read = move |state: &dyn LocalState, reserve: &Reserve<'_>| match state.list(&request, measure)? {
-            Some(seen) if reserve(listing_bytes(&seen.answer)) < listing_bytes(&seen.answer) => {
-                Err(StateError::TooLarge)
-            }
-            Some(seen) => Ok(seen.map(Listed::Unread)),
-            None => Ok(state.range_reserving(&request, reserve)?.map(Listed::Read)),
-        };
-        let bytes = |listed: &Listed| match listed {
-            Listed::Read(answer) => range_bytes(answer),
-            Listed::Unread(listing) => listing_bytes(listing),
-        };
-        self.within_budget(state.clone(), false, read, bytes).await
+        let key = &request.range.key;
+        let bytes = key.len() + self.handle.state().value_bytes(key)? + size_of::<KeyValue>();
+        (bytes > LARGE_RECORD_BYTES && bytes <= budget.max()).then_some(bytes)
     }
 
-    /// Runs a read-only transaction, and reserves memory if the answer is large.
-    pub(super) async fn txn_within_budget(&self, txn: TxnRequest) -> Result<Answered<TxnResponse>, Status> {
-        let state = self.handle.state().clone();
+    /// Reads a range on the caller's thread; `None` if that takes long, or if the answer is large or has to wait.
+    pub(super) fn whole_if_short(
+        &self,
+        request: &RangeRequest,
+    ) -> Option<Result<Answered<RangeResponse>, Status>> {
+        let state = &**self.handle.state();
+        if !may_be_short(state, request) {
+            return None;
+        }
+        let seen = if_short(|| state.range(request, SMALL_ANSWER_BYTES))?;
+        match covered(seen, range_bytes, self.memory.responses(), None) {
+            Attempt::Done(answered) => Some(answered.map_err(state_status)),
+            Attempt::Needs(_) => None,
+        }
+    }
+
+    /// Runs a read-only transaction.
+    pub(super) async fn txn(
+        &self,
+        txn: TxnRequest,
+        deadline: Instant,
+    ) -> Result<Answered<TxnResponse>, Status> {
+        let state = self.handle.state();
         let may_be_short = state.facts().keys <= SHORT_WALK_KEYS || touches_only_points(&txn);
         let read =
             move |state: &dyn LocalState, reserve: &Reserve<'_>| state.read_txn_reserving(&txn, reserve);
-        self.within_budget(state, may_be_short, read, txn_bytes).await
+        self.within_budget(state, may_be_short, None, deadline, read, txn_bytes)
+            .await
     }
 
     /// Runs a read that may take long on a blocking thread.
@@ -113,7 +151,24 @@ impl Reads {
         read: impl FnOnce(&dyn LocalState) -> Result<T, StateError> + Send + 'static,
     ) -> Result<T, Status> {
         let state = self.handle.state().clone();
-        blocking(move || read(&*state)).await?.map_err(state_status)
+        self.on_thread(move || read(&*state)).await?.map_err(state_status)
+    }
+
+    pub(super) async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let permit = self
+            .threads
+            .clone()
+            .acquire_owned()
+            .await
+            .expect("the semaphore is never closed");
+        blocking(move || {
+            let _permit = permit;
+            work()
+        })
+        .await
     }
 
     /// The keys of a lease; `None` if there is no such lease.
@@ -126,48 +181,105 @@ impl Reads {
         self.long(|state| state.leases()).await
     }
 
-    /// Counts the keys of a range at a revision.
-    pub(super) async fn count(&self, range: KeyRange, at: Revision) -> Result<i64, Status> {
-        let request = RangeRequest {
-            range,
-            revision: at,
-            count_only: true,
-            ..RangeRequest::default()
-        };
-        let seen = self.long(move |state| state.range(&request, usize::MAX)).await?;
-        Ok(seen.answer.count)
+    /// Waits for memory for an answer.
+    pub(super) async fn reserve(&self, bytes: usize, deadline: Instant) -> Result<Reserved, Status> {
+        let budget = self.memory.responses();
+        if bytes > budget.max() {
+            return Err(state_status(StateError::TooLarge));
+        }
+        budget.reserve_until(bytes, deadline).await.ok_or_else(|| {
+            Status::resource_exhausted(
+                "kvorum: timed out waiting for memory for the response; retry, or raise --memory-budget",
+            )
+        })
     }
 
-    /// Runs `read` on a blocking thread, and reserves memory for a large answer. If `may_be_short` is set, first tries
-    /// the read on the caller's thread. That attempt is abandoned if the scan is long or the answer is large.
-    async fn within_budget<T: Send + 'static>(
+    /// Runs `read` until its answer has a reservation. If `may_be_short` is set, first tries the read on the caller's
+    /// thread. That attempt is abandoned if the scan is long or the answer is large.
+    pub(super) async fn within_budget<T: Send + 'static>(
         &self,
-        state: Arc<dyn LocalState>,
-        may_be_short: bool,
-        read: impl Fn(&dyn LocalState, &Reserve<'_>) -> Result<AtRevision<T>, StateError> + Send + 'static,
+        state: &Arc<dyn LocalState>,
+        mut may_be_short: bool,
+        mut reserved: Option<Reserved>,
+        deadline: Instant,
+        mut read: impl Fn(&dyn LocalState, &Reserve<'_>) -> Result<AtRevision<T>, StateError> + Send + 'static,
         bytes_of: fn(&T) -> usize,
     ) -> Result<Answered<T>, Status> {
-        if may_be_short && let Some(result) = if_short(|| read(&*state, &|_| SMALL_ANSWER_BYTES)) {
-            return result
-                .map(|seen| Answered { seen, held: None })
-                .map_err(state_status);
+        let budget = self.memory.responses();
+        loop {
+            let attempt;
+            if may_be_short && let Some(seen) = if_short(|| read(&**state, &|_| SMALL_ANSWER_BYTES)) {
+                attempt = covered(seen, bytes_of, budget, reserved);
+            } else {
+                may_be_short = false;
+                let (state, budget) = (state.clone(), budget.clone());
+                let work = move || {
+                    (
+                        growing(|reserve| read(&*state, reserve), bytes_of, &budget, reserved),
+                        read,
+                    )
+                };
+                // Boxed, so that the future of a short read stays small.
+                (attempt, read) = Box::pin(self.on_thread(work)).await?;
+            }
+            let bytes = match attempt {
+                Attempt::Done(answered) => return answered.map_err(state_status),
+                Attempt::Needs(bytes) => bytes,
+            };
+            reserved = Some(Box::pin(self.reserve(bytes, deadline)).await?);
+            may_be_short &= bytes <= LARGE_RECORD_BYTES;
         }
-        let budget = self.budget.clone();
-        let read_large = move || {
-            let reserved = RefCell::new(budget.nothing());
-            let seen = read(&*state, &|bytes| match bytes {
-                ..=SMALL_ANSWER_BYTES => SMALL_ANSWER_BYTES,
-                _ => reserved
-                    .borrow_mut()
-                    .grow_towards(bytes.saturating_add(SMALL_ANSWER_BYTES)),
-            })?;
-            let mut reserved = reserved.into_inner();
-            reserved.shrink(bytes_of(&seen.answer));
-            let held = (reserved.bytes() > 0).then(|| Held::new(reserved));
-            Ok(Answered { seen, held })
-        };
-        blocking(read_large).await?.map_err(state_status)
     }
+}
+
+/// Runs a read whose reservation grows with its answer.
+fn growing<T>(
+    read: impl FnOnce(&Reserve<'_>) -> Result<AtRevision<T>, StateError>,
+    bytes_of: fn(&T) -> usize,
+    budget: &Budget,
+    reserved: Option<Reserved>,
+) -> Attempt<T> {
+    let (reserved, reached) = (
+        RefCell::new(reserved.unwrap_or_else(|| budget.nothing())),
+        Cell::new(0),
+    );
+    let seen = read(&|bytes| {
+        reached.set(bytes.max(reached.get()));
+        match bytes {
+            ..=SMALL_ANSWER_BYTES => SMALL_ANSWER_BYTES,
+            _ => reserved
+                .borrow_mut()
+                .grow_towards(bytes.saturating_add(SMALL_ANSWER_BYTES)),
+        }
+    });
+    let reached = reached.get();
+    match seen {
+        // The size of the answer is unknown, so the next attempt gets twice as much.
+        Err(StateError::TooLarge) if (1..=budget.max()).contains(&reached) => {
+            Attempt::Needs((2 * reached).min(budget.max() / 2).max(reached))
+        }
+        seen => covered(seen, bytes_of, budget, Some(reserved.into_inner())),
+    }
+}
+
+/// Makes the reservation as large as the answer, if the budget allows that.
+fn covered<T>(
+    seen: Result<AtRevision<T>, StateError>,
+    bytes_of: fn(&T) -> usize,
+    budget: &Budget,
+    reserved: Option<Reserved>,
+) -> Attempt<T> {
+    let bytes = seen.as_ref().map_or(0, |seen| bytes_of(&seen.answer));
+    let mut held = None;
+    if bytes > PIECE_BYTES {
+        let mut reserved = reserved.unwrap_or_else(|| budget.nothing());
+        reserved.shrink(bytes);
+        if bytes > reserved.bytes() && !reserved.grow(bytes - reserved.bytes()) {
+            return Attempt::Needs(bytes);
+        }
+        held = Some(reserved.into());
+    }
+    Attempt::Done(seen.map(|seen| Answered { seen, held }))
 }
 
 /// Runs a read on this thread. Returns `None` if the read scans too many records or the answer is too large.
@@ -183,8 +295,8 @@ pub fn state_status(error: StateError) -> Status {
     match error {
         StateError::Refused(error) => kvorum_proto::status_of(&error),
         StateError::TooLarge => Status::resource_exhausted(
-            "kvorum: the answer exceeds the free memory for unary answers; set `limit` in the request, or use \
-             RangeStream",
+            "kvorum: the answer must be built in memory and exceeds --range-bytes-max; set `limit` in the request, \
+             or read the range in key order with Range or RangeStream",
         ),
         StateError::Failed(_) => Status::unavailable(error.to_string()),
     }
@@ -208,12 +320,8 @@ fn kv_bytes(kv: &KeyValue) -> usize {
     kv.key.len() + kv.value.len() + size_of::<KeyValue>()
 }
 
-fn range_bytes(answer: &RangeResponse) -> usize {
+pub(super) fn range_bytes(answer: &RangeResponse) -> usize {
     answer.kvs.iter().map(kv_bytes).sum()
-}
-
-fn listing_bytes(listing: &Listing) -> usize {
-    listing.bytes + listing.records * size_of::<KeyValue>()
 }
 
 fn txn_bytes(answer: &TxnResponse) -> usize {
@@ -227,7 +335,7 @@ fn txn_bytes(answer: &TxnResponse) -> usize {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use kvorum_model::{Command, DeleteRangeRequest, Envelope, Origin, PutRequest};
+    use kvorum_model::{Command, DeleteRangeRequest, Envelope, KeyRange, Origin, PutRequest};
     use kvorum_mvcc::{ApplyEntry, MemStore, Options, Payload, StateMachine};
 
     use super::*;

@@ -640,3 +640,55 @@ fn the_first_watcher_of_previous_records_gets_those_that_the_applier_left_out() 
         assert!(!world.hub.wants_previous());
     }
 }
+
+/// Streams 0 to 8 have clients that do not read, and stream 9 has one that does.
+#[test]
+fn all_streams_together_stay_within_their_limit_and_lose_nothing() {
+    const BYTES_MAX: usize = 100_000;
+    let mut world = World::new(HubOptions::default());
+    world.hub.limit_queues(BYTES_MAX);
+    let streams: Vec<_> = (0..10).map(|_| world.hub.open()).collect();
+    for stream in &streams {
+        world.watch(
+            *stream,
+            WatchRequest {
+                range: KeyRange::point("a"),
+                ..WatchRequest::default()
+            },
+        );
+        world.hub.set_behind(*stream, *stream != streams[9]);
+    }
+    let read = |world: &mut World, stream| {
+        let mut revisions = Vec::new();
+        loop {
+            world.catch_up();
+            let outputs = world.hub.take(stream);
+            if outputs.is_empty() {
+                return revisions;
+            }
+            for output in outputs {
+                let WatchOutput::Events { events, .. } = output else {
+                    panic!("{output:?}")
+                };
+                revisions.extend(events.iter().map(|event| event.kv.mod_revision));
+            }
+        }
+    };
+    let large = "x".repeat(10_000);
+    for revision in 2..22 {
+        world.run(put("a", &large));
+        assert_eq!(read(&mut world, streams[9]), [revision]);
+        assert!(world.hub.room.bytes <= BYTES_MAX / 2);
+    }
+    world.hub.set_short_of_memory(true);
+    world.run(put("a", "small"));
+    world.run(put("a", &large));
+    assert_eq!(read(&mut world, streams[9]), [22]);
+    world.hub.set_short_of_memory(false);
+    assert_eq!(read(&mut world, streams[9]), [23]);
+    for stream in &streams[..9] {
+        world.hub.set_behind(*stream, false);
+        assert_eq!(read(&mut world, *stream), (2..24).collect::<Vec<_>>());
+    }
+    assert_eq!(world.hub.room.bytes, 0);
+}

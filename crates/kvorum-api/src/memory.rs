@@ -1,0 +1,173 @@
+//! The memory that clients can multiply, and its limits.
+//!
+//! | what | limit | at the limit |
+//! |---|---|---|
+//! | records that are read for responses, and encoded responses | `range-bytes-max` | reads wait |
+//! | response data in the HTTP library | a sixteenth of that | responses leave in small pieces |
+//! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
+//! | requests in progress, beyond the first few of a connection | three quarters of that | requests are refused |
+//! | request bodies and writes | `write-bytes-max` ([`crate::write_budget`]) | writes are refused |
+//! | connections | `connections-max` | idle connections are closed |
+//!
+//! The defaults of the three settings follow `memory-budget`. While memory is short, a response that holds some of it
+//! is ended if its client does not read. So stalled clients delay others only briefly.
+
+mod sending;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use http::Response;
+use kvorum_metrics::{Counter, Exposition};
+use tonic::body::Body;
+
+pub(crate) use self::sending::Holders;
+pub use self::sending::PIECE_BYTES;
+use crate::budget::{Budget, Reserved};
+
+/// Memory of a request in progress: its task, its state in the HTTP library, and one piece of its response.
+const CALL_BYTES: usize = 8 * 1024;
+/// The same for a request with a stream of responses, which has buffers in both directions.
+const STREAM_BYTES: usize = 16 * 1024;
+/// The number of requests that each connection may have in progress, whatever other connections do.
+const CALLS_PER_CONNECTION: usize = 4;
+/// Limits derived from a smaller `range-bytes-max` are those of this size.
+const RESPONSE_BYTES_MIN: usize = 32 << 20;
+
+/// The budgets for the requests of clients. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct ClientMemory(Arc<Budgets>);
+
+#[derive(Debug)]
+struct Budgets {
+    responses: Budget,
+    unsent: Budget,
+    events: Budget,
+    calls: Budget,
+    refused: Counter,
+}
+
+impl ClientMemory {
+    /// Derives all budgets from the one for responses.
+    pub(crate) fn new(responses: Budget) -> Self {
+        let bytes = responses.max().max(RESPONSE_BYTES_MIN);
+        ClientMemory(Arc::new(Budgets {
+            responses,
+            unsent: Budget::new(bytes / 16),
+            events: Budget::new(bytes / 4),
+            calls: Budget::new(bytes / 4 * 3),
+            refused: Counter::default(),
+        }))
+    }
+
+    /// The budget for records that are read for responses, and for encoded responses.
+    pub fn responses(&self) -> &Budget {
+        &self.0.responses
+    }
+
+    /// The budget for watch events that have left the hub.
+    pub fn events(&self) -> &Budget {
+        &self.0.events
+    }
+
+    /// Counts a request in progress; `None` if there are too many. `open` counts those of its connection.
+    pub(crate) fn admit(&self, open: &Arc<AtomicUsize>, is_stream: bool) -> Option<Admitted> {
+        let mut admitted = Admitted(open.clone(), None);
+        if open.fetch_add(1, Ordering::Relaxed) >= CALLS_PER_CONNECTION {
+            // Streams stay open for long, so they must leave room for other requests.
+            admitted.1 = match is_stream {
+                true => self.0.calls.reserve_leaving_some(STREAM_BYTES),
+                false => self.0.calls.reserve(CALL_BYTES),
+            };
+            if admitted.1.is_none() {
+                self.0.refused.add_one();
+                return None;
+            }
+        }
+        Some(admitted)
+    }
+
+    /// Counts the body of a response until it is sent. [`crate::routes`] does this for all responses; call it only for
+    /// data that leaves in another way, such as through a websocket.
+    pub fn send(&self, response: Response<Body>) -> Response<Body> {
+        sending::counted(self, response, None)
+    }
+
+    pub(crate) fn send_admitted(&self, response: Response<Body>, admitted: Admitted) -> Response<Body> {
+        sending::counted(self, response, Some(admitted))
+    }
+
+    /// Adds the metrics of the budgets.
+    pub fn render(&self, page: &mut Exposition) {
+        let Budgets {
+            responses,
+            unsent,
+            events,
+            calls,
+            refused,
+        } = &*self.0;
+        let budgets = [
+            ("responses", responses),
+            ("unsent", unsent),
+            ("events", events),
+            ("requests", calls),
+        ];
+        let mut family = page.gauge(
+            "kvorum_client_memory_bytes",
+            "Memory in use for clients, in bytes.",
+        );
+        for (name, budget) in budgets {
+            family.sample(&[("use", name)], budget.used() as u64);
+        }
+        let mut family = page.gauge(
+            "kvorum_client_memory_limit_bytes",
+            "Limit of the memory for clients, in bytes.",
+        );
+        for (name, budget) in budgets {
+            family.sample(&[("use", name)], budget.max() as u64);
+        }
+        page.counter(
+            "kvorum_memory_waits_total",
+            "Times that a response waited for memory.",
+        )
+        .sample(&[], responses.waits());
+        page.counter(
+            "kvorum_stalled_responses_ended_total",
+            "Responses ended because memory was short and their clients did not read.",
+        )
+        .sample(&[], responses.holders().ended() + events.holders().ended());
+        page.counter(
+            "kvorum_requests_refused_total",
+            "Requests refused because too many were in progress.",
+        )
+        .sample(&[], refused.get());
+    }
+}
+
+/// Counts a request as in progress until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Admitted(Arc<AtomicUsize>, Option<Reserved>);
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crowded_connection_is_refused_and_another_is_not() {
+        let memory = ClientMemory::new(Budget::new(RESPONSE_BYTES_MIN));
+        let (crowded, other) = (Arc::default(), Arc::default());
+        let fill =
+            |open, is_stream| -> Vec<_> { std::iter::from_fn(|| memory.admit(open, is_stream)).collect() };
+        let (streams, calls) = (fill(&crowded, true), fill(&crowded, false));
+        assert_eq!((streams.len(), calls.len()), (CALLS_PER_CONNECTION + 1344, 384));
+        assert_eq!(fill(&other, true).len(), CALLS_PER_CONNECTION);
+        drop((streams, calls));
+        assert_eq!((memory.0.calls.used(), crowded.load(Ordering::Relaxed)), (0, 0));
+    }
+}

@@ -1,0 +1,112 @@
+//! Encodes a large `WatchResponse` in small pieces. Watch streams share the values of their events, so a stream whose
+//! client does not read must not hold a copy of them.
+
+use bytes::{Buf, Bytes};
+use kvorum_api::memory::PIECE_BYTES;
+use kvorum_api::unary::Encoded;
+use kvorum_proto::etcdserverpb::WatchResponse;
+use kvorum_proto::mvccpb::Event;
+use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
+
+/// Field numbers in `WatchResponse`, `Event` and `KeyValue`.
+const EVENTS: u32 = 11;
+const KV: u32 = 2;
+const PREV_KV: u32 = 3;
+const VALUE: u32 = 5;
+
+pub(crate) fn encode(response: WatchResponse) -> Encoded {
+    match response.encoded_len() {
+        ..=PIECE_BYTES => Encoded::whole(response),
+        length => Encoded::in_pieces(length, pieces(response)),
+    }
+}
+
+fn pieces(mut response: WatchResponse) -> impl Iterator<Item = Vec<u8>> {
+    let mut events = std::mem::take(&mut response.events).into_iter();
+    let mut head = response.encode_to_vec();
+    // What remains of a large event, in reverse order.
+    let mut large: Vec<Bytes> = Vec::new();
+    std::iter::from_fn(move || {
+        let mut piece = std::mem::take(&mut head);
+        while piece.len() < PIECE_BYTES {
+            if let Some(segment) = large.last_mut() {
+                let bytes = segment.len().min(PIECE_BYTES - piece.len());
+                piece.extend_from_slice(&segment[..bytes]);
+                segment.advance(bytes);
+                large.pop_if(|segment| segment.is_empty());
+                continue;
+            }
+            let Some(event) = events.next() else { break };
+            let length = event.encoded_len();
+            begin_field(EVENTS, length, &mut piece);
+            match length {
+                ..=PIECE_BYTES => event.encode_raw(&mut piece),
+                _ => large = segments(event),
+            }
+        }
+        (!piece.is_empty()).then_some(piece)
+    })
+}
+
+/// The encoding of an event in reverse order, with the values as segments of their own.
+fn segments(mut event: Event) -> Vec<Bytes> {
+    let records = [(KV, event.kv.take()), (PREV_KV, event.prev_kv.take())];
+    let mut segments = vec![event.encode_to_vec().into()];
+    for (field, kv) in records {
+        let Some(mut kv) = kv else { continue };
+        let mut head = Vec::new();
+        begin_field(field, kv.encoded_len(), &mut head);
+        let value = std::mem::take(&mut kv.value);
+        kv.encode_raw(&mut head);
+        if !value.is_empty() {
+            begin_field(VALUE, value.len(), &mut head);
+        }
+        segments.extend([head.into(), value]);
+    }
+    segments.reverse();
+    segments
+}
+
+fn begin_field(field: u32, length: usize, out: &mut Vec<u8>) {
+    encode_key(field, WireType::LengthDelimited, out);
+    encode_varint(length as u64, out);
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use kvorum_proto::mvccpb::KeyValue;
+
+    use super::*;
+
+    #[test]
+    fn the_pieces_are_small_and_decode_to_the_response() {
+        let kv = |bytes: usize| KeyValue {
+            key: "k".into(),
+            value: vec![bytes as u8; bytes].into(),
+            lease: 7,
+            version: 2,
+            ..KeyValue::default()
+        };
+        let sizes = [0, 10, PIECE_BYTES - 30, PIECE_BYTES, 100_001];
+        let event = |(value, previous): (usize, usize)| Event {
+            r#type: (value == 0).into(),
+            kv: Some(kv(value)),
+            prev_kv: (previous != 10).then(|| kv(previous)),
+        };
+        let pairs = sizes
+            .into_iter()
+            .flat_map(|value| sizes.map(|previous| (value, previous)));
+        let response = WatchResponse {
+            watch_id: 3,
+            fragment: true,
+            events: pairs.map(event).collect(),
+            ..WatchResponse::default()
+        };
+        let pieces: Vec<_> = pieces(response.clone()).collect();
+        assert!(pieces.iter().all(|piece| piece.len() <= 2 * PIECE_BYTES + 4));
+        assert_eq!(pieces.concat().len(), response.encoded_len());
+        assert!(WatchResponse::decode(&pieces.concat()[..]).unwrap() == response);
+    }
+}
