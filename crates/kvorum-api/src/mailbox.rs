@@ -144,6 +144,7 @@ impl<X> Mailbox<X> {
     }
 
     /// Like [`Self::send`] for several inputs. Takes the lock once and wakes the replica's thread at most once.
+    #[deprecated = "use `send`"]
     pub fn send_all(&self, inputs: impl IntoIterator<Item = X>) {
         let mut state = self.lock();
         state.batch.others.extend(inputs);
@@ -151,6 +152,7 @@ impl<X> Mailbox<X> {
     }
 
     /// Waits for input or for `deadline`, then moves all queued inputs to `into`, which must be empty.
+    #[deprecated = "use `poll_take`"]
     pub fn take(&self, into: &mut Batch<X>, deadline: Instant) {
         assert!(into.is_empty(), "the last batch was not processed");
         let mut state = self.lock();
@@ -170,7 +172,7 @@ impl<X> Mailbox<X> {
         std::mem::swap(&mut state.batch, into);
     }
 
-    /// The async form of [`Self::take`]. If the mailbox is empty, the next input wakes the task.
+    /// Moves all queued inputs to `into`, which must be empty. If the mailbox is empty, the next input wakes the task.
     pub fn poll_take(&self, into: &mut Batch<X>, context: &mut Context<'_>) -> Poll<()> {
         assert!(into.is_empty(), "the last batch was not processed");
         let mut state = self.lock();
@@ -279,12 +281,19 @@ mod tests {
         WriteBudget::new(usize::MAX)
     }
 
+    async fn take(mailbox: &Mailbox<u64>, into: &mut Batch<u64>) {
+        let taken = std::future::poll_fn(|context| mailbox.poll_take(into, context));
+        tokio::time::timeout_at(later().into(), taken)
+            .await
+            .expect("an input wakes the task");
+    }
+
     fn later() -> Instant {
         Instant::now() + Duration::from_secs(30)
     }
 
-    #[test]
-    fn everything_arrives_once_in_order_and_wakes_a_sleeper() {
+    #[tokio::test]
+    async fn everything_arrives_once_in_order_and_wakes_a_sleeper() {
         let mailbox = Arc::new(Mailbox::<u64>::new(usize::MAX, unlimited()));
         let senders: Vec<_> = (0..4)
             .map(|sender| {
@@ -301,8 +310,7 @@ mod tests {
             .collect();
         let (mut batch, mut seen) = (Batch::default(), Vec::new());
         while seen.len() < 4000 {
-            mailbox.take(&mut batch, later());
-            assert!(!batch.is_empty(), "no input after a wake-up or 30 seconds");
+            take(&mailbox, &mut batch).await;
             seen.append(&mut batch.others);
             seen.extend(batch.writes.drain(..).map(|write| write.seq));
         }
@@ -316,8 +324,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn requests_are_bounded_and_the_shells_own_inputs_are_not() {
+    #[tokio::test]
+    async fn requests_are_bounded_and_the_shells_own_inputs_are_not() {
         let mailbox = Mailbox::<u64>::new(2, unlimited());
         assert_eq!(
             [0, 1, 2].map(|n| mailbox.write(write(n))),
@@ -330,9 +338,9 @@ mod tests {
             })
         };
         assert_eq!([0, 1, 2].map(read), [Ok(()), Ok(()), Err(Full)]);
-        mailbox.send_all(0..100);
+        (0..100).for_each(|input| mailbox.send(input));
         let mut batch = Batch::default();
-        mailbox.take(&mut batch, later());
+        take(&mailbox, &mut batch).await;
         assert_eq!(
             (batch.writes.len(), batch.reads.len(), batch.others.len()),
             (2, 2, 100)
@@ -342,8 +350,8 @@ mod tests {
 
     /// While the log stalls, writes that have left the mailbox stay in the replica, so they must still count towards
     /// the limit.
-    #[test]
-    fn writes_are_limited_in_bytes_until_the_replica_drops_them() {
+    #[tokio::test]
+    async fn writes_are_limited_in_bytes_until_the_replica_drops_them() {
         let writes = WriteBudget::new(10_000);
         let mailbox = Mailbox::<u64>::new(usize::MAX, writes.clone());
         let large = |seq| Write {
@@ -353,7 +361,7 @@ mod tests {
         let send = |seq| mailbox.write(large(seq));
         assert_eq!([0, 1, 2].map(send), [Ok(()), Ok(()), Err(Full)]);
         let mut taken = Batch::default();
-        mailbox.take(&mut taken, later());
+        take(&mailbox, &mut taken).await;
         assert_eq!(send(3), Err(Full));
         let read = Read {
             id: 4,
@@ -365,6 +373,7 @@ mod tests {
     }
 
     #[test]
+    #[allow(deprecated)]
     fn a_deadline_ends_the_wait() {
         let mut batch = Batch::<u64>::default();
         Mailbox::new(1, unlimited()).take(&mut batch, Instant::now() + Duration::from_millis(5));

@@ -315,6 +315,7 @@ impl RoutesBuilder {
     /// Adds a tonic-generated service, so that a program that embeds kvorum can serve its own API on the same port.
     /// `writes` names the methods that change data. Their errors get `kvorum-outcome: not-applied`, unless the service
     /// sets that header itself.
+    #[deprecated = "use `service`"]
     pub fn grpc<S: GeneratedService>(mut self, service: S, writes: &'static [&'static str]) -> Self {
         self.grpc.entries.push(Entry {
             name: S::NAME,

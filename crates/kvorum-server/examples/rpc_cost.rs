@@ -160,8 +160,11 @@ fn serve(workers: usize) -> HttpServer {
 /// The replica: whatever waits is one batch.
 fn answer_at_once(mailbox: &Mailbox<()>, port: &ReplicaPort) {
     let (mut batch, mut revision) = (Batch::default(), 1);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     loop {
-        mailbox.take(&mut batch, Instant::now() + Duration::from_secs(3600));
+        runtime.block_on(std::future::poll_fn(|context| {
+            mailbox.poll_take(&mut batch, context)
+        }));
         let mut applied = Vec::with_capacity(batch.writes.len());
         for write in batch.writes.drain(..) {
             revision += 1;

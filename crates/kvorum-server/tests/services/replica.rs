@@ -337,8 +337,14 @@ fn replicate(
     hub: &WatchHandle,
 ) {
     let (mut batch, mut stalled, started) = (Batch::default(), Vec::new(), Instant::now());
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .unwrap();
     loop {
-        mailbox.take(&mut batch, Instant::now() + Duration::from_millis(20));
+        let taken = std::future::poll_fn(|context| mailbox.poll_take(&mut batch, context));
+        // Without an input, the loop still looks at the behaviour.
+        let _ = runtime.block_on(async { tokio::time::timeout(Duration::from_millis(20), taken).await });
         let now = behaviour.lock().unwrap().clone();
         let seqs: Vec<u64> = batch.writes.iter().map(|write| write.seq).collect();
         if now.writes.is_none() {

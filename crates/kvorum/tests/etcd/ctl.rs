@@ -22,7 +22,6 @@ use tonic::transport::Channel;
 use crate::cluster::Cluster;
 use crate::program::binary;
 use crate::reference::{Reference, tool};
-use crate::unsupported::{Service, is_supported};
 
 /// Longest that a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,17 +51,6 @@ struct Row(&'static str, &'static str, As);
 
 /// A lease that both have from the beginning: those of `lease grant` have IDs of their own.
 const LEASE: i64 = 0x10e1;
-
-/// The part of the API that a row needs; else it is left out.
-fn needed(args: &str) -> Option<Service> {
-    let mut words = args.split(' ');
-    match (words.next(), words.next()) {
-        (Some("lease"), _) => Some(Service::Lease),
-        (Some("defrag"), _) => Some(Service::Defragment),
-        (Some("endpoint"), Some("hashkv")) => Some(Service::HashKv),
-        _ => None,
-    }
-}
 
 const SESSION: &[Row] = &[
     Row("put k1 v1", "", Text),
@@ -562,7 +550,7 @@ async fn compare(etcdctl: impl Fn(&Path) -> PathBuf, wanted: impl Fn(&str) -> bo
     let mut differences = Vec::new();
     let mut count = 0;
     for row in SESSION {
-        if needed(row.0).is_some_and(|service| !is_supported(service)) || !wanted(row.0) {
+        if !wanted(row.0) {
             continue;
         }
         let (ours, theirs) = tokio::join!(ours.run(row), theirs.run(row));

@@ -11,7 +11,6 @@ use kvorum_client::proto::etcd::watch_request::RequestUnion;
 use kvorum_client::proto::etcd::{self, RangeRequest};
 
 use crate::call::Request;
-use crate::unsupported::{Service, is_supported};
 
 /// Streams of watches that a sequence has open, one to each member.
 pub const STREAMS: usize = 3;
@@ -89,7 +88,7 @@ impl Draw {
             330..=619 => Request::Put(self.put()),
             620..=719 => Request::DeleteRange(self.delete()),
             720..=723 => Request::Compact(self.compaction()),
-            724..=743 if is_supported(Service::Lease) => self.lease(),
+            724..=743 => self.lease(),
             744..=747 => self.maintenance(),
             _ => Request::Txn(self.txn()),
         }
@@ -275,7 +274,7 @@ impl Draw {
     fn attached(&mut self) -> i64 {
         match self.rng.u32(..100) {
             0..=1 => [-1, 999, i64::MAX, i64::MIN][self.rng.usize(..4)],
-            2..=19 if is_supported(Service::Lease) => self.rng.i64(1..=LEASES),
+            2..=19 => self.rng.i64(1..=LEASES),
             _ => 0,
         }
     }
@@ -343,12 +342,12 @@ impl Draw {
             2 => Request::MemberList(etcd::MemberListRequest {
                 linearizable: self.percent(50),
             }),
-            3 if is_supported(Service::HashKv) => {
+            3 => {
                 // At and below the last compaction etcd answers with what it kept from before that.
                 let revision = Some(self.at()).filter(|at| *at > self.compacted).unwrap_or(0);
                 Request::HashKv(etcd::HashKvRequest { revision })
             }
-            4 if is_supported(Service::Defragment) => Request::Defragment(etcd::DefragmentRequest {}),
+            4 => Request::Defragment(etcd::DefragmentRequest {}),
             _ => Request::Status(etcd::StatusRequest {}),
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! The reference is etcd itself (`tools/etcd-ref`). The tests that need it are ignored unless asked for;
 //! `tools/etcd-diff/run` builds it and asks for them. What is meant to differ stands, with its reason and a test
-//! that it still differs, in [`intended`]; what kvorum does not serve yet in [`unsupported`].
+//! that it still differs, in [`intended`].
 //!
 //! - `KVORUM_DIFF_SEED` draws another sequence; `KVORUM_DIFF_STEPS` makes it longer, or cuts it short;
 //!   `KVORUM_DIFF_MEMBERS=1` runs it on one member instead of three.
@@ -32,6 +32,5 @@ mod place_ctl;
 mod program;
 mod reference;
 mod sequence;
-mod unsupported;
 mod users;
 mod watches;

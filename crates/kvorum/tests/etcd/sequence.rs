@@ -11,7 +11,6 @@ use crate::cluster::Cluster;
 use crate::generate::{Draw, STREAMS, Step, is_local};
 use crate::intended;
 use crate::reference::Reference;
-use crate::unsupported;
 use crate::watches::{Stream, Told};
 
 /// Steps of a run in the gate: more than 20,000 requests.
@@ -49,7 +48,6 @@ async fn the_same_requests_get_the_same_answers() {
     let reference = Reference::start(&["--election-timeout=3000"]).await;
     let ours = Server::connect("kvorum", &cluster.endpoints(0)).await;
     let theirs = Server::connect("the reference", &[&reference.client]).await;
-    unsupported::check(&ours).await;
     let mut run = Run::new(seed, ours, theirs);
     let mut at = 0;
     while at < steps && run.goes_on() {
