@@ -9,6 +9,8 @@
 //! 10 ms between two; their latencies are told for the ten seconds before the end and for the time in which the keys go, which a
 //! watcher sees.
 
+#![allow(clippy::disallowed_methods, reason = "a measurement reads the clock")]
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -7,6 +7,11 @@
 //! them are read by one RangeStream, twice: by a client that reads as fast as it can, and by one that stops for ten
 //! seconds in the middle. Both must get every key once and in order.
 
+#![allow(
+    clippy::disallowed_methods,
+    reason = "a measurement reads the clock and /proc"
+)]
+
 use std::time::Duration;
 
 use kvorum_client::prefix_range;

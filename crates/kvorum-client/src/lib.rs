@@ -43,6 +43,11 @@
 //!
 //! Connections, logins and sessions that a dropped call began to make are finished for the next one.
 
+#![allow(
+    clippy::disallowed_methods,
+    reason = "timeouts, jitter and lease IDs; no replicated state"
+)]
+
 mod auth;
 mod call;
 mod claim;

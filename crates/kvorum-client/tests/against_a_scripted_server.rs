@@ -1,5 +1,6 @@
 //! The client's promises, against a server that answers as told and remembers what it was asked.
 
+#![allow(clippy::disallowed_methods, reason = "tests use sockets")]
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,5 +1,6 @@
 //! The generated files are those of `proto/`. With `KVORUM_GENERATE=1` they are written first.
 
+#![allow(clippy::disallowed_methods, reason = "tests use files")]
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};

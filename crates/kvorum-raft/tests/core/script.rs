@@ -20,6 +20,8 @@
 //! | `status [1 …]`, `log 1`, `peers 1`, `config 1`, `in-flight` | print; in a log `2c` is a configuration entry of term 2 |
 //! | `expect 1 Leader term=2 commit=3 …` | fail unless so |
 
+#![allow(clippy::disallowed_methods, reason = "the scripts are files")]
+
 use std::fmt::Write as _;
 use std::path::PathBuf;
 

@@ -1,5 +1,7 @@
 //! One test for each golden script; [`script`] explains the language.
 
+#![allow(clippy::disallowed_methods, reason = "the scripts are files")]
+
 macro_rules! scripts {
     ($($name:ident)*) => {
         $(

@@ -1,5 +1,7 @@
 //! Keys that sign tokens: the forms of files that are read, and what is said of the others.
 
+#![allow(clippy::disallowed_methods, reason = "tests use files")]
+
 use std::fs;
 
 use kvorum_tls::keys::{KeyKind, private_key, public_key};

@@ -1,6 +1,8 @@
 //! The operating system's files. Linux is supported; other Unixes work for development (`sync_data` and
 //! `sync_all` of the standard library flush the drive's cache on macOS, too).
 
+#![allow(clippy::disallowed_methods, reason = "this module is the real disk")]
+
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};

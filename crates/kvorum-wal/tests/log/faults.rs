@@ -1,5 +1,7 @@
 //! Failed writes and syncs, damaged bytes, foreign directories, wrong calls.
 
+#![allow(clippy::disallowed_methods, reason = "one test uses the real disk")]
+
 use crate::common::{IDENTITY, Model, Random, as_model, create, dir, entries, entry, open, run, trace, vote};
 use bytes::Bytes;
 use kvorum_wal::disk::Fault;

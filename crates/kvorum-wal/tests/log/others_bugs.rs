@@ -1,5 +1,7 @@
 //! What went wrong in other logs, each as a test with its story.
 
+#![allow(clippy::disallowed_methods, reason = "one test uses the real disk")]
+
 use crate::common::{IDENTITY, create, dir, entries, entry, open, vote};
 use bytes::Bytes;
 use kvorum_wal::disk::Fault;

@@ -8,6 +8,7 @@
 //! - `KVORUM_DIFF_SEED` draws another sequence; `KVORUM_DIFF_STEPS` makes it longer, or cuts it short;
 //!   `KVORUM_DIFF_MEMBERS=1` runs it on one member instead of three.
 
+#![allow(clippy::disallowed_methods, reason = "real processes, files and sockets")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod call;

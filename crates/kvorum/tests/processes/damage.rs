@@ -96,7 +96,7 @@ async fn can_mount(dir: &Path) -> bool {
     match probe {
         Ok(output) if output.status.success() => true,
         other => {
-            eprintln!("skipped: no file system can be mounted here: {other:?}");
+            kvorum_testkit::skip(&format!("no file system can be mounted here: {other:?}"));
             false
         }
     }

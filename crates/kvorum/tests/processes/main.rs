@@ -5,6 +5,7 @@
 //! instance; `KVORUM_TEST_SEED` draws other members to kill. The tests take turns: two clusters on one small
 //! machine would only measure each other.
 
+#![allow(clippy::disallowed_methods, reason = "real processes, files and sockets")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod advice;

@@ -8,6 +8,8 @@
 //! A record of the file: `u32` length and bytes of a command (an envelope; none: the entry is empty), `u32` length and bytes
 //! of a configuration (none: the entry is no membership change), `u128` digest after the entry. All little-endian.
 
+#![allow(clippy::disallowed_methods, reason = "one test writes a file")]
+
 use kvorum_model::{
     Access, Alarm, AuthCommand, Caller, KeyRange, LeaseRemainder, MemberRecord, Permission, Secret, Setting,
     limits,
