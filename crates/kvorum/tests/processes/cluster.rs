@@ -229,6 +229,16 @@ pub struct Cluster {
 impl Cluster {
     /// A running cluster of `count` members, `n1`, `n2`, ..., with a leader that all know.
     pub async fn start(count: usize, settings: &[&str]) -> Cluster {
+        Cluster::start_members(count, settings, false).await
+    }
+
+    /// Like [`Cluster::start`], but each member starts when the one before it answers. That is faster: new members that
+    /// start at once ask each other about the cluster, and wait for the answer until a timeout.
+    pub async fn start_in_turn(count: usize, settings: &[&str]) -> Cluster {
+        Cluster::start_members(count, settings, true).await
+    }
+
+    async fn start_members(count: usize, settings: &[&str], in_turn: bool) -> Cluster {
         let turn = turn().await;
         // Not /tmp, which may be in memory: the target directory is where there is room.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -246,6 +256,9 @@ impl Cluster {
                     .extend(["--initial-cluster".to_owned(), founders.join(",")]);
             }
             member.start();
+            if in_turn {
+                member.wait_for_status().await;
+            }
         }
         let mut cluster = Cluster {
             members,
