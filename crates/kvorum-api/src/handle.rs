@@ -25,6 +25,9 @@ use crate::passwords::Passwords;
 use crate::pending::{Answer, Kind, Pending};
 use crate::tokens::Tokens;
 
+/// Limit for the records in the answer to [`ReplicaHandle::write`], in bytes. Writes of clients have a budget instead.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+
 /// The identity of this member. The header of each response contains the cluster ID and the member ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
@@ -404,14 +407,8 @@ impl ReplicaHandle {
         session: Option<SessionRef>,
         deadline: Instant,
     ) -> Result<Applied, WriteError> {
-        self.propose(
-            &self.limits(),
-            SizedCommand::new(&command),
-            caller.as_ref(),
-            session,
-            deadline,
-        )
-        .await
+        self.propose_and_read(&self.limits(), command, caller, session, deadline)
+            .await
     }
 
     /// Like [`Self::write`], but validates the command against `limits`.
@@ -427,18 +424,33 @@ impl ReplicaHandle {
         session: Option<SessionRef>,
         deadline: Instant,
     ) -> Result<Applied, WriteError> {
-        self.propose(
-            limits,
-            SizedCommand::new(&command),
-            caller.as_ref(),
-            session,
-            deadline,
-        )
-        .await
+        self.propose_and_read(limits, command, caller, session, deadline)
+            .await
+    }
+
+    /// If the answer cannot be read, the caller learns only that the write may have been applied.
+    async fn propose_and_read(
+        &self,
+        limits: &CommandLimits,
+        command: Command,
+        caller: Option<Caller>,
+        session: Option<SessionRef>,
+        deadline: Instant,
+    ) -> Result<Applied, WriteError> {
+        let (command, mut unread) = (SizedCommand::new(&command), None);
+        let applied = self
+            .propose(limits, command, caller.as_ref(), session, deadline, &mut unread)
+            .await?;
+        let Some(unread) = unread else { return Ok(applied) };
+        let read = crate::blocking::blocking(move || unread.read(&|_| ANSWER_BYTES_MAX)).await;
+        read.map_err(|_| WriteError::StoppedInFlight)?.map_err(|error| {
+            tracing::warn!(%error, "cannot read the answer to an applied write");
+            WriteError::TimedOut
+        })
     }
 
     /// Encodes a write, sends it to the replica, and waits for the result. Borrows the command, so that the caller can
-    /// propose it again.
+    /// propose it again. If the applier has not read the answer, returns its outline and sets `unread`.
     pub(crate) async fn propose(
         &self,
         limits: &CommandLimits,
@@ -446,6 +458,7 @@ impl ReplicaHandle {
         caller: Option<&Caller>,
         session: Option<SessionRef>,
         deadline: Instant,
+        unread: &mut Option<Box<Unread>>,
     ) -> Result<Applied, WriteError> {
         command.validate(limits).map_err(WriteError::Refused)?;
         let wait =
@@ -473,7 +486,7 @@ impl ReplicaHandle {
             .map_err(|Full| WriteError::Overloaded)?;
         match wait.await {
             Answer::Write(result) => result,
-            Answer::Unread(unread) => Box::pin(read_answer(unread)).await,
+            Answer::Unread(answer) => Ok(unread.insert(answer).outline().clone()),
             _ => unreachable!("the answer to a write has another type"),
         }
     }
@@ -539,15 +552,6 @@ impl ReplicaHandle {
             _ => unreachable!("the answer to an admin request has another type"),
         }
     }
-}
-
-/// Reads the answer to an applied write. If that fails, the caller learns only that the write may have been applied.
-async fn read_answer(unread: Box<Unread>) -> Result<Applied, WriteError> {
-    let read = crate::blocking::blocking(move || unread.read(&|_| usize::MAX)).await;
-    read.map_err(|_| WriteError::StoppedInFlight)?.map_err(|error| {
-        tracing::warn!(%error, "cannot read the answer to an applied write");
-        WriteError::TimedOut
-    })
 }
 
 /// Returns the replica's deadline for a request, slightly before the caller's `deadline`. The replica then has time to

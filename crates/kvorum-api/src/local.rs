@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvorum_model::{Alarm, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse};
 use kvorum_mvcc::{
     AuthState, ClusterState, KeyspaceHash, LeaseRecord, Listing, Measure, Page, ReadError, ReadView, Reader,
-    Reserve, SnapshotReader, Store, StoreError, View,
+    Reserve, SnapshotReader, Store, StoreError, Unread, View,
 };
 use kvorum_raft::Configuration;
 
@@ -146,6 +146,11 @@ pub trait LocalState: Send + Sync {
     /// Runs a transaction that only reads. Fails if the answer takes more than `bytes_max` bytes of memory.
     fn read_txn(&self, txn: &TxnRequest, bytes_max: usize) -> Result<AtRevision<TxnResponse>, StateError>;
 
+    /// Decides a transaction that only reads, and leaves its ranges unread; `None` if this state cannot keep a view open.
+    fn unread_txn(&self, _txn: &TxnRequest) -> Result<Option<Unread>, StateError> {
+        Ok(None)
+    }
+
     /// Reads the first records of a range at revision `at` (0: the newest). Stops at `records_max` records or
     /// `bytes_max` bytes, but returns at least one record if the range is not empty.
     fn page(
@@ -228,6 +233,12 @@ fn on_sound_view<S: Store, T>(
 }
 
 impl<S: Store> LocalState for Reader<S> {
+    fn unread_txn(&self, txn: &TxnRequest) -> Result<Option<Unread>, StateError> {
+        Ok(Some(
+            on_sound_view(self, |view| Unread::of_read_only(view, txn))?.answer,
+        ))
+    }
+
     fn pinned(&self) -> Option<Arc<dyn LocalState>> {
         Some(Arc::new(Reader::pinned(self)))
     }

@@ -9,13 +9,14 @@ pub mod operations;
 use std::sync::Arc;
 
 use kvorum_model::{Alarm, Command, Error, Revision, SizedCommand};
-use kvorum_mvcc::Applied;
+use kvorum_mvcc::{Applied, Unread};
 use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::ResponseHeader;
 use kvorum_proto::refused;
 use tokio::sync::watch;
 use tonic::{Response, Status};
 
+use self::access::answers::Answer;
 use self::access::reads::Reads;
 use self::joining::ForwardJoin;
 use self::operations::Operations;
@@ -99,13 +100,41 @@ impl Core {
     /// Fails if the write is refused before it enters the log, or if its outcome is unknown. A write that is committed
     /// but rejected by the state machine returns `Ok`, with the error in [`Applied::result`].
     pub async fn write(&self, context: &Context, command: Command) -> Result<Applied, WriteError> {
+        let mut unread = None;
         context.audit.writes(&command);
-        let result = self.check_and_propose(context, &command).await;
+        let result = self.check_and_propose(context, &command, &mut unread).await;
         context.audit.wrote(&command, &result);
-        result
+        let Some(unread) = unread else { return result };
+        // Boxed, so that the future of a put stays small.
+        let answer = Box::pin(self.reads.answer_to_write(*unread, false, context.deadline)).await;
+        answer
+            .map(|answer| answer.applied)
+            .map_err(|_| WriteError::TimedOut)
     }
 
-    async fn check_and_propose(&self, context: &Context, command: &Command) -> Result<Applied, WriteError> {
+    /// Like [`Core::write`], and keeps the memory of the answer reserved. With `in_parts`, a large answer has placeholders.
+    pub async fn write_and_answer(
+        &self,
+        context: &Context,
+        command: Command,
+        in_parts: bool,
+    ) -> Result<Answer, Status> {
+        let mut unread = None;
+        context.audit.writes(&command);
+        let result = self.check_and_propose(context, &command, &mut unread).await;
+        context.audit.wrote(&command, &result);
+        match unread {
+            Some(unread) => Box::pin(self.reads.answer_to_write(*unread, in_parts, context.deadline)).await,
+            None => Ok(self.reads.counted(result?)),
+        }
+    }
+
+    async fn check_and_propose(
+        &self,
+        context: &Context,
+        command: &Command,
+        unread: &mut Option<Box<Unread>>,
+    ) -> Result<Applied, WriteError> {
         context.check_leader_for_write(&self.handle)?;
         let limits = context.limits(&self.handle);
         let mut caller = self
@@ -120,7 +149,7 @@ impl Core {
         let (session, deadline) = (context.session, context.deadline);
         let mut result = self
             .handle
-            .propose(&limits, sized, caller.as_ref(), session, deadline)
+            .propose(&limits, sized, caller.as_ref(), session, deadline, unread)
             .await;
         // The errors below can mean that the permission check used outdated users and roles. Now that this member has
         // applied the rejected write, they are up to date, so check again and retry. Do not retry in a client session:
@@ -138,7 +167,7 @@ impl Core {
                 caller = again;
                 result = self
                     .handle
-                    .propose(&limits, sized, caller.as_ref(), session, deadline)
+                    .propose(&limits, sized, caller.as_ref(), session, deadline, unread)
                     .await;
             }
         }

@@ -15,7 +15,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_model::{Event, Revision};
-use kvorum_mvcc::watch::{CatchUpBudget, Hub, HubOptions, StreamId, WatchOutput, WatchRequest};
+use kvorum_mvcc::watch::{
+    CatchUpBudget, Hub, HubOptions, LargeRevision, StreamId, WatchOutput, WatchRequest,
+};
 use kvorum_mvcc::{ReadError, Reader, RevisionEvents, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -46,14 +48,18 @@ const SHARED_VALUE_BYTES: usize = 1024;
 /// Interval at which the hub's thread checks whether an overdrawn budget has room again.
 const BUDGET_POLL: Duration = Duration::from_millis(10);
 
-/// Answers for one stream, and their memory.
-type Batch = (Vec<WatchOutput>, Vec<Held>);
+/// A stream that accepts large revisions reads those with more bytes of events itself.
+const LARGE_REVISION_BYTES: usize = 4 << 20;
+
+/// Answers for one stream, their memory, and the large revisions among them.
+type Batch = (Vec<WatchOutput>, Vec<Held>, Vec<LargeRevision>);
 
 /// A message from a watch stream to the hub's thread.
 #[derive(Debug)]
 enum Request {
     /// The flag says whether the batches count in the budget.
     Open(mpsc::Sender<Batch>, Arc<FlowControl>, bool),
+    AcceptLarge,
     Create(WatchRequest),
     /// The caller may not watch the range. Contains the error text.
     Refuse(String),
@@ -211,6 +217,7 @@ impl WatchHandle {
                 flow_control,
                 receiver,
                 held: Vec::new(),
+                large: Vec::new().into_iter(),
             },
         )
     }
@@ -276,9 +283,20 @@ pub struct StreamAnswers {
     receiver: mpsc::Receiver<Batch>,
     /// The memory of the last answers, until the next poll.
     held: Vec<Held>,
+    large: std::vec::IntoIter<LargeRevision>,
 }
 
 impl StreamAnswers {
+    /// Makes the hub leave large revisions to this stream; see [`Hub::leave_large_revisions`]. Call it before the first request.
+    pub fn accept_large(&self) {
+        self.shared.request(self.id, Request::AcceptLarge);
+    }
+
+    /// The revision for which the next message without events in the last answers stands.
+    pub fn next_large(&mut self) -> Option<LargeRevision> {
+        self.large.next()
+    }
+
     /// The next answers; `None` after the hub has stopped.
     pub fn poll(
         &mut self,
@@ -286,8 +304,8 @@ impl StreamAnswers {
     ) -> std::task::Poll<Option<Vec<WatchOutput>>> {
         self.held.clear();
         let polled = self.receiver.poll_recv(context).map(|batch| {
-            let outputs;
-            (outputs, self.held) = batch?;
+            let (outputs, held, large) = batch?;
+            (self.held, self.large) = (held, large.into_iter());
             Some(outputs)
         });
         if matches!(polled, std::task::Poll::Ready(Some(_)))
@@ -502,6 +520,7 @@ impl<S: Store> WatchDriver<S> {
                 }
                 self.hub.create(stream, request);
             }
+            Request::AcceptLarge => self.hub.leave_large_revisions(stream, LARGE_REVISION_BYTES),
             Request::Refuse(reason) => self.hub.refuse(stream, reason),
             Request::Cancel(watch_id) => self.hub.cancel(stream, watch_id),
             Request::Progress => self.hub.progress_request(stream),
@@ -541,7 +560,7 @@ impl<S: Store> WatchDriver<S> {
                 let outputs = self.hub.take(stream);
                 let budget = self.shared.budget.get().filter(|_| outlet.is_counted);
                 let held = budget.map(|budget| charge(budget, &outputs, &mut self.values));
-                place.send((outputs, held.unwrap_or_default()));
+                place.send((outputs, held.unwrap_or_default(), self.hub.take_large(stream)));
                 self.hub.set_behind(stream, true);
                 self.behind.insert(id);
             }

@@ -43,7 +43,8 @@ pub use machine::{
     RevisionEvents, SkipEntry, StateMachine, Unread,
 };
 pub use read::{
-    HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Wanted,
+    HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Values,
+    Wanted,
 };
 pub use snapshot::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, SnapshotReader,

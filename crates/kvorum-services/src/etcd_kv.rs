@@ -8,12 +8,14 @@ use kvorum_proto::etcdserverpb::{self as pb, kv_server::Kv};
 use kvorum_proto::{Outcome, Rejected, refused, status_of};
 use tonic::{Request, Response, Status};
 
+use crate::answer_encoding::Segments;
 use crate::range_stream::{self, RangeStream, is_streamable};
 use crate::{Context, Streamed, range_encoding, requires_leader};
+use kvorum_api::access::answers::Answer;
 use kvorum_api::access::reads::Answered;
 use kvorum_api::budget::Held;
 use kvorum_api::handle::WriteError;
-use kvorum_api::metrics::Method;
+use kvorum_api::metrics::{Call, Method};
 use kvorum_api::shared::Core;
 use kvorum_api::unary::Encoded;
 
@@ -30,15 +32,13 @@ impl EtcdKv {
         EtcdKv(core)
     }
 
-    async fn put(&self, request: Request<pb::PutRequest>) -> Result<pb::PutResponse, Status> {
+    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
         let context = Context::of(&request, &self.0.handle)?;
-        let applied = self
-            .0
-            .write(&context, Command::Put(request.into_inner().into()))
-            .await?;
+        let command = Command::Put(request.into_inner().into());
+        let Answer { applied, held, .. } = self.0.write_and_answer(&context, command, false).await?;
         let header = self.0.header_of(&applied);
         match applied.result {
-            Ok(Reply::Put(answer)) => Ok(put_response(answer, header)),
+            Ok(Reply::Put(answer)) => Ok(holding(put_response(answer, header), held)),
             other => Err(unexpected(other)),
         }
     }
@@ -111,34 +111,99 @@ impl EtcdKv {
         ))
     }
 
-    pub(crate) async fn transact(
-        &self,
-        request: Request<pb::TxnRequest>,
-    ) -> Result<Response<pb::TxnResponse>, Status> {
+    /// With `in_parts`, a large answer has placeholders.
+    async fn answer_txn(&self, request: Request<pb::TxnRequest>, in_parts: bool) -> Result<Answer, Status> {
         let context = Context::of(&request, &self.0.handle)?;
         let request = request.into_inner();
         let is_local = is_serializable(&request);
         let not_applied = |rejected: Rejected| Outcome::NotApplied.mark(rejected.into());
         let txn = model::TxnRequest::try_from(request).map_err(not_applied)?;
-        if txn.is_read_only() {
-            txn.validate(&self.0.handle.limits())
-                .map_err(|error| status_of(&error))?;
-            if !is_local {
-                self.0.barrier(&context).await?;
-            }
-            self.0.metrics.txns.add_one();
-            let Answered { seen, held } = self.0.read_txn(&context, txn).await?;
-            return Ok(holding(
-                txn_response(seen.answer, self.0.header(seen.revision)),
-                held,
-            ));
+        if !txn.is_read_only() {
+            return self
+                .0
+                .write_and_answer(&context, Command::Txn(txn), in_parts)
+                .await;
         }
-        let applied = self.0.write(&context, Command::Txn(txn)).await?;
+        txn.validate(&self.0.handle.limits())
+            .map_err(|error| status_of(&error))?;
+        if !is_local {
+            self.0.barrier(&context).await?;
+        }
+        self.0.metrics.txns.add_one();
+        match in_parts {
+            true => self.0.read_txn_in_parts(&context, txn).await,
+            false => self.0.read_txn(&context, txn).await.map(Answer::from),
+        }
+    }
+
+    pub(crate) async fn transact(
+        &self,
+        request: Request<pb::TxnRequest>,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
+        let Answer { applied, held, .. } = self.answer_txn(request, false).await?;
         let header = self.0.header_of(&applied);
         match applied.result {
-            Ok(Reply::Txn(answer)) => Ok(Response::new(txn_response(answer, header))),
+            Ok(Reply::Txn(answer)) => Ok(holding(txn_response(answer, header), held)),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// Serves the method `Txn`. A large answer is sent while it is read.
+    pub(crate) async fn encoded_txn(
+        &self,
+        request: Request<pb::TxnRequest>,
+    ) -> Result<Response<Encoded>, Status> {
+        let call = self.0.metrics.begin(Method::Txn);
+        let answer = self.answer_txn(request, true).await;
+        self.encode(call, answer)
+    }
+
+    /// Serves the method `DeleteRange`. A large answer is sent while it is read.
+    pub(crate) async fn encoded_deletion(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<Response<Encoded>, Status> {
+        let call = self.0.metrics.begin(Method::DeleteRange);
+        let delete = async {
+            let context = Context::of(&request, &self.0.handle)?;
+            let command = Command::DeleteRange(request.into_inner().into());
+            self.0.write_and_answer(&context, command, true).await
+        };
+        let answer = delete.await;
+        self.encode(call, answer)
+    }
+
+    /// The response to a transaction or a deletion. `call` ends with its last piece.
+    fn encode(&self, call: Call<'_>, answer: Result<Answer, Status>) -> Result<Response<Encoded>, Status> {
+        let Answer {
+            applied,
+            values,
+            held,
+            ..
+        } = match answer {
+            Ok(answer) => answer,
+            Err(status) => return call.end(Err(status)),
+        };
+        let header = self.0.header_of(&applied);
+        let (segments, values) = match (applied.result, values) {
+            (Ok(Reply::Txn(txn)), Some(values)) => (Segments::of_txn(txn_response(txn, header)), values),
+            (Ok(Reply::DeleteRange(delete)), Some(values)) => {
+                (Segments::of_deletion(delete_response(delete, header)), values)
+            }
+            (Ok(Reply::Txn(txn)), None) => {
+                return call.end(Ok(holding(Encoded::whole(txn_response(txn, header)), held)));
+            }
+            (Ok(Reply::DeleteRange(delete)), None) => {
+                return call.end(Ok(holding(Encoded::whole(delete_response(delete, header)), held)));
+            }
+            (other, _) => return call.end(Err(unexpected(other))),
+        };
+        let length = segments.length;
+        let pieces = Box::pin(segments.into_pieces(self.0.reads.clone(), values));
+        Ok(holding(
+            Encoded::streamed(length, self.0.ending_with(call, pieces)),
+            held,
+        ))
     }
 
     async fn compaction(
@@ -237,7 +302,7 @@ impl Kv for EtcdKv {
         // Record the metrics directly. Using `Core::counted` would double the size of this future, and the future is
         // copied on every put.
         let call = self.0.metrics.begin(Method::Put);
-        call.end(self.put(request).await.map(Response::new))
+        call.end(self.put(request).await)
     }
 
     async fn delete_range(

@@ -5,8 +5,9 @@
 //! also ends when there has been no leader for some time (see [`Streamed`]).
 
 use std::pin::Pin;
-use std::task::{Context as TaskContext, Poll};
+use std::task::{Context as TaskContext, Poll, ready};
 
+use futures_util::stream::BoxStream;
 use kvorum_model::{Error, KeyRange};
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
 use kvorum_port::http::Phase;
@@ -18,11 +19,12 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::etcd_kv::holding;
-use crate::{Context, Streamed, requires_leader};
+use crate::{Context, Streamed, requires_leader, watch_encoding, watch_large};
 use kvorum_api::budget::Held;
 use kvorum_api::handle::ReadError;
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
+use kvorum_api::unary::Encoded;
 use kvorum_api::watching::{StreamAnswers, StreamRequests, WatchHandle};
 
 /// The gRPC service `etcdserverpb.Watch`.
@@ -47,20 +49,51 @@ impl Watch for EtcdWatch {
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
+        self.open(request, |responses| responses).await
+    }
+}
+
+impl EtcdWatch {
+    /// Serves the method `Watch`. A large revision is sent while it is read.
+    pub(crate) async fn encoded(
+        &self,
+        request: Request<Streaming<pb::WatchRequest>>,
+    ) -> Result<Response<Streamed<EncodedStream>>, Status> {
+        let encode = |responses: WatchStream| {
+            responses.answers.accept_large();
+            EncodedStream {
+                responses,
+                large: None,
+            }
+        };
+        self.open(request, encode).await
+    }
+
+    async fn open<S>(
+        &self,
+        request: Request<Streaming<pb::WatchRequest>>,
+        wrap: fn(WatchStream) -> S,
+    ) -> Result<Response<Streamed<S>>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let budget = self.core.reads.memory().events();
         let open = async {
             let context = Context::of(&request, &self.core.handle)?;
             let (requests, answers) = self.hub.open_within(budget);
             let (end, ended) = oneshot::channel();
-            let core = self.core.clone();
-            tokio::spawn(listen(core, context, request.into_inner(), requests, end));
-            Ok(WatchStream {
+            let responses = wrap(WatchStream {
                 core: self.core.clone(),
                 answers,
                 ended: Some(ended),
                 waiting: Vec::new().into_iter(),
-            })
+            });
+            tokio::spawn(listen(
+                self.core.clone(),
+                context,
+                request.into_inner(),
+                requests,
+                end,
+            ));
+            Ok(responses)
         };
         let responses = self.core.streamed(Method::Watch, requires_leader, open).await?;
         Ok(holding(responses.into_inner(), Some(Held::within(budget))))
@@ -152,9 +185,49 @@ impl Stream for WatchStream {
     type Item = Result<pb::WatchResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_output(context)
+            .map_ok(|output| response(&self.core, output))
+    }
+}
+
+/// The encoded responses of a stream that accepts large revisions.
+pub(crate) struct EncodedStream {
+    responses: WatchStream,
+    /// The remaining messages of a large revision.
+    large: Option<BoxStream<'static, Result<Encoded, Status>>>,
+}
+
+impl Stream for EncodedStream {
+    type Item = Result<Encoded, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
+        let EncodedStream { responses, large } = &mut *self;
+        loop {
+            if let Some(messages) = large
+                && let Some(message) = ready!(messages.as_mut().poll_next(context))
+            {
+                return Poll::Ready(Some(message));
+            }
+            *large = None;
+            let Some(output) = ready!(responses.poll_output(context)).transpose()? else {
+                return Poll::Ready(None);
+            };
+            let is_large = matches!(&output, WatchOutput::Events { events, .. } if events.is_empty());
+            let response = response(&responses.core, output);
+            if !is_large {
+                return Poll::Ready(Some(Ok(watch_encoding::encode(response))));
+            }
+            let revision = responses.answers.next_large().expect("it comes with its message");
+            *large = Some(watch_large::messages(responses.core.clone(), response, revision));
+        }
+    }
+}
+
+impl WatchStream {
+    fn poll_output(&mut self, context: &mut TaskContext<'_>) -> Poll<Option<Result<WatchOutput, Status>>> {
         loop {
             if let Some(output) = self.waiting.next() {
-                return Poll::Ready(Some(Ok(response(&self.core, output))));
+                return Poll::Ready(Some(Ok(output)));
             }
             self.waiting = Default::default();
             let Some(ended) = &mut self.ended else {

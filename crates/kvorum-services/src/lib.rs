@@ -6,6 +6,7 @@
 // Deadlines of requests need the clock, which clippy.toml disallows by default.
 #![allow(clippy::disallowed_methods)]
 
+mod answer_encoding;
 mod auth;
 mod cluster;
 mod concurrency;
@@ -23,6 +24,7 @@ mod snapshot;
 pub mod table;
 mod upgrade;
 mod watch_encoding;
+mod watch_large;
 
 pub use auth::AuthService;
 pub use cluster::ClusterService;

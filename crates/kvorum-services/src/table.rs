@@ -5,7 +5,6 @@ use kvorum_proto::etcdserverpb::cluster_server::Cluster;
 use kvorum_proto::etcdserverpb::kv_server::Kv;
 use kvorum_proto::etcdserverpb::lease_server::Lease;
 use kvorum_proto::etcdserverpb::maintenance_server::Maintenance;
-use kvorum_proto::etcdserverpb::watch_server::Watch;
 use kvorum_proto::grpc_health::v1::health_server::Health;
 use kvorum_proto::kvorum::v1::kvorum_server::Kvorum;
 use kvorum_proto::v3electionpb::election_server::Election;
@@ -14,7 +13,7 @@ use kvorum_proto::v3lockpb::lock_server::Lock;
 use crate::upgrade::UpgradeService;
 use crate::{
     AuthService, ClusterService, ElectionService, EtcdKv, EtcdLease, EtcdWatch, HealthService, KvorumService,
-    LockService, MaintenanceService, watch_encoding,
+    LockService, MaintenanceService,
 };
 use kvorum_api::routes::RoutesBuilder;
 use kvorum_api::service::Service;
@@ -48,16 +47,24 @@ fn kv(kv: EtcdKv) -> Service<EtcdKv> {
         )
         .stream("RangeStream", |kv, request| kv.range_stream(request))
         .unary("Put", |kv, request| kv.put(request))
-        .unary("DeleteRange", |kv, request| kv.delete_range(request))
-        .unary("Txn", |kv, request| kv.txn(request))
+        .unary_encoded(
+            "DeleteRange",
+            |kv, request| Box::pin(kv.encoded_deletion(request)),
+            std::convert::identity,
+        )
+        .unary_encoded(
+            "Txn",
+            |kv, request| Box::pin(kv.encoded_txn(request)),
+            std::convert::identity,
+        )
         .unary("Compact", |kv, request| kv.compact(request))
 }
 
 fn watch(watch: EtcdWatch) -> Service<EtcdWatch> {
     Service::new("etcdserverpb.Watch", watch).bidirectional_encoded(
         "Watch",
-        |watch, request| watch.watch(request),
-        watch_encoding::encode,
+        |watch, request| Box::pin(watch.encoded(request)),
+        std::convert::identity,
     )
 }
 

@@ -68,7 +68,7 @@ fn segments(mut event: Event) -> Vec<Bytes> {
     segments
 }
 
-fn begin_field(field: u32, length: usize, out: &mut Vec<u8>) {
+pub(crate) fn begin_field(field: u32, length: usize, out: &mut Vec<u8>) {
     encode_key(field, WireType::LengthDelimited, out);
     encode_varint(length as u64, out);
 }

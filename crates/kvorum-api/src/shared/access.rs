@@ -16,6 +16,7 @@
 //!
 //! Each function reports the accessed objects, and any denial, to the audit log ([`crate::audit`]).
 
+pub mod answers;
 pub mod list;
 pub mod reads;
 
@@ -301,17 +302,31 @@ impl Core {
         context: &Context,
         txn: TxnRequest,
     ) -> Result<Answered<TxnResponse>, Status> {
-        // For a put, `check_txn` looks up the keys attached to the put's lease. This transaction has no puts, so a stub
-        // is enough.
-        let no_leases = |_| Ok::<_, Error>(Vec::new());
-        let check = |auth: &AuthState, caller: Option<&Caller>| auth.check_txn(caller, &txn, &no_leases);
-        let passed = self
-            .permit(context, Subject::Txn(&txn), check)
-            .await
-            .map_err(|error| status_of(&error))?;
+        let passed = self.may_read_txn(context, &txn).await?;
         let answered = self.reads.txn(txn, context.deadline).await?;
         self.confirm(context, passed).map_err(|error| status_of(&error))?;
         Ok(answered)
+    }
+
+    /// Like [`Core::read_txn`], but a large answer has placeholders.
+    pub async fn read_txn_in_parts(
+        &self,
+        context: &Context,
+        txn: TxnRequest,
+    ) -> Result<answers::Answer, Status> {
+        let passed = self.may_read_txn(context, &txn).await?;
+        let answer = self.reads.txn_in_parts(txn, context.deadline).await?;
+        self.confirm(context, passed).map_err(|error| status_of(&error))?;
+        Ok(answer)
+    }
+
+    async fn may_read_txn(&self, context: &Context, txn: &TxnRequest) -> Result<Passed, Status> {
+        // For a put, `check_txn` looks up the keys attached to the put's lease. This transaction has no puts, so a stub
+        // is enough.
+        let no_leases = |_| Ok::<_, Error>(Vec::new());
+        let check = |auth: &AuthState, caller: Option<&Caller>| auth.check_txn(caller, txn, &no_leases);
+        let permitted = self.permit(context, Subject::Txn(txn), check).await;
+        permitted.map_err(|error| status_of(&error))
     }
 
     /// Reads the first page of a range. For further pages, call this function again with the rest of the range. Each

@@ -42,6 +42,7 @@ impl Gateway {
         let budget = self.0.core.reads.memory().responses();
         Ok(Responses {
             held: head.extensions.remove(),
+            field_bytes_max: (budget.max() / 3).max(2 * self.0.core.wire_bytes_max() + BATCH_BYTES),
             // A unary response has reserved its memory itself.
             budget: method.descriptor.is_server_streaming().then(|| budget.clone()),
             ..Responses::new(body, method.descriptor.output())
@@ -80,6 +81,8 @@ pub(super) struct Responses {
     body: Body,
     descriptor: MessageDescriptor,
     budget: Option<Budget>,
+    /// A field is converted as a whole, which takes three times its size. Only the operations of a transaction can be large.
+    field_bytes_max: usize,
     received: BytesMut,
     /// The bytes of the current message that are not converted yet; `None` between messages.
     left: Option<usize>,
@@ -94,6 +97,7 @@ impl Responses {
             body,
             descriptor,
             budget: None,
+            field_bytes_max: usize::MAX,
             received: BytesMut::new(),
             left: None,
             last_field: None,
@@ -117,6 +121,12 @@ impl Responses {
                 if complete == left || complete >= BATCH_BYTES {
                     self.left = (complete < left).then(|| left - complete);
                     return self.convert(complete, is_first).map(Some);
+                }
+                if next_field > self.field_bytes_max {
+                    return Err(Status::aborted(
+                        "kvorum: an operation of the transaction ran, but its answer is too large for the JSON gateway \
+                         (a third of --range-bytes-max); use gRPC, or read the range outside of the transaction",
+                    ));
                 }
                 if let Some(budget) = self
                     .budget

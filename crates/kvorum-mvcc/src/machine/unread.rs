@@ -4,23 +4,28 @@
 use std::sync::Arc;
 
 use kvorum_model::{
-    Command, DeleteRangeRequest, DeleteRangeResponse, KeyRange, KeyValue, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, Reply, RequestOp, ResponseOp, Revision, TxnRequest, TxnResponse,
+    Command, DeleteRangeRequest, DeleteRangeResponse, KeyRange, KeyValue, Origin, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, Reply, RequestOp, ResponseOp, Revision, SortTarget, TxnRequest, TxnResponse,
 };
 
 use super::Applied;
 use super::txn::chosen;
-use crate::read::{Place, ReadError, ReadView, Reserve, Source, answer_range, kv_bytes};
+use crate::read::{
+    Place, ReadError, ReadView, Reserve, Source, Values, WithPlaceholders, answer_range,
+    check_revision_in_txn, kv_bytes,
+};
 use crate::store::Store;
 
-type Read = dyn Fn(&Reply, Revision, &Reserve<'_>) -> Result<Reply, ReadError> + Send + Sync;
+/// The flag asks for placeholders.
+type Read = dyn Fn(&Reply, bool, &Reserve<'_>) -> Result<Reply, ReadError> + Send + Sync;
 
 /// An applied write whose answer lacks the records that it asks for. It keeps a view open, so read or drop it soon.
 #[derive(Clone)]
 pub struct Unread {
     outline: Applied,
-    before: Revision,
     read: Arc<Read>,
+    /// `None` if the request sorts by value.
+    values: Option<Values>,
 }
 
 impl std::fmt::Debug for Unread {
@@ -37,19 +42,44 @@ impl Unread {
         before: Revision,
         view: ReadView<S>,
     ) -> Self {
-        let read = move |reply: &Reply, before, reserve: &Reserve<'_>| {
-            let mut reading = Reading {
-                place: Place::new(&view, before),
-                reserve,
-                bytes: 0,
-            };
-            reading.reply(&command, reply)
+        let sorts_by_value = matches!(&command, Command::Txn(txn) if sorts_by_value(txn));
+        let values = (!sorts_by_value).then(|| Values::new(view.reader()));
+        let read = move |reply: &Reply, has_placeholders, reserve: &Reserve<'_>| match has_placeholders {
+            true => Reading::new(&WithPlaceholders(&view), before, reserve).reply(&command, reply),
+            false => Reading::new(&view, before, reserve).reply(&command, reply),
         };
         Unread {
             outline,
-            before,
             read: Arc::new(read),
+            values,
         }
+    }
+
+    /// Decides a transaction that only reads ([`TxnRequest::is_read_only`]), and leaves its ranges unread.
+    ///
+    /// # Errors
+    /// The store fails, or a range names a revision that the view does not have.
+    pub fn of_read_only<S: Store>(view: &ReadView<S>, request: &TxnRequest) -> Result<Self, ReadError> {
+        let (succeeded, ops) = view.choose(request)?;
+        for op in ops {
+            if let RequestOp::Range(range) = op {
+                check_revision_in_txn(range.revision, view.revision(), view.compacted())?;
+            }
+        }
+        let responses = vec![ResponseOp::Range(RangeResponse::default()); ops.len()];
+        let outline = Applied {
+            origin: Origin::default(),
+            index: 0,
+            term: 0,
+            revision: view.revision(),
+            result: Ok(Reply::Txn(TxnResponse { succeeded, responses })),
+        };
+        Ok(Unread::new(
+            outline,
+            Command::Txn(request.clone()),
+            view.revision(),
+            view.clone(),
+        ))
     }
 
     /// The answer without anything that is read. Its ranges are empty, and count nothing.
@@ -62,12 +92,38 @@ impl Unread {
     /// # Errors
     /// The store fails, or the records take more memory than `reserve` allows. The write is applied nevertheless.
     pub fn read(&self, reserve: &Reserve<'_>) -> Result<Applied, ReadError> {
+        self.read_as(false, reserve)
+    }
+
+    /// Whether [`Unread::read_with_placeholders`] may be called. Sorting by value needs the values.
+    pub fn can_have_placeholders(&self) -> bool {
+        self.values.is_some()
+    }
+
+    /// Like [`Unread::read`], but each value is a placeholder of a few bytes. [`Values`] tells their sizes and reads them.
+    ///
+    /// # Panics
+    /// Unless [`Unread::can_have_placeholders`].
+    pub fn read_with_placeholders(&self, reserve: &Reserve<'_>) -> Result<(Applied, Values), ReadError> {
+        let values = self.values.clone().expect("the request does not sort by value");
+        Ok((self.read_as(true, reserve)?, values))
+    }
+
+    fn read_as(&self, has_placeholders: bool, reserve: &Reserve<'_>) -> Result<Applied, ReadError> {
         let reply = self.outline.result.as_ref().expect("a refusal is a whole answer");
         Ok(Applied {
-            result: Ok((self.read)(reply, self.before, reserve)?),
+            result: Ok((self.read)(reply, has_placeholders, reserve)?),
             ..self.outline
         })
     }
+}
+
+fn sorts_by_value(request: &TxnRequest) -> bool {
+    request.success.iter().chain(&request.failure).any(|op| match op {
+        RequestOp::Range(range) => range.sort_target == SortTarget::Value,
+        RequestOp::Txn(nested) => sorts_by_value(nested),
+        RequestOp::Put(_) | RequestOp::DeleteRange(_) => false,
+    })
 }
 
 /// What is needed to read an answer from history.
@@ -137,7 +193,15 @@ struct Reading<'a, S> {
     bytes: usize,
 }
 
-impl<S: Source> Reading<'_, S> {
+impl<'a, S: Source> Reading<'a, S> {
+    fn new(history: &'a S, before: Revision, reserve: &'a Reserve<'a>) -> Self {
+        Reading {
+            place: Place::new(history, before),
+            reserve,
+            bytes: 0,
+        }
+    }
+
     fn reply(&mut self, command: &Command, outline: &Reply) -> Result<Reply, ReadError> {
         Ok(match (command, outline) {
             (Command::Put(put), _) => Reply::Put(self.put(put)?),

@@ -6,6 +6,7 @@ mod known;
 mod listing;
 mod place;
 mod scan;
+mod values;
 mod view;
 
 use kvorum_model::{Error, KeyRange, KeyValue, Revision, limits};
@@ -16,6 +17,8 @@ pub use listing::{Listing, Measure};
 pub(crate) use place::{Place, merge};
 pub use scan::Scan;
 pub(crate) use scan::{Found, RawScan, Source, Visit, newest, point_at, scan_at, scan_between};
+pub use values::Values;
+pub(crate) use values::WithPlaceholders;
 pub use view::{HistoryPage, Page, ReadView, Reader, Wanted};
 pub(crate) use view::{Published, Shared};
 

@@ -1,6 +1,6 @@
 //! Readers: shared, on any thread, never in the applier's way.
 
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, RangeInclusive};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use super::{
 use super::{check_revision_in_txn, newest, scan_at, takes_first};
 use crate::auth::AuthState;
 use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
+use crate::events::event_bytes;
 use crate::keys::{LiveKeys, Waiting};
 use crate::layout::{Change, data_key, history_key, read_change, read_record};
 use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
@@ -280,16 +281,7 @@ impl<S: Store> ReadView<S> {
         request: &TxnRequest,
         reserve: &Reserve<'_>,
     ) -> Result<TxnResponse, ReadError> {
-        debug_assert!(request.is_read_only());
-        let mut succeeded = true;
-        for compare in &request.compare {
-            succeeded = succeeded && holds(self, compare)?;
-        }
-        let ops = if succeeded {
-            &request.success
-        } else {
-            &request.failure
-        };
+        let (succeeded, ops) = self.choose(request)?;
         let mut used = 0;
         let mut responses = Vec::new();
         for op in ops {
@@ -314,6 +306,17 @@ impl<S: Store> ReadView<S> {
             }
         }
         Ok(TxnResponse { succeeded, responses })
+    }
+
+    /// Whether the compares of a transaction that only reads hold, and the operations that run.
+    pub(crate) fn choose<'a>(&self, request: &'a TxnRequest) -> Result<(bool, &'a [RequestOp]), ReadError> {
+        debug_assert!(request.is_read_only());
+        for compare in &request.compare {
+            if !holds(self, compare)? {
+                return Ok((false, &request.failure));
+            }
+        }
+        Ok((true, &request.success))
     }
 
     /// The records of a range in key order at a revision (0 or less: the newest of this view), with bounded memory:
@@ -409,6 +412,11 @@ impl<S: Store> ReadView<S> {
         Ok(kv)
     }
 
+    /// A reader of the newest state.
+    pub(crate) fn reader(&self) -> Reader<S> {
+        Reader::new(Arc::clone(&self.shared))
+    }
+
     pub(crate) fn shared(&self) -> (&Published<S::View>, &Shared<S::View>) {
         (&self.published, &self.shared)
     }
@@ -427,8 +435,22 @@ impl<S: Store> ReadView<S> {
         from: Revision,
         changes_max: usize,
         bytes_max: usize,
-        mut wanted: impl FnMut(&[u8], EventKind, Revision) -> Wanted,
+        wanted: impl FnMut(&[u8], EventKind, Revision) -> Wanted,
     ) -> Result<HistoryPage, ReadError> {
+        Ok(self
+            .history_until_large(from, (changes_max, bytes_max), usize::MAX, wanted)?
+            .0)
+    }
+
+    /// Like [`ReadView::history`], but stops before a revision whose wanted events take more than `revision_bytes_max`, and
+    /// returns that revision.
+    pub(crate) fn history_until_large(
+        &self,
+        from: Revision,
+        (changes_max, bytes_max): (usize, usize),
+        revision_bytes_max: usize,
+        mut wanted: impl FnMut(&[u8], EventKind, Revision) -> Wanted,
+    ) -> Result<(HistoryPage, Option<Revision>), ReadError> {
         if from < self.compacted() {
             return Err(kvorum_model::Error::Compacted.into());
         }
@@ -442,32 +464,65 @@ impl<S: Store> ReadView<S> {
             .published
             .view
             .range(Bound::Included(history_key(from, 0)), Bound::Excluded(end));
-        let mut reading = from;
+        let (mut reading, mut events_before, mut revision_bytes) = (from, 0, 0);
         for item in changes {
             let (key, record) = item?;
             let change = read_change(&key, &record)?;
             if change.main > reading {
                 page.through = change.main - 1;
                 if looked_at >= changes_max || bytes >= bytes_max {
-                    return Ok(page);
+                    return Ok((page, None));
                 }
-                reading = change.main;
+                (reading, events_before, revision_bytes) = (change.main, page.events.len(), 0);
             }
             looked_at += 1;
             let wanted = wanted(&change.key, change.kind, change.main);
             if wanted != Wanted::No {
-                // It may wait in a stream for long: without the blocks of the store that it lies in.
-                let mut event = self.event(change, wanted == Wanted::WithPrevious)?;
-                event.kv = detached(&event.kv);
-                event.prev_kv = event.prev_kv.as_ref().map(detached);
-                bytes += crate::events::event_bytes(&event);
+                let event = self.event(change, wanted == Wanted::WithPrevious)?;
+                bytes += event_bytes(&event);
+                revision_bytes += size_of::<Event>() + event_bytes(&event);
                 page.events.push(event);
+            }
+            if revision_bytes > revision_bytes_max {
+                page.events.truncate(events_before);
+                return Ok((page, Some(reading)));
             }
         }
         page.through = self.revision().max(page.through);
-        Ok(page)
+        Ok((page, None))
     }
 
+    /// The wanted events among some changes of one revision, until they take `bytes_max`, and the number of the next change.
+    pub(crate) fn changes(
+        &self,
+        revision: Revision,
+        subs: RangeInclusive<u32>,
+        bytes_max: usize,
+        wanted: impl Fn(&[u8], EventKind) -> Wanted,
+    ) -> Result<(Vec<Event>, u32), ReadError> {
+        let bound = |sub: &u32| Bound::Included(history_key(revision, *sub));
+        let (mut events, mut bytes, mut next) = (Vec::new(), 0, *subs.start());
+        for item in self.published.view.range(bound(subs.start()), bound(subs.end())) {
+            let (key, record) = item?;
+            let change = read_change(&key, &record)?;
+            next += 1;
+            let wanted = wanted(&change.key, change.kind);
+            if wanted != Wanted::No {
+                let event = self.event(change, wanted == Wanted::WithPrevious)?;
+                bytes += event_bytes(&event);
+                events.push(event);
+                if bytes >= bytes_max {
+                    return Ok((events, next));
+                }
+            }
+        }
+        match next > *subs.end() {
+            true => Ok((events, next)),
+            false => Err(crate::layout::corrupt("a revision lacks some of its changes").into()),
+        }
+    }
+
+    /// It may wait in a stream for long, so it shares no memory with the blocks of the store.
     fn event(&self, change: Change, with_previous: bool) -> Result<Event, StoreError> {
         let Change {
             main,
@@ -491,10 +546,14 @@ impl<S: Store> ReadView<S> {
                 .version(&key, main)?
                 .ok_or_else(|| crate::layout::corrupt("a put in the history has no record"))?,
         };
-        Ok(Event { kind, kv, prev_kv })
+        Ok(Event {
+            kind,
+            kv: detached(&kv),
+            prev_kv: prev_kv.as_ref().map(detached),
+        })
     }
 
-    fn version(&self, key: &[u8], main: Revision) -> Result<Option<KeyValue>, StoreError> {
+    pub(super) fn version(&self, key: &[u8], main: Revision) -> Result<Option<KeyValue>, StoreError> {
         let stored = data_key(key, main);
         match self.published.view.get(&stored)? {
             Some(record) => read_record(&stored, &record),

@@ -15,6 +15,7 @@
 //! [`Hub::limit_queues`] bounds all streams together.
 
 mod index;
+mod large;
 mod ring;
 mod stream;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use bytes::Bytes;
 use kvorum_model::{Error, Event, KeyRange, Revision, limits};
 
 use self::index::Index;
+pub use self::large::LargeRevision;
 use self::ring::Ring;
 use self::stream::{Delivery, Room, Stream, Watcher};
 use crate::events::{RevisionEvents, event_bytes};
@@ -169,6 +171,8 @@ pub struct Hub {
     asking: BTreeSet<StreamId>,
     /// Numbers deliveries; never 0.
     round: u64,
+    /// See [`Hub::leave_large_revisions`].
+    revision_bytes_max: usize,
 }
 
 impl Hub {
@@ -192,6 +196,7 @@ impl Hub {
             ready: BTreeSet::new(),
             asking: BTreeSet::new(),
             round: 0,
+            revision_bytes_max: usize::MAX,
         }
     }
 
@@ -456,8 +461,15 @@ impl Hub {
                 hub.catch_up_near(near, view.compacted(), budget)
             });
         }
-        if !far.is_empty() {
-            self.among(far, |hub, far| hub.catch_up_far(far, &view, budget))?;
+        let (reading, others): (BTreeSet<_>, _) = far
+            .into_iter()
+            .partition(|id| self.streams[&id.stream].reads_large);
+        for (ids, revision_bytes_max) in [(reading, self.revision_bytes_max), (others, usize::MAX)] {
+            if !ids.is_empty() {
+                self.among(ids, |hub, ids| {
+                    hub.catch_up_far(ids, &view, budget, revision_bytes_max)
+                })?;
+            }
         }
         self.answer_progress();
         Ok(!self.lagging_with_room().is_empty())
@@ -665,25 +677,28 @@ impl Hub {
         ids: BTreeSet<WatcherId>,
         view: &ReadView<S>,
         budget: CatchUpBudget,
+        revision_bytes_max: usize,
     ) -> Result<(), ReadError> {
         let from = self.choose(&ids);
         let newest = self.revision();
         let Hub { index, streams, .. } = self;
-        let page = view.history(from, budget.changes, budget.bytes, |key, kind, revision| {
-            let mut wanted = Wanted::No;
-            index.each(key, &mut |id| {
-                let watcher = &streams[&id.stream].watchers[&id.watch];
-                let is_meant = watcher.is_chosen && watcher.next <= revision && watcher.wants(kind);
-                if is_meant && revision <= newest && wanted != Wanted::WithPrevious {
-                    wanted = if watcher.prev_kv {
-                        Wanted::WithPrevious
-                    } else {
-                        Wanted::Yes
-                    };
-                }
-            });
-            wanted
-        })?;
+        let limits = (budget.changes, budget.bytes);
+        let (page, large) =
+            view.history_until_large(from, limits, revision_bytes_max, |key, kind, revision| {
+                let mut wanted = Wanted::No;
+                index.each(key, &mut |id| {
+                    let watcher = &streams[&id.stream].watchers[&id.watch];
+                    let is_meant = watcher.is_chosen && watcher.next <= revision && watcher.wants(kind);
+                    if is_meant && revision <= newest && wanted != Wanted::WithPrevious {
+                        wanted = if watcher.prev_kv {
+                            Wanted::WithPrevious
+                        } else {
+                            Wanted::Yes
+                        };
+                    }
+                });
+                wanted
+            })?;
         // Readers may see revisions that are not published here yet: those come by `publish`.
         for events in page
             .events
@@ -691,8 +706,13 @@ impl Hub {
         {
             self.deliver(events, newest, |watcher| watcher.is_chosen);
         }
-        self.advance(ids, page.through.min(newest) + 1);
-        Ok(())
+        let delivered = large.map(|revision| self.deliver_large(view, revision).map(|()| revision));
+        let through = match &delivered {
+            Some(Ok(revision)) => *revision,
+            _ => page.through.min(newest),
+        };
+        self.advance(ids, through + 1);
+        delivered.transpose().map(drop)
     }
 
     /// Begins a delivery to certain lagging watchers; the first revision that one of them needs.

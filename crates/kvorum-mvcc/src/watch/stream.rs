@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_model::{Event, EventKind, KeyRange, Revision};
 
-use super::{WatchOutput, WatchRequest};
+use super::{LargeRevision, WatchOutput, WatchRequest};
 use crate::events::event_bytes;
+use crate::read::Wanted;
 
 /// What a message takes beside its events.
 const MESSAGE_BYTES: usize = 64;
@@ -81,6 +82,21 @@ impl Watcher {
         }
     }
 
+    /// Says for a change whether this watcher wants it, and how.
+    pub fn filter(&self) -> impl Fn(&[u8], EventKind) -> Wanted + Send + Sync + use<> {
+        let (range, wants_puts, wants_deletions) = (self.range.clone(), !self.no_put, !self.no_delete);
+        let wanted = if self.prev_kv {
+            Wanted::WithPrevious
+        } else {
+            Wanted::Yes
+        };
+        move |key, kind| match kind {
+            EventKind::Put if wants_puts && range.contains(key) => wanted,
+            EventKind::Delete if wants_deletions && range.contains(key) => wanted,
+            _ => Wanted::No,
+        }
+    }
+
     /// Whether a progress message of this revision would tell it something true and useful.
     fn is_at(&self, revision: Revision) -> bool {
         self.is_synced && self.next <= revision + 1
@@ -116,6 +132,9 @@ pub(super) struct Stream {
     /// The part of `bytes` that counts in the [`Room`].
     pub event_bytes: usize,
     wants_progress: bool,
+    /// Whether the stream reads large revisions itself, and those that its queue stands for.
+    pub reads_large: bool,
+    pub large: Vec<LargeRevision>,
 }
 
 #[derive(Debug)]
@@ -269,6 +288,23 @@ impl Stream {
             fragment,
         });
         true
+    }
+
+    /// Queues a message without events that stands for a large revision.
+    pub fn give_large(&mut self, watch_id: i64, header: Revision, large: LargeRevision) {
+        let watcher = self
+            .watchers
+            .get_mut(&watch_id)
+            .expect("the index names watchers that are there");
+        watcher.is_quiet = false;
+        let fragment = watcher.fragment;
+        self.large.push(large);
+        self.say(WatchOutput::Events {
+            watch_id,
+            revision: header,
+            events: Vec::new(),
+            fragment,
+        });
     }
 
     pub fn request_progress(&mut self) {

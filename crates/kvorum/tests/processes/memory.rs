@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kvorum_client::proto::etcd::watch_request::RequestUnion;
 use kvorum_client::proto::etcd::{self, kv_client::KvClient, watch_client::WatchClient};
+use kvorum_client::proto::etcd::{request_op, response_op};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
@@ -28,6 +29,8 @@ enum Load {
     Lists,
     StalledJsonLists,
     Puts,
+    Deletion,
+    ManyKeys,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,6 +41,8 @@ async fn clients_cannot_exceed_the_memory_budget() {
         Load::Lists,
         Load::StalledJsonLists,
         Load::Puts,
+        Load::Deletion,
+        Load::ManyKeys,
     ];
     if std::env::var_os("KVORUM_MEMORY_ALONE").is_some() {
         for load in all {
@@ -62,6 +67,8 @@ async fn check(loads: &[Load]) {
         Load::Lists => lists(address).await,
         Load::StalledJsonLists => stalled_json_lists(address).await,
         Load::Puts => puts(address).await,
+        Load::Deletion => deletion(address).await,
+        Load::ManyKeys => many_keys(address).await,
     };
     timeout(5 * PATIENCE, join_all(loads.iter().map(run)))
         .await
@@ -131,6 +138,10 @@ async fn watch(channel: Channel) -> Streaming<etcd::WatchResponse> {
         key: "watched".into(),
         ..Default::default()
     };
+    watch_as(channel, create).await
+}
+
+async fn watch_as(channel: Channel, create: etcd::WatchCreateRequest) -> Streaming<etcd::WatchResponse> {
     let request = etcd::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(create)),
     };
@@ -217,4 +228,130 @@ async fn puts(address: &str) {
     for written in join_all((0..500).map(write)).await {
         written.unwrap();
     }
+}
+
+/// The size of the prefix that [`deletion`] deletes, in MB; `KVORUM_MEMORY_DELETED_MB` sets another.
+fn deleted_mb() -> usize {
+    std::env::var("KVORUM_MEMORY_DELETED_MB").map_or(80, |text| text.parse().unwrap())
+}
+
+fn txn(ops: impl IntoIterator<Item = request_op::Request>) -> etcd::TxnRequest {
+    let ops = ops.into_iter().map(|op| etcd::RequestOp { request: Some(op) });
+    etcd::TxnRequest {
+        success: ops.collect(),
+        ..Default::default()
+    }
+}
+
+/// Watches the deletions of the keys that begin with a letter and a slash.
+async fn watch_deletions(address: &str, letter: char, fragment: bool) -> Streaming<etcd::WatchResponse> {
+    let create = etcd::WatchCreateRequest {
+        key: format!("{letter}/").into(),
+        range_end: format!("{letter}0").into(),
+        filters: vec![etcd::watch_create_request::FilterType::Noput.into()],
+        prev_kv: true,
+        fragment,
+        ..Default::default()
+    };
+    watch_as(channel(address).await, create).await
+}
+
+/// A transaction lists a prefix that exceeds the memory for responses, and another deletes it with its previous records. Two
+/// watchers get those, too: one in fragments, and one in a single message.
+async fn deletion(address: &str) {
+    let mut kv = KvClient::new(channel(address).await).max_decoding_message_size(usize::MAX);
+    let key = |n: usize| format!("d/{n:05}");
+    for n in 0..deleted_mb() {
+        put(&mut kv, key(n), VALUE_BYTES - n).await;
+    }
+    let is_whole = |kvs: Vec<&kvorum_client::proto::mvcc::KeyValue>| {
+        let expected = (0..deleted_mb()).map(|n| (key(n).into_bytes(), VALUE_BYTES - n));
+        kvs.iter()
+            .map(|kv| (kv.key.to_vec(), kv.value.len()))
+            .eq(expected)
+    };
+    let (mut whole, mut in_fragments) = (
+        watch_deletions(address, 'd', false).await,
+        watch_deletions(address, 'd', true).await,
+    );
+    let list = request_op::Request::RequestRange(etcd::RangeRequest {
+        key: "d/".into(),
+        range_end: "d0".into(),
+        ..Default::default()
+    });
+    let delete = request_op::Request::RequestDeleteRange(etcd::DeleteRangeRequest {
+        key: "d/".into(),
+        range_end: "d0".into(),
+        prev_kv: true,
+    });
+    let watched = async {
+        let events = whole.message().await.unwrap().unwrap().events;
+        assert!(is_whole(events.iter().flat_map(|event| &event.prev_kv).collect()));
+    };
+    let watched_in_fragments = async {
+        let (mut events, mut goes_on) = (Vec::new(), true);
+        while goes_on {
+            let message = in_fragments.message().await.unwrap().unwrap();
+            assert!(message.events.len() <= 2);
+            goes_on = message.fragment;
+            events.extend(message.events);
+        }
+        assert!(is_whole(events.iter().flat_map(|event| &event.prev_kv).collect()));
+    };
+    let requests = async {
+        for op in [list, delete] {
+            let mut answer = loop {
+                match kv.txn(txn([op.clone()])).await {
+                    Err(status) if status.code() == Code::ResourceExhausted => {
+                        tokio::time::sleep(Duration::from_secs(1)).await
+                    }
+                    answer => break answer.unwrap().into_inner(),
+                }
+            };
+            match answer.responses.remove(0).response.unwrap() {
+                response_op::Response::ResponseRange(range) => assert!(is_whole(range.kvs.iter().collect())),
+                response_op::Response::ResponseDeleteRange(done) => {
+                    assert!(is_whole(done.prev_kvs.iter().collect()))
+                }
+                _ => panic!("the answer has another shape"),
+            }
+        }
+    };
+    tokio::join!(watched, watched_in_fragments, requests);
+}
+
+/// One request deletes 400 small keys for each MB of [`deleted_mb`], and a watcher gets them all.
+async fn many_keys(address: &str) {
+    let (mut kv, keys) = (KvClient::new(channel(address).await), deleted_mb() * 400);
+    for first in (0..keys).step_by(100) {
+        let puts = txn((first..first + 100).map(|n| {
+            request_op::Request::RequestPut(etcd::PutRequest {
+                key: format!("m/{n:038}").into(),
+                value: "v".into(),
+                ..Default::default()
+            })
+        }));
+        while let Err(status) = kv.txn(puts.clone()).await {
+            assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    let mut watcher = watch_deletions(address, 'm', false).await;
+    let delete = etcd::DeleteRangeRequest {
+        key: "m/".into(),
+        range_end: "m0".into(),
+        prev_kv: false,
+    };
+    let deleted = async {
+        loop {
+            match kv.delete_range(delete.clone()).await {
+                Err(status) if status.code() == Code::ResourceExhausted => {
+                    tokio::time::sleep(Duration::from_secs(1)).await
+                }
+                answer => return answer.unwrap().into_inner().deleted as usize,
+            }
+        }
+    };
+    let (deleted, message) = tokio::join!(deleted, watcher.message());
+    assert_eq!((deleted, message.unwrap().unwrap().events.len()), (keys, keys));
 }

@@ -13,6 +13,7 @@ use kvorum_mvcc::{LeaseRecord, Listing, Reserve, StoreError, walk_at_most};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+use super::answers::Answer;
 pub use crate::blocking::blocking;
 use crate::budget::{Budget, Held, Reserved};
 use crate::handle::ReplicaHandle;
@@ -145,6 +146,28 @@ impl Reads {
             .await
     }
 
+    /// Like [`Self::txn`], but a large answer has placeholders.
+    pub(super) async fn txn_in_parts(&self, txn: TxnRequest, deadline: Instant) -> Result<Answer, Status> {
+        let state = self.state();
+        if (state.facts().keys <= SHORT_WALK_KEYS || touches_only_points(&txn))
+            && let Some(seen) = if_short(|| state.read_txn(&txn, SMALL_ANSWER_BYTES))
+            && let Attempt::Done(answered) = covered(seen, txn_bytes, self.memory.responses(), None)
+        {
+            return answered.map(Answer::from).map_err(state_status);
+        }
+        let long = async {
+            match self.long(move |state| Ok((state.unread_txn(&txn)?, txn))).await? {
+                (Some(unread), _) => self.answer(unread, true, deadline).await,
+                (None, txn) => self.txn(txn, deadline).await.map(Answer::from),
+            }
+        };
+        Box::pin(long).await
+    }
+
+    pub(super) fn state(&self) -> &Arc<dyn LocalState> {
+        self.handle.state()
+    }
+
     /// Runs a read that may take long on a blocking thread.
     pub(super) async fn long<T: Send + 'static>(
         &self,
@@ -154,7 +177,8 @@ impl Reads {
         self.on_thread(move || read(&*state)).await?.map_err(state_status)
     }
 
-    pub(super) async fn on_thread<T: Send + 'static>(
+    /// Runs `work` on a blocking thread, as one of a limited number of long reads.
+    pub async fn on_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
@@ -316,7 +340,7 @@ fn touches_only_points(txn: &TxnRequest) -> bool {
         && txn.success.iter().chain(&txn.failure).all(is_point)
 }
 
-fn kv_bytes(kv: &KeyValue) -> usize {
+pub(super) fn kv_bytes(kv: &KeyValue) -> usize {
     kv.key.len() + kv.value.len() + size_of::<KeyValue>()
 }
 

@@ -1,0 +1,106 @@
+//! Revisions with more events than a stream should hold, such as the deletion of a large prefix. The hub only finds out whom they
+//! concern. Each stream then reads its events from history while it sends them.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use kvorum_model::{Error, Event, Revision};
+
+use super::{Hub, StreamId, WatcherId};
+use crate::read::{ReadError, ReadView, Wanted};
+use crate::store::Store;
+
+type Read = dyn Fn(RangeInclusive<u32>, usize) -> Result<(Vec<Event>, u32), ReadError> + Send + Sync;
+
+/// The events of one revision for one watcher. There is at least one. It keeps no view open; a clone reads them again.
+#[derive(Clone)]
+pub struct LargeRevision {
+    /// The numbers of the changes that are not read yet. The last one is wanted.
+    rest: RangeInclusive<u32>,
+    read: Arc<Read>,
+}
+
+impl std::fmt::Debug for LargeRevision {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("LargeRevision").field(&self.rest).finish()
+    }
+}
+
+impl LargeRevision {
+    /// Whether all events are read.
+    pub fn is_done(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// Reads the next events, until they take `bytes_max`. May block.
+    ///
+    /// # Errors
+    /// The store fails, or a compaction has reached the revision meanwhile.
+    pub fn next(&mut self, bytes_max: usize) -> Result<Vec<Event>, ReadError> {
+        let (events, next) = (self.read)(self.rest.clone(), bytes_max)?;
+        self.rest = next..=*self.rest.end();
+        Ok(events)
+    }
+}
+
+impl Hub {
+    /// Leaves the revisions from history whose events take more than `bytes_max` to this stream; the limit is the same for all
+    /// such streams. The stream gets a [`super::WatchOutput::Events`] without events for each, which stands for the next item of
+    /// [`Hub::take_large`]. Its `fragment` says whether the watcher accepts fragments.
+    pub fn leave_large_revisions(&mut self, id: StreamId, bytes_max: usize) {
+        self.revision_bytes_max = bytes_max;
+        if let Some(stream) = self.streams.get_mut(&id) {
+            stream.reads_large = true;
+        }
+    }
+
+    /// The large revisions in the output that [`Hub::take`] has just returned, in order.
+    pub fn take_large(&mut self, id: StreamId) -> Vec<LargeRevision> {
+        let stream = self.streams.get_mut(&id);
+        stream
+            .map(|stream| std::mem::take(&mut stream.large))
+            .unwrap_or_default()
+    }
+
+    /// Gives a large revision to the chosen watchers that it concerns.
+    pub(super) fn deliver_large<S: Store>(
+        &mut self,
+        view: &ReadView<S>,
+        revision: Revision,
+    ) -> Result<(), ReadError> {
+        let (mut spans, mut sub) = (BTreeMap::<WatcherId, (u32, u32)>::new(), 0);
+        let Hub { index, streams, .. } = self;
+        view.history(revision, 1, 0, |key, kind, _| {
+            index.each(key, &mut |id| {
+                let watcher = &streams[&id.stream].watchers[&id.watch];
+                if watcher.is_chosen && watcher.next <= revision && watcher.wants(kind) {
+                    spans.entry(id).or_insert((sub, sub)).1 = sub;
+                }
+            });
+            sub += 1;
+            Wanted::No
+        })?;
+        // A compaction at the revision itself removes its previous records, and so changes its events.
+        let compacted_max = (revision - 1).max(view.compacted());
+        let header = self.revision();
+        for (id, (first, last)) in spans {
+            let (reader, wanted) = (view.reader(), self.watcher(id).filter());
+            let read = move |subs, bytes_max| match reader.view() {
+                view if view.compacted() > compacted_max => Err(Error::Compacted.into()),
+                view => view.changes(revision, subs, bytes_max, &wanted),
+            };
+            let large = LargeRevision {
+                rest: first..=last,
+                read: Arc::new(read),
+            };
+            let stream = self
+                .streams
+                .get_mut(&id.stream)
+                .expect("a known watcher's stream is there");
+            stream.give_large(id.watch, header, large);
+            self.ready.insert(id.stream);
+        }
+        Ok(())
+    }
+}
