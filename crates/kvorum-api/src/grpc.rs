@@ -1,3 +1,10 @@
 //! How a gRPC request reaches its service, and how the response leaves.
 
+pub mod answering;
+pub mod context;
 pub mod methods;
+pub mod received;
+pub mod routes;
+pub mod service;
+pub mod streamed;
+pub mod unary;

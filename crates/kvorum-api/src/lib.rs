@@ -4,42 +4,28 @@
 // Clippy's `disallowed_methods` forbids reading the clock, but this crate needs the clock for request deadlines.
 #![allow(clippy::disallowed_methods)]
 
-pub mod answering;
+mod admin;
 pub mod audit;
+mod auth;
 mod blocking;
-pub mod budget;
-pub mod context;
-pub mod errors;
-pub mod etcd_ids;
-pub mod grpc;
-pub mod handle;
-pub mod join_token;
-pub mod jwt;
-pub mod local;
-pub mod mailbox;
-pub mod member_list;
+mod grpc;
 pub mod memory;
 pub mod metrics;
-pub mod names;
 pub mod options;
-pub mod passwords;
-pub mod pending;
-pub mod received;
-pub mod routes;
-pub mod service;
+mod replica;
 pub mod shared;
-pub mod streamed;
 pub mod time;
-mod tokens;
-pub mod unary;
-pub mod watching;
-pub mod write_budget;
 
-pub use grpc::methods;
+pub use admin::{etcd_ids, member_list, names};
+use auth::tokens;
+pub use auth::{join_token, jwt, passwords};
+pub use grpc::{answering, context, methods, received, routes, service, streamed, unary};
 pub use join_token::JoinToken;
+pub use memory::{budget, write_budget};
 pub use options::etcd as etcd_options;
 pub use options::{Address, CompatOptions, InitialMember, OptionsError, ServeOptions};
 #[allow(deprecated)]
 pub use options::{Founder, SurfaceOptions};
+pub use replica::{errors, handle, local, mailbox, pending, watching};
 pub use shared::access::{list, reads};
 pub use shared::{Core, access, delegation, joining, operations};

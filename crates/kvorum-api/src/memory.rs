@@ -12,7 +12,9 @@
 //! The defaults of the three settings follow `memory-budget`. While memory is short, a response that holds some of it
 //! is ended if its client does not read. So stalled clients delay others only briefly.
 
+pub mod budget;
 mod sending;
+pub mod write_budget;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

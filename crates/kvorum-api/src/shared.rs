@@ -2,9 +2,6 @@
 
 pub mod access;
 pub mod delegation;
-mod join_tokens;
-pub mod joining;
-pub mod operations;
 
 use std::sync::Arc;
 
@@ -20,6 +17,7 @@ use self::access::answers::Answer;
 use self::access::reads::Reads;
 use self::joining::ForwardJoin;
 use self::operations::Operations;
+pub use crate::admin::{joining, operations};
 use crate::audit::Audit;
 use crate::context::Context;
 use crate::errors::{ReadError, WriteError, not_by_learner};

@@ -6,10 +6,10 @@ use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::{Outcome, refused};
 use tonic::Status;
 
-use super::Core;
 use crate::audit::Subject;
 use crate::context::Context;
 use crate::join_token::{JoinToken, hash_of};
+use crate::shared::Core;
 
 /// Callers must check [`Core::require_admin`] first.
 impl Core {

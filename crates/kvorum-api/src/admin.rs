@@ -1,0 +1,8 @@
+//! Requests of operators and of joining members, and how members are named and listed.
+
+pub mod etcd_ids;
+mod join_tokens;
+pub mod joining;
+pub mod member_list;
+pub mod names;
+pub mod operations;

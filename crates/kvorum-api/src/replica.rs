@@ -1,0 +1,8 @@
+//! The way to the replica and back: requests, waiting callers, the local state and watch events.
+
+pub mod errors;
+pub mod handle;
+pub mod local;
+pub mod mailbox;
+pub mod pending;
+pub mod watching;
