@@ -1,7 +1,7 @@
 //! Default sizes of caches and buffers, derived from the memory budget.
 //!
 //! The budget is `--memory-budget`, or half of the memory available to this process. The default sizes are chosen for a
-//! budget of 2 GiB. With a smaller budget, each size shrinks in proportion, down to its own minimum.
+//! budget of 2 GiB. With a smaller budget, each size shrinks, down to its own minimum.
 //!
 //! With a budget of 128 MiB or more, the limits of the caches, buffers and key index add up to at most the budget. This
 //! holds even if the store has its maximum of five memtables.
@@ -29,6 +29,12 @@ const SHARES: [(&str, u64, u64); 5] = [
 /// not benefit from more memory.
 const GROWING: [&str; 2] = ["cache-bytes", "range-bytes-max"];
 
+/// The settings that limit the memory for clients. Below [`MEMORY_BUDGET`], they scale with the part of the budget above
+/// [`FIXED_BYTES`].
+const FOR_CLIENTS: [&str; 2] = ["write-bytes-max", "range-bytes-max"];
+/// Memory that does not shrink with the budget: the program, the buffers of log and store, and freed memory that the
+/// allocator keeps for a while.
+const FIXED_BYTES: u64 = 128 << 20;
 /// The default of `connections-max` at [`MEMORY_BUDGET`] and above, and its minimum at a smaller budget.
 const CONNECTIONS: (u64, u64) = (16_384, 1024);
 
@@ -87,7 +93,14 @@ pub(super) fn defaults(budget: Option<u64>, available: Option<u64>) -> Vec<Assig
         (None, None) => return Vec::new(),
     };
     let shares = SHARES.iter().map(|(key, full, least)| {
-        let share = u128::from(*full) * u128::from(budget) / MEMORY_BUDGET as u128;
+        let is_small = budget < MEMORY_BUDGET as u64;
+        let fixed = if is_small && FOR_CLIENTS.contains(key) {
+            FIXED_BYTES
+        } else {
+            0
+        };
+        let (part, whole) = (budget.saturating_sub(fixed), MEMORY_BUDGET as u64 - fixed);
+        let share = u128::from(*full) * u128::from(part) / u128::from(whole);
         // Round down to whole MiB for readability.
         let share = (share >> 20 << 20) as u64;
         match may_grow && GROWING.contains(key) {
@@ -145,8 +158,8 @@ mod tests {
             "memory-budget=512MiB",
             "memtable-bytes=4MiB",
             "cache-bytes=8MiB",
-            "write-bytes-max=64MiB",
-            "range-bytes-max=128MiB",
+            "write-bytes-max=51MiB",
+            "range-bytes-max=102MiB",
             "watch-ring-bytes=1MiB",
             "connections-max=4096",
         ];

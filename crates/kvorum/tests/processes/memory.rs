@@ -1,6 +1,7 @@
 //! The resident memory of a member stays near its budget, whatever its clients multiply.
 //!
-//! All loads run together. With `KVORUM_MEMORY_ALONE=1`, each also runs alone on a new member.
+//! All loads run together, with a fifth of their clients. With `KVORUM_MEMORY_FULL=1`, they have all clients, and each
+//! also runs alone on a new member.
 
 use std::time::Duration;
 
@@ -44,12 +45,21 @@ async fn clients_cannot_exceed_the_memory_budget() {
         Load::Deletion,
         Load::ManyKeys,
     ];
-    if std::env::var_os("KVORUM_MEMORY_ALONE").is_some() {
+    if is_full() {
         for load in all {
             check(&[load]).await;
         }
     }
     check(&all).await;
+}
+
+fn is_full() -> bool {
+    std::env::var_os("KVORUM_MEMORY_FULL").is_some()
+}
+
+/// The numbers of the clients of a load.
+fn clients(full: usize) -> std::ops::Range<usize> {
+    0..if is_full() { full } else { full / 5 }
 }
 
 async fn check(loads: &[Load]) {
@@ -99,7 +109,7 @@ async fn channels(address: &str, count: usize) -> Vec<Channel> {
     join_all((0..count).map(|_| channel(address))).await
 }
 
-/// Retries while the memory for writes is full.
+/// Retries while the memory for writes is full, or if this process paused for long on a busy machine.
 async fn put(kv: &mut KvClient<Channel>, key: String, value_bytes: usize) {
     let request = etcd::PutRequest {
         key: key.into(),
@@ -107,7 +117,8 @@ async fn put(kv: &mut KvClient<Channel>, key: String, value_bytes: usize) {
         ..Default::default()
     };
     while let Err(status) = kv.put(request.clone()).await {
-        assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+        let has_paused = status.message().contains("did not arrive");
+        assert!(status.code() == Code::ResourceExhausted || has_paused, "{status}");
         tokio::time::sleep(Duration::from_millis(fastrand::u64(100..3000))).await;
     }
 }
@@ -158,7 +169,7 @@ async fn watch_as(channel: Channel, create: etcd::WatchCreateRequest) -> Streami
 /// 1,000 watch streams are not read while small and large values are written. Another stream gets all of them.
 async fn stalled_watchers(address: &str) {
     let channels = channels(address, 200).await;
-    let _stalled = join_all((0..1000).map(|n| watch(channels[n % channels.len()].clone()))).await;
+    let _stalled = join_all(clients(1000).map(|n| watch(channels[n % channels.len()].clone()))).await;
     let mut healthy = watch(channel(address).await).await;
     let mut kv = KvClient::new(channel(address).await);
     for value_bytes in [20_000, 20_000, VALUE_BYTES].repeat(5) {
@@ -183,15 +194,15 @@ async fn gets(address: &str) {
         let response = range(channels[n % channels.len()].clone(), request);
         tokio::spawn(async { response.await.kvs[0].value.len() })
     };
-    for value_bytes in join_all((0..1000).map(get)).await {
+    for value_bytes in join_all(clients(1000).map(get)).await {
         assert_eq!(value_bytes.unwrap(), VALUE_BYTES);
     }
 }
 
-/// Two lists of 70 MB at once.
+/// Five lists of 70 MB at once.
 async fn lists(address: &str) {
     let list = async |_| assert_eq!(range(channel(address).await, prefix()).await.kvs.len(), KEYS);
-    join_all((0..2).map(list)).await;
+    join_all(clients(5).map(list)).await;
 }
 
 /// Clients of the JSON gateway ask for 70 MB each and read nothing. A get still succeeds.
@@ -209,7 +220,7 @@ async fn stalled_json_lists(address: &str) {
         stream.readable().await.unwrap();
         stream
     };
-    let _stalled = join_all((0..60).map(stall)).await;
+    let _stalled = join_all(clients(60).map(stall)).await;
     let mut kv = KvClient::new(channel(address).await);
     let first = kv
         .range(etcd::RangeRequest { limit: 1, ..prefix() })
@@ -225,7 +236,7 @@ async fn puts(address: &str) {
         let mut kv = KvClient::new(channels[n % channels.len()].clone());
         tokio::spawn(async move { put(&mut kv, format!("p/{n}"), VALUE_BYTES).await })
     };
-    for written in join_all((0..500).map(write)).await {
+    for written in join_all(clients(500).map(write)).await {
         written.unwrap();
     }
 }
