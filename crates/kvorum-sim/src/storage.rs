@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use kvorum_model::Envelope;
-use kvorum_mvcc::Options;
+use kvorum_mvcc::{Options, RevisionEvents, Wanted};
 use kvorum_node::{Applications, Input, Staged};
 use kvorum_raft::{Entry, EntryKind, Index, LogId, MemberId, Micros, Persist, SnapshotMeta};
 use kvorum_wal::{Space, WalError};
@@ -365,7 +365,9 @@ impl Process {
             Ok(done) => done,
             Err(error) => return env.fail(format!("member {} cannot apply: {error}", self.id)),
         };
-        let check = env.leases.applied(env.now, &report.leases, &events);
+        let check = env
+            .leases
+            .applied(env.now, &report.leases, &self.completed(&events));
         env.must(check);
         if is_limited {
             let check = crate::memory::check_applier(&env.profile, entry_bytes, &replies, &events);
@@ -392,6 +394,20 @@ impl Process {
             report.cluster = None;
         }
         self.push(env, Input::Applied(report));
+    }
+
+    /// These revisions, with the events that the applier had no room for read from the history.
+    fn completed(&self, revisions: &[RevisionEvents]) -> Vec<RevisionEvents> {
+        let mut revisions = revisions.to_vec();
+        for lacking in revisions.iter_mut().filter(|revision| revision.events.is_empty()) {
+            let view = self.machine().reader().view();
+            if let Ok(mut page) = view.history(lacking.revision, 1, usize::MAX, |_, _, _| Wanted::Yes) {
+                page.events
+                    .retain(|event| event.kv.mod_revision == lacking.revision);
+                lacking.events = page.events.into();
+            }
+        }
+        revisions
     }
 
     /// Removes compacted history, and flushes some of the batches that wait.
