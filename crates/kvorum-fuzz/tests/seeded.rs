@@ -164,3 +164,18 @@ fn log_with_any_number_at_its_maximum_does_not_overflow() {
     }
     assert!(opened > 0);
 }
+
+/// Its records then look like parts of a revision that must be rolled back.
+#[test]
+fn snapshot_without_its_state_record_is_refused() {
+    let snapshot = kvorum_fuzz::targets()
+        .find(|target| target.name == "snapshot-state")
+        .unwrap();
+    let mut input = (snapshot.examples)().pop().unwrap();
+    assert!((snapshot.check)(&input));
+    // The length of the key, the length of the value, and the key `ms`.
+    let is_state = |record: &[u8]| record.starts_with(&[2, 0, 0, 0]) && record.ends_with(b"ms");
+    let at = input.windows(10).position(is_state).unwrap();
+    input[at + 9] = b'r';
+    assert!(!(snapshot.check)(&input));
+}

@@ -7,7 +7,7 @@
 use std::ops::Bound;
 
 use super::core::Core;
-use crate::layout::{DATA, HISTORY, data_key, history_key, read_change};
+use crate::layout::{DATA, HISTORY, corrupt, data_key, history_key, read_change};
 use crate::state::State;
 use crate::store::{Batch, Store, StoreError, View};
 
@@ -48,7 +48,7 @@ impl<V: View> Core<V> {
 
 /// Removes the parts of revisions that `state` does not have.
 pub(super) fn roll_back(store: &impl Store, state: &State) -> Result<(), StoreError> {
-    let mut from = Bound::Included(history_key(state.revision + 1, 0));
+    let mut from = Bound::Included(history_key(state.revision.saturating_add(1), 0));
     loop {
         let (view, mut writes) = (store.view(), Vec::new());
         let changes = view.range(from.clone(), Bound::Excluded(vec![HISTORY + 1].into()));
@@ -61,6 +61,9 @@ pub(super) fn roll_back(store: &impl Store, state: &State) -> Result<(), StoreEr
         }
         if writes.is_empty() {
             return Ok(());
+        }
+        if store.flushed_mark() > state.index {
+            return Err(corrupt("the state record is older than the store"));
         }
         let mark = state.index;
         store.write(Batch { writes, mark })?;
