@@ -449,9 +449,7 @@ fn check_listed(puts: &[Pair], revision: Revision, listed: &RangeResponse) -> Re
         .map(|pair| (&pair.key, &pair.value, revision))
         .collect();
     puts.sort();
-    // At the first feature level, a retry gets only the count once the history is compacted.
-    let is_counted = listed.kvs.is_empty() && listed.count > 0;
-    match is_counted || newest.map(|kv| (&kv.key, &kv.value, kv.mod_revision)).eq(puts) {
+    match newest.map(|kv| (&kv.key, &kv.value, kv.mod_revision)).eq(puts) {
         true => Ok(()),
         false => Err(format!("at revision {revision}: {listed:?}")),
     }

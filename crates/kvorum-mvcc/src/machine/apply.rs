@@ -343,22 +343,25 @@ impl<V: View> Core<V> {
     }
 
     /// The revision before a write whose answer is to be read from history; `None` if there is nothing to read. If a retry
-    /// needs history that is compacted, it gets what its session has kept, or an error if that is only an outline.
+    /// needs history that is compacted, it gets what its session has kept, or an error if that may lack records.
     fn revision_to_read(
         &self,
         command: &Command,
         applied: &mut Applied,
         is_outline: bool,
     ) -> Option<Revision> {
-        let reads = Reads::of(command, applied.result.as_ref().ok()?).filter(|reads| reads.exist)?;
-        if reads.oldest(applied.revision) >= self.state.compacted {
+        let reads = Reads::of(command, applied.result.as_ref().ok()?);
+        if !reads.exist {
+            return None;
+        }
+        if !reads.is_unknown && reads.oldest(applied.revision) >= self.state.compacted {
             return Some(reads.before(applied.revision));
         }
         assert!(
             applied.index < self.state.index,
             "a write reads no compacted revision"
         );
-        if is_outline {
+        if is_outline || reads.may_lack {
             applied.result = Err(Error::SessionExpired);
         }
         None

@@ -131,23 +131,24 @@ fn sorts_by_value(request: &TxnRequest) -> bool {
 pub(super) struct Reads {
     /// Whether an operation that ran asks for records.
     pub exist: bool,
+    /// Whether the reply may have been stripped of records.
+    pub may_lack: bool,
+    /// Whether the reply lacks the answers to single operations, so that it does not say which ran.
+    pub is_unknown: bool,
     has_written: bool,
     oldest: Option<Revision>,
 }
 
 impl Reads {
-    /// `None` if the reply does not say which operations ran.
-    pub fn of(command: &Command, reply: &Reply) -> Option<Reads> {
+    pub fn of(command: &Command, reply: &Reply) -> Reads {
         let mut reads = Reads::default();
         match (command, reply) {
-            (Command::Put(put), _) => reads.note_write(put.prev_kv, 1),
-            (Command::DeleteRange(delete), Reply::DeleteRange(done)) => {
-                reads.note_write(delete.prev_kv, done.deleted)
-            }
-            (Command::Txn(request), Reply::Txn(response)) => reads.note_txn(request, response)?,
+            (Command::Put(put), Reply::Put(done)) => reads.note_put(put, done),
+            (Command::DeleteRange(delete), Reply::DeleteRange(done)) => reads.note_deletion(delete, done),
+            (Command::Txn(request), Reply::Txn(response)) => reads.note_txn(request, response),
             _ => {}
         }
-        Some(reads)
+        reads
     }
 
     /// The revision before the write, given the one after it.
@@ -160,28 +161,49 @@ impl Reads {
         self.oldest.unwrap_or(after).min(self.before(after))
     }
 
-    fn note_write(&mut self, prev_kv: bool, changes: i64) {
-        self.exist |= prev_kv;
-        self.has_written |= changes > 0;
+    fn note_put(&mut self, put: &PutRequest, done: &PutResponse) {
+        self.exist |= put.prev_kv;
+        self.may_lack |= put.prev_kv && done.prev_kv.is_none();
+        self.has_written = true;
     }
 
-    fn note_txn(&mut self, request: &TxnRequest, response: &TxnResponse) -> Option<()> {
+    fn note_deletion(&mut self, delete: &DeleteRangeRequest, done: &DeleteRangeResponse) {
+        self.exist |= delete.prev_kv;
+        self.may_lack |= delete.prev_kv && done.deleted > 0 && done.prev_kvs.is_empty();
+        self.has_written |= done.deleted > 0;
+    }
+
+    fn note_txn(&mut self, request: &TxnRequest, response: &TxnResponse) {
         for (at, op) in chosen(request, response.succeeded).iter().enumerate() {
-            match (op, response.responses.get(at)?) {
-                (RequestOp::Range(range), _) => {
+            match (op, response.responses.get(at)) {
+                (RequestOp::Range(range), Some(ResponseOp::Range(done))) => {
                     self.exist = true;
+                    self.may_lack |= !range.count_only && done.count > 0 && done.kvs.is_empty();
                     let named = (range.revision > 0).then_some(range.revision);
                     self.oldest = self.oldest.into_iter().chain(named).min();
                 }
-                (RequestOp::Put(put), _) => self.note_write(put.prev_kv, 1),
-                (RequestOp::DeleteRange(delete), ResponseOp::DeleteRange(done)) => {
-                    self.note_write(delete.prev_kv, done.deleted);
+                (RequestOp::Put(put), Some(ResponseOp::Put(done))) => self.note_put(put, done),
+                (RequestOp::DeleteRange(delete), Some(ResponseOp::DeleteRange(done))) => {
+                    self.note_deletion(delete, done)
                 }
-                (RequestOp::Txn(nested), ResponseOp::Txn(done)) => self.note_txn(nested, done)?,
-                _ => return None,
+                (RequestOp::Txn(nested), Some(ResponseOp::Txn(done))) => self.note_txn(nested, done),
+                (op, _) => {
+                    let may_read = asks_for_records(op);
+                    (self.exist, self.may_lack) = (self.exist || may_read, self.may_lack || may_read);
+                    self.is_unknown = true;
+                }
             }
         }
-        Some(())
+    }
+}
+
+/// Whether an operation, or any that is nested in it, asks for records.
+fn asks_for_records(op: &RequestOp) -> bool {
+    match op {
+        RequestOp::Range(_) => true,
+        RequestOp::Put(put) => put.prev_kv,
+        RequestOp::DeleteRange(delete) => delete.prev_kv,
+        RequestOp::Txn(nested) => nested.success.iter().chain(&nested.failure).any(asks_for_records),
     }
 }
 

@@ -58,12 +58,20 @@ async fn answers_that_are_built_in_memory_stay_within_their_budget() {
         .unwrap()
         .into_inner();
     assert_eq!((answer.kvs.len(), answer.count, answer.more), (200, 500, true));
-    // A transaction of reads counts as well.
-    let reads = pb::TxnRequest {
-        success: vec![op(Op::RequestRange(all()))],
+    // In a transaction, only a range that is sorted by value is built in memory.
+    let reads = |sort_target| pb::TxnRequest {
+        success: vec![op(Op::RequestRange(pb::RangeRequest { sort_target, ..all() }))],
         ..Default::default()
     };
-    assert_eq!(kv.txn(reads).await.unwrap_err().code(), Code::ResourceExhausted);
+    assert_eq!(
+        kv.txn(reads(4)).await.unwrap_err().code(),
+        Code::ResourceExhausted
+    );
+    let answer = kv.txn(reads(0)).await.unwrap().into_inner().responses.remove(0);
+    let Some(pb::response_op::Response::ResponseRange(range)) = answer.response else {
+        panic!("the answer has another shape");
+    };
+    assert!(range.kvs.len() == 500 && range.kvs.iter().all(|kv| kv.value.len() == 10_000));
     let free = || server.budget.free() == 4 << 20;
     for _ in 0..1000 {
         if free() {

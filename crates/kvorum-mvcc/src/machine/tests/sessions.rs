@@ -177,7 +177,7 @@ fn an_idle_session_is_removed_by_the_log_only() {
 }
 
 #[test]
-fn long_replies_are_kept_as_counts() {
+fn retry_fails_if_neither_its_session_nor_history_has_its_records() {
     let mut client = Client::new();
     client.send(None, put("a", &"x".repeat(2_000)));
     client.send(None, put("b", "y"));
@@ -193,11 +193,12 @@ fn long_replies_are_kept_as_counts() {
         };
         assert_eq!((reply.deleted, reply.prev_kvs.len()), (1, 1));
     }
-    client.compact();
     let Ok(Reply::DeleteRange(long)) = client.write(1, delete("a")).result else {
         panic!("a reply")
     };
-    assert_eq!((long.deleted, long.prev_kvs.len()), (1, 0));
+    assert_eq!((long.deleted, long.prev_kvs.len()), (1, 1));
+    client.compact();
+    assert_eq!(client.write(1, delete("a")).result, Err(Error::SessionExpired));
     let Ok(Reply::DeleteRange(short)) = client.write(2, delete("b")).result else {
         panic!("a reply")
     };
@@ -265,7 +266,7 @@ fn sessions_are_limited_in_bytes() {
     client.compact();
     assert_eq!(
         client.write(WINDOW + 1, with_prev).result,
-        Ok(Reply::Put(Default::default()))
+        Err(Error::SessionExpired)
     );
     for seq in WINDOW + 2..2 * WINDOW {
         let short = Command::Put(PutRequest {
@@ -348,7 +349,7 @@ fn full_bytes_make_room_among_idle_sessions() {
     client.write(1, with_long_reply());
     client.compact();
     let kept = client.write(1, with_long_reply()).result;
-    assert_eq!(kept, Ok(Reply::Put(Default::default())));
+    assert_eq!(kept, Err(Error::SessionExpired));
     assert_eq!(client.machine.sessions(), sessions + 1);
 
     client.now_ms += limits::SESSION_RETRY_MS + 1;
