@@ -29,8 +29,10 @@ const SHORT_WALK_RECORDS: u64 = 4 * SHORT_WALK_KEYS;
 const SMALL_ANSWER_BYTES: usize = 1024 * 1024;
 /// While memory is short, a record above this size is read on a blocking thread.
 const LARGE_RECORD_BYTES: usize = 64 * 1024;
-/// Maximum number of reads on blocking threads. Each has a stack, and data that it has not reserved yet.
-const LONG_READS_MAX: usize = 16;
+/// Memory that a read on a blocking thread may take without a reservation: a block of each run of the store, which is as large
+/// as its largest value. The number of such reads follows from the budget for responses, within these bounds.
+const LONG_READ_BYTES: usize = 16 << 20;
+const LONG_READS: (usize, usize) = (2, 16);
 
 /// Async access to the local state.
 #[derive(Clone, Debug)]
@@ -67,10 +69,11 @@ impl Reads {
     /// Creates a reader for the state of this replica. Answers reserve memory in `budget`. The other limits of
     /// [`ClientMemory`] follow from its size.
     pub fn new(handle: ReplicaHandle, budget: Budget) -> Self {
+        let threads = (budget.max() / LONG_READ_BYTES).clamp(LONG_READS.0, LONG_READS.1);
         Reads {
             handle,
             memory: ClientMemory::new(budget),
-            threads: Arc::new(Semaphore::new(LONG_READS_MAX)),
+            threads: Arc::new(Semaphore::new(threads)),
         }
     }
 
