@@ -2,6 +2,7 @@
 //!
 //! The first SIGTERM or SIGINT stops the member gracefully; a second one ends the process at once.
 
+mod allocator;
 mod log;
 mod notify;
 mod process;
@@ -177,6 +178,7 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
         options.data_dir = directory.path().join("data");
     }
     process::raise_open_files();
+    allocator::keep_within(options.memory_budget);
     let stop = process::Stop::new();
     stop.on_signals()?;
     if run.until_stdin_closes {
