@@ -230,8 +230,10 @@ pub(super) fn start(shared: &Arc<Shared>, workers: &mut Vec<JoinHandle<()>>) -> 
 /// a thread that waits for the compaction, or for a lock that it holds, does not wait for ever.
 pub(super) fn step_back() {
     // Linux counts this for the calling thread alone (setpriority(2), "C library/kernel differences"). Refused, all
-    // goes on as it was.
-    let _ = rustix::process::setpriority_process(None, BACKGROUND_NICE);
+    // goes on as it was. Other systems would lower the priority of the whole process.
+    if cfg!(target_os = "linux") {
+        let _ = rustix::process::setpriority_process(None, BACKGROUND_NICE);
+    }
 }
 
 fn flush_loop(shared: &Shared) {

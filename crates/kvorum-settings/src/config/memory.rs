@@ -41,38 +41,65 @@ const CONNECTIONS: (u64, u64) = (16_384, 1024);
 /// The memory available to this process, in bytes: the machine's memory or the cgroup limit, whichever is lower. `None`
 /// if neither can be read.
 pub fn available() -> Option<u64> {
+    let machine = machine_bytes().filter(|bytes| *bytes > 0);
+    machine.into_iter().chain(lowest_limit(Path::new("/"))).min()
+}
+
+#[cfg(target_os = "linux")]
+fn machine_bytes() -> Option<u64> {
     let information = rustix::system::sysinfo();
-    let machine = information.totalram as u64 * u64::from(information.mem_unit);
-    let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limit = cgroup_limit(&own, Path::new("/sys/fs/cgroup"));
-    [Some(machine).filter(|bytes| *bytes > 0), limit]
-        .into_iter()
-        .flatten()
-        .min()
+    Some(information.totalram as u64 * u64::from(information.mem_unit))
+}
+
+/// Asks the program `sysctl` of macOS, because the function of that name needs unsafe code.
+#[cfg(not(target_os = "linux"))]
+fn machine_bytes() -> Option<u64> {
+    let mut sysctl = std::process::Command::new("/usr/sbin/sysctl");
+    let answer = sysctl.args(["-n", "hw.memsize"]).output().ok()?;
+    String::from_utf8(answer.stdout).ok()?.trim().parse().ok()
+}
+
+/// The lowest limit that `proc` and `sys` below `root` show. An LXC container sees the host's memory in sysinfo(2), and
+/// its limit is on a cgroup above the ones it sees; only its `/proc/meminfo` has the limit.
+fn lowest_limit(root: &Path) -> Option<u64> {
+    let total = field(&root.join("proc/meminfo"), "MemTotal:").map(|kib| kib.saturating_mul(1024));
+    let own = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+    let limit = cgroup_limit(&own, &root.join("sys/fs/cgroup"));
+    total.into_iter().chain(limit).filter(|bytes| *bytes > 0).min()
+}
+
+/// The number after `label` at the beginning of a line of the file.
+fn field(file: &Path, label: &str) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
+    rest.split_whitespace().next()?.parse().ok()
 }
 
 /// The lowest memory limit of this process' cgroup and its ancestors (cgroup v2 or v1). `own` is the content of
 /// `/proc/self/cgroup`; `root` is the directory of the cgroup file system.
 fn cgroup_limit(own: &str, root: &Path) -> Option<u64> {
-    let limits = own.lines().flat_map(|line| {
+    // Files and labels. Above `memory.high`, the kernel slows a process down until it hardly runs.
+    const V2: [(&str, &str); 2] = [("memory.max", ""), ("memory.high", "")];
+    const V1: [(&str, &str); 2] = [
+        ("memory.limit_in_bytes", ""),
+        ("memory.stat", "hierarchical_memory_limit "),
+    ];
+    let limits = own.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
         let (controllers, path) = (fields.next().unwrap_or(""), fields.next().unwrap_or("/"));
-        let (base, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
-            list if list.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), "memory.limit_in_bytes")
-            }
-            _ => return Vec::new(),
+        let (base, files) = match controllers {
+            "" => (root.to_owned(), V2),
+            list if list.split(',').any(|name| name == "memory") => (root.join("memory"), V1),
+            _ => return None,
         };
         // `path` may be the host's cgroup path, which does not exist inside a container. The container's limit is then
         // at the cgroup mount point, `base`, so search all ancestors up to there.
         let own: PathBuf = base.join(path.trim_start_matches('/'));
         let parents = own.ancestors().take_while(|dir| dir.starts_with(&base));
-        parents.map(|dir| dir.join(file)).collect()
+        let limits = parents.flat_map(|dir| files.map(|(file, label)| field(&dir.join(file), label)));
+        limits.flatten().min()
     });
-    limits
-        .filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok())
-        .min()
+    limits.min()
 }
 
 /// The effective value of `memory-budget`. `layers` has the values of each configuration source, and later sources win.
@@ -213,5 +240,34 @@ mod tests {
         write("memory/c", "memory.limit_in_bytes", "1048576\n");
         let both = "5:cpu,cpuacct:/c\n4:memory:/c\n";
         assert_eq!(cgroup_limit(both, root.path()), Some(1 << 20));
+    }
+
+    #[test]
+    fn limits_of_lxc_and_of_memory_high_are_seen() {
+        let limit = |files: &[(&str, &str)]| {
+            let root = tempfile::tempdir().unwrap();
+            for (path, text) in files {
+                let path = root.path().join(path);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, text).unwrap();
+            }
+            lowest_limit(root.path())
+        };
+        let total = ("proc/meminfo", "MemTotal:        1048576 kB\nMemFree: 5 kB\n");
+        let (v2, unlimited) = (
+            ("proc/self/cgroup", "0::/a\n"),
+            ("sys/fs/cgroup/a/memory.max", "max\n"),
+        );
+        assert_eq!(limit(&[total, v2, unlimited]), Some(1 << 30));
+        let high = ("sys/fs/cgroup/a/memory.high", "268435456\n");
+        assert_eq!(limit(&[total, v2, unlimited, high]), Some(256 << 20));
+        let above = (
+            "sys/fs/cgroup/memory/memory.stat",
+            "rss 1\nhierarchical_memory_limit 1048576\n",
+        );
+        assert_eq!(
+            limit(&[total, ("proc/self/cgroup", "4:memory:/\n"), above]),
+            Some(1 << 20)
+        );
     }
 }

@@ -17,13 +17,13 @@ const STOP_MARGIN: Duration = Duration::from_secs(5);
 
 /// Raises the soft limit of open files to the hard one.
 pub fn raise_open_files() {
-    let limit = getrlimit(Resource::Nofile);
-    if limit.current != limit.maximum {
-        let raised = rustix::process::Rlimit {
-            current: limit.maximum,
-            maximum: limit.maximum,
-        };
-        if let Err(error) = setrlimit(Resource::Nofile, raised) {
+    /// macOS reports no hard limit, but enforces one of at least this size (`OPEN_MAX`).
+    const MACOS_MAX: u64 = 10_240;
+    let mut limit = getrlimit(Resource::Nofile);
+    let wanted = limit.maximum.or(cfg!(target_os = "macos").then_some(MACOS_MAX));
+    if limit.current.unwrap_or(u64::MAX) < wanted.unwrap_or(u64::MAX) {
+        limit.current = wanted;
+        if let Err(error) = setrlimit(Resource::Nofile, limit) {
             tracing::warn!("cannot raise the limit of open files: {error}");
         }
     }
