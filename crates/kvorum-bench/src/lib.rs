@@ -24,7 +24,7 @@ use clap::{Args, ValueEnum};
 use kvorum_cli::args::TlsArgs;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::password::{UserArg, parse_user};
-use kvorum_cli::units::{parse_duration, parse_size};
+use kvorum_cli::units::{parse_duration, parse_seconds, parse_size};
 use kvorum_client::TlsOptions;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::ClientConfig;
@@ -126,7 +126,7 @@ pub struct BenchArgs {
     #[arg(long, value_enum, default_value_t = Keys::Random)]
     keys: Keys,
     /// Duration of the measurement, in seconds
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = |text: &str| parse_seconds(text, 1..=86_400).map(i64::unsigned_abs))]
     seconds: u64,
     /// Warm-up time before the measurement
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_duration)]

@@ -8,7 +8,7 @@ use kvorum_client::{Client, Credentials, Error, Options, TlsOptions};
 
 use crate::failure::Failure;
 use crate::password::{UserArg, parse_user};
-use crate::units::{format_duration, parse_duration};
+use crate::units::{format_duration, parse_bool, parse_duration};
 
 /// How long a command waits for a response before it prints the reason for the delay.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ pub struct TlsArgs {
     #[arg(id = "private-key", long = "key", env = "KVORUM_KEY", value_name = "FILE")]
     key: Option<PathBuf>,
     /// Skip verification of server certificates; for tests only
-    #[arg(long, env = "KVORUM_INSECURE_SKIP_TLS_VERIFY")]
+    #[arg(long, env = "KVORUM_INSECURE_SKIP_TLS_VERIFY", value_parser = parse_bool)]
     insecure_skip_tls_verify: bool,
 }
 

@@ -1,5 +1,6 @@
-//! Parsers and formatters for durations and sizes. Except for 0, each number needs a unit.
+//! Parsers and formatters for durations, sizes and booleans. Except for 0, a size needs a unit.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 const DURATION_UNITS: [(&str, u64); 6] = [
@@ -22,11 +23,44 @@ const SIZE_UNITS: [(&str, u64); 9] = [
     ("TB", 1_000_000_000_000),
 ];
 
-/// Parses a duration such as `750ms`, `1.5s`, `1h30m` or `0`, with a resolution of microseconds.
+/// Parses a duration such as `750ms`, `1.5s` or `1h30m`, with a resolution of microseconds. A number without a unit means
+/// seconds.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    parse(text, &DURATION_UNITS, true).map(Duration::from_micros).ok_or_else(|| {
-        format!("`{text}` is not a duration; write a number and a unit (us, ms, s, m, h, d), for example 750ms")
+    parse_duration_in(text, "s")
+}
+
+/// Like [`parse_duration`], but a number without a unit has the unit `unit`, such as `ms`.
+pub fn parse_duration_in(text: &str, unit: &str) -> Result<Duration, String> {
+    let is_bare = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let unit = if is_bare { unit } else { "" };
+    let micros = parse(&format!("{text}{unit}"), &DURATION_UNITS, true);
+    micros.map(Duration::from_micros).ok_or_else(|| {
+        format!(
+            "`{text}` is not a duration; write a number and a unit (us, ms, s, m, h, d), for example 750ms"
+        )
     })
+}
+
+/// Parses a duration that must be a whole number of seconds within `range`, such as `90` or `1m30s`.
+pub fn parse_seconds(text: &str, range: RangeInclusive<i64>) -> Result<i64, String> {
+    let duration = parse_duration(text.strip_prefix('+').unwrap_or(text))?;
+    match i64::try_from(duration.as_secs()) {
+        Ok(seconds) if duration.subsec_nanos() == 0 && range.contains(&seconds) => Ok(seconds),
+        _ => Err(format!(
+            "`{text}` is not a whole number of seconds from {} to {}",
+            range.start(),
+            range.end()
+        )),
+    }
+}
+
+/// Parses `true` or `false` in any letter case, and the short forms of Go's programs: `t`, `f`, `1` and `0`.
+pub fn parse_bool(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "t" | "1" => Ok(true),
+        "false" | "f" | "0" => Ok(false),
+        _ => Err(format!("`{text}` is not a boolean: write true or false")),
+    }
 }
 
 /// Parses a size such as `64MiB`, `1.5GB` or `0`. Returns bytes.
@@ -125,10 +159,14 @@ mod tests {
         check("1.5s", 1_500_000);
         check("1h30m", 5_400_000_000);
         check("2d", 172_800_000_000);
+        check("5", 5_000_000);
+        check("1.5", 1_500_000);
+        assert_eq!(parse_duration_in("750", "ms"), parse_duration("750ms"));
+        assert_eq!(parse_duration_in("2s", "ms"), parse_duration("2"));
         for bad in [
             "",
-            "5",
-            "1.5",
+            ".",
+            "1m30",
             "s",
             "5 s",
             "-1s",
@@ -143,6 +181,13 @@ mod tests {
             let error = parse_duration(bad).unwrap_err();
             assert!(error.contains("for example 750ms"), "{bad}: {error}");
         }
+    }
+
+    #[test]
+    fn seconds_are_whole_and_may_have_a_unit() {
+        let seconds = |text| parse_seconds(text, 1..=3600).ok();
+        assert_eq!(["90", "90s", "1m30s"].map(seconds), [Some(90); 3]);
+        assert_eq!(["0", "1500ms", "2h", "-1"].map(seconds), [None; 4]);
     }
 
     #[test]

@@ -178,6 +178,7 @@ impl Config {
         }
         config.warnings.extend(words.warnings);
         config.warnings.extend(environment.warnings);
+        config.warnings.extend(variables.file_warnings());
         let file = sources.file.map(file::read).transpose()?;
         let flags = flags.0.iter().filter(|(key, _)| !words.consumed.contains(key));
         let flags = flags.map(|(key, value)| Assignment {
@@ -219,6 +220,11 @@ impl Config {
             })?;
             self.warnings
                 .extend(odd.map(|odd| format!("{key} ({origin}): {odd}")));
+            if let Some(before @ Origin::EnvFile { .. }) = self.words.origins.get(key)
+                && !matches!(origin, Origin::EnvFile { .. })
+            {
+                self.notes.push(format!("{key}: {origin} overrides {before}"));
+            }
             self.words.origins.insert(key, origin);
         }
         Ok(())
@@ -401,6 +407,60 @@ mod tests {
     }
 
     #[test]
+    fn values_are_taken_in_their_ordinary_forms() {
+        let file = "election-timeout = 1000\nhistory = 6\n";
+        let variables = [("KVORUM_LEASE_READS", "True"), ("KVORUM_DRAIN_TIMEOUT", "5")];
+        let flags = ["--bootstrap=TRUE", "--audit-log", "-", "--log-outputs", "-"];
+        let Settings { serve, log, .. } = load(file, &variables, &flags).unwrap().settings;
+        let durations = [serve.election_timeout, serve.history, serve.drain_timeout];
+        assert_eq!(durations, [1, 6 * 3600, 5].map(Duration::from_secs));
+        assert!(serve.lease_reads && serve.bootstrap);
+        assert_eq!(serve.audit.output, Some(LogOutput::Stdout));
+        assert_eq!(log.outputs, [LogOutput::Stdout]);
+    }
+
+    #[test]
+    fn lines_of_an_env_file_without_their_effect_are_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.env");
+        let lines = [
+            "BASE=/srv/${NOT_SET}",
+            "KVORUM_DATA_DIR=${BASE}/${PLACE:-x}",
+            "ETCD_NAME=a",
+            "KVORUM_CONFIG=k.toml",
+            "KVORUM_HISTORY=1h",
+            "KVORUM_HISTORY=2h",
+            "KVORUM_CLUSTER_TOKEN=t",
+            "KVORUM_NAME=a",
+            "SERVER_ADDRESS=a:1",
+            "PASSWORD=x$SECRET",
+        ];
+        std::fs::write(&path, lines.join("\n")).unwrap();
+        let environment = [
+            ("KVORUM_CLUSTER_TOKEN".into(), "u".into()),
+            ("PATH".into(), "/".into()),
+        ];
+        let variables = Variables::read(environment, EnvFile::Given(&path), dir.path()).unwrap();
+        let config = loaded(None, &variables, &flags(&["--name", "b"])).unwrap();
+        let expected = [
+            "line 1 (BASE): NOT_SET is not set",
+            "line 2 (KVORUM_DATA_DIR): PLACE:-x is not set",
+            "line 3 (ETCD_NAME) has no effect",
+            "line 4 (KVORUM_CONFIG) has no effect",
+            "line 5 (KVORUM_HISTORY) has no effect: line 6",
+            "line 7 (KVORUM_CLUSTER_TOKEN) has no effect: the environment",
+            "line 9 (SERVER_ADDRESS) has no effect",
+            "line 10 (PASSWORD) has no effect",
+        ];
+        assert_eq!(config.warnings.len(), expected.len(), "{:#?}", config.warnings);
+        for (warning, expected) in config.warnings.iter().zip(expected) {
+            assert!(warning.contains(expected), "{warning}");
+        }
+        let is_about_name = |note: &String| note.contains("--name overrides") && note.contains("line 8");
+        assert!(config.notes.iter().any(is_about_name), "{:?}", config.notes);
+    }
+
+    #[test]
     fn each_setting_has_one_place_in_the_help() {
         let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, keys)| keys.iter().copied()).collect();
         let mut all: Vec<&str> = TABLE.iter().map(|setting| setting.key).collect();
@@ -514,10 +574,10 @@ mod tests {
             "line 1: unknown key `server`",
         );
         fails(
-            "election-timeout = 750",
+            "election-timeout = \"750x\"",
             &[],
             &[],
-            "election-timeout (file kvorum.toml, line 1): `750` is not a duration",
+            "election-timeout (file kvorum.toml, line 1): `750x` is not a duration",
         );
         fails("name = 1.5", &[], &[], "line 1");
         fails(
@@ -542,9 +602,9 @@ mod tests {
         fails("lease-reads = \"maybe\"", &[], &[], "`maybe` is not a boolean");
         fails(
             "",
-            &[("KVORUM_HISTORY", "1")],
+            &[("KVORUM_HISTORY", "1y")],
             &[],
-            "history (environment KVORUM_HISTORY): `1` is not a duration",
+            "history (environment KVORUM_HISTORY): `1y` is not a duration",
         );
         fails(
             "",

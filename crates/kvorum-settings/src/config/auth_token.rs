@@ -123,7 +123,7 @@ mod tests {
             ("jwt,sign-method=ES512", "use ES384"),
             ("jwt,sign-method=RS256,tll=10m", "`tll` is not an option"),
             ("jwt,sign-method=RS256,ttl=1m,ttl=2m", "ttl is given twice"),
-            ("jwt,sign-method=RS256,ttl=10", "is not a duration"),
+            ("jwt,sign-method=RS256,ttl=10x", "is not a duration"),
         ] {
             let error = read(text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");

@@ -7,10 +7,11 @@ use super::settings::TABLE;
 use crate::start::Variables;
 
 const PREFIX: &str = "KVORUM_";
-/// The `KVORUM_*` variables that are not member settings. They name the configuration file or configure the client
-/// commands.
-const ELSEWHERE: [&str; 7] = [
+/// The `KVORUM_*` variables that are not member settings. They are options of commands, which read them from the
+/// environment only.
+const ELSEWHERE: [&str; 8] = [
     "KVORUM_CONFIG",
+    "KVORUM_FORMER_DATA_DIR",
     "KVORUM_ENDPOINTS",
     "KVORUM_USER",
     "KVORUM_CACERT",
@@ -40,6 +41,7 @@ pub(super) fn read(variables: &Variables) -> Result<Environment, Failure> {
         if ELSEWHERE.contains(&name) || is_injected(name, &given.raw().to_string_lossy()) {
             continue;
         }
+        variables.note_use(name);
         let Some(setting) = TABLE.iter().find(|setting| variable(setting.key) == name) else {
             environment.warnings.push(format!(
                 "ignored unknown variable {name}; `kvorum config` lists all settings"

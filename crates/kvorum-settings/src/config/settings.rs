@@ -8,7 +8,7 @@ use kvorum_api::Address;
 use kvorum_api::etcd_options::{Endpoint, Listener, Serves};
 pub use kvorum_api::options::LogOutput;
 use kvorum_api::options::OnAuditFailure;
-use kvorum_cli::units::{format_duration, format_size, parse_duration, parse_size};
+use kvorum_cli::units::{format_duration, format_size, parse_bool, parse_duration_in, parse_size};
 
 use super::{Settings, auth_token};
 
@@ -115,12 +115,9 @@ fn joined<T: Display>(values: &[T]) -> String {
         .join(",")
 }
 
-fn boolean(text: &str) -> Result<bool, String> {
-    match text {
-        "true" => Ok(true),
-        "false" => Ok(false),
-        _ => Err(format!("`{text}` is not a boolean: write true or false")),
-    }
+/// Parses a destination of a log. `-` is standard output, as in all commands.
+fn output(text: &str) -> Result<LogOutput, String> {
+    parsed(if text == "-" { "stdout" } else { text })
 }
 
 fn number(text: &str) -> Result<usize, String> {
@@ -169,13 +166,26 @@ macro_rules! text {
 }
 macro_rules! switch {
     ($key:literal, $help:literal, $($field:ident).+) => {
-        setting!($key, "BOOL", Bool, $help, $($field).+, bool::to_string, boolean)
+        setting!($key, "BOOL", Bool, $help, $($field).+, bool::to_string, parse_bool)
     };
 }
+/// A number without a unit means seconds, unless the first argument says otherwise: etcd counts the timing of Raft in
+/// milliseconds and the history in hours, and users copy its values.
 macro_rules! duration {
-    ($key:literal, $help:literal, $($field:ident).+) => {
-        setting!($key, "DURATION", Text, $help, $($field).+, |d: &std::time::Duration| format_duration(*d), parse_duration)
+    (ms, $($rest:tt)+) => { duration!(@ "DURATION|MILLISECONDS", "ms", $($rest)+) };
+    (h, $($rest:tt)+) => { duration!(@ "DURATION|HOURS", "h", $($rest)+) };
+    (@ $hint:literal, $unit:literal, $key:literal, $help:literal, $($field:ident).+) => {
+        setting!(
+            $key,
+            $hint,
+            Text,
+            $help,
+            $($field).+,
+            |d: &std::time::Duration| format_duration(*d),
+            |text| parse_duration_in(text, $unit)
+        )
     };
+    ($($rest:tt)+) => { duration!(@ "DURATION|SECONDS", "s", $($rest)+) };
 }
 macro_rules! size {
     ($key:literal, $help:literal, $($field:ident).+) => {
@@ -712,27 +722,32 @@ pub(super) static TABLE: &[Setting] = &[
         serve.tls.cipher_suites
     ),
     duration!(
+        ms,
         "election-timeout",
         "Minimum time without a leader before an election",
         serve.election_timeout
     ),
     duration!(
+        ms,
         "heartbeat-interval",
         "Interval between the leader's heartbeats",
         serve.heartbeat_interval
     ),
     duration!(
+        ms,
         "check-quorum",
         "How long a leader waits for responses from a majority before it steps down (0: two election timeouts). The \
          actual wait is random, between this value and twice this value",
         serve.check_quorum
     ),
     duration!(
+        ms,
         "vote-timeout",
         "Time limit for opening the peer connection that carries votes and heartbeats; 0 means 4s",
         serve.vote_timeout
     ),
     duration!(
+        ms,
         "append-timeout",
         "How long to wait for a peer to respond to log entries before reconnecting; 0: no limit",
         serve.append_timeout
@@ -753,6 +768,7 @@ pub(super) static TABLE: &[Setting] = &[
         serve.lease_reads
     ),
     duration!(
+        h,
         "history",
         "How long automatic compaction keeps old revisions (0: forever). All members use the value that was set on the \
          cluster's first leader",
@@ -808,9 +824,9 @@ pub(super) static TABLE: &[Setting] = &[
         "Destinations of log lines: stderr, stdout or a file",
         log.outputs,
         |all: &Vec<_>| joined(all),
-        |text: &str| match list(text)? {
+        |text: &str| match list::<String>(text)? {
             none if none.is_empty() => Err("the list is empty; write stderr, stdout or a file".to_owned()),
-            all => Ok(all),
+            all => all.iter().map(|text| output(text)).collect(),
         }
     ),
     setting!(
@@ -823,7 +839,7 @@ pub(super) static TABLE: &[Setting] = &[
         |output: &Option<LogOutput>| output.as_ref().map_or(String::new(), ToString::to_string),
         |text: &str| match text {
             "" => Ok(None),
-            output => parsed(output).map(Some),
+            text => output(text).map(Some),
         }
     ),
     switch!(

@@ -5,6 +5,7 @@
 use kvorum_api::Address;
 use kvorum_api::options::EVERY_INTERFACE;
 use kvorum_cli::failure::Failure;
+use kvorum_cli::units::parse_bool;
 
 use super::Translation;
 use super::dist_kv_names::{COMMON, PREFIXES, VARIABLES};
@@ -138,17 +139,12 @@ fn address(variable: &Variable) -> Result<Address, Failure> {
         .ok_or_else(|| variable.malformed(format!("`{text}` is not an address; write host:port")))
 }
 
-/// Parses a boolean variable as Go's `strconv.ParseBool` does; `None` if it is not set.
+/// Parses a boolean variable; `None` if it is not set.
 fn switch<'a>(variables: &'a Variables, name: &str) -> Result<Option<(&'a Variable, bool)>, Failure> {
     let Some(variable) = variables.get(name) else {
         return Ok(None);
     };
-    let text = variable.text()?.trim();
-    let value = match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => true,
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => false,
-        _ => return Err(variable.malformed(format!("`{text}` is not a boolean: write true or false"))),
-    };
+    let value = parse_bool(variable.text()?.trim()).map_err(|why| variable.malformed(why))?;
     Ok(Some((variable, value)))
 }
 

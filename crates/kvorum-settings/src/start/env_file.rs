@@ -1,8 +1,8 @@
 //! Parser for `.env` files, whose lines are `NAME=value` or `NAME: value`. Like shells and common dotenv libraries, it
 //! supports `export`, quotes, comments and references to other variables.
 
-use std::cell::Cell;
-use std::collections::HashMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Maximum number of lines in one quoted value.
 const VALUE_LINES_MAX: usize = 200;
@@ -18,6 +18,10 @@ pub struct Parsed {
     /// The malformed lines, as `(line number, variable name)`. The name is the text before `=` or `:`, and may be
     /// invalid.
     pub malformed: Vec<(usize, String)>,
+    /// The lines whose value a later line refers to.
+    pub referenced: BTreeSet<usize>,
+    /// For each line with references that cannot be resolved, the name in the first of them.
+    pub unset: BTreeMap<usize, String>,
 }
 
 /// Parses the text of a file. A variable that is defined twice is returned twice; the caller must use the last value.
@@ -26,7 +30,8 @@ pub struct Parsed {
 /// defined outside this file. Any other `$` is literal.
 pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
     let mut parsed = Parsed::default();
-    let mut values: HashMap<String, String> = HashMap::new();
+    let mut values: HashMap<String, (String, usize)> = HashMap::new();
+    let (referenced_lines, unset) = (RefCell::new(BTreeSet::new()), RefCell::new(BTreeMap::new()));
     let referenced = Cell::new(0);
     let mut rest = text;
     let mut number = 0;
@@ -34,7 +39,19 @@ pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
         let (line, after) = rest.split_once('\n').unwrap_or((rest, ""));
         number += 1;
         let known = |name: &str| {
-            let value = values.get(name).cloned().or_else(|| outside(name))?;
+            let earlier = || {
+                let (value, line) = values.get(name)?;
+                referenced_lines.borrow_mut().insert(*line);
+                Some(value.clone())
+            };
+            let is_legal = name.chars().all(is_in_reference);
+            let Some(value) = is_legal.then(|| earlier().or_else(|| outside(name))).flatten() else {
+                unset
+                    .borrow_mut()
+                    .entry(number)
+                    .or_insert_with(|| name.to_owned());
+                return None;
+            };
             referenced.set(referenced.get() + value.len());
             // Stop expanding once the file's expanded references exceed the size limit. This assignment and all later
             // ones are then reported as malformed.
@@ -50,7 +67,7 @@ pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
         match found.filter(|_| referenced.get() <= REFERENCED_BYTES_MAX) {
             Some(((name, value), after)) => {
                 let taken = &rest[..rest.len() - after.len()];
-                values.insert(name.clone(), value.clone());
+                values.insert(name.clone(), (value.clone(), number));
                 parsed.variables.push((name, value, number));
                 number += taken.trim_end_matches('\n').matches('\n').count();
                 rest = after;
@@ -61,6 +78,7 @@ pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
             }
         }
     }
+    (parsed.referenced, parsed.unset) = (referenced_lines.into_inner(), unset.into_inner());
     parsed
 }
 
@@ -168,13 +186,18 @@ fn expand(text: &str, known: &dyn Fn(&str) -> Option<String>) -> String {
 /// Resolves a `$NAME` or `${NAME}` reference. `text` begins after the `$`. Returns the variable's value and the
 /// remaining text, or `None` if there is no such variable. As in common dotenv libraries, the name must be upper case.
 fn reference<'a>(text: &'a str, known: &dyn Fn(&str) -> Option<String>) -> Option<(String, &'a str)> {
-    let inner = text.strip_prefix('{').unwrap_or(text);
-    let legal = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
-    let (name, mut rest) = inner.split_at(inner.find(|c| !legal(c)).unwrap_or(inner.len()));
-    if inner.len() < text.len() {
-        rest = rest.strip_prefix('}')?;
-    }
-    Some((known(name).filter(|_| !name.is_empty())?, rest))
+    let (name, rest) = match text.strip_prefix('{') {
+        Some(inner) => {
+            let (name, rest) = inner.split_at(inner.find(['}', '$', '\n'])?);
+            (name, rest.strip_prefix('}')?)
+        }
+        None => text.split_at(text.find(|c| !is_in_reference(c)).unwrap_or(text.len())),
+    };
+    Some((Some(name).filter(|name| !name.is_empty()).and_then(known)?, rest))
+}
+
+fn is_in_reference(c: char) -> bool {
+    c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_'
 }
 
 /// Removes a trailing comment: a `#` at the start of the text or after a space or tab, and everything that follows.

@@ -1,8 +1,9 @@
 //! Reads variables from the environment and from a `.env` file. The environment takes precedence.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use kvorum_cli::failure::Failure;
 use kvorum_cli::text;
@@ -64,10 +65,25 @@ impl Variable {
     }
 }
 
+/// An assignment in a file.
+#[derive(Debug)]
+struct Line {
+    variable: Variable,
+    /// Whether a later line refers to its value.
+    is_referenced: bool,
+    /// The name in a reference of its value that cannot be resolved.
+    unset: Option<String>,
+}
+
 /// All variables by name. Empty variables count as unset.
 #[derive(Debug, Default)]
 pub struct Variables {
     all: BTreeMap<String, Variable>,
+    lines: Vec<Line>,
+    /// Whether the user named the file, so that all of its lines are meant for kvorum.
+    is_file_given: bool,
+    /// The names that were looked up, or that have a warning already.
+    used: Mutex<BTreeSet<String>>,
     /// The file that was read, if any.
     pub file: Option<PathBuf>,
     /// Warnings, one line each.
@@ -141,7 +157,8 @@ impl Variables {
         is_given: bool,
         outside: &dyn Fn(&str) -> Option<String>,
     ) -> Result<(), Failure> {
-        let parsed = env_file::parse(text, outside);
+        let mut parsed = env_file::parse(text, outside);
+        self.is_file_given = is_given;
         for (line, name) in &parsed.malformed {
             let place = format!("{}, line {line}", path.display());
             // A name that looks like a dist-kv-store variable but has an invisible or non-ASCII character is always an
@@ -176,13 +193,54 @@ impl Variables {
                 value: value.into(),
                 origin,
             };
+            self.lines.push(Line {
+                variable: variable.clone(),
+                is_referenced: parsed.referenced.contains(&line),
+                unset: parsed.unset.remove(&line),
+            });
             self.all.insert(name, variable);
         }
         Ok(())
     }
 
+    /// Records that the variable has an effect, or a warning of its own.
+    pub(crate) fn note_use(&self, name: &str) {
+        self.used
+            .lock()
+            .expect("no panic while held")
+            .insert(name.to_owned());
+    }
+
+    /// Warnings about the lines of the file that do not have the effect that they suggest. Call it after all lookups.
+    pub(crate) fn file_warnings(&self) -> Vec<String> {
+        let used = self.used.lock().expect("no panic while held");
+        let warning = |line: &Line| {
+            let Variable { name, value, origin } = &line.variable;
+            let effective = &self.all[name];
+            let why = match &effective.origin {
+                _ if line.is_referenced => None,
+                _ if !used.contains(name) => Some("`kvorum serve` does not read it from a file".to_owned()),
+                _ if effective.value == *value => None,
+                Origin::EnvFile { line, .. } => Some(format!("line {line} sets it again")),
+                _ => Some("the environment sets it, too".to_owned()),
+            };
+            match (why, &line.unset) {
+                (Some(why), _) => self
+                    .is_file_given
+                    .then(|| format!("{origin} has no effect: {why}")),
+                (None, Some(unset)) => Some(format!(
+                    "{origin}: {unset} is not set, so the reference to it stays in the value; set it, or write \\$ for a \
+                     dollar sign"
+                )),
+                (None, None) => None,
+            }
+        };
+        self.lines.iter().filter_map(warning).collect()
+    }
+
     /// The variable of this name, if it is set.
     pub fn get(&self, name: &str) -> Option<&Variable> {
+        self.note_use(name);
         self.all.get(name)
     }
 
@@ -203,6 +261,7 @@ impl Variables {
         self.beginning(prefixes)
             .filter(|variable| !known.contains(&variable.name.as_str()))
             .filter(|variable| !is_injected(&variable.name, &variable.value.to_string_lossy()))
+            .inspect(|variable| self.note_use(&variable.name))
             .map(|variable| format!("{} is unknown and ignored", variable.origin))
             .collect()
     }
