@@ -89,6 +89,11 @@ impl NodeStatus {
     pub fn is_learner(&self) -> bool {
         !self.configuration.is_voter(self.id) && !self.cluster.removed.contains(&self.id)
     }
+
+    /// Whether this is an initial member that has never had a leader: its log has only the entry that it began with.
+    pub fn awaits_initial_members(&self) -> bool {
+        self.leader == 0 && self.last.index == 1 && self.configuration.voters.len() > 1
+    }
 }
 
 impl Node {

@@ -19,7 +19,6 @@ use kvorum_api::options::ServeOptions;
 use kvorum_mvcc::{LsmStore, StoreError};
 use kvorum_node::peers::{BootstrapRefusals, Hello, OTHER_CLUSTER};
 use kvorum_node::recovery::founding_write;
-use kvorum_node::shell::word;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Recovered, Wal, WalError};
 use tokio::sync::watch;
@@ -31,6 +30,7 @@ use crate::handshake::own_hello;
 use crate::identity::{Identity, IdentityError, configured_member_id, configured_token_hash};
 use crate::log_disk::LogDisk;
 use crate::ownership;
+use crate::placement::{self, refuse_strange_content, replace_it};
 use crate::rebuild::describe;
 use crate::refusals::forbids;
 use crate::self_join::{self, JoinEndpoint};
@@ -73,10 +73,14 @@ impl Directory {
             dir: path.clone(),
             why,
         };
+        let founds = options.bootstrap && !options.join && !joins_by_itself(options) && callers.is_empty();
+        if founds && matches!(Identity::load(&disk, &path), Ok(None)) {
+            placement::refuse_nested_cluster(&path).map_err(directory_error)?;
+        }
         // Reject a directory with another program's files before changing its mode or creating the lock file.
         let is_known = ["lock", "identity"].iter().any(|own| path.join(own).exists());
         if !is_known && std::fs::read_dir(&path).is_ok() {
-            refuse_strange_content(options, Some(&path)).map_err(directory_error)?;
+            refuse_strange_content(options, &path).map_err(directory_error)?;
         }
         disk.create_dir(&path).map_err(|error| match error.kind() {
             std::io::ErrorKind::PermissionDenied => directory_error(
@@ -89,11 +93,14 @@ impl Directory {
             }
             _ => directory_error(format!("cannot create it: {error}; choose another --data-dir")),
         })?;
-        restrict(&path).map_err(|error| {
-            directory_error(format!(
-                "{error}; make this user its owner, or choose another --data-dir"
-            ))
-        })?;
+        // The log and the store have their own restrictions.
+        if !placement::is_used_by_others(options) {
+            restrict(&path).map_err(|error| {
+                directory_error(format!(
+                    "{error}; make this user its owner, or choose another --data-dir"
+                ))
+            })?;
+        }
         for part in ["lock", "identity", "log", "store"] {
             ownership::check(&path.join(part)).map_err(directory_error)?;
         }
@@ -122,7 +129,11 @@ impl Directory {
                 identity
             }
             _ => {
-                for used in [Some(&path), options.log_dir.as_ref(), options.store_dir.as_ref()] {
+                for used in [&path]
+                    .into_iter()
+                    .chain(&options.log_dir)
+                    .chain(&options.store_dir)
+                {
                     refuse_strange_content(options, used).map_err(directory_error)?;
                 }
                 let identity = if options.join {
@@ -328,14 +339,6 @@ fn identity_error(dir: &Path, error: IdentityError) -> StartError {
 /// Disk space to allow for the small files of a new member: the identity, the vote and an empty store.
 const SMALL_FILES_BYTES: u64 = 1 << 20;
 
-/// The advice for a member that has lost its data.
-fn replace_it(name: &str) -> String {
-    format!(
-        "run `kvorum member replace {}`, then start this member with an empty directory and --join",
-        word(name)
-    )
-}
-
 /// Sets the directory's mode to 0700 if it grants any access to "others". A mode such as 0750 is assumed to be
 /// deliberate and is kept.
 ///
@@ -348,12 +351,11 @@ fn restrict(path: &Path) -> std::io::Result<()> {
     if !metadata.is_dir() {
         return Err(std::io::Error::other("it is a file"));
     }
-    const SHARED: u32 = 0o1002;
     let mode = metadata.permissions().mode();
     if mode & 0o007 == 0 {
         return Ok(());
     }
-    if mode & SHARED == SHARED {
+    if placement::is_shared(path) {
         tracing::warn!(
             "the data directory {} is shared by all users of this machine",
             path.display()
@@ -379,73 +381,6 @@ const NEITHER: &str = "it is empty, and this member is not configured to start a
 /// Whether this member is configured to send its own join request (`--join-through`) on its first start.
 fn joins_by_itself(options: &ServeOptions) -> bool {
     !options.join_through.is_empty()
-}
-
-/// Rejects a directory that already contains data, because a new member needs an empty one. Hidden files, sockets and
-/// empty directories, such as mount points, do not count as data.
-fn refuse_strange_content(options: &ServeOptions, path: Option<&PathBuf>) -> Result<(), String> {
-    let Some(path) = path.filter(|path| path.exists()) else {
-        return Ok(());
-    };
-    let unreadable = |error: std::io::Error| format!("{} cannot be read: {error}", path.display());
-    // Allowed in a new member's directory: leftovers of an interrupted start, the configured log and store directories
-    // (or their parents), and anything that holds no data.
-    let is_own = |entry: &Path| {
-        let name = entry.file_name().unwrap_or_default();
-        let mut parts = [&options.log_dir, &options.store_dir].into_iter().flatten();
-        ["lock", "identity", "identity.tmp"]
-            .iter()
-            .any(|own| name == *own)
-            || parts.any(|part| part.starts_with(entry))
-            || holds_nothing(entry)
-    };
-    for entry in std::fs::read_dir(path).map_err(unreadable)? {
-        let entry = entry.map_err(unreadable)?.path();
-        if !is_own(&entry) {
-            let place = if *path == options.data_dir {
-                "it".to_owned()
-            } else {
-                path.display().to_string()
-            };
-            let name = entry.file_name().unwrap_or_default();
-            if ["log", "store", "vote"].iter().any(|part| name == *part) {
-                return Err(format!(
-                    "{place} holds `{}`, but the file `identity` is missing from {}, so the owner of the data is unknown; \
-                     restore that file, or {}",
-                    name.display(),
-                    options.data_dir.display(),
-                    replace_it(&options.name)
-                ));
-            }
-            if name == "member" && entry.is_dir() {
-                return Err(format!(
-                    "{place} holds `member`: the data of an etcd, which kvorum does not read; choose an empty \
-                     --data-dir, and copy the keys over with `etcdctl make-mirror`"
-                ));
-            }
-            return Err(format!(
-                "{place} holds `{}`, which is not kvorum data; choose an empty --data-dir",
-                name.display()
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// Whether a directory entry can be ignored because it holds no data, such as the file system's `lost+found`.
-pub(super) fn holds_nothing(entry: &Path) -> bool {
-    use std::os::unix::fs::FileTypeExt;
-    let name = entry.file_name().unwrap_or_default();
-    if name == "lost+found" || name.as_encoded_bytes().starts_with(b".") {
-        return true;
-    }
-    match std::fs::symlink_metadata(entry) {
-        Ok(found) if found.is_dir() => {
-            std::fs::read_dir(entry).is_ok_and(|mut entries| entries.next().is_none())
-        }
-        Ok(found) => found.file_type().is_socket(),
-        Err(_) => false,
-    }
 }
 
 /// Compares the identity in the directory with the options. Returns the identity to use.
@@ -606,28 +541,5 @@ mod tests {
             let mode = std::fs::metadata(dir.path()).unwrap().permissions().mode();
             assert_eq!(mode & 0o7777, expected);
         }
-    }
-
-    #[test]
-    fn a_directory_may_hold_entries_without_data() {
-        let dir = tempfile::tempdir().unwrap();
-        let options = ServeOptions {
-            data_dir: dir.path().to_owned(),
-            ..ServeOptions::default()
-        };
-        let check = || refuse_strange_content(&options, Some(&options.data_dir));
-        for name in [".profile", ".gitkeep"] {
-            std::fs::write(dir.path().join(name), "x").unwrap();
-        }
-        for name in ["lost+found", "member", "log"] {
-            std::fs::create_dir(dir.path().join(name)).unwrap();
-        }
-        let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("a.sock")).unwrap();
-        assert_eq!(check(), Ok(()));
-        std::fs::write(dir.path().join("member/snap"), "x").unwrap();
-        assert!(check().unwrap_err().contains("the data of an etcd"));
-        std::fs::remove_file(dir.path().join("member/snap")).unwrap();
-        std::fs::write(dir.path().join("notes.txt"), "x").unwrap();
-        assert!(check().unwrap_err().contains("notes.txt"));
     }
 }

@@ -34,6 +34,7 @@ pub(crate) struct Leadership {
     was_ready: Cell<bool>,
     was_published: Cell<bool>,
     was_in_doubt: Cell<bool>,
+    was_waiting: Cell<bool>,
     upgrade: UpgradeLog,
 }
 
@@ -77,6 +78,12 @@ impl Leadership {
             None => {}
         }
         self.upgrade.note(status);
+        if first(
+            &self.was_waiting,
+            status.is_stranded && status.awaits_initial_members(),
+        ) {
+            tracing::info!("this new cluster waits for a majority of its initial members: start them");
+        }
         let in_doubt = status.last.index.saturating_sub(status.commit);
         let is_stuck =
             !is_damaged && status.is_stranded && status.readiness == Readiness::CatchingUp && in_doubt > 0;

@@ -11,6 +11,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod apply_thread;
+mod availability;
 mod clock;
 mod compactor;
 mod condition;
@@ -35,6 +36,7 @@ mod outage_log;
 mod ownership;
 mod peer_service;
 mod peers;
+mod placement;
 mod rebuild;
 mod refusals;
 mod replica_thread;
@@ -49,9 +51,11 @@ mod space;
 mod survivor;
 mod upgrade_log;
 
+pub use availability::Availability;
 pub use directory::is_initialized;
 pub use ending::{End, ServeError, StartError};
 pub use kvorum_api::etcd_options::ETCD_VERSION;
 pub use member::MakeRoutes;
+pub use placement::choose_data_dir;
 pub use restore::{Rescued, RestoreError, Restored, SnapshotSummary, inspect, restore, restore_member};
-pub use serve::run;
+pub use serve::{run, run_and_report};

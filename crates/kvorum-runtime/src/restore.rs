@@ -28,6 +28,7 @@ use sha2::{Digest, Sha256};
 use crate::directory;
 use crate::ending::StartError;
 use crate::identity::IdentityError;
+use crate::placement;
 use crate::survivor::Survivor;
 
 /// Length of the optional SHA-256 checksum at the end of a snapshot file, in bytes.
@@ -217,10 +218,10 @@ fn make<T>(
     result
 }
 
-/// Whether a directory is empty, apart from `lost+found`, hidden entries, sockets and empty subdirectories.
+/// Whether a directory is empty, apart from entries that hold no data.
 fn is_empty(path: &Path) -> bool {
     std::fs::read_dir(path).is_ok_and(|mut entries| {
-        entries.all(|entry| entry.is_ok_and(|entry| directory::holds_nothing(&entry.path())))
+        entries.all(|entry| entry.is_ok_and(|entry| placement::holds_nothing(&entry.path())))
     })
 }
 

@@ -10,6 +10,7 @@ use kvorum_api::jwt::Jwt;
 use kvorum_api::options::{AuthToken, ServeOptions};
 use tokio::sync::watch;
 
+use crate::availability::{self, Availability};
 use crate::compactor;
 use crate::directory::Directory;
 use crate::drain;
@@ -33,10 +34,33 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// The member cannot start, or fails while running. The error's message gives the cause and the remedy.
 pub fn run(
+    options: ServeOptions,
+    make_routes: MakeRoutes,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    served: Box<dyn FnOnce() + '_>,
+) -> Result<(), ServeError> {
+    run_with(options, make_routes, stop, served, None)
+}
+
+/// Like [`run`], but calls `report` at least every few seconds while the member serves clients.
+///
+/// # Errors
+/// See [`run`].
+pub fn run_and_report(
+    options: ServeOptions,
+    make_routes: MakeRoutes,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    report: &mut dyn FnMut(&Availability),
+) -> Result<(), ServeError> {
+    run_with(options, make_routes, stop, Box::new(|| {}), Some(report))
+}
+
+fn run_with(
     mut options: ServeOptions,
     make_routes: MakeRoutes,
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     served: Box<dyn FnOnce() + '_>,
+    report: Option<&mut dyn FnMut(&Availability)>,
 ) -> Result<(), ServeError> {
     options.validate().map_err(StartError::other)?;
     let jwt = match &options.auth_token {
@@ -110,7 +134,14 @@ pub fn run(
     );
     served();
     let end = runtime.block_on(async {
+        let reporting = async {
+            if let Some(report) = report {
+                availability::report(&member.handle, report).await;
+            }
+            std::future::pending().await
+        };
         tokio::select! {
+            end = reporting => end,
             _ = stopped.wait_for(|stopped| *stopped) => End::Stopped,
             end = member.ended() => end,
         }

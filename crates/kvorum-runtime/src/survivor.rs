@@ -51,9 +51,13 @@ impl Survivor {
     pub(super) fn open(from: &Path, work: &Path, skip: &[SkipEntry]) -> Result<Survivor, String> {
         let disk = RealDisk;
         let identity = Identity::load(&disk, from).map_err(|error| error.to_string())?;
-        let identity = identity
-            .filter(|identity| identity.started)
-            .ok_or("it contains no data of a member")?;
+        let identity =
+            identity.filter(|identity| identity.started).ok_or_else(
+                || match crate::placement::member_below(from) {
+                    Some(below) => format!("it contains no data of a member; {} does", below.display()),
+                    None => "it contains no data of a member".to_owned(),
+                },
+            )?;
         let lock = disk.lock(&from.join("lock")).map_err(|error| match error {
             LockError::Held { pid } => format!("process {pid} uses it; stop that member first"),
             LockError::Io(error) => format!("it cannot be locked: {error}"),

@@ -4,8 +4,8 @@ use std::future::Future;
 
 use kvorum_api::options::ServeOptions;
 pub use kvorum_runtime::{
-    ETCD_VERSION, End, Rescued, RestoreError, Restored, ServeError, SnapshotSummary, StartError, inspect,
-    is_initialized, restore, restore_member,
+    Availability, ETCD_VERSION, End, Rescued, RestoreError, Restored, ServeError, SnapshotSummary,
+    StartError, choose_data_dir, inspect, is_initialized, restore, restore_member,
 };
 
 use crate::api::routes_of;
@@ -32,6 +32,18 @@ pub fn serve_and_notify(
     served: impl FnOnce(),
 ) -> Result<(), ServeError> {
     kvorum_runtime::run(options, routes_of, Box::pin(stop), Box::new(served))
+}
+
+/// Like [`serve`], and calls `report` at least every few seconds while the member serves clients.
+///
+/// # Errors
+/// See [`serve`].
+pub fn serve_and_report(
+    options: ServeOptions,
+    stop: impl Future<Output = ()> + Send + 'static,
+    mut report: impl FnMut(&Availability),
+) -> Result<(), ServeError> {
+    kvorum_runtime::run_and_report(options, routes_of, Box::pin(stop), &mut report)
 }
 
 /// The former name of [`serve_and_notify`].

@@ -15,7 +15,7 @@ use clap::Args;
 use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
-use kvorum_server::runtime::is_initialized;
+use kvorum_server::runtime::{choose_data_dir, is_initialized, serve, serve_and_report};
 use kvorum_settings::config::{Config, Flags, GivenNames, Settings, Sources, memory};
 use kvorum_settings::etcd::read_file;
 use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
@@ -26,6 +26,14 @@ pub struct ServeArgs {
     /// Stop when standard input closes: so `demo` stops its members, even if it is killed
     #[arg(long, hide = true)]
     until_stdin_closes: bool,
+    /// Subdirectory of the data directory in which an earlier systemd unit kept the data; it is used if it exists
+    #[arg(
+        long,
+        env = "KVORUM_FORMER_DATA_DIR",
+        hide_short_help = true,
+        value_name = "NAME"
+    )]
+    former_data_dir: Option<PathBuf>,
     #[command(flatten)]
     source: SourceArgs,
 }
@@ -128,11 +136,20 @@ fn print_remarks(warnings: &[String], notes: &[String]) {
 /// Runs `serve` until the member is stopped.
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
     let Config {
-        settings,
+        mut settings,
         warnings,
-        notes,
+        mut notes,
         words,
     } = args.source.load()?;
+    if let Some(former) = &args.former_data_dir
+        && !settings.in_memory
+    {
+        let chosen = choose_data_dir(&settings.serve, former).map_err(Failure::error)?;
+        if chosen != settings.serve.data_dir {
+            notes.push(format!("using the former data directory {}", chosen.display()));
+            settings.serve.data_dir = chosen;
+        }
+    }
     run_member(Run {
         words,
         settings,
@@ -184,7 +201,9 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
     if run.until_stdin_closes {
         stop.on_stdin_closed(options.stop_delay + options.drain_timeout);
     }
-    let served = || notify::send("READY=1");
-    let stopped = kvorum_server::runtime::serve_and_notify(options, stop.requested(), served);
+    let stopped = match notify::Supervisor::find() {
+        Some(mut supervisor) => serve_and_report(options, stop.requested(), |now| supervisor.report(now)),
+        None => serve(options, stop.requested()),
+    };
     stopped.map_err(|error| Failure::error(run.words.substitute(&error.to_string())))
 }

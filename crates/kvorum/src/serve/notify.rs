@@ -1,28 +1,80 @@
 //! systemd's notification protocol (sd_notify(3)): datagrams to the socket in `NOTIFY_SOCKET`.
 
 use std::os::unix::net::UnixDatagram;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use kvorum_server::runtime::Availability;
 
 /// Time limit to send a state, if the supervisor's queue is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sends a state if `NOTIFY_SOCKET` is set. Errors are only logged.
-pub fn send(state: &str) {
-    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
-        return;
-    };
-    if let Err(error) = send_to(&path, state) {
-        tracing::warn!("cannot notify systemd of {state}: {error}");
+/// A member that is ready within this time reports nothing before.
+const QUIET: Duration = Duration::from_secs(1);
+/// Interval at which a member that is not ready asks for more time.
+const EXTEND_INTERVAL: Duration = Duration::from_secs(5);
+/// The time that it asks for.
+const EXTENSION: Duration = Duration::from_secs(90);
+
+/// What the supervisor has been told.
+pub struct Supervisor {
+    is_ready: bool,
+    description: String,
+    speak_from: Instant,
+    extend_from: Instant,
+}
+
+impl Supervisor {
+    /// `None` if `NOTIFY_SOCKET` is not set.
+    pub fn find() -> Option<Self> {
+        let now = Instant::now();
+        std::env::var_os("NOTIFY_SOCKET").map(|_| Supervisor {
+            is_ready: false,
+            description: String::new(),
+            speak_from: now + QUIET,
+            extend_from: now,
+        })
+    }
+
+    /// Sends what has changed. Extends the time limit of the start while the member waits: killing it would not help, and
+    /// the other members need it for their majority.
+    pub fn report(&mut self, availability: &Availability) {
+        let now = Instant::now();
+        if availability.was_ready && !self.is_ready {
+            // It is sent again if the supervisor's queue was full.
+            self.is_ready = send("READY=1");
+        } else if !self.is_ready && now < self.speak_from {
+            return;
+        }
+        let description = availability.description.replace('\n', " ");
+        if description != self.description {
+            send(&format!("STATUS={description}"));
+            self.description = description;
+        }
+        if !self.is_ready && now >= self.extend_from {
+            send(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
+            self.extend_from = now + EXTEND_INTERVAL;
+        }
     }
 }
 
+/// Sends a state if `NOTIFY_SOCKET` is set. Errors are only logged. Returns false if another attempt may succeed.
+pub fn send(state: &str) -> bool {
+    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
+        return true;
+    };
+    let Err(error) = send_to(&path, state) else {
+        return true;
+    };
+    tracing::warn!("cannot notify systemd of {state}: {error}");
+    error.kind() != std::io::ErrorKind::WouldBlock
+}
+
 fn send_to(path: &std::ffi::OsStr, state: &str) -> std::io::Result<()> {
-    use std::os::unix::ffi::OsStrExt;
     let socket = UnixDatagram::unbound()?;
     // Without a time limit, a supervisor that does not read would block the member's exit.
     socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     #[cfg(target_os = "linux")]
-    if let Some(name) = path.as_bytes().strip_prefix(b"@") {
+    if let Some(name) = path.as_encoded_bytes().strip_prefix(b"@") {
         use std::os::linux::net::SocketAddrExt;
         let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
         return socket.send_to_addr(state.as_bytes(), &address).map(drop);

@@ -67,12 +67,16 @@ async fn a_stopping_member_serves_for_a_while_without_being_ready() {
     let mut command = member.command(&[]);
     command.env("NOTIFY_SOCKET", &notified);
     member.start_as(command);
-    let mut state = [0; 64];
-    let length = timeout(PATIENCE, supervisor.recv(&mut state))
-        .await
-        .unwrap()
-        .unwrap();
-    assert_eq!(&state[..length], b"READY=1");
+    let mut state = [0; 256];
+    let is_ready = async {
+        while supervisor
+            .recv(&mut state)
+            .await
+            .map(|length| &state[..length] != b"READY=1")
+            .unwrap()
+        {}
+    };
+    timeout(PATIENCE, is_ready).await.unwrap();
     member.client().put("key", "1").await.unwrap();
 
     member.terminate();

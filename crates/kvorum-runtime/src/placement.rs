@@ -1,0 +1,290 @@
+//! Where a member's data may be: what a new member's directory may hold, and which directories may be around it.
+//!
+//! A wrong `--data-dir` must end in a refusal, not in an empty cluster that accepts writes beside the real data.
+
+use std::io::{ErrorKind, Read};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use kvorum_api::options::ServeOptions;
+use kvorum_node::shell::word;
+
+/// The entries of a data directory that hold a member's data, besides `identity`.
+const DATA: [&str; 3] = ["log", "store", "vote"];
+/// The entries that a member may create before its log.
+const PRELIMINARY: [&str; 3] = ["lock", "identity", "identity.tmp"];
+
+/// The advice for a member that has lost its data.
+pub(crate) fn replace_it(name: &str) -> String {
+    format!(
+        "run `kvorum member replace {}`, then start this member with an empty directory and --join",
+        word(name)
+    )
+}
+
+/// Whether the directory is the data directory of a member, even of one whose identity is damaged.
+fn is_member(dir: &Path) -> bool {
+    const BEGINNING: &[u8; 16] = b"kvorum-identity ";
+    let (identity, mut found) = (dir.join("identity"), [0; 16]);
+    // Opening a named pipe would block.
+    identity.is_file()
+        && match std::fs::File::open(identity).and_then(|mut file| file.read_exact(&mut found)) {
+            Ok(()) if found == *BEGINNING => true,
+            _ => dir.join("lock").exists() && dir.join("store").exists(),
+        }
+}
+
+/// Whether the directory is open to all users, like `/tmp`.
+pub(crate) fn is_shared(dir: &Path) -> bool {
+    const SHARED: u32 = 0o1002;
+    std::fs::metadata(dir).is_ok_and(|found| found.permissions().mode() & SHARED == SHARED)
+}
+
+/// Whether the entry is the configured directory of the log or of the store, or one of its parents.
+fn is_configured(options: &ServeOptions, entry: &Path) -> bool {
+    let mut parts = [&options.log_dir, &options.store_dir].into_iter().flatten();
+    parts.any(|part| part.starts_with(entry))
+}
+
+/// A member's directory directly below `dir`.
+pub(crate) fn member_below(dir: &Path) -> Option<PathBuf> {
+    let entries = std::fs::read_dir(dir).ok()?.flatten();
+    entries.map(|entry| entry.path()).find(|entry| is_member(entry))
+}
+
+/// Refuses to start a new cluster inside a member's directory, or directly above one.
+pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), String> {
+    let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    let existing = absolute.ancestors().find_map(|dir| dir.canonicalize().ok());
+    // A directory such as `/tmp` belongs to no member, whatever was started in it.
+    let above = existing.iter().flat_map(|existing| existing.ancestors());
+    let around = above.take_while(|dir| !is_shared(dir)).find(|dir| is_member(dir));
+    let (place, member) = match (around, member_below(dir)) {
+        (Some(around), _) => ("is inside", around.to_owned()),
+        (None, Some(below)) => ("holds", below),
+        (None, None) => return Ok(()),
+    };
+    Err(format!(
+        "it {place} {}, the data directory of a member, so a new and empty cluster is not started here; set --data-dir \
+         to that directory to run the member, or to another place for a new cluster",
+        member.display()
+    ))
+}
+
+/// Chooses between `options.data_dir` and its subdirectory `former`, in which an earlier installation kept the data.
+/// Nothing is moved, so the earlier installation still finds its data.
+///
+/// # Errors
+/// Both directories hold data.
+pub fn choose_data_dir(options: &ServeOptions, former: &Path) -> Result<PathBuf, String> {
+    let (dir, former) = (&options.data_dir, options.data_dir.join(former));
+    // An entry that this user may not see counts as data.
+    let exists = |entry: &Path| {
+        let found = std::fs::symlink_metadata(entry);
+        !found.is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
+    };
+    let holds_data = |dir: &Path| {
+        let mut entries = DATA.iter().chain(&["identity"]).map(|name| dir.join(name));
+        entries.any(|entry| exists(&entry) && !holds_nothing(&entry) && !is_configured(options, &entry))
+    };
+    if std::fs::read_dir(dir).is_err() {
+        return Ok(dir.clone());
+    }
+    match (holds_data(dir), holds_data(&former)) {
+        (true, true) => Err(format!(
+            "both {0} and {1} hold the data of a member; keep one: move {1} elsewhere, or set KVORUM_DATA_DIR={1}",
+            dir.display(),
+            former.display()
+        )),
+        (true, false) => Ok(dir.clone()),
+        (false, true) => Ok(former),
+        // It may be the mount point of the member's disk, or a link to it.
+        (false, false) if exists(&former) && !is_configured(options, &former) => Ok(former),
+        (false, false) => Ok(dir.clone()),
+    }
+}
+
+/// The entries of a directory, without those that hold no data or that a new member creates itself.
+fn other_entries(options: &ServeOptions, dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
+    let mut entries = entries.collect::<std::io::Result<Vec<PathBuf>>>()?;
+    entries.retain(|entry| {
+        !PRELIMINARY.iter().any(|own| entry.ends_with(own))
+            && !is_configured(options, entry)
+            && !holds_nothing(entry)
+    });
+    Ok(entries)
+}
+
+/// Whether the data directory also holds files of other programs, which may depend on its mode.
+pub(crate) fn is_used_by_others(options: &ServeOptions) -> bool {
+    let is_other = |entry: &PathBuf| !DATA.iter().any(|own| entry.ends_with(own));
+    options.etcd.identity.is_some()
+        && other_entries(options, &options.data_dir).is_ok_and(|entries| entries.iter().any(is_other))
+}
+
+/// Rejects a directory that already contains data, because a new member needs an empty one. With etcd's flags, files of
+/// other programs are accepted, as in etcd: start scripts keep their state there.
+pub(crate) fn refuse_strange_content(options: &ServeOptions, dir: &Path) -> Result<(), String> {
+    if !dir.exists() {
+        return Ok(());
+    }
+    let entries = other_entries(options, dir);
+    let entries = entries.map_err(|error| format!("{} cannot be read: {error}", dir.display()))?;
+    let place = match dir == options.data_dir {
+        true => "it".to_owned(),
+        false => dir.display().to_string(),
+    };
+    for entry in entries {
+        let name = entry.file_name().unwrap_or_default().display();
+        if DATA.iter().any(|own| entry.ends_with(own)) {
+            return Err(format!(
+                "{place} holds `{name}`, but the file `identity` is missing from {}, so the owner of the data is unknown; \
+                 restore that file, or {}",
+                options.data_dir.display(),
+                replace_it(&options.name)
+            ));
+        }
+        let is_of_etcd = match entry.is_dir() {
+            true => entry.ends_with("member") || entry.ends_with("proxy"),
+            false => entry.extension().is_some_and(|extension| extension == "wal"),
+        };
+        if is_of_etcd {
+            return Err(format!(
+                "{place} holds `{name}`: the data of an etcd, which kvorum does not read; choose an empty --data-dir, \
+                 and copy the keys over with `etcdctl make-mirror`"
+            ));
+        }
+        if is_member(&entry) {
+            return Err(format!(
+                "{place} holds `{name}`, the data directory of a member; set --data-dir to that directory to run the \
+                 member, or choose an empty --data-dir"
+            ));
+        }
+        // A directory that this user may not list could be a member's.
+        let is_opaque = entry.is_dir() && std::fs::read_dir(&entry).is_err();
+        if options.etcd.identity.is_none() || is_opaque {
+            return Err(format!(
+                "{place} holds `{name}`, which is not kvorum data; choose an empty --data-dir"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a directory entry holds no data: hidden entries, sockets, empty directories such as mount points, the file
+/// system's `lost+found`, and `fixtures`, which has the certificates of `--auto-tls`.
+pub(crate) fn holds_nothing(entry: &Path) -> bool {
+    let name = entry.file_name().unwrap_or_default();
+    if name == "lost+found" || name == "fixtures" || name.as_encoded_bytes().starts_with(b".") {
+        return true;
+    }
+    match std::fs::symlink_metadata(entry) {
+        Ok(found) if found.is_dir() => {
+            std::fs::read_dir(entry).is_ok_and(|mut entries| entries.next().is_none())
+        }
+        Ok(found) => found.file_type().is_socket(),
+        Err(_) => false,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    /// A directory with these files, and the options of a member in it. A name that ends in `/` is a directory.
+    fn directory(names: &[&str]) -> (tempfile::TempDir, ServeOptions) {
+        let dir = tempfile::tempdir().unwrap();
+        for name in names {
+            let (parent, file) = name.rsplit_once('/').unwrap_or(("", name));
+            std::fs::create_dir_all(dir.path().join(parent)).unwrap();
+            if !file.is_empty() {
+                std::fs::write(dir.path().join(name), "kvorum-identity 1\n").unwrap();
+            }
+        }
+        let options = ServeOptions {
+            data_dir: dir.path().to_owned(),
+            ..ServeOptions::default()
+        };
+        (dir, options)
+    }
+
+    #[test]
+    fn a_directory_may_hold_entries_without_data() {
+        let hidden = [
+            ".profile",
+            "lost+found/1",
+            "member/",
+            "log/",
+            "fixtures/peer/key.pem",
+        ];
+        let (dir, options) = directory(&hidden);
+        let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("a.sock")).unwrap();
+        assert_eq!(refuse_strange_content(&options, dir.path()), Ok(()));
+        std::fs::write(dir.path().join("notes.txt"), "x").unwrap();
+        let refused = refuse_strange_content(&options, dir.path()).unwrap_err();
+        assert!(refused.contains("notes.txt"), "{refused}");
+    }
+
+    #[test]
+    fn with_etcds_flags_only_data_is_refused() {
+        let check = |names: &[&str]| {
+            let (dir, mut options) = directory(&[&["new_member_envs", "scripts/state"], names].concat());
+            options.etcd.identity = Some(Default::default());
+            assert!(is_used_by_others(&options));
+            refuse_strange_content(&options, dir.path())
+        };
+        assert_eq!(check(&[]), Ok(()));
+        for (name, expected) in [
+            ("member/snap/db", "the data of an etcd"),
+            ("0-0.wal", "the data of an etcd"),
+            ("store/CURRENT", "`identity` is missing"),
+            ("old/identity", "the data directory of a member"),
+        ] {
+            assert!(check(&[name]).unwrap_err().contains(expected), "{name}");
+        }
+    }
+
+    #[test]
+    fn no_cluster_starts_inside_or_directly_above_a_member() {
+        let (dir, _) = directory(&["a/b/identity", "a/c/"]);
+        std::os::unix::fs::symlink("a/b", dir.path().join("link")).unwrap();
+        std::fs::write(dir.path().join("a/c/identity"), "the private key of somebody").unwrap();
+        let check = |path: &str| refuse_nested_cluster(&dir.path().join(path));
+        for inside in ["a/b/data", "a/b/x/y", "link/data"] {
+            assert!(check(inside).unwrap_err().contains("is inside"), "{inside}");
+        }
+        assert!(check("a").unwrap_err().contains("a/b, the data directory"));
+        assert_eq!((check("a/beside"), check("a/c/data")), (Ok(()), Ok(())));
+    }
+
+    #[test]
+    fn the_former_directory_is_used_unless_the_present_one_holds_data() {
+        let chosen = |names: &[&str], log_dir: Option<&str>| {
+            let (dir, mut options) = directory(names);
+            options.log_dir = log_dir.map(|name| dir.path().join(name));
+            choose_data_dir(&options, Path::new("data")).map(|chosen| chosen != dir.path())
+        };
+        for present in [
+            &[][..],
+            &["identity"],
+            &["identity", "data/lock"],
+            &["log/1.log", "data/"],
+        ] {
+            assert_eq!(chosen(present, None), Ok(false), "{present:?}");
+        }
+        for former in [
+            &["data/identity", "lock", "a.crt"][..],
+            &["data/log/1.log"],
+            &["data/"],
+        ] {
+            assert_eq!(chosen(former, None), Ok(true), "{former:?}");
+        }
+        for both in [["identity", "data/identity"], ["store/CURRENT", "data/log/1.log"]] {
+            assert!(chosen(&both, None).unwrap_err().starts_with("both "), "{both:?}");
+        }
+        assert_eq!(chosen(&["log/1.log", "data/identity"], Some("log")), Ok(true));
+        assert_eq!(chosen(&["data/"], Some("data")), Ok(false));
+    }
+}
