@@ -2,7 +2,7 @@
 //! a terminal.
 
 use std::fmt;
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::sync::{Arc, OnceLock};
 
 use kvorum_client::Credentials;
@@ -10,6 +10,9 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 
 use crate::failure::{Failure, os};
 use crate::text;
+
+/// Maximum length of a password on standard input, in bytes.
+const PASSWORD_BYTES_MAX: usize = 64 << 10;
 
 /// A user given on the command line. `Debug` hides the password. Clones share the password, so it is read only once.
 #[derive(Clone)]
@@ -82,7 +85,8 @@ fn read_password(prompt: &str) -> Result<String, Failure> {
         Hidden::start()
     });
     let mut line = Vec::new();
-    let read = io::stdin().lock().read_until(b'\n', &mut line);
+    let mut input = io::stdin().lock().take(PASSWORD_BYTES_MAX as u64 + 1);
+    let read = input.read_until(b'\n', &mut line);
     if hidden.is_some() {
         eprintln!();
     }
@@ -90,6 +94,10 @@ fn read_password(prompt: &str) -> Result<String, Failure> {
         Ok(0) => Err(Failure::usage(
             "a password is needed: write NAME:PASSWORD, or give it on standard input",
         )),
+        Ok(bytes) if bytes > PASSWORD_BYTES_MAX => Err(Failure::usage(format!(
+            "cannot read the password: the first line of standard input has more than {PASSWORD_BYTES_MAX} bytes; \
+             check which file is given"
+        ))),
         Ok(_) => typed(line),
         Err(error) => Err(Failure::usage(format!(
             "cannot read the password: {}",

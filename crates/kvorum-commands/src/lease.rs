@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::Failure;
+use kvorum_cli::units::parse_seconds;
 use kvorum_client::Client;
 use serde_json::json;
 
@@ -21,8 +22,8 @@ pub struct LeaseArgs {
 enum Action {
     /// Grant a lease; attach keys to it with `put --lease ID`
     Grant {
-        /// Time to live without a renewal, in seconds; raised to the cluster's minimum if it is smaller
-        #[arg(value_parser = clap::value_parser!(i64).range(1..=9_000_000_000))]
+        /// Time to live without a renewal, in seconds or with a unit; raised to the cluster's minimum if it is smaller
+        #[arg(value_parser = |text: &str| parse_seconds(text, 1..=9_000_000_000))]
         ttl: i64,
         /// ID of the lease, in hexadecimal [default: chosen by the server]
         #[arg(long, value_parser = parse_id)]
@@ -80,9 +81,22 @@ impl LeaseArgs {
     }
 }
 
-/// Parses a lease ID as `lease grant` prints it: up to 16 hexadecimal digits.
+/// Whether `ttl` after `id` is the line that `lease grant` prints.
+pub fn is_granted_line(id: &str, ttl: &str) -> bool {
+    let is_id = id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_id
+        && ttl
+            .strip_suffix('s')
+            .is_some_and(|seconds| seconds.parse::<u64>().is_ok())
+}
+
+/// Parses a lease ID of up to 16 hexadecimal digits, or the whole line that `lease grant` prints.
 pub fn parse_id(text: &str) -> Result<i64, String> {
-    let digits = text.strip_prefix("0x").unwrap_or(text);
+    let digits = match text.trim().split_once(char::is_whitespace) {
+        Some((id, ttl)) if is_granted_line(id, ttl) => id,
+        _ => text.trim(),
+    };
+    let digits = digits.strip_prefix("0x").unwrap_or(digits);
     let plain = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     match u64::from_str_radix(digits, 16) {
         Ok(id) if plain && id != 0 => Ok(id as i64),
@@ -203,7 +217,8 @@ mod tests {
         assert_eq!(parse_id("0x7b"), Ok(123));
         assert_eq!(parse_id("ffffffffffffffff"), Ok(-1));
         assert_eq!(hex(-1), "ffffffffffffffff");
-        for bad in ["", "0", "+7", "g", "-1", "10000000000000000"] {
+        assert_eq!(parse_id("000000000000007b\t60s\n"), Ok(123));
+        for bad in ["7b 7c", "", "0", "+7", "g", "-1", "10000000000000000"] {
             assert!(parse_id(bad).is_err(), "{bad}");
         }
     }

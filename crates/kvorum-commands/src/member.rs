@@ -108,6 +108,8 @@ impl MemberArgs {
     }
 }
 
+/// Time limit to look up the client address of a member that is replaced.
+const LOOKUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 /// Client port to suggest for a new member if no other member's client port is known.
 const DEFAULT_CLIENT_PORT: u16 = 2379;
 
@@ -157,7 +159,7 @@ pub async fn run(args: MemberArgs) -> Result<(), Failure> {
                 false => cluster.member_add(request).await?,
             };
             print(&client, &answer.members, 0, answer.member.as_ref())?;
-            say_how_to_start(&client, answer.member.as_ref(), &answer.members);
+            say_how_to_start(&client, answer.member.as_ref(), &answer.members, None);
             Ok(())
         }
         MemberCommand::Token { command } => join_token::run(command).await,
@@ -188,12 +190,18 @@ pub async fn run(args: MemberArgs) -> Result<(), Failure> {
                 peer_addresses: peer,
             };
             let cluster = client.client(LONG_TIMEOUT)?;
+            // Only the advice needs the old record, so the request below reports any failure.
+            let before = tokio::time::timeout(LOOKUP_TIMEOUT, cluster.status()).await;
+            let before = before.ok().and_then(Result::ok).unwrap_or_default().members;
             let answer = match force {
                 true => cluster.member_replace_forced(request).await?,
                 false => cluster.member_replace(request).await?,
             };
             print(&client, &answer.members, 0, answer.member.as_ref())?;
-            say_how_to_start(&client, answer.member.as_ref(), &answer.members);
+            let is_replaced =
+                |old: &&v1::Member| old.name == member || u64::from_str_radix(&member, 16) == Ok(old.id);
+            let lost = before.iter().find(is_replaced);
+            say_how_to_start(&client, answer.member.as_ref(), &answer.members, lost);
             Ok(())
         }
         MemberCommand::Update { member, peer, client } => {
@@ -221,38 +229,53 @@ pub async fn run(args: MemberArgs) -> Result<(), Failure> {
     }
 }
 
-/// Prints the command that starts an added member.
-fn say_how_to_start(client: &ClientArgs, member: Option<&v1::Member>, members: &[v1::Member]) {
+/// Prints the command that starts an added member. `lost` is the member that it replaces.
+fn say_how_to_start(
+    client: &ClientArgs,
+    member: Option<&v1::Member>,
+    members: &[v1::Member],
+    lost: Option<&v1::Member>,
+) {
     if let (false, Some(member)) = (client.json(), member) {
+        let clients = client_address(member, members, lost);
+        let missing = match clients {
+            Some(_) => "",
+            None => "--listen-client (its address for clients), ",
+        };
         eprintln!(
-            "start the new member with the command below, adding --data-dir (an empty directory) and the options \
-             that all members share:\n  {}",
-            starting(member, members)
+            "start the new member with the command below, adding {missing}--data-dir (an empty directory) and the \
+             options that all members share:\n  {}",
+            starting(member, members, clients.as_ref())
         );
     }
 }
 
-fn starting(member: &v1::Member, members: &[v1::Member]) -> String {
-    let at = member.peer_addresses.first().map_or("HOST:PORT", String::as_str);
-    let is_open = at.parse::<Address>().is_ok_and(|address| !address.is_loopback());
-    // Suggest the client port that the other members use. A new member with a loopback address shares their host and
-    // cannot use the same port, so omit `--listen-client` in that case.
-    let clients = match at.parse::<Address>() {
-        Ok(address) if is_open => {
-            let port = members.iter().find_map(|other| {
-                let url = other.client_urls.first().filter(|_| other.id != member.id)?;
-                url.rsplit_once(':')?.1.parse::<u16>().ok()
-            });
-            let address = Address::new(address.host, port.unwrap_or(DEFAULT_CLIENT_PORT));
-            let plaintext = if is_secure(members) {
-                ""
-            } else {
-                " --allow-plaintext"
-            };
-            format!(" --listen-client {address}{plaintext}")
-        }
-        _ => String::new(),
+/// The address at which a new member should serve clients, if it can be told.
+fn client_address(member: &v1::Member, members: &[v1::Member], lost: Option<&v1::Member>) -> Option<Address> {
+    let peer_of = |member: &v1::Member| member.peer_addresses.first()?.parse::<Address>().ok();
+    let client_of = |member: &v1::Member| {
+        let mut urls = member.client_urls.iter().filter(|url| url.starts_with("http"));
+        urls.find_map(|url| url.parse::<Address>().ok())
     };
+    let peer = peer_of(member)?;
+    let on_same_host = lost.filter(|lost| peer_of(lost).is_some_and(|old| old.host == peer.host));
+    if let Some(address) = on_same_host.and_then(client_of) {
+        return Some(address);
+    }
+    // A new member with a loopback address shares the host of the others, and cannot use their port.
+    let used = lost.into_iter().chain(members).find_map(client_of);
+    let port = used.map_or(DEFAULT_CLIENT_PORT, |address| address.port);
+    (!peer.is_loopback()).then(|| Address::new(peer.host, port))
+}
+
+fn starting(member: &v1::Member, members: &[v1::Member], clients: Option<&Address>) -> String {
+    let at = member.peer_addresses.first().map_or("HOST:PORT", String::as_str);
+    let peer = at.parse::<Address>().ok();
+    let is_open = peer.iter().chain(clients).any(|address| !address.is_loopback());
+    let mut clients = clients.map_or(String::new(), |address| format!(" --listen-client {address}"));
+    if is_open && !is_secure(members) {
+        clients.push_str(" --allow-plaintext");
+    }
     let others = members.iter().filter(|other| other.id != member.id);
     let listed = others.chain([member]).filter_map(|listed| {
         let address = listed.peer_addresses.first()?;
@@ -352,6 +375,9 @@ mod tests {
             peer_addresses: vec![at.into()],
             ..v1::Member::default()
         };
+        let starting = |member: &v1::Member, members: &[v1::Member]| {
+            starting(member, members, client_address(member, members, None).as_ref())
+        };
         let members = [member(1, "a", "h:1"), member(2, "", "h:2"), member(3, "c", "h:9")];
         assert_eq!(
             starting(&member(3, "c", "h:3"), &members),
@@ -366,6 +392,12 @@ mod tests {
             line.contains("--peer-cert-file c.crt") && !line.contains("plaintext"),
             "{line}"
         );
+        let mut lost = member(4, "c", "127.0.0.1:3");
+        lost.client_urls = vec!["http://127.0.0.1:13".into()];
+        let suggested = |at: &str, lost| client_address(&member(3, "c", at), &members, lost);
+        assert_eq!(suggested("127.0.0.1:3", Some(&lost)), "127.0.0.1:13".parse().ok());
+        assert_eq!(suggested("other:3", Some(&lost)), "other:13".parse().ok());
+        assert_eq!(suggested("127.0.0.1:3", None), None);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! that file, or from the data directory of an old member.
 
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -11,7 +11,7 @@ use kvorum_cli::failure::{self, Failure};
 use kvorum_runtime as runtime;
 
 use crate::new_file::NewFile;
-use crate::{ClientArgs, LONG_TIMEOUT};
+use crate::{ClientArgs, LONG_TIMEOUT, Output, is_dash};
 
 /// Arguments of `snapshot`.
 #[derive(Args)]
@@ -30,7 +30,7 @@ enum Action {
 
 #[derive(Args)]
 struct StatusArgs {
-    /// File written by `snapshot save`
+    /// File written by `snapshot save`, or `-` for standard input
     file: PathBuf,
     #[command(flatten)]
     client: ClientArgs,
@@ -38,7 +38,7 @@ struct StatusArgs {
 
 #[derive(Args)]
 struct SaveArgs {
-    /// File to write; it appears when it is complete
+    /// File to write, or `-` for standard output. The file appears when it is complete
     file: PathBuf,
     #[command(flatten)]
     client: ClientArgs,
@@ -57,7 +57,7 @@ impl SnapshotArgs {
 /// Arguments of `restore`.
 #[derive(Args)]
 pub struct RestoreArgs {
-    /// File written by `snapshot save`, or data directory of a member of a cluster that lost its majority
+    /// File written by `snapshot save`, `-` for standard input, or data directory of a member of a cluster that lost its majority
     #[arg(value_name = "FILE|DIR")]
     file: PathBuf,
     /// Data directory to create; it must be empty or not exist
@@ -89,11 +89,14 @@ pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
 }
 
 /// Opens a saved snapshot.
-fn open(path: &Path) -> Result<BufReader<File>, Failure> {
-    let file = File::open(path).map_err(|error| {
-        Failure::error(format!("cannot read {}: {}", path.display(), failure::os(&error)))
-    })?;
-    Ok(BufReader::with_capacity(1 << 20, file))
+fn open(path: &Path) -> Result<BufReader<Box<dyn Read>>, Failure> {
+    let input: Box<dyn Read> = match is_dash(path.as_os_str()) {
+        true => Box::new(std::io::stdin()),
+        false => Box::new(File::open(path).map_err(|error| {
+            Failure::error(format!("cannot read {}: {}", path.display(), failure::os(&error)))
+        })?),
+    };
+    Ok(BufReader::with_capacity(1 << 20, input))
 }
 
 fn show(args: &StatusArgs) -> Result<(), Failure> {
@@ -117,6 +120,18 @@ fn show(args: &StatusArgs) -> Result<(), Failure> {
 async fn save(args: SaveArgs) -> Result<(), Failure> {
     let client = args.client.client(LONG_TIMEOUT)?;
     let path = &args.file;
+    if is_dash(path.as_os_str()) {
+        if std::io::stdout().is_terminal() {
+            return Err(Failure::usage(
+                "a snapshot is not written to a terminal; redirect standard output, or name a file",
+            ));
+        }
+        let mut out = Output::start();
+        let bytes = client.snapshot(&mut out).await?;
+        out.end()?;
+        eprintln!("saved {bytes} bytes to standard output");
+        return Ok(());
+    }
     let mut out = NewFile::at(path)?;
     let bytes = client.snapshot(&mut out).await?;
     out.commit()?;
@@ -144,7 +159,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
         .validate()
         .map_err(|error| Failure::usage(error.to_string()))?;
     let failed = |error: runtime::RestoreError| Failure::error(error.to_string());
-    if args.file.is_dir() {
+    if !is_dash(args.file.as_os_str()) && args.file.is_dir() {
         let rescued = runtime::restore_member(&options, &args.file).map_err(failed)?;
         if rescued.in_doubt > 0 {
             eprintln!(

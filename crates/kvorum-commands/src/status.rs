@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::Args;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::units::{format_duration, format_size};
-use kvorum_client::Error;
 use kvorum_client::proto::v1::{self, Role, Suffrage};
+use kvorum_client::{Client, Error};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -18,6 +18,14 @@ use crate::{ClientArgs, Identity, Output};
 
 /// Default time limit for the response of a member.
 const ONE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a member gets to apply what was committed when the others answered. It has no lag then.
+const LAG_GRACE: Duration = Duration::from_millis(200);
+/// Part of the error for a member that answers, but only to a user who is logged in.
+const NO_LOGIN: &str = "runs, but shows its state only after a login, which needs a majority of the members";
+const AWAITS_MEMBERS: &str = "waits for a majority of the initial members of its new cluster";
+
+/// The highest commit index of each cluster, by its UUID.
+type Commits = BTreeMap<bytes::Bytes, u64>;
 
 /// Arguments of `status`.
 #[derive(Args)]
@@ -44,22 +52,112 @@ pub async fn ask(
     identity: &Identity,
     timeout: Duration,
 ) -> Result<Vec<Answer>, Failure> {
+    let asked = ask_with_clients(endpoints, identity, timeout).await?;
+    Ok(asked.into_iter().map(|(answer, _)| answer).collect())
+}
+
+/// Also returns the clients, which can ask again without another login.
+async fn ask_with_clients(
+    endpoints: Vec<String>,
+    identity: &Identity,
+    timeout: Duration,
+) -> Result<Vec<(Answer, Client)>, Failure> {
+    let nobody = identity.credentials.as_ref().map(|_| Identity {
+        credentials: None,
+        tls: identity.tls.clone(),
+    });
     let mut asked = JoinSet::new();
     for (position, endpoint) in endpoints.into_iter().enumerate() {
         let client = identity.client(vec![endpoint.clone()], timeout)?;
+        let anonymous = nobody
+            .as_ref()
+            .map(|nobody| nobody.client(vec![endpoint.clone()], timeout));
+        let anonymous = anonymous.transpose()?;
         asked.spawn(async move {
-            (
-                position,
-                Answer {
-                    endpoint,
-                    status: client.status().await,
-                },
-            )
+            let status = status_of(&endpoint, &client, anonymous).await;
+            (position, Answer { endpoint, status }, client)
         });
     }
     let mut answers = asked.join_all().await;
-    answers.sort_by_key(|(position, _)| *position);
-    Ok(answers.into_iter().map(|(_, answer)| answer).collect())
+    answers.sort_by_key(|(position, ..)| *position);
+    Ok(answers
+        .into_iter()
+        .map(|(_, answer, client)| (answer, client))
+        .collect())
+}
+
+/// A login needs a majority. If it gets no answer, a request without a user shows whether the member runs.
+async fn status_of(
+    endpoint: &str,
+    client: &Client,
+    anonymous: Option<Client>,
+) -> Result<v1::StatusResponse, Error> {
+    match (client.status().await, anonymous) {
+        (Err(Error::Unavailable { message }), Some(anonymous)) if !message.starts_with("cannot connect") => {
+            match anonymous.status().await {
+                Err(Error::Rejected {
+                    code: kvorum_client::Code::Unauthenticated,
+                    ..
+                }) => Err(Error::Unavailable {
+                    message: format!("{endpoint} {NO_LOGIN}"),
+                }),
+                answer => answer.map_err(|_| Error::Unavailable { message }),
+            }
+        }
+        (answer, _) => answer,
+    }
+}
+
+/// Whether the error comes from a running member that cannot answer now.
+fn is_from_member(error: &Error) -> bool {
+    let marks = [NO_LOGIN, "etcdserver: ", "kvorum: "];
+    matches!(error, Error::Unavailable { message } if marks.iter().any(|mark| message.contains(mark)))
+}
+
+fn answered(answers: &[Answer]) -> impl Iterator<Item = &v1::StatusResponse> {
+    answers.iter().filter_map(|answer| answer.status.as_ref().ok())
+}
+
+fn commits(answers: &[Answer]) -> Commits {
+    let mut commits = Commits::new();
+    for status in answered(answers) {
+        let newest = commits.entry(status.cluster_uuid.clone()).or_default();
+        *newest = status.commit_index.max(*newest);
+    }
+    commits
+}
+
+fn lag(status: &v1::StatusResponse, commits: &Commits) -> u64 {
+    let newest = commits.get(&status.cluster_uuid).copied().unwrap_or(0);
+    newest.saturating_sub(status.applied_index)
+}
+
+/// Asks the members again that seem to lag. They may only have answered before the others, while the cluster took writes,
+/// such as the logins of this command.
+async fn confirm_lag(answers: &mut [Answer], clients: Vec<Client>, commits: &Commits) {
+    let mut asked = JoinSet::new();
+    for (position, client) in clients.into_iter().enumerate() {
+        if answers[position]
+            .status
+            .as_ref()
+            .is_ok_and(|status| lag(status, commits) > 0)
+        {
+            asked.spawn(async move {
+                tokio::time::sleep(LAG_GRACE).await;
+                (position, client.status().await)
+            });
+        }
+    }
+    for (position, status) in asked.join_all().await {
+        if status.is_ok() {
+            answers[position].status = status;
+        }
+    }
+}
+
+/// Whether the member has never had a leader: its log has only the entry that it began with.
+fn awaits_initial_members(status: &v1::StatusResponse) -> bool {
+    status.leader_id == 0 && status.last_index == 1 && status.members.len() > 1
 }
 
 /// Formats a client URL as an endpoint: `host:port`, or `https://host:port`.
@@ -73,22 +171,41 @@ pub async fn run(args: StatusArgs) -> Result<(), Failure> {
     // Creating a client also checks the format of the endpoints.
     let endpoints = args.client.client(timeout)?.endpoints();
     let identity = args.client.identity()?;
-    let mut answers = ask(endpoints, &identity, timeout).await?;
-    if !args.only {
-        discover(&mut answers, &identity, timeout).await?;
+    let asked = ask_with_clients(endpoints, &identity, timeout).await?;
+    let (mut answers, mut clients): (Vec<Answer>, Vec<Client>) = asked.into_iter().unzip();
+    let others = if args.only {
+        Vec::new()
+    } else {
+        other_members(&answers)
+    };
+    let (started, not_started): (Vec<_>, Vec<_>) =
+        others.iter().partition(|member| !member.client_urls.is_empty());
+    let endpoints = started
+        .iter()
+        .map(|member| host_port(&member.client_urls[0]).to_owned());
+    let endpoints = endpoints.filter(|endpoint| answers.iter().all(|answer| answer.endpoint != *endpoint));
+    for (answer, client) in ask_with_clients(endpoints.collect(), &identity, timeout).await? {
+        answers.push(answer);
+        clients.push(client);
     }
+    let commits = commits(&answers);
+    confirm_lag(&mut answers, clients, &commits).await;
     let mut out = Output::start();
     if args.client.json() {
         let lines: Vec<Value> = answers.iter().map(to_json).collect();
         out.json(&lines)?;
     } else {
-        std::io::Write::write_all(&mut out, table(&answers).as_bytes())?;
+        let table = full_table(&answers, &commits, &not_started);
+        std::io::Write::write_all(&mut out, table.as_bytes())?;
     }
     out.end()?;
     let failed = |answer: &Answer| answer.status.is_err();
     if answers.iter().any(failed) {
         // The output already has the error of each server, so this message does not repeat it.
-        let refused = |answer: &Answer| matches!(answer.status, Err(Error::Rejected { .. }));
+        let refused = |answer: &Answer| {
+            let error = answer.status.as_ref().err();
+            error.is_some_and(|error| matches!(error, Error::Rejected { .. }) || is_from_member(error))
+        };
         let message = match answers.iter().all(failed) {
             true if answers.iter().any(refused) => "no member returned its status; see the errors above",
             true => "no server answered; check --endpoints",
@@ -123,6 +240,9 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
     }
     let (endpoint, status) = answered.first()?;
     Some(match status.majority_contact {
+        _ if awaits_initial_members(status) => {
+            format!("{} ({endpoint}) {AWAITS_MEMBERS}: start them", status.name)
+        }
         false => format!(
             "{} ({endpoint}) is cut off from the majority of the members: start those that are down, or point \
              --endpoints at members that can reach the majority",
@@ -135,24 +255,12 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
     })
 }
 
-/// Queries the members that are missing from `answers` and appends their status. The member list comes from the
-/// response with the highest applied index.
-async fn discover(answers: &mut Vec<Answer>, identity: &Identity, timeout: Duration) -> Result<(), Failure> {
-    let answered: Vec<&v1::StatusResponse> = answers.iter().filter_map(|a| a.status.as_ref().ok()).collect();
-    let Some(best) = answered.iter().max_by_key(|status| status.applied_index) else {
-        return Ok(());
-    };
-    let known: Vec<u64> = answered.iter().map(|status| status.member_id).collect();
-    let others: Vec<String> = best
-        .members
-        .iter()
-        .filter(|member| !known.contains(&member.id))
-        .filter_map(|member| member.client_urls.first())
-        .map(|url| host_port(url).to_owned())
-        .filter(|endpoint| answers.iter().all(|answer| answer.endpoint != *endpoint))
-        .collect();
-    answers.extend(ask(others, identity, timeout).await?);
-    Ok(())
+/// The members that have not answered. The member list comes from the response with the highest applied index.
+fn other_members(answers: &[Answer]) -> Vec<v1::Member> {
+    let best = answered(answers).max_by_key(|status| status.applied_index);
+    let members = best.into_iter().flat_map(|status| &status.members);
+    let others = members.filter(|member| answered(answers).all(|status| status.member_id != member.id));
+    others.cloned().collect()
 }
 
 /// The role of the member in one word.
@@ -169,7 +277,9 @@ pub fn role(status: &v1::StatusResponse) -> &'static str {
 /// The problems of a member.
 pub fn notes(status: &v1::StatusResponse) -> Vec<String> {
     let mut notes = Vec::new();
-    if !status.majority_contact {
+    if awaits_initial_members(status) {
+        notes.push(format!("{AWAITS_MEMBERS}: start them"));
+    } else if !status.majority_contact {
         notes.push("CUT OFF from the majority: no writes, no linearizable reads".to_owned());
     } else if status.leader_id == 0 {
         notes.push("no leader known".to_owned());
@@ -182,14 +292,13 @@ pub fn notes(status: &v1::StatusResponse) -> Vec<String> {
 
 /// Formats the status as text: a table with a row per server, followed by the problems.
 pub fn table(answers: &[Answer]) -> String {
-    let newest = answers
-        .iter()
-        .filter_map(|a| a.status.as_ref().ok())
-        .map(|s| s.commit_index)
-        .max()
-        .unwrap_or(0);
+    full_table(answers, &commits(answers), &[])
+}
+
+/// [`table`] with the lag behind `commits`, and with rows for members whose client address is unknown.
+fn full_table(answers: &[Answer], commits: &Commits, not_started: &[&v1::Member]) -> String {
     let mut names: BTreeMap<&str, &str> = BTreeMap::new();
-    for status in answers.iter().filter_map(|a| a.status.as_ref().ok()) {
+    for status in answered(answers) {
         for member in &status.members {
             names.extend(
                 member
@@ -216,7 +325,7 @@ pub fn table(answers: &[Answer]) -> String {
                     status.term.to_string(),
                     status.commit_index.to_string(),
                     status.applied_index.to_string(),
-                    newest.saturating_sub(status.applied_index).to_string(),
+                    lag(status, commits).to_string(),
                     status.revision.to_string(),
                     status.keys.to_string(),
                     rounded_size(status.db_bytes),
@@ -244,16 +353,30 @@ pub fn table(answers: &[Answer]) -> String {
                 let name = name.unwrap_or("-").to_owned();
                 let state = match error {
                     Error::Rejected { .. } => "refuses",
-                    // The server did not respond, or is not ready. The full error is printed below the table.
+                    // The full error is printed below the table.
+                    _ if is_from_member(error) => "running",
                     _ => "unavailable",
                 };
                 rows.push(vec![name, answer.endpoint.clone(), state.to_owned()]);
             }
         }
     }
-    let mut statuses = answers.iter().filter_map(|a| a.status.as_ref().ok());
+    // Without a leader, a running member cannot publish its address either.
+    let has_leader = answered(answers).any(|status| status.leader_id != 0);
+    for member in not_started {
+        let name = Some(member.name.clone()).filter(|name| !name.is_empty());
+        let name = name.unwrap_or_else(|| id(member.id));
+        if has_leader {
+            let _ = writeln!(
+                remarks,
+                "{name}: has never taken part; start it, or run `kvorum member remove {name}`"
+            );
+        }
+        let state = if has_leader { "not started" } else { "unknown" };
+        rows.push(vec![name, "-".to_owned(), state.to_owned()]);
+    }
     if let Some(status) =
-        statuses.find(|status| (1..status.feature_level).contains(&status.cluster_feature_level))
+        answered(answers).find(|status| (1..status.feature_level).contains(&status.cluster_feature_level))
     {
         let level = status.feature_level;
         let _ = writeln!(
@@ -391,6 +514,19 @@ the upgrade to feature level 5 is not finished; see `kvorum upgrade status`
         let cut_off = diagnosis(&answers[1..]).unwrap();
         assert!(cut_off.starts_with("node-2 (h:7402) is cut off"), "{cut_off}");
         assert_eq!(diagnosis(&answers[2..]), None, "nobody knows");
+    }
+
+    #[test]
+    fn a_member_does_not_lag_behind_another_cluster() {
+        let answers = [("a", 900), ("b", 7)].map(|(name, index)| {
+            let mut status = member(name, Role::Leader, index, index);
+            status.cluster_uuid = name.into();
+            Answer {
+                endpoint: name.into(),
+                status: Ok(status),
+            }
+        });
+        assert!(answered(&answers).all(|status| lag(status, &commits(&answers)) == 0));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use kvorum_cli::failure::{self, Code, Failure};
 use kvorum_commands::in_background;
 use kvorum_mvcc::FEATURE_LEVEL;
 
-use crate::{demo, etcd, serve};
+use crate::{arguments, demo, etcd, serve};
 
 #[derive(Parser)]
 #[command(
@@ -136,7 +136,7 @@ fn version() -> &'static str {
 }
 
 /// The definition of the command line, with its help.
-fn definition() -> clap::Command {
+pub fn definition() -> clap::Command {
     let command = Cli::command();
     let overview = overview(&command);
     let command = EXAMPLES.iter().fold(command, |command, (name, example)| {
@@ -183,7 +183,13 @@ fn overview(command: &clap::Command) -> String {
 /// # Errors
 /// The exit code: success after help or version, else that of a usage error, which is already printed.
 pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
-    let parsed = definition().try_get_matches_from(&args);
+    let mut definition = definition();
+    let args = arguments::arguments(args, &definition, kvorum_settings::start::is_set);
+    let parsed = definition.try_get_matches_from_mut(&args).or_else(|error| {
+        let shorter = arguments::without_granted_ttl(&args);
+        let parsed = shorter.and_then(|args| definition.try_get_matches_from_mut(args).ok());
+        parsed.ok_or(error)
+    });
     let error = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => return Ok(cli.command),
         Err(error) => error,
@@ -314,6 +320,9 @@ mod tests {
             "see `kvorum member add --help`",
         );
         check(&["kvorum", "frobnicate"], "unrecognized subcommand 'frobnicate'");
-        check(&["kvorum", "get", "k", "--timeout", "5"], "`5` is not a duration");
+        check(
+            &["kvorum", "get", "k", "--timeout", "5x"],
+            "`5x` is not a duration",
+        );
     }
 }

@@ -9,7 +9,7 @@ mod screen;
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io::IsTerminal;
+use std::io::{BufRead, IsTerminal, Read};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -36,6 +36,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which members that have not stopped are killed. It is longer than their drain timeout.
 const STOP_TIMEOUT: Duration = Duration::from_secs(12);
+/// A longer line at the prompt counts as several.
+const LINE_BYTES_MAX: u64 = 4096;
 
 /// Arguments of `demo`.
 #[derive(Args)]
@@ -240,7 +242,10 @@ impl Demo {
                 _ = ticks.tick() => self.refresh().await,
                 line = line => {
                     self.screen.entered(line.as_deref().unwrap_or_default());
-                    let Some(line) = line else { return Ok(()) };
+                    let Some(line) = line else {
+                        self.screen.say("the demo ends because its input is closed; with --no-prompt it runs without one");
+                        return Ok(());
+                    };
                     if !self.obey(&line).await? {
                         return Ok(());
                     }
@@ -479,9 +484,14 @@ fn quoted(path: &Path) -> String {
 fn read_lines() -> Result<mpsc::Receiver<String>, Failure> {
     let (sender, receiver) = mpsc::channel(1);
     let read = move || {
-        for line in std::io::stdin().lines() {
-            let Ok(line) = line else { return };
-            if sender.blocking_send(line).is_err() {
+        loop {
+            let mut line = Vec::new();
+            let read = std::io::stdin()
+                .lock()
+                .take(LINE_BYTES_MAX)
+                .read_until(b'\n', &mut line);
+            let line = String::from_utf8_lossy(&line).trim_end().to_owned();
+            if !matches!(read, Ok(1..)) || sender.blocking_send(line).is_err() {
                 return;
             }
         }

@@ -25,8 +25,7 @@ use kvorum_cli::failure::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let args = arguments::arguments(std::env::args_os().collect(), kvorum_settings::start::is_set);
-    let outcome = match cli::parse(args) {
+    let outcome = match cli::parse(std::env::args_os().collect()) {
         Ok(command) => cli::run(command),
         Err(exit) => return exit,
     };

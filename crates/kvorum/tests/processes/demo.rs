@@ -115,6 +115,20 @@ async fn the_demo_serves_and_leaves_no_trace() {
 }
 
 #[tokio::test]
+async fn a_demo_whose_input_is_closed_names_the_flag_for_that() {
+    let _turn = turn().await;
+    let told = run(&[
+        "demo",
+        "--members",
+        "1",
+        "--base-port",
+        &free_base_port().to_string(),
+    ])
+    .await;
+    assert!(told.contains("input is closed; with --no-prompt"), "{told}");
+}
+
+#[tokio::test]
 async fn the_demo_speaks_tls() {
     let _turn = turn().await;
     let mut demo = Demo::start(&["--tls"]).await;
