@@ -88,10 +88,20 @@ impl ClusterService {
         self.members()
     }
 
+    /// A new member serves requests a moment before the member list has its name and URLs; etcd does not. Waits until
+    /// they are there, or until a timeout.
+    async fn wait_for_own_record(&self) {
+        let own = self.0.handle.identity().member_id;
+        let is_named = |record: &MemberRecord| !record.name.is_empty();
+        self.members_once(|_, cluster| cluster.members.get(&own).is_some_and(is_named))
+            .await;
+    }
+
     async fn list(&self, request: Request<pb::MemberListRequest>) -> Result<pb::MemberListResponse, Status> {
         let context = Context::of(&request, &self.0.handle)?;
         if request.get_ref().linearizable {
             self.0.barrier(&context).await?;
+            self.wait_for_own_record().await;
         }
         self.0.require_user(&context).await?;
         Ok(pb::MemberListResponse {
@@ -123,6 +133,7 @@ impl ClusterService {
                 "kvorum: unexpected kind of reply from the state machine",
             ))
         })?;
+        self.wait_for_own_record().await;
         let members = self
             .members_once(|configuration, cluster| {
                 configuration.contains(id) && cluster.members.contains_key(&id)

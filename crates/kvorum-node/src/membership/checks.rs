@@ -30,7 +30,7 @@ impl Node {
         let (voters, started) = self.count(|id| self.has_started(id));
         let is_restored = (voters, started) == (1, 1);
         if record.promote_when_ready && !is_restored && started < majority(voters + 1) {
-            return Err(AdminError::NotEnoughStarted);
+            return Err(self.not_enough_started());
         }
         let (_, connected) = self.count(|id| self.is_connected(id));
         if voters > 1 && connected < majority(voters + 1) {
@@ -65,7 +65,7 @@ impl Node {
         let (voters, started) = self.count(|id| self.has_started(id));
         // It counts as started. Whether it is in sync, the core knows.
         if started + 1 < majority(voters + 1) {
-            return Err(AdminError::NotEnoughStarted);
+            return Err(self.not_enough_started());
         }
         Ok(())
     }
@@ -81,13 +81,23 @@ impl Node {
         let (voters, _) = self.count(|_| true);
         let (_, started) = self.count(|other| other != id && self.has_started(other));
         if started < majority(voters - 1) {
-            return Err(AdminError::NotEnoughStarted);
+            return Err(self.not_enough_started());
         }
         let (_, connected) = self.count(|id| self.is_connected(id));
         if self.is_connected(id) && connected - 1 < 1 + (voters - 1) / 2 {
             return Err(AdminError::NoLiveQuorum);
         }
         Ok(())
+    }
+
+    /// The error for too few started members. A new cluster serves reads before its voters have published their
+    /// records. While a connected voter has yet to do so, the request must wait instead of failing.
+    fn not_enough_started(&self) -> AdminError {
+        let mut voters = self.raft.latest_configuration().voters.iter();
+        match voters.any(|id| self.is_connected(*id) && !self.has_started(*id)) {
+            true => AdminError::Busy,
+            false => AdminError::NotEnoughStarted,
+        }
     }
 
     /// All voters, those on their way among them, and how many of them are so.
