@@ -9,6 +9,7 @@ mod clients;
 mod etcd;
 mod peers;
 mod process;
+mod watch_sends;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{LazyLock, Mutex};
@@ -24,6 +25,7 @@ use tonic::{Code, Status};
 
 pub use self::clients::ClientRequests;
 pub use self::peers::{PeerMetrics, Peers, Transfers};
+pub use self::watch_sends::{WatchSend, WatchSends};
 use crate::handle::ReplicaHandle;
 use crate::methods::{METHODS, Shape};
 
@@ -317,6 +319,7 @@ pub struct Metrics {
     /// The commit index itself is unsuitable as a counter, because it can decrease slightly after a crash. Prometheus
     /// would assume a reset to zero and count all entries again.
     pub committed_before: AtomicU64,
+    watch_sends: WatchSends,
     /// Durations of REST requests, by method.
     rest: [Histogram; REST_METHODS.len()],
     sources: Mutex<Vec<Source>>,
@@ -380,6 +383,11 @@ impl Metrics {
     /// Counts a message sent on a stream.
     pub fn message_out(&self, method: Method) {
         self.methods.0[method as usize].sent.add_one();
+    }
+
+    /// The histograms of watch responses. `None` unless durations of RPCs are reported ([`Detail::rpc_durations`]).
+    pub fn watch_sends(&self) -> Option<&WatchSends> {
+        self.detail.rpc_durations.then_some(&self.watch_sends)
     }
 
     /// Records the time taken to apply one batch of entries.

@@ -22,7 +22,8 @@ use crate::etcd_kv::holding;
 use crate::{Context, Streamed, requires_leader, watch_encoding, watch_large};
 use kvorum_api::budget::Held;
 use kvorum_api::handle::ReadError;
-use kvorum_api::metrics::Method;
+use kvorum_api::metrics::{Method, WatchSend};
+use kvorum_api::operations::MemberIds;
 use kvorum_api::shared::Core;
 use kvorum_api::unary::Encoded;
 use kvorum_api::watching::{StreamAnswers, StreamRequests, WatchHandle};
@@ -85,6 +86,7 @@ impl EtcdWatch {
                 answers,
                 ended: Some(ended),
                 waiting: Vec::new().into_iter(),
+                sending: None,
             });
             tokio::spawn(listen(
                 self.core.clone(),
@@ -179,6 +181,8 @@ pub struct WatchStream {
     /// Receives the error that ends the stream. `None` once the stream has ended.
     ended: Option<oneshot::Receiver<Status>>,
     waiting: std::vec::IntoIter<WatchOutput>,
+    /// The last response, if it is measured. It counts as sent when the connection asks for the next.
+    sending: Option<WatchSend>,
 }
 
 impl Stream for WatchStream {
@@ -225,8 +229,15 @@ impl Stream for EncodedStream {
 
 impl WatchStream {
     fn poll_output(&mut self, context: &mut TaskContext<'_>) -> Poll<Option<Result<WatchOutput, Status>>> {
+        // Two reads of the clock for each response are spent only with etcd's `--metrics=extensive`.
+        let is_etcd = self.core.operations.ids == MemberIds::Etcd;
+        let sends = self.core.metrics.watch_sends().filter(|_| is_etcd);
+        if let Some((sends, send)) = sends.zip(self.sending.take()) {
+            sends.end(send);
+        }
         loop {
             if let Some(output) = self.waiting.next() {
+                self.sending = sends.map(|_| WatchSend::begin(&output));
                 return Poll::Ready(Some(Ok(output)));
             }
             self.waiting = Default::default();

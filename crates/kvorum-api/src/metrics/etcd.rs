@@ -50,6 +50,7 @@ impl Metrics {
         .sample(&[], self.detail.quota_bytes);
         self.render_requests(page);
         self.render_upkeep(page);
+        self.watch_sends.render(page);
         self.client_requests.render(page);
         self.peers.render(page, own);
 

@@ -1,4 +1,4 @@
-//! All flags of etcd 3.6, and how kvorum handles each.
+//! All flags of etcd 3.4 to 3.7, and how kvorum handles each.
 //!
 //! The table [`FLAGS`] defines the flags, the environment variables, the keys of the configuration file, and the help.
 //! Most unsupported flags are accepted with a warning. Flags that find peers through DNS or a discovery service are
@@ -289,8 +289,8 @@ pub static FLAGS: &[Flag] = &[
     flag("until-stdin-closes", Kvorum, Bool, "false", Ours, ""),
 ];
 
-/// The feature gates of etcd 3.6: name, default, and how kvorum handles a value that differs from the default.
-pub const GATES: [(&str, bool, Support); 9] = [
+/// The feature gates of etcd 3.6 and 3.7: name, default, and how kvorum handles a value that differs from the default.
+pub const GATES: [(&str, bool, Support); 11] = [
     (
         "StopGRPCServiceOnDefrag",
         false,
@@ -312,6 +312,16 @@ pub const GATES: [(&str, bool, Support); 9] = [
         "SetMemberLocalAddr",
         false,
         Ignored("the operating system chooses the local address of connections"),
+    ),
+    (
+        "FastLeaseKeepAlive",
+        true,
+        Ignored("kvorum has one way to renew leases"),
+    ),
+    (
+        "PriorityRequest",
+        false,
+        Ignored("an overloaded member treats LeaseRevoke like other writes of clients"),
     ),
     ("AllAlpha", false, Ignored("kvorum has no alpha features")),
     ("AllBeta", false, Effect),
