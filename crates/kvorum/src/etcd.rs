@@ -4,11 +4,12 @@
 
 use std::ffi::OsString;
 use std::io::Write;
+use std::path::Path;
 
 use clap::Args;
 use kvorum_cli::failure::{self, Failure};
-use kvorum_server::runtime::is_initialized;
-use kvorum_settings::config::GivenNames;
+use kvorum_server::runtime::{ServeError, is_initialized};
+use kvorum_settings::config::{GivenNames, LogFormat};
 use kvorum_settings::etcd::{Start, read};
 
 use crate::serve::{self, Run};
@@ -35,12 +36,34 @@ pub fn run(args: &EtcdArgs) -> Result<(), Failure> {
             let mut out = std::io::stdout().lock();
             failure::printed(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
         }
-        Start::Member(plan) => serve::run_member(Run {
-            words: GivenNames::default(),
-            settings: plan.settings,
-            warnings: plan.warnings,
-            notes: plan.notes,
-            until_stdin_closes: plan.until_stdin_closes,
-        }),
+        Start::Member(plan) => {
+            let (format, data_dir) = (plan.settings.log.format, plan.settings.serve.data_dir.clone());
+            let ended = serve::run_member(Run {
+                words: GivenNames::default(),
+                settings: plan.settings,
+                warnings: plan.warnings,
+                notes: plan.notes,
+                until_stdin_closes: plan.until_stdin_closes,
+            });
+            ended.inspect_err(|failure| log_end(&failure.to_string(), format, &data_dir))
+        }
+    }
+}
+
+/// Logs why the member ends, in the form that start scripts wait for.
+fn log_end(error: &str, format: LogFormat, data_dir: &Path) {
+    // Scripts delete the data directory after a fatal error. They must not if it holds the data of another program or
+    // process.
+    let is_foreign = error.starts_with("data directory ")
+        && (!is_initialized(data_dir) || error.contains("is in use by process"));
+    let is_foreign = is_foreign || data_dir.join("member/snap").exists();
+    if error == ServeError::Removed.to_string() {
+        let error = "the member has been permanently removed from the cluster";
+        tracing::warn!(error, "server error");
+    } else if format == LogFormat::Json {
+        match is_foreign {
+            true => tracing::error!(error, "member failed"),
+            false => tracing::error!(target: "fatal", error, "member failed"),
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! The log of a member: text lines or JSON objects, written to standard error, standard output or files.
 //!
 //! JSON lines have etcd's format: `level`, `ts`, `caller`, `msg`, then the fields of the event. Some supervisors wait for
-//! etcd's messages. A line that cannot be written is lost and counted; it neither blocks nor stops the member
-//! ([`kvorum_cli::output`]).
+//! etcd's messages. An event with the target `fatal` has that level, which `tracing` lacks. A line that cannot be written
+//! is lost and counted; it neither blocks nor stops the member ([`kvorum_cli::output`]).
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -143,7 +143,7 @@ fn lost_as_json(lines: u64, reason: &str) -> String {
             .into_iter()
             .collect(),
     };
-    line(Level::WARN, now(), caller(file!(), line!()), fields) + "\n"
+    line("warn", now(), caller(file!(), line!()), fields) + "\n"
 }
 
 /// The current time in the format of all lines.
@@ -173,14 +173,18 @@ where
         event.record(&mut fields);
         let metadata = event.metadata();
         let caller = caller(metadata.file().unwrap_or("unknown"), metadata.line().unwrap_or(0));
-        writeln!(writer, "{}", line(*metadata.level(), now(), caller, fields))
+        let level = match metadata.target() {
+            "fatal" => "fatal",
+            _ => metadata.level().as_str(),
+        };
+        writeln!(writer, "{}", line(level, now(), caller, fields))
     }
 }
 
 /// Formats a line. The four common keys come first; serde_json's map would sort them with the others.
-fn line(level: Level, time: String, caller: String, fields: Fields) -> String {
+fn line(level: &str, time: String, caller: String, fields: Fields) -> String {
     let head = [
-        ("level", level.as_str().to_ascii_lowercase()),
+        ("level", level.to_ascii_lowercase()),
         ("ts", time),
         ("caller", caller),
         ("msg", fields.message),
