@@ -144,3 +144,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors."
           action: Raise the limit of open files, or lower connections-max.
+
+      - alert: KvorumCertificateExpiresSoon
+        expr: kvorum_certificate_expiry_timestamp_seconds{job="raft-kv-store"} - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.setting }} of {{ $labels.instance }} has less than 14 days left."
+          action: Renew the certificate and replace its files. The member needs no restart.
+
+      - alert: KvorumCertificateExpiresNow
+        expr: kvorum_certificate_expiry_timestamp_seconds{job="raft-kv-store"} - time() < 2 * 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: "The {{ $labels.setting }} of {{ $labels.instance }} has less than 2 days left, or has expired."
+          action: Renew the certificate now. After it has expired, new connections fail.

@@ -215,3 +215,26 @@ tests:
             exp_annotations:
               summary: One write in a hundred takes a more than 1.304s.
               action: Look at fsync latency and at the leader's processor.
+
+  - name: a certificate that expires in 14 days and 10 minutes, and one that is renewed after it has expired
+    interval: 10s
+    input_series:
+      - {series: 'kvorum_certificate_expiry_timestamp_seconds{job="raft-kv-store", instance="a", setting="cert-file"}', values: 1210200x180}
+      - {series: 'kvorum_certificate_expiry_timestamp_seconds{job="raft-kv-store", instance="b", setting="peer-cert-file"}', values: 60x30 31536000x150}
+    alert_rule_test:
+      - alertname: KvorumCertificateExpiresNow
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: b, setting: peer-cert-file, severity: critical}
+            exp_annotations:
+              summary: The peer-cert-file of b has less than 2 days left, or has expired.
+              action: Renew the certificate now. After it has expired, new connections fail.
+      - {alertname: KvorumCertificateExpiresSoon, eval_time: 9m}
+      - {alertname: KvorumCertificateExpiresNow, eval_time: 11m}
+      - alertname: KvorumCertificateExpiresSoon
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: a, setting: cert-file, severity: warning}
+            exp_annotations:
+              summary: The cert-file of a has less than 14 days left.
+              action: Renew the certificate and replace its files. The member needs no restart.

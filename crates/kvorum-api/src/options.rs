@@ -501,7 +501,9 @@ impl ServeOptions {
         self.etcd.validate()?;
         self.validate_cluster()?;
         self.tls.validate().map_err(OptionsError)?;
-        self.peer_tls.validate().map_err(OptionsError)?;
+        if !self.has_peer_tls_only_for_calls() {
+            self.peer_tls.validate().map_err(OptionsError)?;
+        }
         self.validate_listeners()?;
         self.validate_timing()?;
         require(!self.auth.token_ttl.is_zero(), || {
@@ -665,6 +667,16 @@ impl ServeOptions {
              it, any client that reaches the peer port could act as a member"
                 .into()
         })?;
+        let is_self_signed = self.peer_tls.auto && self.peer_tls.cert_file.is_none();
+        let has_peers = !self.is_alone() || !self.join_through.is_empty();
+        require(
+            !(is_self_signed && has_peers) || self.peer_tls.is_open_to_all(),
+            || {
+                "peer-trusted-ca-file cannot verify the self-signed certificates of peer-auto-tls, so the members would \
+             refuse each other; remove it, or set peer-cert-file and peer-key-file"
+                .into()
+            },
+        )?;
         require(!(self.serve_when_voter && self.shares_peer_port()), || {
             "with serve-when-voter, listen-peer needs a port of its own: other members must reach this member before \
              it serves clients"

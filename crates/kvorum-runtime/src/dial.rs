@@ -1,6 +1,8 @@
 //! Opens connections to other members, with TLS if this member has a peer certificate. Each stream starts with a
 //! handshake message, the [`Hello`].
 
+mod plaintext_peers;
+
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::{Arc, Mutex};
@@ -18,6 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
+pub(crate) use self::plaintext_peers::PlaintextPeers;
 use crate::handshake::{decode, encode};
 
 /// How long to wait for a connection, and for the peer's Hello.
@@ -26,6 +29,9 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_micros(PATIENCE);
 pub(crate) const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Size of the flow-control windows of an HTTP/2 connection between members, in bytes.
 pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+
+/// The error of a TLS handshake with a plaintext port, as `kvorum-tls` words it.
+const NO_TLS: &str = "the other side does not speak TLS";
 
 /// Timeouts of connections to peers. Zero means the default.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,17 +51,24 @@ pub(crate) struct Calls {
     /// TLS options for connections to the client ports of other members. `None`: the same options as for peer ports.
     to_client_ports: Option<ClientOptions>,
     allow_plaintext: bool,
+    plaintext_peers: Arc<PlaintextPeers>,
+    /// Whether this member was started with etcd's flags.
+    pub(crate) is_etcd: bool,
     pub(crate) timeouts: PeerTimeouts,
     /// Addresses whose last connection fell back from TLS to plaintext. Used to warn only once per address.
     in_plaintext: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Calls {
-    pub(crate) fn new(options: &ServeOptions, tls: Option<Arc<PeerTls>>) -> Self {
+    pub(crate) fn new(
+        options: &ServeOptions,
+        tls: Option<Arc<PeerTls>>,
+        plaintext_peers: Arc<PlaintextPeers>,
+    ) -> Self {
         // Connections to other members' client ports normally use the peer TLS configuration, `tls`. If there is none,
         // they use the certificate and CA of this member's own client port.
         let own = &options.tls;
-        let to_client_ports = (tls.is_none() && own.is_on()).then(|| ClientOptions {
+        let to_client_ports = (!options.peer_tls.is_on() && own.is_on()).then(|| ClientOptions {
             ca_file: own.trusted_ca_file.clone(),
             cert_file: own.cert_file.clone(),
             key_file: own.key_file.clone(),
@@ -65,6 +78,8 @@ impl Calls {
             tls,
             to_client_ports,
             allow_plaintext: options.allow_plaintext,
+            plaintext_peers,
+            is_etcd: options.etcd.identity.is_some(),
             timeouts: PeerTimeouts {
                 vote: options.vote_timeout,
                 append: options.append_timeout,
@@ -94,12 +109,12 @@ impl Calls {
     }
 
     /// Opens a connection to another member. With allow-plaintext, falls back to plaintext if the TLS handshake fails.
+    /// Without it, falls back only to [`PlaintextPeers`] that do not speak TLS.
     ///
     /// # Errors
     /// The address is invalid or unreachable, or the TLS handshake fails and plaintext is not allowed.
     pub(crate) async fn open(&self, endpoint: &Endpoint, address: &str) -> Result<Channel, String> {
-        let tls = self.tls.as_ref();
-        let tls = tls.map(|tls| (tls.calls(), tls.port().takes_plaintext()));
+        let tls = self.tls.as_ref().map(|tls| tls.calls());
         self.open_by(tls, endpoint, address).await
     }
 
@@ -115,22 +130,24 @@ impl Calls {
         let Some(options) = &self.to_client_ports else {
             return self.open(endpoint, address).await;
         };
-        let tls = Some((options.config(HTTP_2)?, self.allow_plaintext));
-        self.open_by(tls, endpoint, address).await
+        self.open_by(Some(options.config(HTTP_2)?), endpoint, address)
+            .await
     }
 
     async fn open_by(
         &self,
-        tls: Option<(Arc<ClientConfig>, bool)>,
+        tls: Option<Arc<ClientConfig>>,
         endpoint: &Endpoint,
         address: &str,
     ) -> Result<Channel, String> {
-        let Some((config, takes_plaintext)) = tls else {
+        let Some(config) = tls else {
             return open(endpoint.clone(), None).await.map_err(|error| cause(&error));
         };
         let Address { host, port } = address.parse().map_err(|error| format!("{error}"))?;
         let connector = Connector { config, host, port };
-        let error = match open(endpoint.clone(), Some(connector)).await {
+        let opened = open(endpoint.clone(), Some(connector)).await;
+        self.plaintext_peers.note(address, opened.is_ok());
+        let error = match opened {
             Ok(channel) => {
                 self.in_plaintext().remove(address);
                 return Ok(channel);
@@ -138,17 +155,34 @@ impl Calls {
             Err(error) => error,
         };
         let why = cause(&error);
-        if !takes_plaintext || !causes(&error).any(is_refusal) {
-            return Err(why);
+        let (has_no_tls, is_refused) = (why == NO_TLS, causes(&error).any(is_refusal));
+        let falls_back = match is_refused {
+            true => self.allow_plaintext || (has_no_tls && self.plaintext_peers.permits(address)),
+            // A proxy in front of a plaintext port may close the connection without an answer.
+            false => self.plaintext_peers.includes_self(),
+        };
+        if !falls_back {
+            return Err(match has_no_tls {
+                true => format!(
+                    "{why}; enable TLS on that member, or set KVORUM_ALLOW_PLAINTEXT=true on this one until then"
+                ),
+                false => why,
+            });
         }
         let channel = open(endpoint.clone(), None)
             .await
             .map_err(|error| cause(&error))?;
-        if self.in_plaintext().insert(address.to_owned()) {
-            tracing::warn!(
-                address,
-                "connected without TLS, which allow-plaintext permits; the TLS handshake failed: {why}"
-            );
+        if !self.plaintext_peers.includes_self() && self.in_plaintext().insert(address.to_owned()) {
+            match self.allow_plaintext {
+                true => tracing::warn!(
+                    address,
+                    "connected without TLS, which allow-plaintext permits; the TLS handshake failed: {why}"
+                ),
+                false => tracing::warn!(
+                    address,
+                    "connected without TLS to a member that has not moved to https"
+                ),
+            }
         }
         Ok(channel)
     }

@@ -1,8 +1,11 @@
 //! The listening sockets of a member. They are bound before the data directory is opened. So if a port is in use, the
-//! start fails before it changes the data directory.
+//! start fails before it changes a member's data.
 //!
 //! If a client address is also the peer address, clients and peers share one socket. Requests of peers are recognized
 //! by their gRPC service.
+
+mod certificates;
+pub(crate) mod expiry;
 
 use std::sync::Arc;
 
@@ -11,7 +14,7 @@ use kvorum_api::options::{Address, ServeOptions};
 use kvorum_port::sockets::Socket;
 use kvorum_tls::{PeerTls, ServerTls};
 
-use crate::dial::Calls;
+use crate::dial::{Calls, PlaintextPeers};
 use crate::ending::ServeError;
 use kvorum_port::http;
 
@@ -23,6 +26,7 @@ pub(crate) struct Listeners {
     /// Sockets for peers. Empty if peers share a socket with clients.
     pub(crate) peers: Vec<Socket>,
     peer_tls: Option<Arc<PeerTls>>,
+    plaintext_peers: Arc<PlaintextPeers>,
 }
 
 /// One socket for clients.
@@ -42,14 +46,9 @@ impl Listeners {
     /// that cannot be bound is skipped with a warning.
     pub(crate) fn open(options: &ServeOptions) -> Result<Listeners, ServeError> {
         let clients = Self::open_clients(options)?;
-        let peer_tls = match options.peer_tls.is_on() {
-            true => {
-                let opened = PeerTls::open(&options.peer_tls, &options.tls, options.takes_plaintext());
-                Some(Arc::new(opened.map_err(ServeError::Listen)?))
-            }
-            false => None,
-        };
-        let tls = peer_tls.as_ref().map(|tls| tls.port().clone());
+        let peer_tls = certificates::of_peers(options).map_err(ServeError::Listen)?;
+        let of_ports = peer_tls.as_ref().filter(|_| options.peer_tls.is_on());
+        let tls = of_ports.map(|tls| tls.port().clone());
         let own = (!options.shares_peer_port()).then_some(&options.listen_peer);
         let peers = own.into_iter().chain(&options.etcd.listen_peer_also);
         let peers = peers.map(|address| {
@@ -60,6 +59,7 @@ impl Listeners {
             clients,
             peers: peers.collect::<Result<_, ServeError>>()?,
             peer_tls,
+            plaintext_peers: Arc::new(PlaintextPeers::open(options)),
         })
     }
 
@@ -91,7 +91,13 @@ impl Listeners {
                 );
             }
         }
-        if options.peer_tls.is_on() && options.peer_tls.is_open_to_all() {
+        let peer = &options.peer_tls;
+        if peer.auto && peer.cert_file.is_none() && !peer.is_open_to_all() {
+            tracing::warn!(
+                "no member can join: peer-trusted-ca-file cannot verify the self-signed certificates of peer-auto-tls"
+            );
+        }
+        if peer.is_on() && peer.is_open_to_all() {
             tracing::warn!(
                 "without peer-trusted-ca-file, any host that reaches the peer port can act as a member"
             );
@@ -100,7 +106,7 @@ impl Listeners {
 
     /// Creates the client for calls to other members.
     pub(crate) fn calls(&self, options: &ServeOptions) -> Calls {
-        Calls::new(options, self.peer_tls.clone())
+        Calls::new(options, self.peer_tls.clone(), self.plaintext_peers.clone())
     }
 
     /// Duplicates the socket that serves peers, so that a temporary server can use it during startup.
@@ -118,19 +124,22 @@ impl Listeners {
         // As in etcd, certificate files are not read if no port uses TLS.
         let is_secure = |listener: &Listener| matches!(listener.at, Endpoint::Tls(_));
         let is_asked_for = !options.listen_client.is_empty() || options.etcd.listeners.iter().any(is_secure);
-        let tls = match options.tls.is_on() && is_asked_for {
-            true => {
-                let opened = ServerTls::open(options.tls.clone()).map_err(ServeError::Listen)?;
-                Some(Arc::new(opened.beside_plaintext(options.takes_plaintext())))
-            }
-            false => None,
+        let tls_options = (options.tls.is_on() && is_asked_for).then(|| certificates::of_clients(options));
+        let open = |takes_plaintext| {
+            let opened = tls_options.clone().map(ServerTls::open).transpose();
+            let opened = opened.map_err(ServeError::Listen)?;
+            Ok::<_, ServeError>(opened.map(|tls| Arc::new(tls.beside_plaintext(takes_plaintext))))
         };
-        let tls = tls.as_ref();
+        let tls = open(options.takes_plaintext())?;
+        let tls_at = |address, serves| match has_both_schemes(options, address, serves) {
+            true => open(true),
+            false => Ok(tls.clone()),
+        };
         let mut clients = Vec::new();
         for address in &options.listen_client {
             let listener = http::listen("listen-client", address).map_err(ServeError::Listen)?;
             clients.push(ClientListener {
-                socket: Socket::on(listener, tls),
+                socket: Socket::on(listener, tls_at(address, Serves::All)?.as_ref()),
                 serves: Serves::All,
                 is_shared: *address == options.listen_peer,
             });
@@ -143,8 +152,12 @@ impl Listeners {
                 Serves::Metrics => "listen-metrics-urls",
             };
             let socket = match &listener.at {
+                Endpoint::Tcp(address) if has_both_schemes(options, address, listener.serves) => continue,
                 Endpoint::Tcp(address) => http::listen(option, address).map(Socket::from),
-                Endpoint::Tls(address) => http::listen(option, address).map(|socket| Socket::on(socket, tls)),
+                Endpoint::Tls(address) => {
+                    let tls = tls_at(address, listener.serves)?;
+                    http::listen(option, address).map(|socket| Socket::on(socket, tls.as_ref()))
+                }
                 Endpoint::Unix(path) => Socket::open_unix(option, path),
             };
             clients.push(ClientListener {
@@ -161,7 +174,7 @@ impl Listeners {
             }
             match http::listen("listen-client-optional", address) {
                 Ok(socket) => clients.push(ClientListener {
-                    socket: Socket::on(socket, tls),
+                    socket: Socket::on(socket, tls.as_ref()),
                     serves: Serves::All,
                     is_shared: false,
                 }),
@@ -170,6 +183,14 @@ impl Listeners {
         }
         Ok(clients)
     }
+}
+
+/// Whether an address is listed with `http://` and with `https://`, for the same APIs. One socket then accepts both.
+fn has_both_schemes(options: &ServeOptions, address: &Address, serves: Serves) -> bool {
+    let is_listed = |at| options.etcd.listeners.contains(&Listener { at, serves });
+    let is_first = options.tls.is_on() && serves == Serves::All && options.listen_client.contains(address);
+    let has_tls = is_first || is_listed(Endpoint::Tls(address.clone()));
+    address.port != 0 && has_tls && is_listed(Endpoint::Tcp(address.clone()))
 }
 
 #[cfg(test)]

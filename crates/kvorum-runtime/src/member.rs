@@ -46,7 +46,7 @@ use crate::handshake::own_hello;
 use crate::identity::{initial_member_names, initial_members_by_id};
 use crate::inbox::{InputSender, Notice, NoticeSender};
 use crate::leadership::Leadership;
-use crate::listeners::ClientListener;
+use crate::listeners::{ClientListener, expiry};
 use crate::log_disk::LogDisk;
 use crate::log_metrics::LogMetrics;
 use crate::log_thread::{LogWork, run_reader, run_writer};
@@ -180,6 +180,7 @@ impl Member {
             let writes = writes.clone();
             move |page| writes.render(page)
         });
+        expiry::watch(options, &metrics, &runtime);
         metrics
             .committed_before
             .store(handle.status().commit, Ordering::Relaxed);

@@ -121,6 +121,14 @@ impl Shared {
     pub(super) fn note_opened(&self, peer: u64, address: &str, answer: &Hello) -> Result<(), Status> {
         let opened = self.links().opened(peer, address, answer);
         let was_reported = opened.map_err(Status::failed_precondition)?;
+        if self.calls.is_etcd {
+            // Start scripts wait for etcd's message, as proof that the cluster accepts this member.
+            tracing::info!(
+                "local-member-id" = format!("{:x}", self.replica.identity().member_id),
+                "remote-peer-id" = format!("{peer:x}"),
+                "established TCP streaming connection with remote peer"
+            );
+        }
         if was_reported {
             tracing::info!(peer = self.label(peer), "reconnected to the peer");
         }

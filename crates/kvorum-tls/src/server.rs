@@ -1,5 +1,7 @@
 //! The TLS options of client ports, and the TLS versions and cipher suites of all ports.
 
+mod expiry;
+
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -8,6 +10,7 @@ use std::sync::Arc;
 use rustls::crypto::CryptoProvider;
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
+pub(crate) use self::expiry::of_pair as expiry_of_pair;
 use crate::provider;
 
 /// A version of TLS. Older versions are not supported.

@@ -19,7 +19,8 @@ pub struct EtcdOptions {
     pub identity: Option<EtcdIdentity>,
     /// The etcd version that this member reports: `X.Y.Z`.
     pub version: String,
-    /// Additional sockets for clients, each with the APIs that it serves.
+    /// Additional sockets for clients, each with the APIs that it serves. A plaintext listener with the address and the
+    /// APIs of a TLS listener makes that port accept both.
     pub listeners: Vec<Listener>,
     /// Additional addresses to listen on for peers.
     pub listen_peer_also: Vec<Address>,
@@ -218,6 +219,17 @@ impl ServeOptions {
             });
         let all: Vec<Address> = self.listen_client.iter().chain(more).cloned().collect();
         all.into_iter()
+    }
+
+    /// The directory of the self-signed certificate with etcd's flags. `port` is `client` or `peer`.
+    pub fn auto_tls_dir(&self, port: &str) -> PathBuf {
+        self.data_dir.join("fixtures").join(port)
+    }
+
+    /// Whether the peer ports are plaintext, while this member has a certificate to connect to peers that use TLS. With
+    /// etcd's flags, `peer_tls` then has `client_cert_file`, but no certificate for a port.
+    pub fn has_peer_tls_only_for_calls(&self) -> bool {
+        self.etcd.identity.is_some() && !self.peer_tls.is_on() && self.peer_tls.client_cert_file.is_some()
     }
 
     /// All addresses where peers reach this member.

@@ -169,6 +169,14 @@ fn members_with_certificates_have_a_port_and_an_authority_of_their_own() {
     check(certify, "peer-cert-file needs peer-trusted-ca-file");
     check(
         |o| {
+            o.peer_tls.auto = true;
+            o.peer_tls.trusted_ca_file = Some("ca.crt".into());
+            o.join_through = vec![Address::new("127.0.0.1", 1)];
+        },
+        "peer-trusted-ca-file cannot verify the self-signed certificates of peer-auto-tls",
+    );
+    check(
+        |o| {
             certify(o);
             o.peer_tls.trusted_ca_file = Some("ca.crt".into());
             o.listen_peer = o.listen_client[0].clone();

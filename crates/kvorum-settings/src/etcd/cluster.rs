@@ -15,7 +15,7 @@ use super::values::{ValueSource, Values};
 type Members = Vec<(String, Vec<Url>)>;
 
 /// Parses the URLs of a flag, and refuses unsupported schemes. As in etcd, an empty value means the default.
-fn urls(values: &Values, name: &str) -> Result<Vec<Url>, String> {
+pub fn urls(values: &Values, name: &str) -> Result<Vec<Url>, String> {
     let default = find(name).map_or("", |flag| flag.default);
     let text = values
         .given(name)
@@ -53,7 +53,7 @@ fn peer_addresses(
 }
 
 /// Sets the addresses to listen on for clients and peers, and the advertised client URLs.
-pub fn sockets(values: &Values, serve: &mut ServeOptions, notes: &mut Vec<String>) -> Result<(), String> {
+pub fn sockets(values: &Values, serve: &mut ServeOptions) -> Result<(), String> {
     let has_certificate = serve.tls.is_on();
     let listen = urls(values, "listen-client-urls")?;
     let http = urls(values, "listen-client-http-urls")?;
@@ -79,18 +79,8 @@ pub fn sockets(values: &Values, serve: &mut ServeOptions, notes: &mut Vec<String
             let at = match url.scheme {
                 Scheme::Unix | Scheme::Unixs => Endpoint::Unix(url.path()),
                 Scheme::Http => Endpoint::Tcp(address()?),
-                Scheme::Https if has_certificate => Endpoint::Tls(address()?),
-                Scheme::Https => {
-                    return Err(format!(
-                        "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with HTTPS scheme"
-                    ));
-                }
+                Scheme::Https => Endpoint::Tls(address()?),
             };
-            if has_certificate && url.scheme == Scheme::Http && name == "listen-client-urls" {
-                notes.push(format!(
-                    "{url} is not encrypted: --cert-file and --key-file do not apply to http:// URLs"
-                ));
-            }
             match (at, serves) {
                 (Endpoint::Tls(address), Serves::All) => serve.listen_client.push(address),
                 (Endpoint::Tcp(address), Serves::All) if !has_certificate => {
@@ -102,7 +92,6 @@ pub fn sockets(values: &Values, serve: &mut ServeOptions, notes: &mut Vec<String
     }
     let name = "listen-peer-urls";
     let peers = urls(values, name)?;
-    peers_speak(&peers, serve, notes)?;
     let mut peers = peer_addresses(name, &peers, Url::bind_address)?.into_iter();
     serve.listen_peer = peers.next().expect("there is a default");
     serve.etcd.listen_peer_also = peers.collect();
@@ -111,30 +100,6 @@ pub fn sockets(values: &Values, serve: &mut ServeOptions, notes: &mut Vec<String
         .map(ToString::to_string)
         .collect();
     Ok(())
-}
-
-/// Checks that `--listen-peer-urls` does not mix TLS and plaintext. `https://` requires a peer certificate. With
-/// `http://`, members connect in plaintext even if a peer certificate is configured.
-fn peers_speak(listen: &[Url], serve: &mut ServeOptions, notes: &mut Vec<String>) -> Result<(), String> {
-    let has_certificate = serve.peer_tls.is_on();
-    let (secure, plain): (Vec<&Url>, Vec<&Url>) = listen.iter().partition(|url| url.scheme == Scheme::Https);
-    match (secure.first(), plain.first()) {
-        (Some(url), None) if !has_certificate => Err(format!(
-            "cannot listen on TLS for {url}: KeyFile and CertFile are not presented (--peer-cert-file, --peer-key-file)"
-        )),
-        (Some(secure), Some(plain)) => Err(format!(
-            "--listen-peer-urls: {secure} and {plain}: use either TLS or plaintext for all URLs; during a migration to \
-             TLS, set KVORUM_ALLOW_PLAINTEXT=true so that https:// URLs also accept plaintext"
-        )),
-        (None, Some(url)) if has_certificate => {
-            notes.push(format!(
-                "The scheme of peer url {url} is HTTP while peer key/cert files are presented. Ignored peer key/cert files."
-            ));
-            serve.peer_tls = kvorum_tls::PeerOptions::default();
-            Ok(())
-        }
-        _ => Ok(()),
-    }
 }
 
 /// The URLs to advertise, from the flag `name`. If the flag has its default value (a `localhost` URL) and this member
@@ -187,13 +152,8 @@ fn default_host() -> Option<IpAddr> {
     (!ip.is_loopback() && !ip.is_unspecified()).then_some(ip)
 }
 
-/// Sets the name and directories of this member, and the cluster that it starts or joins.
-pub fn membership(
-    values: &Values,
-    serve: &mut ServeOptions,
-    is_initialized: IsInitialized,
-    notes: &mut Vec<String>,
-) -> Result<(), String> {
+/// Sets the name and the directories of this member.
+pub fn directories(values: &Values, serve: &mut ServeOptions, notes: &mut Vec<String>) {
     let name = match values.text("name") {
         "" => "default",
         name => name,
@@ -210,6 +170,15 @@ pub fn membership(
         .given("wal-dir")
         .filter(|path| !path.is_empty())
         .map(PathBuf::from);
+}
+
+/// Sets the cluster that this member starts or joins.
+pub fn membership(
+    values: &Values,
+    serve: &mut ServeOptions,
+    is_initialized: IsInitialized,
+) -> Result<(), String> {
+    let name = &serve.name.clone();
     serve.cluster_token = values.text("initial-cluster-token").to_owned();
     let listen = urls(values, "listen-peer-urls")?;
     let own = advertised(values, "initial-advertise-peer-urls", &listen[0])?;

@@ -1,8 +1,8 @@
 //! The settings of a member that replaces an etcd server.
 //!
 //! This module reads etcd's command line, environment and configuration file ([`flags`], [`command_line`],
-//! [`config_file`]) and translates them into kvorum's own settings ([`plan`], [`cluster`]). Settings for which etcd has
-//! no flag come from the variables `KVORUM_*` of `kvorum serve`. etcd's flags override these variables.
+//! [`config_file`]) and translates them into kvorum's own settings ([`plan`], [`cluster`], [`tls`]). Settings for which
+//! etcd has no flag come from the variables `KVORUM_*` of `kvorum serve`. etcd's flags override these variables.
 //!
 //! Exit codes are etcd's: 2 for flags that cannot be parsed, 1 for all other errors.
 
@@ -16,6 +16,7 @@ mod help;
 mod plan;
 #[cfg(test)]
 mod tests;
+mod tls;
 pub mod urls;
 pub mod values;
 mod yaml;

@@ -10,9 +10,9 @@ use kvorum_api::etcd_options::{Compaction, WATCH_PROGRESS_MIN, check_version};
 use kvorum_api::options::{BCRYPT_COST_MAX, BCRYPT_COST_MIN, ELECTION_TIMEOUT_MAX, Quota};
 
 use super::IsInitialized;
-use super::cluster;
 use super::flags::{GATES, Support};
 use super::values::{Values, boolean, is_same, nanoseconds};
+use super::{cluster, tls};
 use crate::config::{LogFormat, LogOutput, Settings, auth_token};
 
 /// Default quota of the store, in bytes.
@@ -79,9 +79,10 @@ pub fn plan(mut values: Values, base: Settings, is_initialized: IsInitialized) -
         check_version(version).map_err(|error| error.to_string())?;
         serve.etcd.version = version.to_owned();
     }
-    tls(&values, serve)?;
-    cluster::sockets(&values, serve, &mut plan.notes)?;
-    cluster::membership(&values, serve, is_initialized, &mut plan.notes)?;
+    cluster::directories(&values, serve, &mut plan.notes);
+    tls::translate(&values, serve, &mut plan.warnings)?;
+    cluster::sockets(&values, serve)?;
+    cluster::membership(&values, serve, is_initialized)?;
     Ok(plan)
 }
 
@@ -356,48 +357,6 @@ fn watching(values: &Values, plan: &mut Plan) -> Result<(), String> {
             "--compact-hash-check-time must be >0 (set to {})",
             values.text("compact-hash-check-time")
         ));
-    }
-    Ok(())
-}
-
-/// Sets the TLS options for clients and for connections between members.
-fn tls(values: &Values, serve: &mut ServeOptions) -> Result<(), String> {
-    let file = |name| Some(PathBuf::from(values.text(name))).filter(|path| !path.as_os_str().is_empty());
-    let version = |name: &str, default| match values.text(name) {
-        "" => Ok(default),
-        text => text.parse().map_err(|why| format!("--{name}: {why}")),
-    };
-    let default = kvorum_tls::ServerOptions::default();
-    serve.tls = kvorum_tls::ServerOptions {
-        cert_file: file("cert-file"),
-        key_file: file("key-file"),
-        auto: values.is_set("auto-tls"),
-        auto_years: u32::try_from(values.number("self-signed-cert-validity")).unwrap_or(u32::MAX),
-        trusted_ca_file: file("trusted-ca-file"),
-        client_cert_auth: values.is_set("client-cert-auth"),
-        client_crl_file: file("client-crl-file"),
-        client_hosts: values.list("client-cert-allowed-hostname"),
-        min_version: version("tls-min-version", default.min_version)?,
-        max_version: version("tls-max-version", default.max_version)?,
-        cipher_suites: values.list("cipher-suites"),
-    };
-    serve.peer_tls = kvorum_tls::PeerOptions {
-        cert_file: file("peer-cert-file"),
-        key_file: file("peer-key-file"),
-        client_cert_file: file("peer-client-cert-file"),
-        client_key_file: file("peer-client-key-file"),
-        auto: values.is_set("peer-auto-tls"),
-        trusted_ca_file: file("peer-trusted-ca-file"),
-        crl_file: file("peer-crl-file"),
-        allowed_names: values.list("peer-cert-allowed-cn"),
-        allowed_hosts: values.list("peer-cert-allowed-hostname"),
-        checks_origin: !values.is_set("peer-skip-client-san-verification"),
-    };
-    if values.is_set("peer-client-cert-auth") && serve.peer_tls.trusted_ca_file.is_none() {
-        return Err(
-            "--peer-client-cert-auth needs --peer-trusted-ca-file, the CA certificates that verify member certificates"
-                .to_owned(),
-        );
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Tests that kvorum knows every flag of etcd 3.6, and that each has an effect, a warning or an error.
+//! Tests that kvorum knows every flag of etcd 3.4 to 3.7, and that each has an effect, a warning or an error.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::plan::{Plan, plan};
 use super::values::{ValueSource, Values, is_same};
 use crate::config::{LogFormat, LogOutput, Settings};
 
-/// The flags of etcd 3.6.16, from its source (`embed.Config.AddFlags` and `etcdmain`).
+/// The flags of etcd 3.6.16, from its source (`embed.Config.AddFlags` and `etcdmain`). etcd 3.7.5 has no others.
 const OF_ETCD: &str = "advertise-client-urls auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention \
     auto-tls backend-batch-interval backend-batch-limit backend-bbolt-freelist-type bcrypt-cost \
     bootstrap-defrag-threshold-megabytes cert-file cipher-suites client-cert-allowed-hostname client-cert-auth \
@@ -132,6 +132,13 @@ fn with_value(flag: &super::flags::Flag) -> String {
         "peer-trusted-ca-file" => "--listen-peer-urls=https://127.0.0.1:2380 --peer-auto-tls",
         name if name.starts_with("peer-") => {
             "--listen-peer-urls=https://127.0.0.1:2380 --peer-auto-tls --peer-trusted-ca-file=ca"
+        }
+        "auto-tls" => {
+            "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://h:1 --cert-file=c"
+        }
+        "cors" | "host-whitelist" => "",
+        _ if flag.group == super::flags::Group::Security && flag.support == Support::Effect => {
+            "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://h:1 --auto-tls"
         }
         _ => "",
     };
@@ -278,6 +285,9 @@ fn gates_are_known_refused_or_without_effect() {
             _ => assert!(other.unwrap().warnings.is_empty(), "{name}"),
         }
     }
+    served(
+        "--feature-gates=FastLeaseKeepAlive=false,PriorityRequest=true --v2-deprecation=write-only-skip-check",
+    );
     fails("--feature-gates=Bogus=true", "unrecognized feature gate: Bogus");
     fails(
         "--feature-gates=LeaseCheckpoint",
@@ -541,13 +551,9 @@ fn members_speak_tls_if_they_listen_on_it() {
     assert!(serve.peer_tls.is_on() && serve.peer_tls.checks_origin && !serve.takes_plaintext());
     assert_eq!(serve.peer_address(), Address::new("10.0.0.1", 2));
     let plain = planned(&urls("http://10.0.0.1:2")).unwrap();
-    assert!(!plain.settings.serve.peer_tls.is_on());
-    assert!(
-        plain
-            .notes
-            .iter()
-            .any(|note| note.contains("Ignored peer key/cert files"))
-    );
+    assert!(plain.settings.serve.has_peer_tls_only_for_calls());
+    assert_eq!(plain.settings.serve.validate(), Ok(()));
+    assert!(plain.warnings[0].starts_with("http://10.0.0.1:2 is not encrypted"));
     fails(
         &urls("https://10.0.0.1:2,http://10.0.0.1:3"),
         "either TLS or plaintext",
@@ -556,7 +562,73 @@ fn members_speak_tls_if_they_listen_on_it() {
         "--listen-peer-urls=https://10.0.0.1:2",
         "KeyFile and CertFile are not presented",
     );
-    fails("--peer-client-cert-auth", "needs --peer-trusted-ca-file");
+}
+
+#[test]
+fn tls_flags_without_an_https_url_are_a_warning() {
+    let plain = served("");
+    for flag in FLAGS {
+        let is_of_tls = flag.group == super::flags::Group::Security
+            && flag.support == Support::Effect
+            && !["cors", "host-whitelist", "peer-auto-tls"].contains(&flag.name);
+        if !is_of_tls {
+            continue;
+        }
+        let line = match flag.name {
+            "cipher-suites" => "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256".to_owned(),
+            name => format!("--{name}={}", other_value(flag)),
+        };
+        let serve = served(&line);
+        assert!(!serve.tls.is_on() && serve.peer_tls == plain.peer_tls, "{line}");
+        let warnings = planned(&line).unwrap().warnings;
+        let expected = format!("--{} has no effect: no URL", flag.name);
+        assert!(
+            matches!(&warnings[..], [one] if one.starts_with(&expected)),
+            "{warnings:?}"
+        );
+        let unset = planned(&format!("--{}={}", flag.name, flag.default)).unwrap();
+        assert!(unset.warnings.is_empty(), "{:?}", unset.warnings);
+    }
+}
+
+#[test]
+fn demand_for_certificates_that_cannot_be_verified_is_refused() {
+    let peers = "--listen-peer-urls=https://127.0.0.1:2 --initial-advertise-peer-urls=https://127.0.0.1:2 \
+                 --initial-cluster=default=https://127.0.0.1:2,b=https://127.0.0.1:3";
+    let clients = "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://h:1";
+    for (urls, flags, cause) in [
+        (
+            peers,
+            "--peer-cert-file=c --peer-key-file=k --peer-client-cert-auth",
+            "needs --peer-trusted-ca-file",
+        ),
+        (
+            peers,
+            "--peer-auto-tls --peer-client-cert-auth",
+            "self-signed certificates of --peer-auto-tls",
+        ),
+        (
+            peers,
+            "--peer-auto-tls --peer-trusted-ca-file=ca",
+            "self-signed certificates of peer-auto-tls",
+        ),
+        (
+            peers,
+            "--peer-auto-tls --peer-cert-allowed-cn=a",
+            "needs peer-trusted-ca-file",
+        ),
+        (
+            clients,
+            "--cert-file=c --key-file=k --client-cert-auth",
+            "needs trusted-ca-file",
+        ),
+        (clients, "--auto-tls --client-cert-auth", "needs trusted-ca-file"),
+    ] {
+        let checked = planned(&format!("{urls} {flags}"))
+            .and_then(|plan| plan.settings.serve.validate().map_err(|error| error.to_string()));
+        let why = checked.expect_err(flags);
+        assert!(why.contains(cause), "{flags}: {why}");
+    }
 }
 
 const THREE: &str = "--initial-cluster=n1=http://127.0.0.1:1,n2=http://127.0.0.1:2,n3=http://127.0.0.1:3,n3=http://127.0.0.1:4";

@@ -1,5 +1,8 @@
 //! In an etcd's place: clusters by etcd's flags, variables and files; what is refused, and that it writes nothing.
 
+mod https;
+mod scripts;
+
 use std::path::Path;
 
 use kvorum_client::proto::v1::Suffrage;
@@ -252,11 +255,19 @@ async fn a_member_joins_an_existing_cluster_and_keeps_its_place() {
 async fn what_is_not_there_yet_is_refused_and_writes_nothing() {
     let dir = directory();
     for (arguments, code, words) in [
-        (&["--cert-file=a.pem"][..], 1, "cert-file needs key-file"),
         (
-            &["--peer-client-cert-auth"],
+            &["--cert-file=a.pem", "--listen-metrics-urls=https://127.0.0.1:1"][..],
             1,
-            "--peer-client-cert-auth needs --peer-trusted-ca-file",
+            "cert-file needs key-file",
+        ),
+        (
+            &[
+                "--peer-client-cert-auth",
+                "--peer-auto-tls",
+                "--listen-peer-urls=https://127.0.0.1:1",
+            ],
+            1,
+            "--peer-client-cert-auth cannot verify",
         ),
         (&["--discovery=http://d/x"], 1, "--discovery is not yet supported"),
         (
