@@ -42,7 +42,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, SeqNo, SequenceNumberCounter, Tree};
+use lsm_tree::{
+    AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, SeqNo, SequenceNumberCounter, Tree,
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::fault::{Fault, guarded};
@@ -325,6 +327,7 @@ fn open_tree(
     // The tree's own counter of visible numbers is of no use here: it moves before a batch is whole.
     let config = lsm_tree::Config::new(home.tree(), numbers.clone(), SequenceNumberCounter::default())
         .use_cache(Arc::new(Cache::with_capacity_bytes(options.cache_bytes)))
+        .use_descriptor_table(Some(Arc::new(DescriptorTable::new(open_tables_max()))))
         .data_block_compression_policy(CompressionPolicy::new([CompressionType::None, below]))
         // Below level 0, a cache miss reads one page of a table's index or filter instead of all of it.
         .index_block_partitioning_policy(PinningPolicy::new([false, true]))
@@ -339,6 +342,13 @@ fn open_tree(
         AnyTree::Standard(tree) => Ok(tree),
         AnyTree::Blob(_) => Err(Fault::Corrupt("the tree keeps its values apart".into())),
     }
+}
+
+/// How many table files a tree keeps open; it opens the others when it reads them. A member reserves a quarter of its
+/// descriptors for files, at most 1024. They must suffice for two trees while a snapshot is installed, the log, and merges.
+fn open_tables_max() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    (limit.unwrap_or(u64::MAX) / 16).clamp(1, 256) as usize
 }
 
 impl Shared {

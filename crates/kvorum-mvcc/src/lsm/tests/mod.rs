@@ -352,6 +352,35 @@ fn a_start_catches_up_with_many_short_lives() {
 }
 
 #[test]
+fn more_tables_than_descriptors_are_written_and_read() {
+    const LIMIT: u64 = 128;
+    // The limit holds for a whole process, so the test runs again in one of its own.
+    if rustix::process::getrlimit(rustix::process::Resource::Nofile).current != Some(LIMIT) {
+        let name = "lsm::tests::more_tables_than_descriptors_are_written_and_read";
+        let child = std::process::Command::new("sh")
+            .args(["-c", &format!("ulimit -n {LIMIT} && exec \"$0\" --exact {name}")])
+            .arg(std::env::current_exe().unwrap())
+            .output()
+            .unwrap();
+        let printed = String::from_utf8_lossy(&child.stdout);
+        return assert!(printed.contains("ok. 1 passed"), "{printed}");
+    }
+    let dir = TempDir::new().unwrap();
+    let store = LsmStore::create(dir.path(), small()).unwrap();
+    // Written past the store, whose workers would merge tables of this size.
+    let tables = LIMIT + 20;
+    for n in 0..tables {
+        let number = store.shared.numbers.next();
+        store.shared.tree.insert(key(n), "v", number);
+        store.shared.tree.flush_active_memtable(0).unwrap();
+    }
+    assert_eq!(store.shared.tree.table_count() as u64, tables);
+    for n in 0..tables {
+        assert!(store.shared.tree.get(key(n), u64::MAX).unwrap().is_some());
+    }
+}
+
+#[test]
 fn keys_at_the_limits() {
     let dir = tempfile::tempdir().unwrap();
     let store = LsmStore::create(dir.path(), small()).unwrap();
