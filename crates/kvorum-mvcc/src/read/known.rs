@@ -16,6 +16,8 @@ use crate::store::{Store, StoreError, StoreIter, View};
 const STEPS_MAX: usize = 96;
 /// If a key takes more steps than this on average, the newest records are looked up one by one: a look-up costs about as much.
 const STEPS_AVERAGE_MAX: usize = 6;
+/// A value of this size is read by its revision. It fills a block, and a walk would hold a block of each run of the store.
+const LARGE_VALUE_BYTES: usize = if cfg!(test) { 8 } else { 64 * 1024 };
 /// A read without values searches the store for at most one key in this many.
 const CHANGED_PART_MAX: usize = if cfg!(test) { 2 } else { 16 };
 
@@ -103,13 +105,15 @@ impl<S: Store> ReadView<S> {
         let mut walk = Walk::new(self.store_view(), at);
         let (mut walked_keys, cache) = (0, &self.shared().1.cache);
         let mut fills_cache = at == self.revision();
-        for (key, _) in keys.iter() {
+        for (key, indexed) in keys.iter() {
             work::step()?;
             // Records come from the cache until it lacks one. Then the walk takes over, unless it turns out to be slow.
             let found = if walked_keys == 0
                 && let Some(Head::Live(kv)) = cache.get(key, hash_of(key), at)
             {
                 Some(kv)
+            } else if let Some(large) = indexed.filter(|indexed| indexed.value_bytes >= LARGE_VALUE_BYTES) {
+                self.version(key, large.mod_revision)?
             } else if walk.steps > (walked_keys + 4) * STEPS_AVERAGE_MAX {
                 self.look_up(key, at)?
             } else {

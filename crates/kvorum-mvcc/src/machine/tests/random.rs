@@ -99,7 +99,7 @@ fn put(rng: &mut Random) -> PutRequest {
         _ => {}
     }
     if !put.ignore_value {
-        put.value = vec![b'0' + rng.below(10) as u8; rng.below(4) as usize].into();
+        put.value = vec![b'0' + rng.below(10) as u8; [0, 1, 2, 8][rng.below(4) as usize]].into();
     }
     if !put.ignore_lease && rng.below(3) == 0 {
         put.lease = lease(rng);

@@ -190,6 +190,22 @@ fn a_page_in_explicit_key_order_reads_only_the_page() {
 }
 
 #[test]
+fn a_list_reads_large_values_by_revision_and_walks_over_small_ones() {
+    let mut machine = filled(true);
+    let large = (101..111).map(|index| entry(index, put(&format!("large/{index}"), "a large value")));
+    machine.apply(&large.collect::<Vec<_>>()).unwrap();
+    for (prefix, expected) in [("large/", (10, 10)), ("1", (11, 1))] {
+        machine.store().1.store(0, Relaxed);
+        let request = RangeRequest {
+            range: KeyRange::prefix(prefix.as_bytes()),
+            ..RangeRequest::default()
+        };
+        let answer = machine.reader().view().range(&request).unwrap();
+        assert_eq!((answer.kvs.len(), reads(&machine)), expected);
+    }
+}
+
+#[test]
 fn only_a_compare_of_the_value_reads_the_store() {
     for (target, expected) in [
         (CompareTarget::Mod(9), 0),
