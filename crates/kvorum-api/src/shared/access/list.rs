@@ -36,7 +36,7 @@ const PART_BYTES_MIN: usize = 256 * 1024;
 const PART_BYTES_MAX: usize = 6 * 1024 * 1024;
 /// A list that waits for this time closes its view, which keeps old memtables in memory.
 const VIEW_IDLE_MAX: Duration = Duration::from_secs(1);
-/// Maximum time that a part after the first waits for memory.
+/// Maximum time that a part after the first waits for memory, unless the request timeout is longer.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Some records of an answer, with the revision for its header. Only the last part has `more` and `count`.
@@ -354,8 +354,9 @@ impl Rest {
     /// Reads the parts as `parts` has room for them, and reports if the list does not arrive whole.
     async fn feed(mut self: Box<Self>, parts: mpsc::Sender<Result<Part, Status>>) {
         while let Ok(place) = closing_if_slow(&mut self.view, parts.reserve()).await {
+            let deadline = self.handle.deadline(None).max(Instant::now() + MEMORY_TIMEOUT);
             let part = tokio::select! {
-                part = self.next(Instant::now() + MEMORY_TIMEOUT) => part,
+                part = self.next(deadline) => part,
                 () = parts.closed() => break,
             };
             if let Err(status) = &part {
