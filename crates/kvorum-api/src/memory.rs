@@ -6,7 +6,7 @@
 //! | response data in the HTTP library | a sixteenth of that | responses leave in small pieces |
 //! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
 //! | requests in progress, beyond the first few of a connection | three quarters of that | requests are refused |
-//! | request bodies and writes | `write-bytes-max` ([`crate::write_budget`]) | writes are refused |
+//! | request bodies and writes; the callers' copies of them | `write-bytes-max` ([`crate::write_budget`]), each | writes are refused |
 //! | connections | `connections-max` | idle connections are closed |
 //!
 //! The defaults of the three settings follow `memory-budget`. While memory is short, a response that holds some of it

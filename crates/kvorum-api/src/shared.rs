@@ -144,6 +144,9 @@ impl Core {
             self.note_full();
             return Err(WriteError::Refused(Error::NoSpace));
         }
+        let _kept = self
+            .writes
+            .keep(sized.encoded_len().min(limits.request_bytes_max))?;
         let (session, deadline) = (context.session, context.deadline);
         let mut result = self
             .handle

@@ -7,6 +7,9 @@
 //! `requests-max` cannot bound this memory, because it counts only waiting callers. A write stays queued after its
 //! caller gives up, and write sizes vary a thousandfold.
 //!
+//! A caller keeps its own copy of a write until the answer, which can come long after the log has the write. A second
+//! account of the same size counts these copies.
+//!
 //! Reads, lease renewals and membership changes need no reservation, so they work even while writes are refused.
 
 use std::pin::Pin;
@@ -43,6 +46,7 @@ pub struct WriteBudget(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     bytes: Budget,
+    unanswered: Budget,
     refused: Counter,
 }
 
@@ -51,6 +55,7 @@ impl WriteBudget {
     pub fn new(bytes_max: usize) -> Self {
         WriteBudget(Arc::new(Shared {
             bytes: Budget::new(bytes_max),
+            unanswered: Budget::new(bytes_max),
             refused: Counter::default(),
         }))
     }
@@ -58,7 +63,7 @@ impl WriteBudget {
     /// Reserves memory for a command, and returns the same bytes. The reservation ends when the last reference to these
     /// bytes is dropped. `None` if the budget has too few free bytes.
     pub fn hold(&self, command: Bytes) -> Option<Bytes> {
-        let Shared { bytes, refused } = &*self.0;
+        let Shared { bytes, refused, .. } = &*self.0;
         let Some(reserved) = bytes.reserve(command.len() + COMMAND_OVERHEAD_BYTES) else {
             refused.add_one();
             return None;
@@ -67,6 +72,15 @@ impl WriteBudget {
             command,
             _reserved: reserved,
         }))
+    }
+
+    /// Reserves memory for the copy of a command that its caller keeps until the answer. A small one needs none.
+    pub(crate) fn keep(&self, bytes: usize) -> Result<Option<Reserved>, WriteError> {
+        if bytes <= SMALL_MESSAGE_BYTES {
+            return Ok(None);
+        }
+        let reserved = self.0.unanswered.reserve(bytes).ok_or(WriteError::Overloaded);
+        reserved.map(Some).inspect_err(|_| self.0.refused.add_one())
     }
 
     /// The number of bytes that writes have reserved.
@@ -166,6 +180,7 @@ impl<B: Body> Arriving<B> {
         let Shared {
             bytes: budget,
             refused,
+            ..
         } = &*self.budget.0;
         let announced = (self.received == 0).then(|| self.announced(data)).flatten();
         self.received += data.len();

@@ -69,6 +69,8 @@ pub struct Behaviour {
 pub enum Trouble<F> {
     /// No answer ever. Writes stay in memory, as with a disk that stalls, until the trouble is over.
     Silence,
+    /// No answer ever. Writes leave the memory, as when the log has them and the applier stalls.
+    Forgotten,
     /// This failure.
     Failure(F),
 }
@@ -370,12 +372,13 @@ fn replicate(
                 );
             }
             Some(Trouble::Silence) => stalled.append(&mut batch.writes),
+            Some(Trouble::Forgotten) => batch.writes.clear(),
             Some(Trouble::Failure(failure)) => port.pending().fail_writes(&seqs, failure.into()),
         }
         let ids: Vec<u64> = batch.reads.iter().map(|read| read.id).collect();
         match now.reads {
             None => port.pending().reads_ready(&ids),
-            Some(Trouble::Silence) => {}
+            Some(Trouble::Silence | Trouble::Forgotten) => {}
             Some(Trouble::Failure(failure)) => port.pending().fail_reads(&ids, failure.into()),
         }
         let answers = batch.leases.iter().map(|ask| {

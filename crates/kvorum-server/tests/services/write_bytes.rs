@@ -78,6 +78,25 @@ async fn one_write_more_than_fits_is_refused_until_the_log_goes_on() {
 }
 
 #[tokio::test]
+async fn writes_that_are_in_the_log_count_until_their_answer() {
+    let (server, mut kv, _) = stalled(0).await;
+    server.set(|b| b.writes = Some(Trouble::Forgotten));
+    let mut callers = Vec::new();
+    for n in 1..=3 {
+        let mut kv = kv.clone();
+        callers.push(tokio::spawn(async move { kv.put(large("waits")).await }));
+        wait_for(&server, |used| used == 0 && server.handle.pending().len() == n).await;
+    }
+    check_refused(kv.put(large("one too many")).await);
+    server.set(|b| b.writes = None);
+    kv.put(put("small", "passes")).await.unwrap();
+
+    callers.iter().for_each(JoinHandle::abort);
+    wait_for(&server, |_| server.handle.pending().is_empty()).await;
+    kv.put(large("again")).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_full_memory_keeps_nobody_from_reading_or_renewing() {
     let (server, mut kv, callers) = stalled(3).await;
     check_refused(kv.put(large("one too many")).await);

@@ -1,7 +1,7 @@
 //! The resident memory of a member stays near its budget, whatever its clients multiply.
 //!
 //! All loads run together, with a fifth of their clients. With `KVORUM_MEMORY_FULL=1`, they have all clients, and each
-//! also runs alone on a new member.
+//! also runs alone on a new member. `KVORUM_MEMORY_FULL=Gets,Puts` runs only these, together and with all clients.
 
 use std::time::Duration;
 
@@ -45,6 +45,12 @@ async fn clients_cannot_exceed_the_memory_budget() {
         Load::Deletion,
         Load::ManyKeys,
     ];
+    let names = std::env::var("KVORUM_MEMORY_FULL").unwrap_or_default();
+    let is_named = |load: &Load| names.split(',').any(|name| name == format!("{load:?}"));
+    let named: Vec<_> = all.into_iter().filter(is_named).collect();
+    if !named.is_empty() {
+        return check(&named).await;
+    }
     if is_full() {
         for load in all {
             check(&[load]).await;
