@@ -6,10 +6,12 @@ use kvorum_model::{self as model, Command, Reply};
 use kvorum_proto::convert::{delete_response, put_response, range_response, txn_response};
 use kvorum_proto::etcdserverpb::{self as pb, kv_server::Kv};
 use kvorum_proto::{Outcome, Rejected, refused, status_of};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::answer_encoding::Segments;
 use crate::range_stream::{self, RangeStream, is_streamable};
+use crate::relay::relayed;
 use crate::{Context, Streamed, range_encoding, requires_leader};
 use kvorum_api::access::answers::Answer;
 use kvorum_api::access::reads::Answered;
@@ -228,6 +230,25 @@ impl EtcdKv {
         Ok(pb::CompactionResponse { header: Some(header) })
     }
 
+    /// Answers `RangeStream` with the stream that `wrap` makes of its messages.
+    pub(crate) async fn range_stream_as<S>(
+        &self,
+        request: Request<pb::RangeRequest>,
+        wrap: fn(RangeStream) -> S,
+    ) -> Result<Response<Streamed<S>>, Status> {
+        let requires_leader = requires_leader(request.metadata().as_ref());
+        let chunks = self
+            .0
+            .streamed(Method::RangeStream, requires_leader, async {
+                self.stream(request).await.map(wrap)
+            })
+            .await?;
+        Ok(holding(
+            chunks.into_inner(),
+            Some(Held::within(self.0.reads.memory().responses())),
+        ))
+    }
+
     async fn stream(&self, request: Request<pb::RangeRequest>) -> Result<RangeStream, Status> {
         let (context, request) = self.prepare(request).await?;
         if !is_streamable(&request) {
@@ -276,7 +297,7 @@ pub(crate) fn holding<T>(message: T, held: Option<Held>) -> Response<T> {
 
 #[tonic::async_trait]
 impl Kv for EtcdKv {
-    type RangeStreamStream = Streamed<RangeStream>;
+    type RangeStreamStream = Streamed<ReceiverStream<Result<pb::RangeStreamResponse, Status>>>;
 
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
         let call = self.0.metrics.begin(Method::Range);
@@ -287,15 +308,7 @@ impl Kv for EtcdKv {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let requires_leader = requires_leader(request.metadata().as_ref());
-        let chunks = self
-            .0
-            .streamed(Method::RangeStream, requires_leader, self.stream(request))
-            .await?;
-        Ok(holding(
-            chunks.into_inner(),
-            Some(Held::within(self.0.reads.memory().responses())),
-        ))
+        self.range_stream_as(request, relayed).await
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

@@ -10,9 +10,11 @@ use kvorum_proto::kvorum::v1::kvorum_server::Kvorum;
 use kvorum_proto::kvorum::v1::{self as pb, MemberSelector};
 use kvorum_proto::{Outcome, refused, status_of};
 use kvorum_raft::Role;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::etcd_kv::holding;
+use crate::relay::relayed;
 use crate::{Context, Streamed, requires_leader};
 use kvorum_api::audit::Subject;
 use kvorum_api::budget::Held;
@@ -404,6 +406,25 @@ impl KvorumService {
         }
     }
 
+    /// Answers `Export` with the stream that `wrap` makes of its messages.
+    pub(crate) async fn export_as<S>(
+        &self,
+        request: Request<pb::ExportRequest>,
+        wrap: fn(ExportStream) -> S,
+    ) -> Result<Response<Streamed<S>>, Status> {
+        let requires_leader = requires_leader(request.metadata().as_ref());
+        let messages = self
+            .0
+            .streamed(Method::KvorumExport, requires_leader, async {
+                self.start_export(request).await.map(wrap)
+            })
+            .await?;
+        Ok(holding(
+            messages.into_inner(),
+            Some(Held::within(self.0.reads.memory().responses())),
+        ))
+    }
+
     async fn start_export(&self, request: Request<pb::ExportRequest>) -> Result<ExportStream, Status> {
         let context = Context::of(&request, &self.0.handle)?;
         let request = request.into_inner();
@@ -497,7 +518,7 @@ fn configured_record(initial_member: &InitialMember) -> MemberRecord {
 
 #[tonic::async_trait]
 impl Kvorum for KvorumService {
-    type ExportStream = Streamed<ExportStream>;
+    type ExportStream = Streamed<ReceiverStream<Result<pb::ExportResponse, Status>>>;
 
     async fn register_session(
         &self,
@@ -688,14 +709,6 @@ impl Kvorum for KvorumService {
         &self,
         request: Request<pb::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
-        let requires_leader = requires_leader(request.metadata().as_ref());
-        let messages = self
-            .0
-            .streamed(Method::KvorumExport, requires_leader, self.start_export(request))
-            .await?;
-        Ok(holding(
-            messages.into_inner(),
-            Some(Held::within(self.0.reads.memory().responses())),
-        ))
+        self.export_as(request, relayed).await
     }
 }

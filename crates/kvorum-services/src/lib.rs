@@ -20,6 +20,7 @@ mod lock;
 mod maintenance;
 mod range_encoding;
 mod range_stream;
+mod relay;
 mod snapshot;
 pub mod table;
 mod upgrade;

@@ -1,5 +1,7 @@
 //! The handler of each gRPC method. [`kvorum_api::methods`] describes the methods.
 
+use std::convert::identity;
+
 use kvorum_proto::etcdserverpb::auth_server::Auth;
 use kvorum_proto::etcdserverpb::cluster_server::Cluster;
 use kvorum_proto::etcdserverpb::kv_server::Kv;
@@ -43,20 +45,18 @@ fn kv(kv: EtcdKv) -> Service<EtcdKv> {
         .unary_encoded(
             "Range",
             |kv, request| Box::pin(kv.encoded_range(request)),
-            std::convert::identity,
+            identity,
         )
-        .stream("RangeStream", |kv, request| kv.range_stream(request))
+        .stream("RangeStream", |kv, request| {
+            Box::pin(kv.range_stream_as(request, identity))
+        })
         .unary("Put", |kv, request| kv.put(request))
         .unary_encoded(
             "DeleteRange",
             |kv, request| Box::pin(kv.encoded_deletion(request)),
-            std::convert::identity,
+            identity,
         )
-        .unary_encoded(
-            "Txn",
-            |kv, request| Box::pin(kv.encoded_txn(request)),
-            std::convert::identity,
-        )
+        .unary_encoded("Txn", |kv, request| Box::pin(kv.encoded_txn(request)), identity)
         .unary("Compact", |kv, request| kv.compact(request))
 }
 
@@ -64,7 +64,7 @@ fn watch(watch: EtcdWatch) -> Service<EtcdWatch> {
     Service::new("etcdserverpb.Watch", watch).bidirectional_encoded(
         "Watch",
         |watch, request| Box::pin(watch.encoded(request)),
-        std::convert::identity,
+        identity,
     )
 }
 
@@ -185,7 +185,9 @@ fn kvorum(kvorum: KvorumService) -> Service<KvorumService> {
         .unary("TransferLeadership", |kvorum, request| {
             kvorum.transfer_leadership(request)
         })
-        .stream("Export", |kvorum, request| kvorum.export(request))
+        .stream("Export", |kvorum, request| {
+            Box::pin(kvorum.export_as(request, identity))
+        })
 }
 
 fn health(health: HealthService) -> Service<HealthService> {
