@@ -10,6 +10,7 @@
 #![allow(clippy::unwrap_used, reason = "a check fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "targets use files and sockets")]
 
+mod certificates;
 mod connections;
 mod requests;
 mod stored;
@@ -56,6 +57,7 @@ pub struct Target {
 pub fn targets() -> impl Iterator<Item = &'static Target> {
     [
         requests::TARGETS,
+        certificates::TARGETS,
         connections::TARGETS,
         stored::TARGETS,
         text::TARGETS,

@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
@@ -23,7 +24,6 @@ use kvorum_api::options::{AuditOptions, JwtOptions, SignMethod};
 use kvorum_node::{AdminError, WriteFailure};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Value};
-use ring::hmac;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 

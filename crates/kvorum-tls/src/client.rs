@@ -3,20 +3,21 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, InvalidMessage,
-    RootCertStore, SignatureScheme, SupportedProtocolVersion,
+    SignatureScheme, SupportedProtocolVersion,
 };
 
-use crate::certificate::{Date, Validity};
+use crate::certificate::{Date, Hosts, Purpose, host_text, seconds, trouble_of_own};
 use crate::files::{File, key_pair};
 use crate::provider;
+use crate::sessions::{ClientSessions, Deadline};
+use crate::trust::{Trust, verify_handshake};
 
 /// How a client connects to `https://` endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,19 +54,20 @@ impl ClientOptions {
             certificate: "cert",
             key: "key",
             authorities: "cacert",
+            revocations: None,
             protocol,
             versions: rustls::ALL_VERSIONS.to_vec(),
             provider: provider(),
         };
         let config = self.configured(&terms)?;
-        // An expired certificate is reported here, before the server rejects it.
+        // An expired or weak certificate is reported here, before the server rejects it.
         if let Some(path) = &self.cert_file {
             let file = File {
                 setting: "cert",
                 path,
             };
             let first = file.certificates()?.into_iter().next();
-            let trouble = first.as_ref().and_then(Validity::of).and_then(Validity::trouble);
+            let trouble = first.and_then(|first| trouble_of_own(&first, file));
             trouble.map_or(Ok(()), |trouble| Err(file.complaint(trouble)))?;
         }
         Ok(config)
@@ -75,9 +77,14 @@ impl ClientOptions {
         let builder = ClientConfig::builder_with_provider(terms.provider.clone())
             .with_protocol_versions(&terms.versions)
             .map_err(|error| format!("cannot configure TLS: {error}"))?;
+        let deadline = Deadline::new();
+        let servers = Servers {
+            trust: self.trust(terms)?,
+            deadline: deadline.clone(),
+        };
         let builder = builder
             .dangerous()
-            .with_custom_certificate_verifier(self.servers(terms.authorities)?);
+            .with_custom_certificate_verifier(Arc::new(servers));
         let file = |setting, path| File { setting, path };
         let mut config = match (&self.cert_file, &self.key_file) {
             (None, None) => builder.with_no_client_auth(),
@@ -90,39 +97,28 @@ impl ClientOptions {
             (None, Some(_)) => return Err("key needs cert, the certificate of the key".to_owned()),
         };
         config.alpn_protocols = vec![terms.protocol.to_vec()];
+        config.resumption = Resumption::store(Arc::new(ClientSessions::new(deadline)));
         Ok(Arc::new(config))
     }
 
-    /// Creates the verifier of server certificates. `setting` names the file with the authorities.
-    fn servers(&self, setting: &'static str) -> Result<Arc<dyn ServerCertVerifier>, String> {
-        let mut roots = RootCertStore::empty();
-        let mut known = Vec::new();
-        if let Some(path) = &self.ca_file {
-            let file = File { setting, path };
-            known = file.certificates()?;
-            if roots.add_parsable_certificates(known.iter().cloned()).0 == 0 {
-                return Err(file.complaint("has no certificate that can be used"));
+    /// What a server's certificate is checked with. `None`: every certificate is accepted.
+    fn trust(&self, terms: &Terms) -> Result<Option<Trust>, String> {
+        let setting = terms.authorities;
+        match &self.ca_file {
+            Some(path) if self.insecure_skip_verify => File { setting, path }.certificates().map(|_| None),
+            Some(path) => {
+                let revocations = terms.revocations.as_ref();
+                let revocations = revocations.map(|(setting, path)| File { setting, path });
+                Trust::read(File { setting, path }, revocations).map(Some)
             }
-        } else if !self.insecure_skip_verify {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            None if self.insecure_skip_verify => Ok(None),
+            None => match Trust::new(rustls_native_certs::load_native_certs().certs, Vec::new()) {
+                trust if trust.is_empty() => Err(format!(
+                    "this system has no certificates of authorities; set {setting} to a file with them"
+                )),
+                trust => Ok(Some(trust)),
+            },
         }
-        if roots.is_empty() && !self.insecure_skip_verify {
-            return Err(format!(
-                "this system has no certificates of authorities; set {setting} to a file with them"
-            ));
-        }
-        let judge = match roots.is_empty() {
-            true => None,
-            false => Some(
-                WebPkiServerVerifier::builder_with_provider(roots.into(), provider())
-                    .build()
-                    .map_err(|error| format!("{setting} cannot be used: {error}"))?,
-            ),
-        };
-        Ok(Arc::new(Servers {
-            judge: judge.filter(|_| !self.insecure_skip_verify),
-            known,
-        }))
     }
 }
 
@@ -131,20 +127,20 @@ pub(crate) struct Terms {
     pub(crate) certificate: &'static str,
     pub(crate) key: &'static str,
     pub(crate) authorities: &'static str,
+    /// The setting and the file of revocation lists for servers.
+    pub(crate) revocations: Option<(&'static str, PathBuf)>,
     /// The ALPN name.
     pub(crate) protocol: &'static [u8],
     pub(crate) versions: Vec<&'static SupportedProtocolVersion>,
     pub(crate) provider: Arc<CryptoProvider>,
 }
 
-/// Accepts certificates that an authority signed, and certificates that are listed in the file themselves.
+/// Accepts a trusted certificate that has the server's host.
 #[derive(Debug)]
 struct Servers {
     /// `None`: every certificate is accepted.
-    judge: Option<Arc<WebPkiServerVerifier>>,
-    /// The certificates in the file. A self-signed server certificate is not signed by any authority, so it is compared
-    /// with these.
-    known: Vec<CertificateDer<'static>>,
+    trust: Option<Trust>,
+    deadline: Arc<Deadline>,
 }
 
 impl ServerCertVerifier for Servers {
@@ -153,18 +149,18 @@ impl ServerCertVerifier for Servers {
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(judge) = &self.judge else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        let is_valid = Validity::of(end_entity).is_some_and(|validity| validity.trouble().is_none());
-        if is_valid && self.known.iter().any(|known| known == end_entity) {
-            verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-            return Ok(ServerCertVerified::assertion());
+        if let Some(trust) = &self.trust {
+            let end = trust.verify(end_entity, intermediates, Purpose::Server, now)?;
+            let hosts = Hosts::of(end_entity);
+            if !hosts.contains(&host_text(server_name)) {
+                return Err(hosts.mismatch(server_name));
+            }
+            self.deadline.limit(end);
         }
-        judge.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -173,12 +169,7 @@ impl ServerCertVerifier for Servers {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls12_signature(
-            message,
-            cert,
-            dss,
-            &provider().signature_verification_algorithms,
-        )
+        verify_handshake(verify_tls12_signature, message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -187,12 +178,7 @@ impl ServerCertVerifier for Servers {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls13_signature(
-            message,
-            cert,
-            dss,
-            &provider().signature_verification_algorithms,
-        )
+        verify_handshake(verify_tls13_signature, message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -231,7 +217,7 @@ fn words(error: &Error) -> String {
             format!("the certificate is refused: {why}")
         }
         Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }) => {
-            // The names are in Rust's debug format: DnsName("a"), IpAddress(10.0.0.1).
+            // The verifier of rustls writes names in Rust's debug format: DnsName("a"), IpAddress(10.0.0.1).
             let inner = |name: &String| {
                 let inner = name.split_once('(').map_or(name.as_str(), |(_, inner)| inner);
                 inner.trim_end_matches(')').trim_matches('"').to_owned()
@@ -241,10 +227,7 @@ fn words(error: &Error) -> String {
                 true => "no host".to_owned(),
                 false => names.join(", "),
             };
-            let expected = match expected {
-                ServerName::IpAddress(address) => std::net::IpAddr::from(*address).to_string(),
-                name => name.to_str().into_owned(),
-            };
+            let expected = host_text(expected);
             format!("the certificate is not for {expected}, but for {names}")
         }
         Error::NoCertificatesPresented | Error::AlertReceived(Alert::CertificateRequired) => {
@@ -275,5 +258,5 @@ fn words(error: &Error) -> String {
 }
 
 fn date(time: UnixTime) -> Date {
-    Date(i64::try_from(time.as_secs()).unwrap_or(i64::MAX))
+    Date(seconds(time))
 }

@@ -1,7 +1,6 @@
 //! Reads the keys that sign tokens, from the same file formats as TLS keys.
 
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,11 +13,9 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::public_key::RSAPublicKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use crate::files::{File, SEQUENCE};
+use crate::files::{File, is_der};
 use crate::provider;
-
-/// Allowed sizes of RSA public keys, in bits.
-const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
+use crate::strength::RSA_BITS;
 
 /// The type of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,9 +108,9 @@ pub fn public_key(setting: &'static str, path: &Path) -> Result<PublicKey, Strin
     let file = File { setting, path };
     let bytes = file.read()?;
     let is_public = |part: &Pem| part.label.ends_with("PUBLIC KEY") || part.label == "CERTIFICATE";
-    let der = match bytes.first() {
-        Some(&SEQUENCE) => bytes,
-        _ => {
+    let der = match is_der(&bytes) {
+        true => bytes,
+        false => {
             let mut parts = Pem::iter_from_buffer(&bytes).map_while(Result::ok);
             let part = parts.find(is_public).ok_or_else(|| {
                 file.complaint(
@@ -132,13 +129,7 @@ pub fn public_key(setting: &'static str, path: &Path) -> Result<PublicKey, Strin
 /// As [`public_key`].
 pub fn private_key(setting: &'static str, path: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey), String> {
     let file = File { setting, path };
-    let key = provider().key_provider.load_private_key(file.private_key()?);
-    let key = key.map_err(|_| {
-        file.complaint(
-            "cannot be used: it must be an RSA key with 2048 to 4096 bits, a P-256 or P-384 key that includes its public \
-             key, or an Ed25519 key",
-        )
-    })?;
+    let key = file.signing_key(&provider())?;
     let public = key.public_key().ok_or_else(|| "has no public key".to_owned());
     let public = public.and_then(|info| PublicKey::from_der(&info));
     let public = public.map_err(|why| file.complaint(why))?;

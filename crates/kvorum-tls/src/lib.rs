@@ -9,13 +9,20 @@
 mod certificate;
 pub mod client;
 mod connector;
+mod der;
 mod files;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod keys;
 mod made;
 mod peers;
 mod port;
 mod reload;
 mod server;
+mod sessions;
+mod strength;
+mod trust;
 
 use std::sync::{Arc, OnceLock};
 
@@ -36,10 +43,6 @@ pub const HTTP_1: &[u8] = b"http/1.1";
 /// The cryptography provider of all configurations.
 fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    #[expect(
-        deprecated,
-        reason = "the other provider takes minutes to build, and only adds a post-quantum key exchange"
-    )]
-    let made = || Arc::new(rustls::crypto::ring::default_provider());
+    let made = || Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     PROVIDER.get_or_init(made).clone()
 }

@@ -172,13 +172,22 @@ impl PeerTls {
             key_file: key.clone(),
             insecure_skip_verify: options.trusted_ca_file.is_none() && options.auto,
         };
-        let files = [&shown.ca_file, &shown.cert_file, &shown.key_file];
+        let files = [
+            &shown.ca_file,
+            &shown.cert_file,
+            &shown.key_file,
+            &options.crl_file,
+        ];
         let files = files.into_iter().flatten().cloned().collect();
         let (versions, provider) = (newest(common), common.provider()?);
         let terms = Terms {
             certificate: "peer-client-cert-file",
             key: "peer-client-key-file",
             authorities: "peer-trusted-ca-file",
+            revocations: options
+                .crl_file
+                .clone()
+                .map(|path| (OF_MEMBERS.revocations, path)),
             protocol: HTTP_2,
             versions,
             provider,

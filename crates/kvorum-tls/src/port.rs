@@ -6,22 +6,24 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustls::client::verify_server_name;
-use rustls::crypto::CryptoProvider;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{ServerSessionMemoryCache, StoresServerSessions};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
-    ServerConfig, SignatureScheme, SupportedProtocolVersion,
+    ConfigBuilder, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
+    SupportedProtocolVersion, WantsVerifier,
 };
 
-use crate::certificate::{self, Validity, trouble_of_server};
+use crate::certificate::{self, Hosts, Purpose, Validity, trouble_of_server};
 use crate::files::{File, key_pair};
 use crate::reload::Fresh;
 use crate::server::ServerOptions;
-use crate::{HTTP_1, HTTP_2, made};
+use crate::sessions::{Deadline, SESSIONS_MAX, ServerSessions};
+use crate::trust::{Trust, refused, verify_handshake};
+use crate::{HTTP_1, HTTP_2, made, provider};
 
 /// Minimum interval between log messages about failed handshakes with the same reason, or about plaintext connections
 /// of the same client.
@@ -113,18 +115,20 @@ impl Port {
     }
 
     /// Reads the files. During a reload, a certificate that clients would reject does not replace the current one.
-    fn load(&self, is_reload: bool) -> Result<Arc<ServerConfig>, String> {
+    fn load(&self, is_reload: bool) -> Result<Arc<Loaded>, String> {
         let pair = match &self.shows {
             Shown::Own(pair) => pair.clone(),
             Shown::Files(certificate, key) => self.read_pair(certificate, key, is_reload)?,
         };
-        let mut config = ServerConfig::builder_with_provider(self.provider.clone())
+        let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
-            .map_err(|error| format!("cannot configure TLS: {error}"))?
-            .with_client_cert_verifier(self.clients()?)
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
-        config.alpn_protocols = vec![HTTP_2.to_vec(), HTTP_1.to_vec()];
-        Ok(Arc::new(config))
+            .map_err(|error| format!("cannot configure TLS: {error}"))?;
+        Ok(Arc::new(Loaded {
+            builder,
+            pair: Arc::new(SingleCertAndKey::from(pair)),
+            clients: self.clients()?.map(Arc::new),
+            sessions: ServerSessionMemoryCache::new(SESSIONS_MAX),
+        }))
     }
 
     fn read_pair(
@@ -137,7 +141,7 @@ impl Port {
         let certificate = file(self.names.certificate, certificate);
         let pair = key_pair(certificate, file(self.names.key, key), &self.provider)?;
         if let Some(first) = pair.cert.first() {
-            match (trouble_of_server(first), Validity::of(first)) {
+            match (trouble_of_server(first, certificate), Validity::of(first)) {
                 (Some(trouble), _) if is_reload => return Err(certificate.complaint(trouble)),
                 (Some(trouble), _) => tracing::warn!(
                     "{}: clients will reject this certificate",
@@ -154,95 +158,108 @@ impl Port {
         Ok(pair)
     }
 
-    /// Creates the verifier of client certificates.
-    fn clients(&self) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    /// Reads what client certificates are checked with. `None`: clients need no certificate.
+    fn clients(&self) -> Result<Option<Clients>, String> {
         let Some(path) = &self.authorities else {
-            return Ok(WebPkiClientVerifier::no_client_auth());
+            return Ok(None);
         };
-        let authorities = File {
-            setting: self.names.authorities,
-            path,
-        };
-        let mut roots = RootCertStore::empty();
-        let certificates = authorities.certificates()?;
-        if !certificates.iter().any(certificate::is_authority) {
+        let file = |setting, path| File { setting, path };
+        let authorities = file(self.names.authorities, path);
+        let revocations = self.revocations.as_ref();
+        let trust = Trust::read(
+            authorities,
+            revocations.map(|path| file(self.names.revocations, path)),
+        )?;
+        if !trust.has_authority() {
             let complaint = authorities.complaint("has no certificate of an authority");
-            tracing::warn!("{complaint}: client certificates will probably be rejected");
+            tracing::warn!("{complaint}: only the certificates in it are accepted");
         }
-        let (usable, _) = roots.add_parsable_certificates(certificates);
-        if usable == 0 {
-            return Err(authorities.complaint("has no certificate that can be used"));
+        let mut demands = self.demands.clone();
+        for host in &mut demands.hosts {
+            // As in etcd, an IPv6 address may have brackets, and `*.NAME` asks for a certificate with this wildcard.
+            *host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+            if ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_err() {
+                return Err(format!("{}: `{host}` is not a host name", self.names.hosts));
+            }
         }
-        let mut builder = WebPkiClientVerifier::builder_with_provider(roots.into(), self.provider.clone());
-        let mut unusable = authorities;
-        if let Some(path) = &self.revocations {
-            unusable = File {
-                setting: self.names.revocations,
-                path,
-            };
-            // An authority without a revocation list has revoked nothing.
-            builder = builder
-                .with_crls(unusable.revocations()?)
-                .allow_unknown_revocation_status();
-        }
-        let judge = builder
-            .build()
-            .map_err(|error| unusable.complaint(format!("cannot be used: {error}")))?;
-        let hosts = self.demands.hosts.iter().map(|host| {
-            ServerName::try_from(host.clone())
-                .map_err(|_| format!("{}: `{host}` is not a host name", self.names.hosts))
-        });
-        Ok(Arc::new(Chosen {
-            judge,
-            hosts: hosts.collect::<Result<_, _>>()?,
-            demands: self.demands.clone(),
+        Ok(Some(Clients {
+            subjects: trust.subjects(),
+            trust,
+            demands,
         }))
     }
 }
 
-/// Accepts client certificates that meet the [`Demands`].
-#[derive(Debug)]
-struct Chosen {
-    judge: Arc<dyn ClientCertVerifier>,
-    hosts: Vec<ServerName<'static>>,
-    demands: Demands,
+/// What the files of a port contained when they were last read.
+struct Loaded {
+    builder: ConfigBuilder<ServerConfig, WantsVerifier>,
+    pair: Arc<SingleCertAndKey>,
+    clients: Option<Arc<Clients>>,
+    sessions: Arc<dyn StoresServerSessions>,
 }
 
-impl Chosen {
-    fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        if self.demands.is_server && !certificate::is_for_servers(certificate) {
-            return Err(unwanted("it is a client's certificate, not a member's"));
-        }
-        let wanted = &self.demands.common_names;
-        let name = certificate::common_name(certificate);
-        if !wanted.is_empty() && !name.as_ref().is_some_and(|name| wanted.contains(name)) {
-            return Err(unwanted("its common name is not among the allowed ones"));
-        }
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        let mut result = Ok(());
-        for host in &self.hosts {
-            result = verify_server_name(&parsed, host);
-            if result.is_ok() {
-                break;
-            }
-        }
-        result
+impl Loaded {
+    /// Each connection has its own configuration, in which the verifier tells the cache of sessions when the client's
+    /// certificate expires.
+    fn for_connection(&self) -> ServerConfig {
+        let (builder, deadline) = (self.builder.clone(), Deadline::new());
+        let builder = match self.clients.clone() {
+            Some(clients) => builder.with_client_cert_verifier(Arc::new(Verifier {
+                clients,
+                deadline: deadline.clone(),
+            })),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(self.pair.clone());
+        config.alpn_protocols = vec![HTTP_2.to_vec(), HTTP_1.to_vec()];
+        let cache = self.sessions.clone();
+        config.session_storage = Arc::new(ServerSessions { cache, deadline });
+        config
     }
 }
 
-/// The reason for a rejected certificate. The text follows "the certificate is refused".
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Unwanted(&'static str);
-
-fn unwanted(why: &'static str) -> Error {
-    let why = OtherError(Arc::new(Unwanted(why)));
-    Error::InvalidCertificate(CertificateError::Other(why))
+/// What client certificates are checked with.
+#[derive(Debug)]
+struct Clients {
+    trust: Trust,
+    subjects: Vec<DistinguishedName>,
+    demands: Demands,
 }
 
-impl ClientCertVerifier for Chosen {
+impl Demands {
+    fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
+        if self.is_server && !certificate::is_for_servers(certificate) {
+            return Err(refused("it is a client's certificate, not a member's"));
+        }
+        let is_allowed =
+            || certificate::common_name(certificate).is_some_and(|name| self.common_names.contains(&name));
+        if !self.common_names.is_empty() && !is_allowed() {
+            return Err(refused("its common name is not among the allowed ones"));
+        }
+        let Some(last) = self.hosts.last() else {
+            return Ok(());
+        };
+        let hosts = Hosts::of(certificate);
+        if self.hosts.iter().any(|host| hosts.contains(host)) {
+            return Ok(());
+        }
+        Err(match ServerName::try_from(last.as_str()) {
+            Ok(last) => hosts.mismatch(&last),
+            Err(_) => refused(format!("it is not for {last}")),
+        })
+    }
+}
+
+/// Accepts a trusted client certificate that meets the [`Demands`].
+#[derive(Debug)]
+struct Verifier {
+    clients: Arc<Clients>,
+    deadline: Arc<Deadline>,
+}
+
+impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.judge.root_hint_subjects()
+        &self.clients.subjects
     }
 
     fn verify_client_cert(
@@ -251,8 +268,11 @@ impl ClientCertVerifier for Chosen {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.judge.verify_client_cert(end_entity, intermediates, now)?;
-        self.check(end_entity).map(|()| verified)
+        let Clients { trust, demands, .. } = &*self.clients;
+        let end = trust.verify(end_entity, intermediates, Purpose::Client, now)?;
+        demands.check(end_entity)?;
+        self.deadline.limit(end);
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -260,8 +280,8 @@ impl ClientCertVerifier for Chosen {
         message: &[u8],
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
-    ) -> Result<rustls::client::danger::HandshakeSignatureValid, Error> {
-        self.judge.verify_tls12_signature(message, cert, dss)
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_handshake(verify_tls12_signature, message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -269,12 +289,12 @@ impl ClientCertVerifier for Chosen {
         message: &[u8],
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
-    ) -> Result<rustls::client::danger::HandshakeSignatureValid, Error> {
-        self.judge.verify_tls13_signature(message, cert, dss)
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_handshake(verify_tls13_signature, message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.judge.supported_verify_schemes()
+        provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -295,7 +315,7 @@ impl Reported {
 /// The TLS configuration of a port. Reloads its files when they change.
 #[derive(Debug)]
 pub struct ServerTls {
-    config: Fresh<ServerConfig>,
+    config: Fresh<Loaded>,
     names_users: bool,
     takes_plaintext: bool,
     checks_origin: bool,
@@ -369,7 +389,7 @@ impl ServerTls {
 
     /// The configuration for a new connection.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.config.get()
+        Arc::new(self.config.get().for_connection())
     }
 
     /// Logs a failed handshake with `client`. Repeated reasons are logged only at intervals.
@@ -386,7 +406,7 @@ impl ServerTls {
         if let Some(connections) = Reported::note(&self.plaintext, &client.ip().to_string()) {
             tracing::warn!(
                 connections,
-                "{client} connected without TLS, which allow-plaintext permits"
+                "{client} connected without TLS, which allow-plaintext permits, or an http:// URL of this port"
             );
         }
     }

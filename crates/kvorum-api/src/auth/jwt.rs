@@ -19,12 +19,12 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use aws_lc_rs::hmac;
+use aws_lc_rs::signature::{self as algorithms, UnparsedPublicKey, VerificationAlgorithm};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use kvorum_model::Caller;
 use kvorum_tls::keys::{self, KeyKind, PublicKey};
-use ring::hmac;
-use ring::signature::{self as ring_signature, UnparsedPublicKey, VerificationAlgorithm};
 use rustls::SignatureScheme;
 use rustls::sign::Signer;
 use serde::Deserialize;
@@ -205,48 +205,44 @@ impl Key {
             Rs256 => (
                 KeyKind::Rsa,
                 SignatureScheme::RSA_PKCS1_SHA256,
-                &ring_signature::RSA_PKCS1_2048_8192_SHA256,
+                &algorithms::RSA_PKCS1_2048_8192_SHA256,
             ),
             Rs384 => (
                 KeyKind::Rsa,
                 SignatureScheme::RSA_PKCS1_SHA384,
-                &ring_signature::RSA_PKCS1_2048_8192_SHA384,
+                &algorithms::RSA_PKCS1_2048_8192_SHA384,
             ),
             Rs512 => (
                 KeyKind::Rsa,
                 SignatureScheme::RSA_PKCS1_SHA512,
-                &ring_signature::RSA_PKCS1_2048_8192_SHA512,
+                &algorithms::RSA_PKCS1_2048_8192_SHA512,
             ),
             Ps256 => (
                 KeyKind::Rsa,
                 SignatureScheme::RSA_PSS_SHA256,
-                &ring_signature::RSA_PSS_2048_8192_SHA256,
+                &algorithms::RSA_PSS_2048_8192_SHA256,
             ),
             Ps384 => (
                 KeyKind::Rsa,
                 SignatureScheme::RSA_PSS_SHA384,
-                &ring_signature::RSA_PSS_2048_8192_SHA384,
+                &algorithms::RSA_PSS_2048_8192_SHA384,
             ),
             Ps512 => (
                 KeyKind::Rsa,
                 SignatureScheme::RSA_PSS_SHA512,
-                &ring_signature::RSA_PSS_2048_8192_SHA512,
+                &algorithms::RSA_PSS_2048_8192_SHA512,
             ),
             Es256 => (
                 KeyKind::P256,
                 SignatureScheme::ECDSA_NISTP256_SHA256,
-                &ring_signature::ECDSA_P256_SHA256_FIXED,
+                &algorithms::ECDSA_P256_SHA256_FIXED,
             ),
             Es384 => (
                 KeyKind::P384,
                 SignatureScheme::ECDSA_NISTP384_SHA384,
-                &ring_signature::ECDSA_P384_SHA384_FIXED,
+                &algorithms::ECDSA_P384_SHA384_FIXED,
             ),
-            EdDsa => (
-                KeyKind::Ed25519,
-                SignatureScheme::ED25519,
-                &ring_signature::ED25519,
-            ),
+            EdDsa => (KeyKind::Ed25519, SignatureScheme::ED25519, &algorithms::ED25519),
         };
         let check = |setting: &str, path: &Path, key: &PublicKey| match key.kind == kind {
             true => Ok(()),

@@ -20,12 +20,12 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConnection};
 use tempfile::TempDir;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+pub const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A directory with an authority and what it signed.
-struct Place {
+pub struct Place {
     dir: TempDir,
-    authority: Issuer<'static, KeyPair>,
+    pub authority: Issuer<'static, KeyPair>,
 }
 
 fn authority(name: &str) -> (String, Issuer<'static, KeyPair>) {
@@ -40,7 +40,7 @@ fn authority(name: &str) -> (String, Issuer<'static, KeyPair>) {
 
 impl Place {
     /// `ca`, a server's `s` for `h` and 127.0.0.1, and a client's `c`, whose name is `alice`.
-    fn new() -> Place {
+    pub fn new() -> Place {
         let (pem, authority) = authority("test CA");
         let place = Place {
             dir: tempfile::tempdir().unwrap(),
@@ -54,22 +54,22 @@ impl Place {
         place
     }
 
-    fn path(&self, name: &str) -> Option<PathBuf> {
+    pub fn path(&self, name: &str) -> Option<PathBuf> {
         Some(self.dir.path().join(name))
     }
 
-    fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
+    pub fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
         // Renamed into place, as tools do that replace certificates.
         let new = self.dir.path().join("new");
         fs::write(&new, bytes).unwrap();
         fs::rename(new, self.dir.path().join(name)).unwrap();
     }
 
-    fn read(&self, name: &str) -> String {
+    pub fn read(&self, name: &str) -> String {
         fs::read_to_string(self.dir.path().join(name)).unwrap()
     }
 
-    fn sign(&self, name: &str, hosts: &[&str], change: impl Fn(&mut CertificateParams)) {
+    pub fn sign(&self, name: &str, hosts: &[&str], change: impl Fn(&mut CertificateParams)) {
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).unwrap();
         params.distinguished_name.push(DnType::CommonName, "alice");
@@ -80,7 +80,7 @@ impl Place {
         self.write(&format!("{name}.key"), key.serialize_pem());
     }
 
-    fn server(&self) -> ServerOptions {
+    pub fn server(&self) -> ServerOptions {
         ServerOptions {
             cert_file: self.path("s.crt"),
             key_file: self.path("s.key"),
@@ -89,21 +89,21 @@ impl Place {
     }
 
     /// One that demands certificates.
-    fn strict_server(&self) -> ServerOptions {
+    pub fn strict_server(&self) -> ServerOptions {
         ServerOptions {
             trusted_ca_file: self.path("ca.crt"),
             ..self.server()
         }
     }
 
-    fn client(&self) -> ClientOptions {
+    pub fn client(&self) -> ClientOptions {
         ClientOptions {
             ca_file: self.path("ca.crt"),
             ..ClientOptions::default()
         }
     }
 
-    fn named_client(&self, name: &str) -> ClientOptions {
+    pub fn named_client(&self, name: &str) -> ClientOptions {
         ClientOptions {
             cert_file: self.path(&format!("{name}.crt")),
             key_file: self.path(&format!("{name}.key")),
@@ -113,7 +113,7 @@ impl Place {
 }
 
 /// Both ends after a handshake, or why there is none.
-fn shake(
+pub fn shake(
     server: &ServerTls,
     client: &ClientOptions,
     host: &'static str,
@@ -121,7 +121,7 @@ fn shake(
     shake_by(server, client.config(HTTP_2)?, host)
 }
 
-fn shake_by(
+pub fn shake_by(
     server: &ServerTls,
     client: Arc<ClientConfig>,
     host: &'static str,
@@ -156,7 +156,7 @@ fn pass(from: &mut Connection, to: &mut Connection) -> Result<(), String> {
 }
 
 #[track_caller]
-fn refused(server: &ServerTls, client: &ClientOptions, host: &'static str, words: &str) {
+pub fn refused(server: &ServerTls, client: &ClientOptions, host: &'static str, words: &str) {
     match shake(server, client, host) {
         Ok(_) => panic!("accepted, in place of: {words}"),
         Err(why) => assert!(why.contains(words), "{why}"),
