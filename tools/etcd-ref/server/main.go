@@ -2,7 +2,8 @@
 //
 // It takes etcd's own flags, as far as embed.Config reads them by itself (quota-backend-bytes, max-txn-ops,
 // auth-token, initial-cluster and so on), and instead of etcd's URLs a port for clients and one for peers, both on
-// 127.0.0.1. It ends with SIGTERM, or, with --until-stdin-closes, with the process that started it.
+// 127.0.0.1. A port with a certificate uses TLS. It ends with SIGTERM, or, with --until-stdin-closes, with the process
+// that started it.
 package main
 
 import (
@@ -12,6 +13,7 @@ import (
 	"net/url"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -41,7 +43,13 @@ func run() error {
 	if err := flags.Parse(os.Args[1:]); err != nil {
 		return err
 	}
-	client, peer := local(*clientPort), local(*peerPort)
+	list := func(name string) []string {
+		return strings.FieldsFunc(flags.Lookup(name).Value.String(), func(letter rune) bool { return letter == ',' })
+	}
+	config.ClientTLSInfo.AllowedHostnames = list("client-cert-allowed-hostname")
+	config.PeerTLSInfo.AllowedHostnames = list("peer-cert-allowed-hostname")
+	config.PeerTLSInfo.AllowedCNs = list("peer-cert-allowed-cn")
+	client, peer := local(*clientPort, config.ClientTLSInfo.CertFile), local(*peerPort, config.PeerTLSInfo.CertFile)
 	config.ListenClientUrls, config.AdvertiseClientUrls = client, client
 	config.ListenPeerUrls, config.AdvertisePeerUrls = peer, peer
 	isAlone := true
@@ -78,6 +86,10 @@ func run() error {
 	}
 }
 
-func local(port int) []url.URL {
-	return []url.URL{{Scheme: "http", Host: fmt.Sprintf("127.0.0.1:%d", port)}}
+func local(port int, certificate string) []url.URL {
+	scheme := "http"
+	if certificate != "" {
+		scheme = "https"
+	}
+	return []url.URL{{Scheme: scheme, Host: fmt.Sprintf("127.0.0.1:%d", port)}}
 }

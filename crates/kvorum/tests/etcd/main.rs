@@ -12,6 +12,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod call;
+mod certificates;
 #[path = "../processes/cluster.rs"]
 #[allow(dead_code, reason = "shared with the tests of processes")]
 mod cluster;
