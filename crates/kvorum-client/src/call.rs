@@ -80,7 +80,16 @@ pub(crate) struct Call {
     /// `/package.Service/Method`.
     path: &'static str,
     message: Outgoing,
-    on_a_stream: bool,
+    kind: Kind,
+}
+
+/// What is sent and received in a call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Unary,
+    OnAStream,
+    InParts,
+    Nothing,
 }
 
 impl Call {
@@ -89,15 +98,31 @@ impl Call {
         Call {
             path,
             message: Outgoing::new(message),
-            on_a_stream: false,
+            kind: Kind::Unary,
         }
     }
 
     /// The only request on a stream, whose first answer counts.
     pub(crate) fn on_a_stream(path: &'static str, message: impl Message + 'static) -> Self {
         Call {
-            on_a_stream: true,
+            kind: Kind::OnAStream,
             ..Call::new(path, message)
+        }
+    }
+
+    /// A request with a stream of answers, which are merged into one message.
+    pub(crate) fn in_parts(path: &'static str, message: impl Message + 'static) -> Self {
+        Call {
+            kind: Kind::InParts,
+            ..Call::new(path, message)
+        }
+    }
+
+    /// No request: its attempts only connect and log in. The answer is empty.
+    pub(crate) fn nothing() -> Self {
+        Call {
+            kind: Kind::Nothing,
+            ..Call::new("/", ())
         }
     }
 
@@ -111,17 +136,36 @@ impl Call {
             PathAndQuery::from_static(self.path),
             head.map(|()| self.message.clone()),
         );
-        if !self.on_a_stream {
-            let answer = grpc.unary(request, path, AnyMessage).await;
-            return answer
-                .map(Response::into_inner)
-                .map_err(|status| self.restored(status));
+        match self.kind {
+            Kind::Nothing => Ok(Bytes::new()),
+            Kind::Unary => {
+                let answer = grpc.unary(request, path, AnyMessage).await;
+                answer
+                    .map(Response::into_inner)
+                    .map_err(|status| self.restored(status))
+            }
+            Kind::OnAStream => {
+                // The request side stays open until the answer arrives, because a server may end the stream together
+                // with it.
+                let requests =
+                    request.map(|message| tokio_stream::once(message).chain(tokio_stream::pending()));
+                let mut answers = grpc.streaming(requests, path, AnyMessage).await?.into_inner();
+                let answer = answers.message().await?;
+                answer.ok_or_else(|| Status::unavailable("the stream ended without an answer"))
+            }
+            Kind::InParts => {
+                let mut parts = grpc
+                    .server_streaming(request, path, AnyMessage)
+                    .await?
+                    .into_inner();
+                // Protobuf decodes concatenated messages as their merge.
+                let mut joined = Vec::new();
+                while let Some(part) = parts.message().await? {
+                    joined.extend_from_slice(&part);
+                }
+                Ok(joined.into())
+            }
         }
-        // The request side stays open until the answer arrives, because a server may end the stream together with it.
-        let requests = request.map(|message| tokio_stream::once(message).chain(tokio_stream::pending()));
-        let mut answers = grpc.streaming(requests, path, AnyMessage).await?.into_inner();
-        let answer = answers.message().await?;
-        answer.ok_or_else(|| Status::unavailable("the stream ended without an answer"))
     }
 
     fn restored(&self, status: Status) -> Status {

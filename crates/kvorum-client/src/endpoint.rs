@@ -24,7 +24,7 @@ const CONNECTION_WINDOW: u32 = 16 << 20;
 /// One server.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
-    /// `host:port`, with `https://` if it is reached by TLS.
+    /// `host:port`, with `https://` if it is reached by TLS; or `unix://PATH`.
     pub(crate) name: String,
     transport: Transport,
     /// Opens TLS connections; `None` for plaintext.
@@ -68,6 +68,13 @@ impl Endpoint {
                 "endpoint `{text}` {why}; write host:port, for example 127.0.0.1:2379"
             ))
         };
+        if let Some(path) = text.strip_prefix("unix://").or(text.strip_prefix("unix:")) {
+            let name = format!("unix://{path}");
+            let transport = Transport::from_shared(name.clone()).ok();
+            let transport = transport.filter(|_| !path.is_empty());
+            let transport = transport.ok_or_else(|| malformed("has no socket path"))?;
+            return Ok(Endpoint::new(name, transport, None));
+        }
         let (is_secure, address) = tls
             .endpoint(text)
             .ok_or_else(|| malformed("has an unknown scheme"))?;
@@ -86,20 +93,25 @@ impl Endpoint {
         };
         let scheme = if is_secure { "https" } else { "http" };
         let url = format!("{scheme}://{address}");
-        let transport = Transport::from_shared(url.clone())
-            .map_err(|_| malformed("is not an address"))?
+        let transport = Transport::from_shared(url.clone()).map_err(|_| malformed("is not an address"))?;
+        let name = if is_secure { url } else { address.to_owned() };
+        Ok(Endpoint::new(name, transport, secure))
+    }
+
+    fn new(name: String, transport: Transport, secure: Option<Connector>) -> Self {
+        let transport = transport
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
-        Ok(Endpoint {
-            name: if is_secure { url } else { address.to_owned() },
+        Endpoint {
+            name,
             transport,
             secure,
             connection: Shared::default(),
-        })
+        }
     }
 
     /// The connection. Opens one if there is none. Concurrent callers share the attempt, which continues even if all of
@@ -217,7 +229,10 @@ mod tests {
         assert_eq!(parse("http://node-1:2379/").unwrap(), "node-1:2379");
         assert_eq!(parse("[::1]:2379").unwrap(), "[::1]:2379");
         assert_eq!(parse("https://[::1]:2379/").unwrap(), "https://[::1]:2379");
+        assert_eq!(parse("unix:///run/k.sock").unwrap(), "unix:///run/k.sock");
+        assert_eq!(parse("unix:k.sock:1").unwrap(), "unix://k.sock:1");
         for bad in [
+            "unix://",
             "",
             "host",
             ":2379",

@@ -79,7 +79,7 @@ pub use export::Export;
 pub use kvorum_tls::ClientOptions as TlsOptions;
 use lease::RandomIds;
 pub use login::Credentials;
-use login::Login;
+use login::{Login, Token};
 use proto::{etcd, v1};
 pub use queue::Observer;
 use session::Sessions;
@@ -102,7 +102,8 @@ const MESSAGE_BYTES_MAX: usize = 513 << 20;
 /// How a [`Client`] behaves.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Servers as `host:port`, `http://host:port` or `https://host:port`. They are tried in this order.
+    /// Servers as `host:port`, `http://host:port`, `https://host:port`, or `unix://PATH` for a Unix socket without TLS.
+    /// They are tried in this order.
     pub endpoints: Vec<String>,
     /// Time limit of a call, over all attempts.
     pub timeout: Duration,
@@ -151,6 +152,8 @@ struct Inner {
     random_ids: RandomIds,
     claims: Claims,
     login: Option<Login>,
+    /// Sent with each request in place of the token of a login.
+    token: Option<Token>,
     trouble: Mutex<Option<Trouble>>,
 }
 
@@ -194,6 +197,26 @@ impl Client {
     /// # Errors
     /// As [`Client::new`], and if a file of certificates cannot be used.
     pub fn over_tls(options: Options, tls: &TlsOptions) -> Result<Self, Error> {
+        Client::build(options, tls, None)
+    }
+
+    /// A client that sends a token from elsewhere, such as a JWT, and does not log in. Calls fail when the token expires.
+    ///
+    /// # Errors
+    /// As [`Client::over_tls`], and if `options` has credentials or the token is not printable ASCII.
+    pub fn with_token(options: Options, tls: &TlsOptions, token: &str) -> Result<Self, Error> {
+        if options.credentials.is_some() {
+            return Err(Error::Config(
+                "both a user and a token are given; give one of them".to_owned(),
+            ));
+        }
+        let token = login::sensitive(token).ok_or_else(|| {
+            Error::Config("the token has a control character; give it as one line".to_owned())
+        })?;
+        Client::build(options, tls, Some(token))
+    }
+
+    fn build(options: Options, tls: &TlsOptions, token: Option<Token>) -> Result<Self, Error> {
         Ok(Client {
             inner: Arc::new(Inner {
                 endpoints: Endpoints::parse(&options.endpoints, tls)?,
@@ -204,12 +227,13 @@ impl Client {
                 random_ids: RandomIds::default(),
                 claims: Claims::default(),
                 login: options.credentials.map(Login::new),
+                token,
                 trouble: Mutex::default(),
             }),
         })
     }
 
-    /// The endpoints as `host:port`, or `https://host:port`.
+    /// The endpoints as `host:port`, `https://host:port` or `unix://PATH`.
     pub fn endpoints(&self) -> Vec<String> {
         self.inner.endpoints.names()
     }
@@ -274,6 +298,16 @@ impl Client {
     /// See [`Error`].
     pub async fn range(&self, request: etcd::RangeRequest) -> Result<etcd::RangeResponse, Error> {
         self.read("/etcdserverpb.KV/Range", request).await
+    }
+
+    /// Reads a range with `RangeStream`, and joins the parts. The limit on the size of a message applies to each part.
+    ///
+    /// # Errors
+    /// See [`Error`]; [`Error::Rejected`] if the request sorts or filters, or the server lacks the method.
+    pub async fn range_stream(&self, request: etcd::RangeRequest) -> Result<etcd::RangeResponse, Error> {
+        let call = call::Call::in_parts("/etcdserverpb.KV/RangeStream", request);
+        let joined: etcd::RangeStreamResponse = self.read_call(&call).await?;
+        Ok(joined.range_response.unwrap_or_default())
     }
 
     /// Deletes one key or a range.

@@ -9,10 +9,10 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::Client;
 use crate::call::Call;
 use crate::proto::etcd;
 use crate::shared::Shared;
+use crate::{Client, Error};
 
 /// The metadata that carries the token.
 const TOKEN_METADATA: &str = "token";
@@ -32,7 +32,14 @@ impl fmt::Debug for Credentials {
     }
 }
 
-type Token = MetadataValue<Ascii>;
+pub(crate) type Token = MetadataValue<Ascii>;
+
+/// A token that debug output does not show. `None` if it cannot be sent as metadata.
+pub(crate) fn sensitive(text: &str) -> Option<Token> {
+    let mut token = Token::try_from(text).ok()?;
+    token.set_sensitive(true);
+    Some(token)
+}
 
 /// See the module.
 #[derive(Debug)]
@@ -76,10 +83,8 @@ async fn authenticate(
     match call.send(channel, head).await {
         Ok(answer) => {
             let answer: etcd::AuthenticateResponse = decode(answer)?;
-            let token = Token::try_from(answer.token);
-            let mut token =
-                token.map_err(|_| Status::internal("the server's token cannot be sent as metadata"))?;
-            token.set_sensitive(true);
+            let token = sensitive(&answer.token)
+                .ok_or_else(|| Status::internal("the server's token cannot be sent as metadata"))?;
             Ok(Some(token))
         }
         // Authentication is off, or the server does not have it.
@@ -119,6 +124,18 @@ impl Relogin {
 }
 
 impl Client {
+    /// Logs in now, if the client has credentials. Every call logs in when it must; this tells a failed login from a
+    /// failed request.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the name or the password is wrong, [`Error::Unavailable`] if no server answers.
+    pub async fn log_in(&self) -> Result<(), Error> {
+        match self.inner.login {
+            Some(_) => self.read_call(&Call::nothing()).await,
+            None => Ok(()),
+        }
+    }
+
     /// Adds the token to a request. Logs in if that is necessary.
     ///
     /// # Errors
@@ -129,9 +146,11 @@ impl Client {
         patience: Duration,
         request: &mut Request<T>,
     ) -> Result<(), Status> {
-        if let Some(login) = &self.inner.login
-            && let Some(token) = login.token(channel.clone(), patience).await?
-        {
+        let token = match &self.inner.login {
+            Some(login) => login.token(channel.clone(), patience).await?,
+            None => self.inner.token.clone(),
+        };
+        if let Some(token) = token {
             request.metadata_mut().insert(TOKEN_METADATA, token);
         }
         Ok(())

@@ -67,6 +67,14 @@ impl Client {
         self.admin("/etcdserverpb.Maintenance/MoveLeader", request).await
     }
 
+    /// Validates, starts or cancels a downgrade of etcd. kvorum's members refuse to start one.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn downgrade(&self, request: etcd::DowngradeRequest) -> Result<etcd::DowngradeResponse, Error> {
+        self.admin("/etcdserverpb.Maintenance/Downgrade", request).await
+    }
+
     /// Disarming an alarm twice changes nothing more, so these calls are repeated like reads.
     async fn alarm(&self, request: etcd::AlarmRequest) -> Result<etcd::AlarmResponse, Error> {
         self.read("/etcdserverpb.Maintenance/Alarm", request).await

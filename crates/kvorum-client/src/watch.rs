@@ -59,6 +59,7 @@ pub enum WatchItem {
 #[derive(Debug)]
 pub struct Watcher {
     steps: Steps<Watching>,
+    header: Option<etcd::ResponseHeader>,
     requests: Requests,
 }
 
@@ -85,6 +86,8 @@ struct Watching {
     /// none has ever accepted it.
     strangers: usize,
     had_server: bool,
+    /// The header of the response that ends the current step.
+    header: Option<etcd::ResponseHeader>,
 }
 
 #[derive(Debug)]
@@ -139,9 +142,11 @@ impl Client {
             logins: 0,
             strangers: 0,
             had_server: false,
+            header: None,
         };
         Watcher {
             steps: Steps::new(watching),
+            header: None,
             requests,
         }
     }
@@ -157,7 +162,14 @@ impl Watcher {
     /// [`Error::Compacted`] if the history to resume from is gone: make a new watcher. [`Error::Rejected`] if the server
     /// refuses the watcher. After an error, the next call tries again, and waits before it does.
     pub async fn next(&mut self) -> Result<WatchItem, Error> {
-        self.steps.next().await
+        let item;
+        (self.header, item) = self.steps.next().await;
+        item
+    }
+
+    /// The header of the response behind the last result of [`Watcher::next`]; `None` if no server sent one.
+    pub fn header(&self) -> Option<etcd::ResponseHeader> {
+        self.header
     }
 
     /// Requests a [`WatchItem::Progress`]. None follows if the watcher is behind, or not connected at the moment.
@@ -178,9 +190,16 @@ fn lock(requests: &Requests) -> MutexGuard<'_, Option<mpsc::Sender<etcd::WatchRe
 }
 
 impl Source for Watching {
-    type Item = Result<WatchItem, Error>;
+    type Item = (Option<etcd::ResponseHeader>, Result<WatchItem, Error>);
 
     async fn step(&mut self) -> Self::Item {
+        let item = self.item().await;
+        (self.header.take(), item)
+    }
+}
+
+impl Watching {
+    async fn item(&mut self) -> Result<WatchItem, Error> {
         loop {
             let Some(stream) = &mut self.stream else {
                 if std::mem::take(&mut self.failed) {
@@ -228,9 +247,7 @@ impl Source for Watching {
             }
         }
     }
-}
 
-impl Watching {
     fn close(&mut self) {
         self.stream = None;
         *lock(&self.requests) = None;
@@ -309,6 +326,7 @@ impl Watching {
     }
 
     fn take(&mut self, answer: etcd::WatchResponse) -> Result<WatchItem, Loss> {
+        self.header = answer.header;
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         if answer.canceled {
             if answer.compact_revision > 0 {
