@@ -83,16 +83,16 @@ pub struct ElectArgs {
 }
 
 /// The lease of a lock or an election.
-struct Lease {
+pub(crate) struct Lease {
     client: Client,
-    id: i64,
+    pub(crate) id: i64,
     ttl: Duration,
     /// When the last successful renewal was sent.
     renewed: Instant,
 }
 
 impl Lease {
-    async fn grant(client: &Client, ttl_s: i64) -> Result<Lease, Failure> {
+    pub(crate) async fn grant(client: &Client, ttl_s: i64) -> Result<Lease, Error> {
         let renewed = Instant::now();
         let granted = match client.lease_grant(ttl_s, 0).await {
             // An unknown outcome is harmless here: even if the lease was granted, it has no keys and will expire. So
@@ -116,20 +116,20 @@ impl Lease {
     }
 
     /// Renews the lease while `work` runs. If the lease is lost first, fails with `lost` as the error message.
-    async fn during<T>(
+    pub(crate) async fn during<T, E: From<Failure>>(
         &mut self,
         lost: &str,
-        work: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<T, Failure> {
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
         tokio::select! {
             result = work => result,
-            () = self.lost() => Err(Failure::error(lost)),
+            () = self.lost() => Err(Failure::error(lost).into()),
         }
     }
 
     /// Revokes the lease, which releases the lock or the leadership. `result` is the command's outcome; its error takes
     /// precedence over a revocation error.
-    async fn end(self, result: Result<(), Failure>) -> Result<(), Failure> {
+    pub(crate) async fn end(self, result: Result<(), Failure>) -> Result<(), Failure> {
         // Other processes may be waiting for the lock, so retry the revocation for `TIMEOUT`, even if `--timeout` is
         // shorter. Exception: if the command failed because no server responded, try only once.
         let retry_for = match &result {
@@ -156,10 +156,10 @@ impl Lease {
 
 /// Catches SIGINT and SIGTERM. Start listening before granting the lease; otherwise a signal could kill the process and
 /// leave the lease unrevoked.
-struct Interruption([SignalStream; 2]);
+pub(crate) struct Interruption([SignalStream; 2]);
 
 impl Interruption {
-    fn listen() -> Result<Self, Failure> {
+    pub(crate) fn listen() -> Result<Self, Failure> {
         let listen = |kind| {
             signal(kind).map_err(|error| {
                 Failure::error(format!("cannot listen for signals: {}", failure::os(&error)))
@@ -171,7 +171,7 @@ impl Interruption {
         ]))
     }
 
-    async fn wait(&mut self) {
+    pub(crate) async fn wait(&mut self) {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {
             _ = interrupt.recv() => {}
@@ -265,7 +265,10 @@ pub async fn lock(args: LockArgs) -> Result<(), Failure> {
             let revision = revision(held.header.as_ref());
             match args.command.is_empty() {
                 true => hold(&mut lease, interruption, &held.key, revision, json).await,
-                false => run(&mut lease, interruption, &args.command, &held.key, revision).await,
+                false => {
+                    let command = command(&args.command, &held.key, revision);
+                    run(&mut lease, interruption, command).await.and_then(passed_on)
+                }
             }
         }
         Err(failure) => Err(failure),
@@ -307,16 +310,9 @@ async fn hold(
         .await
 }
 
-/// Runs a command while the lock is held.
-async fn run(
-    lease: &mut Lease,
-    mut interruption: Interruption,
-    words: &[OsString],
-    key: &[u8],
-    revision: i64,
-) -> Result<(), Failure> {
-    let program = &words[0];
-    let mut command = Command::new(program);
+/// The command to run under a lock. Its environment has the lock's key and revision.
+pub(crate) fn command(words: &[OsString], key: &[u8], revision: i64) -> Command {
+    let mut command = Command::new(&words[0]);
     let (key, revision) = (std::ffi::OsStr::from_bytes(key), revision.to_string());
     command.args(&words[1..]);
     // The `ETCD_` variables are for compatibility with etcdctl.
@@ -324,8 +320,17 @@ async fn run(
         command.env(format!("{prefix}_LOCK_KEY"), key);
         command.env(format!("{prefix}_LOCK_{of_revision}"), &revision);
     }
+    command
+}
+
+/// Runs a command while the lock is held. Stops the command if this process is interrupted or the lock is lost.
+pub(crate) async fn run(
+    lease: &mut Lease,
+    mut interruption: Interruption,
+    mut command: Command,
+) -> Result<ExitStatus, Failure> {
     let mut child = command.spawn().map_err(|error| {
-        let program = program.to_string_lossy();
+        let program = command.as_std().get_program().to_string_lossy();
         Failure::error(format!("cannot run {program}: {}", failure::os(&error)))
     })?;
     let failed = |error: std::io::Error| {
@@ -352,6 +357,11 @@ async fn run(
             "lock lost: its lease could not be renewed; the command was stopped",
         ));
     };
+    Ok(status)
+}
+
+/// Makes the command's exit code that of this process.
+fn passed_on(status: ExitStatus) -> Result<(), Failure> {
     match exit_code(status) {
         0 => Ok(()),
         code => Err(Failure::of_command(code)),
@@ -445,7 +455,7 @@ fn print(record: &KeyValue, json: bool) -> Result<(), Failure> {
 
 /// Calls `renew`, which returns the new TTL, after each third of `ttl`, and soon after a failure. Returns as soon as
 /// the lease may have expired. `renewed` is the time at which the last successful renewal was sent.
-async fn renew_until_lost<F: Future<Output = Result<i64, Error>>>(
+pub(crate) async fn renew_until_lost<F: Future<Output = Result<i64, Error>>>(
     renewed: &mut Instant,
     ttl: Duration,
     renew: impl Fn() -> F,

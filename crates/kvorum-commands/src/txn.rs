@@ -28,7 +28,7 @@ use crate::record::{Answer, revision};
 use crate::{ClientArgs, Output, TIMEOUT};
 
 /// Maximum size of the transaction text, in bytes. Far more than a server accepts in one request by default.
-const TEXT_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 const SYNTAX: &str = r#"Sections, separated by blank lines or headed by their names:
   if:    TARGET(KEY) OP OPERAND      TARGET: value version create mod lease; OP: = != < >
@@ -134,7 +134,9 @@ fn parse(text: &str) -> Result<etcd::TxnRequest, String> {
             };
         } else if !line.starts_with('#') {
             match section {
-                Section::Compares => request.compare.push(parse_compare(line).map_err(error_at)?),
+                Section::Compares => request
+                    .compare
+                    .push(parse_compare(line, take_word).map_err(error_at)?),
                 Section::Success | Section::Failure => {
                     let (operations, written) = match section {
                         Section::Success => (&mut request.success, &mut success),
@@ -219,8 +221,12 @@ fn header(line: &str) -> Option<Section> {
     }
 }
 
-/// Parses a condition, such as `mod("k") > 5`, `value("k") = "v"`, `exists("k")` or `missing("k")`.
-fn parse_compare(line: &str) -> Result<etcd::Compare, String> {
+/// Splits off the next word, as [`take_word`] does, with other rules for quotes.
+pub(crate) type TakeWord = fn(&str, Option<char>) -> Result<Option<(Bytes, &str)>, String>;
+
+/// Parses a condition, such as `mod("k") > 5`, `value("k") = "v"`, `exists("k")` or `missing("k")`. `take_word`
+/// reads the key and the operand.
+pub(crate) fn parse_compare(line: &str, take_word: TakeWord) -> Result<etcd::Compare, String> {
     const FORM: &str = "write a condition as TARGET(KEY) OP OPERAND, for example mod(\"k\") = 0";
     let (target, rest) = line.split_once('(').ok_or(FORM)?;
     let (key, rest) = take_word(rest.trim_start(), Some(')'))?.ok_or(FORM)?;

@@ -89,6 +89,12 @@ pub(crate) const TARGETS: &[Target] = &[
         rounds: 5000,
     },
     Target {
+        name: "etcdctl-line",
+        examples: etcdctl_examples,
+        check: kvorum_commands::etcdctl::fuzz,
+        rounds: 500,
+    },
+    Target {
         name: "history",
         examples: history_examples,
         check: history,
@@ -332,6 +338,14 @@ fn txn_examples() -> Vec<Vec<u8>> {
     texts(&[
         "if:\n mod(\"a\") = 0\n value(\"é\\xff\") != \"b\"\nthen:\n put \"a\" 'b c'\nelse:\n get a --prefix\n# c\n",
         "version(\"a\") > \"1\"\nlease(\"a\") < 7\n\ndel a\n\nget \"\\t\\\"\"\n",
+    ])
+}
+
+fn etcdctl_examples() -> Vec<Vec<u8>> {
+    texts(&[
+        r#"value("é\xff\u00e4\101") != `b`"#,
+        r#"put "a\t\U0001f600" 'b c' --lease 1f"#,
+        "--rev 3 -w json watch --prefix k -- echo -n",
     ])
 }
 

@@ -1,4 +1,4 @@
-//! `endpoint`, `member`, `alarm`, `defrag`, `move-leader` and `snapshot`.
+//! `endpoint`, `member`, `alarm`, `defrag`, `move-leader`, `downgrade` and `snapshot`.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -7,16 +7,16 @@ use std::time::Instant;
 
 use clap::ArgMatches;
 use kvorum_cli::failure;
+use kvorum_client::proto::etcd::downgrade_request::DowngradeAction;
 use kvorum_client::proto::etcd::{self, AlarmType, MemberAddRequest, MemberUpdateRequest};
-use kvorum_client::{Code, Error};
+use kvorum_client::{Client, Code, Error};
 use kvorum_runtime as runtime;
 use kvorum_settings::etcd::urls::parse_list;
-use prost::Message;
-use serde_json::Value;
 
-use super::command::{given, number_of, text_of};
+use super::json::hex_members;
 use super::keys::is_serializable;
-use super::print::{Format, Health, Printer, member as member_json};
+use super::line::{exactly, given, number_of, text_of};
+use super::print::{self, Format, Health};
 use super::{Failed, Global, go};
 use crate::new_file::NewFile;
 
@@ -25,7 +25,11 @@ async fn endpoints(global: &Global, matches: &ArgMatches) -> Result<Vec<String>,
     if !matches.get_flag("cluster") {
         return Ok(global.endpoints.clone());
     }
-    let answer = global.client()?.etcd_member_list(true).await;
+    let client = global.client().await;
+    let answer = client
+        .map_err(|failed| Failed::error(failed.message))?
+        .etcd_member_list(true)
+        .await;
     let answer = answer.map_err(|error| {
         let why = Failed::from(error).message;
         Failed::error(format!(
@@ -42,132 +46,119 @@ pub async fn endpoint(global: &Global, what: &str, matches: &ArgMatches) -> Resu
     match what {
         "health" => health(global, endpoints).await,
         "status" => {
-            let (mut answers, mut failed) = (Vec::new(), false);
-            for endpoint in endpoints {
-                match global.client_of(vec![endpoint.clone()])?.etcd_status().await {
-                    Ok(status) => answers.push((endpoint, status)),
-                    Err(error) => {
-                        let why = Failed::from(error).message;
-                        eprintln!("Failed to get the status of endpoint {endpoint} ({why})");
-                        failed = true;
-                    }
-                }
-            }
-            let mut out = global.printer();
-            out.status(&answers)?;
-            out.end()?;
-            match failed {
-                true => Err(Failed::error("")),
-                false => Ok(()),
-            }
+            let (answers, failed) = ask_each(global, endpoints, "status", Client::etcd_status).await?;
+            global.printer().status(&answers)?;
+            failed.map_or(Ok(()), |_| Err(Failed::error("")))
         }
         _ => {
-            let revision = number_of(matches, "rev");
-            let (mut answers, mut failed) = (Vec::new(), None);
-            for endpoint in endpoints {
-                match global.client_of(vec![endpoint.clone()])?.hash_kv(revision).await {
-                    Ok(answer) => answers.push((endpoint, answer)),
-                    Err(error) => {
-                        let why = Failed::from(error);
-                        eprintln!("Failed to get the hash of endpoint {endpoint} ({})", why.message);
-                        failed = Some(why);
-                    }
-                }
-            }
-            let mut out = global.printer();
-            out.hashes(&answers)?;
-            out.end()?;
+            let hash = async |client: &Client| client.hash_kv(number_of(matches, "rev")).await;
+            let (answers, failed) = ask_each(global, endpoints, "hash", hash).await?;
+            global.printer().hashes(&answers)?;
             failed.map_or(Ok(()), Err)
         }
     }
 }
 
-async fn health(global: &Global, endpoints: Vec<String>) -> Result<(), Failed> {
-    let mut all = Vec::new();
+/// Calls the endpoints one by one, and reports those that fail. Returns the answers of the others, and the last error.
+async fn ask_each<A>(
+    global: &Global,
+    endpoints: Vec<String>,
+    what: &str,
+    ask: impl AsyncFn(&Client) -> Result<A, Error>,
+) -> Result<(Vec<(String, A)>, Option<Failed>), Failed> {
+    let (mut answers, mut failed) = (Vec::new(), None);
     for endpoint in endpoints {
-        let client = global.client_of(vec![endpoint.clone()])?;
-        let start = Instant::now();
-        // Probe with a linearizable read. `PermissionDenied` also counts as healthy: the server checks permissions only
-        // after it has obtained a read index, which proves that it can reach a leader with a quorum.
-        let served = match client.get("health").await {
-            Ok(_) => Ok(()),
-            Err(Error::Rejected {
-                code: Code::PermissionDenied,
-                ..
-            }) => Ok(()),
-            Err(error) => Err(Failed::from(error).message),
-        };
-        let took = go::duration(start.elapsed());
-        let error = match served {
-            Ok(()) => match client.alarms().await {
-                Ok(answer) if answer.alarms.is_empty() => None,
-                Ok(answer) => {
-                    let names = answer.alarms.iter().map(|alarm| match alarm.alarm() {
-                        AlarmType::Nospace => "NOSPACE ",
-                        AlarmType::Corrupt => "CORRUPT ",
-                        AlarmType::None => "UNKNOWN ",
-                    });
-                    Some(format!("Active Alarm(s): {}", names.collect::<String>()))
-                }
-                Err(_) => Some("Unable to fetch the alarm list".to_owned()),
-            },
-            Err(why) => Some(why),
-        };
-        all.push(Health {
-            endpoint,
-            took,
-            error,
-        });
+        let client = global.access.connect_to_one(&endpoint).await?;
+        match async { ask(&client?).await }.await {
+            Ok(answer) => answers.push((endpoint, answer)),
+            Err(error) => {
+                let why = &failed.insert(Failed::from(error)).message;
+                eprintln!("Failed to get the {what} of endpoint {endpoint} ({why})");
+            }
+        }
     }
-    let mut out = global.printer();
-    out.health(&all)?;
-    out.end()?;
+    Ok((answers, failed))
+}
+
+/// Probes all endpoints at once, so that members that are down do not add up their timeouts.
+async fn health(global: &Global, endpoints: Vec<String>) -> Result<(), Failed> {
+    let (mut probes, mut all) = (Vec::new(), Vec::new());
+    for endpoint in endpoints {
+        let client = global.access.client(std::slice::from_ref(&endpoint))?;
+        probes.push(tokio::spawn(probe(client, endpoint)));
+    }
+    for probe in probes {
+        all.push(probe.await.expect("a probe does not panic"));
+    }
+    global.printer().health(&all)?;
     match all.iter().any(|health| health.error.is_some()) {
         true => Err(Failed::error("unhealthy cluster")),
         false => Ok(()),
     }
 }
 
+async fn probe(client: Client, endpoint: String) -> Health {
+    let start = Instant::now();
+    // Probe with a linearizable read. `PermissionDenied` also counts as healthy: the server checks permissions only
+    // after it has obtained a read index, which proves that it can reach a leader with a quorum.
+    let served = match client.get("health").await {
+        Ok(_) => Ok(()),
+        Err(Error::Rejected {
+            code: Code::PermissionDenied,
+            ..
+        }) => Ok(()),
+        Err(error) => Err(Failed::from(error).message),
+    };
+    let took = go::duration(start.elapsed());
+    let error = match served {
+        Ok(()) => match client.alarms().await {
+            Ok(answer) if answer.alarms.is_empty() => None,
+            Ok(answer) => {
+                let names = answer.alarms.iter().map(|alarm| match alarm.alarm() {
+                    AlarmType::Nospace => "NOSPACE ",
+                    AlarmType::Corrupt => "CORRUPT ",
+                    AlarmType::None => "UNKNOWN ",
+                });
+                Some(format!("Active Alarm(s): {}", names.collect::<String>()))
+            }
+            Err(_) => Some("Unable to fetch the alarm list".to_owned()),
+        },
+        Err(why) => Some(why),
+    };
+    Health {
+        endpoint,
+        took,
+        error,
+    }
+}
+
 /// Defragments the endpoints one by one.
 pub async fn defrag(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
-    let mut failed = false;
-    let mut out = global.printer();
+    let mut outcome = Ok(());
     for endpoint in endpoints(global, matches).await? {
-        let client = global.client_of(vec![endpoint.clone()])?;
+        let client = global.access.connect_to_one(&endpoint).await?;
         let start = Instant::now();
-        let answer = client.defragment().await;
+        let answer = async { client?.defragment().await }.await;
         let took = go::duration(start.elapsed());
         match answer {
-            Ok(_) => out.line(&format!(
+            Ok(_) => print::lines(&format!(
                 "Finished defragmenting etcd member[{endpoint}]. took {took}"
             ))?,
             Err(error) => {
                 let why = Failed::from(error).message;
                 eprintln!("Failed to defragment etcd member[{endpoint}]. took {took}. ({why})");
-                failed = true;
+                outcome = Err(Failed::error(""));
             }
         }
     }
-    out.end()?;
-    match failed {
-        true => Err(Failed::error("")),
-        false => Ok(()),
-    }
+    outcome
 }
 
 /// Parses the hexadecimal member ID argument.
 fn id(matches: &ArgMatches) -> Result<u64, Failed> {
-    let words = given(matches);
-    let [word] = words.as_slice() else {
-        return Err(Failed::arguments("member ID is not provided"));
-    };
-    let word = word.to_string_lossy();
-    u64::from_str_radix(&word, 16).map_err(|_| {
-        Failed::arguments(format!(
-            "bad member ID arg (strconv.ParseUint: parsing {}: invalid syntax), expecting ID in Hex",
-            go::quoted(word.as_bytes())
-        ))
-    })
+    let [id] = exactly(matches, "member ID is not provided")?;
+    go::member_id(&id)
+        .map_err(|why| Failed::arguments(format!("bad member ID arg ({why}), expecting ID in Hex")))
 }
 
 fn peer_urls(matches: &ArgMatches) -> Result<Vec<String>, Failed> {
@@ -183,59 +174,51 @@ fn peer_urls(matches: &ArgMatches) -> Result<Vec<String>, Failed> {
 /// Runs the `member` subcommand `what`: `list`, `add`, `remove`, `update` or `promote`.
 pub async fn member(global: &Global, what: &str, matches: &ArgMatches) -> Result<(), Failed> {
     let mut out = global.printer();
+    // The three responses have the same fields, but not the same type.
+    macro_rules! changed {
+        ($id:expr, $what:literal, $answer:expr) => {{
+            let answer = $answer;
+            let cluster = answer.header.unwrap_or_default().cluster_id;
+            let line = format!("Member {:16x} {} cluster {cluster:16x}", $id, $what);
+            out.change(&answer, &hex_members(answer.header, None, &answer.members), &line)
+        }};
+    }
     match what {
         "list" => {
-            let answer = global
-                .client()?
-                .etcd_member_list(!is_serializable(matches)?)
-                .await?;
-            out.members(&answer)?;
+            let linearizable = !is_serializable(matches)?;
+            out.members(&global.client().await?.etcd_member_list(linearizable).await?)
         }
-        "add" => add(global, matches, &mut out).await?,
+        "add" => add(global, matches).await,
         "remove" => {
             let id = id(matches)?;
-            let answer = global.client()?.etcd_member_remove(id).await?;
-            let what = format!("{id:16x} removed from");
-            changed(&mut out, &what, &answer.header, &answer.members, &answer)?;
+            changed!(
+                id,
+                "removed from",
+                global.client().await?.etcd_member_remove(id).await?
+            )
         }
         "update" => {
             let id = id(matches)?;
             let peer_ur_ls = peer_urls(matches)?;
             let request = MemberUpdateRequest { id, peer_ur_ls };
-            let answer = global.client()?.etcd_member_update(request).await?;
-            let what = format!("{id:16x} updated in");
-            changed(&mut out, &what, &answer.header, &answer.members, &answer)?;
+            changed!(
+                id,
+                "updated in",
+                global.client().await?.etcd_member_update(request).await?
+            )
         }
         _ => {
             let id = id(matches)?;
-            let answer = global.client()?.etcd_member_promote(id).await?;
-            let what = format!("{id:16x} promoted in");
-            changed(&mut out, &what, &answer.header, &answer.members, &answer)?;
+            changed!(
+                id,
+                "promoted in",
+                global.client().await?.etcd_member_promote(id).await?
+            )
         }
     }
-    out.end()
 }
 
-/// Prints the result of a membership change.
-fn changed(
-    out: &mut Printer,
-    what: &str,
-    header: &Option<etcd::ResponseHeader>,
-    members: &[etcd::Member],
-    answer: &impl Message,
-) -> Result<(), Failed> {
-    let cluster = header.unwrap_or_default().cluster_id;
-    let members = members.iter().map(member_json).collect();
-    let more = [("members", members), ("", Value::Null)];
-    out.change(
-        &format!("Member {what} cluster {cluster:16x}"),
-        header,
-        more,
-        answer,
-    )
-}
-
-async fn add(global: &Global, matches: &ArgMatches, out: &mut Printer) -> Result<(), Failed> {
+async fn add(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     let words = given(matches);
     let Some(name) = words.first() else {
         return Err(Failed::arguments("member name not provided"));
@@ -254,7 +237,7 @@ async fn add(global: &Global, matches: &ArgMatches, out: &mut Printer) -> Result
         peer_ur_ls: peer_urls(matches)?,
         is_learner: matches.get_flag("learner"),
     };
-    let answer = global.client()?.etcd_member_add(request).await?;
+    let answer = global.client().await?.etcd_member_add(request).await?;
     let added = answer.member.clone().unwrap_or_default();
     let text = format!(
         "Member {:16x} added{}to cluster {:16x}",
@@ -262,10 +245,9 @@ async fn add(global: &Global, matches: &ArgMatches, out: &mut Printer) -> Result
         if added.is_learner { " as learner " } else { " " },
         answer.header.unwrap_or_default().cluster_id
     );
-    let members = answer.members.iter().map(member_json).collect();
-    let more = [("member", member_json(&added)), ("members", members)];
-    out.change(&text, &answer.header, more, &answer)?;
-    if out.format() != Format::Simple {
+    let hex = hex_members(answer.header, Some(&added), &answer.members);
+    global.printer().change(&answer, &hex, &text)?;
+    if global.format != Format::Simple {
         return Ok(());
     }
     let all = answer.members.iter().flat_map(|member| {
@@ -277,14 +259,11 @@ async fn add(global: &Global, matches: &ArgMatches, out: &mut Printer) -> Result
     });
     let all = all.collect::<Vec<_>>().join(",");
     let urls = text_of(matches, "peer-urls");
-    out.line("")?;
-    out.line(&format!("ETCD_NAME={}", go::quoted(name.as_bytes())))?;
-    out.line(&format!("ETCD_INITIAL_CLUSTER={}", go::quoted(all.as_bytes())))?;
-    out.line(&format!(
-        "ETCD_INITIAL_ADVERTISE_PEER_URLS={}",
-        go::quoted(urls.as_bytes())
-    ))?;
-    out.line("ETCD_INITIAL_CLUSTER_STATE=\"existing\"")
+    let [name, all, urls] = [&*name, &all, urls].map(|value| go::quoted(value.as_bytes()));
+    print::lines(&format!(
+        "\nETCD_NAME={name}\nETCD_INITIAL_CLUSTER={all}\nETCD_INITIAL_ADVERTISE_PEER_URLS={urls}\n\
+         ETCD_INITIAL_CLUSTER_STATE=\"existing\""
+    ))
 }
 
 /// Runs `alarm list` or `alarm disarm`.
@@ -294,35 +273,25 @@ pub async fn alarm(global: &Global, what: &str, matches: &ArgMatches) -> Result<
             "alarm {what} command accepts no arguments"
         )));
     }
-    let client = global.client()?;
+    let client = global.client().await?;
     let mut answer = client.alarms().await?;
     if what == "disarm" {
+        // As in etcdctl, the response lists only what was disarmed, and has no header.
+        answer.header = None;
         for alarm in std::mem::take(&mut answer.alarms) {
             let disarmed = client.disarm(alarm).await?;
-            answer.header = disarmed.header;
             answer.alarms.extend(disarmed.alarms);
         }
     }
-    let mut out = global.printer();
-    out.alarms(&answer)?;
-    out.end()
+    global.printer().alarms(&answer)
 }
 
 /// Transfers leadership.
 pub async fn move_leader(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
-    let words = given(matches);
-    let [target] = words.as_slice() else {
-        return Err(Failed::arguments("move-leader command needs 1 argument"));
-    };
-    let target = target.to_string_lossy();
-    let target = u64::from_str_radix(&target, 16).map_err(|_| {
-        Failed::arguments(format!(
-            "strconv.ParseUint: parsing {}: invalid syntax",
-            go::quoted(target.as_bytes())
-        ))
-    })?;
+    let [target] = exactly(matches, "move-leader command needs 1 argument")?;
+    let target = go::member_id(&target).map_err(Failed::arguments)?;
     for endpoint in &global.endpoints {
-        let client = global.client_of(vec![endpoint.clone()])?;
+        let client = global.access.connect(std::slice::from_ref(endpoint)).await?;
         let status = client.etcd_status().await?;
         let own = status.header.unwrap_or_default().member_id;
         if own != status.leader {
@@ -330,15 +299,30 @@ pub async fn move_leader(global: &Global, matches: &ArgMatches) -> Result<(), Fa
         }
         let answer = client.move_leader(target).await?;
         let text = format!("Leadership transferred from {own:x} to {target:x}");
-        let mut out = global.printer();
-        let nothing = || ("", Value::Null);
-        out.change(&text, &answer.header, [nothing(), nothing()], &answer)?;
-        return out.end();
+        return global.printer().confirm(&answer, &text);
     }
     Err(Failed::arguments(format!(
         "no leader endpoint given at [{}]",
         global.endpoints.join(" ")
     )))
+}
+
+/// Runs `downgrade validate`, `downgrade enable` or `downgrade cancel`.
+pub async fn downgrade(global: &Global, what: &str, matches: &ArgMatches) -> Result<(), Failed> {
+    let action =
+        DowngradeAction::from_str_name(&what.to_uppercase()).expect("the subcommands are the actions");
+    let [version] = match (action, given(matches).len()) {
+        (DowngradeAction::Cancel, _) => [String::new()],
+        (_, 0) => return Err(Failed::arguments("TARGET_VERSION not provided")),
+        _ => exactly(matches, "too many arguments")?,
+    };
+    let action = action.into();
+    let client = global.client().await?;
+    let answer = client
+        .downgrade(etcd::DowngradeRequest { action, version })
+        .await?;
+    let line = format!("Downgrade {what} success, cluster version {}", answer.version);
+    global.printer().confirm(&answer, &line)
 }
 
 /// Runs `snapshot save` or `snapshot status`. `snapshot restore` fails with a hint to use `kvorum restore`.
@@ -355,22 +339,29 @@ pub async fn snapshot(global: &Global, what: &str, matches: &ArgMatches) -> Resu
         )));
     };
     let path = Path::new(path);
-    let mut out = global.printer();
     if what == "status" {
         let cannot = |why: String| Failed::error(format!("cannot read {}: {why}", path.display()));
         let file = File::open(path).map_err(|error| cannot(failure::os(&error)))?;
         let summary = runtime::inspect(&mut BufReader::with_capacity(1 << 20, file));
-        out.snapshot(&summary.map_err(|error| cannot(error.to_string()))?)?;
-        return out.end();
+        return global
+            .printer()
+            .snapshot(&summary.map_err(|error| cannot(error.to_string()))?);
     }
-    let client = global.client()?;
+    let client = global.access.client(&global.endpoints)?;
+    let version = save(&client, path).await;
+    let version = version.map_err(|failed| Failed::interrupted(failed.message))?;
+    print::lines(&format!("Snapshot saved at {}", path.display()))?;
+    match version.as_str() {
+        "" => Ok(()),
+        _ => print::lines(&format!("Server version {version}")),
+    }
+}
+
+/// Saves a snapshot. Returns the storage version of the server.
+async fn save(client: &Client, path: &Path) -> Result<String, Failed> {
     let mut file = NewFile::at(path)?;
+    let version = client.etcd_status().await?.storage_version;
     client.snapshot(&mut file).await?;
     file.commit()?;
-    let version = client.etcd_status().await?.storage_version;
-    out.line(&format!("Snapshot saved at {}", path.display()))?;
-    if !version.is_empty() {
-        out.line(&format!("Server version {version}"))?;
-    }
-    out.end()
+    Ok(version)
 }

@@ -1,29 +1,18 @@
-//! The command line of `etcdctl`, with the commands, flags and variables of etcd 3.6.
+//! The command line of `etcdctl`, with the commands, flags and variables of etcd 3.7.
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::builder::Resettable;
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, Command, value_parser};
 use kvorum_settings::etcd::values;
 
-use super::{Failed, NAME};
+use super::NAME;
 
-/// Commands of etcd's `etcdctl` that are not supported here, each with its replacement, if any.
-const ELSEWHERE: [(&str, &str); 12] = [
-    ("auth", "kvorum auth"),
-    ("downgrade", ""),
-    ("elect", "kvorum elect"),
-    ("lease", "kvorum lease"),
-    ("lock", "kvorum lock"),
-    ("make-mirror", "kvorum export and kvorum import"),
-    ("check", "kvorum bench"),
-    ("completion", ""),
-    ("role", "kvorum role"),
-    ("txn", "kvorum txn"),
-    ("user", "kvorum user"),
-    ("watch", "kvorum watch"),
-];
+const TXN: &str = r#"The input has three sections, and an empty line ends each of them:
+  conditions             TARGET("KEY") OP "OPERAND"    TARGET: value version create mod lease; OP: = != < >
+  requests if all hold   put, get and del, with their flags
+  requests otherwise     the same"#;
 
 /// A flag with a string value.
 fn text(name: &'static str, default: &'static str, help: &'static str) -> Arg {
@@ -35,6 +24,7 @@ fn text(name: &'static str, default: &'static str, help: &'static str) -> Arg {
         .long(name)
         .value_name("TEXT")
         .default_value(value)
+        .allow_hyphen_values(true)
         .help(help)
 }
 
@@ -80,10 +70,12 @@ fn command(path: &'static str, names: &'static str, about: &'static str) -> Comm
         .arg(words(names))
 }
 
-/// Makes `arg` a global flag that can also be set through the environment variable `variable`.
+/// Makes `arg` a global flag that can also be set through the environment variable `variable`. An empty variable
+/// counts as not set.
 fn global(arg: Arg, variable: &'static str) -> Arg {
+    let is_empty = std::env::var_os(variable).is_some_and(|value| value.is_empty());
     arg.global(true)
-        .env(variable)
+        .env((!is_empty).then_some(variable))
         .hide_env_values(true)
         .help_heading("Options of all commands")
 }
@@ -97,25 +89,24 @@ fn duration(text: &str) -> Result<Duration, String> {
 
 /// Adds the global flags. The flags in `IGNORED` have no effect; they exist so that scripts for etcd keep working.
 fn with_globals(root: Command) -> Command {
-    const IGNORED: [(&str, &str); 9] = [
+    const IGNORED: [(&str, &str); 8] = [
         ("dial-timeout", "ETCDCTL_DIAL_TIMEOUT"),
         ("keepalive-time", "ETCDCTL_KEEPALIVE_TIME"),
         ("keepalive-timeout", "ETCDCTL_KEEPALIVE_TIMEOUT"),
         ("max-request-bytes", "ETCDCTL_MAX_REQUEST_BYTES"),
         ("max-recv-bytes", "ETCDCTL_MAX_RECV_BYTES"),
         ("discovery-srv-name", "ETCDCTL_DISCOVERY_SRV_NAME"),
-        ("insecure-transport", "ETCDCTL_INSECURE_TRANSPORT"),
         ("insecure-discovery", "ETCDCTL_INSECURE_DISCOVERY"),
         ("debug", "ETCDCTL_DEBUG"),
     ];
     let ignored = IGNORED.iter().map(|(name, variable)| {
         let arg = match *name {
-            name if name.starts_with("insecure") || name == "debug" => switch(name, ""),
+            "insecure-discovery" | "debug" => switch(name, ""),
             name => text(name, "", ""),
         };
         global(arg, variable).hide(true)
     });
-    let discovery = global(text("discovery-srv", "", ""), "ETCDCTL_DISCOVERY_SRV").hide(true);
+    let discovery = global(text("discovery-srv", "", "").short('d'), "ETCDCTL_DISCOVERY_SRV").hide(true);
     let certificates = [
         (
             "cacert",
@@ -135,10 +126,14 @@ fn with_globals(root: Command) -> Command {
         "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
     );
     root.arg(global(
-        text("endpoints", "127.0.0.1:2379", "Client addresses, comma-separated")
-            .value_name("HOST:PORT")
-            .value_delimiter(',')
-            .action(ArgAction::Append),
+        text(
+            "endpoints",
+            "127.0.0.1:2379",
+            "Client addresses or URLs, comma-separated",
+        )
+        .value_name("HOST:PORT")
+        .value_delimiter(',')
+        .action(ArgAction::Append),
         "ETCDCTL_ENDPOINTS",
     ))
     .arg(global(
@@ -169,10 +164,35 @@ fn with_globals(root: Command) -> Command {
         text("password", "", "Password of the user"),
         "ETCDCTL_PASSWORD",
     ))
+    .arg(global(
+        text(
+            "auth-jwt-token",
+            "",
+            "Token to authenticate with, instead of --user",
+        ),
+        "ETCDCTL_AUTH_JWT_TOKEN",
+    ))
+    .arg(global(
+        plaintext("insecure-transport"),
+        "ETCDCTL_INSECURE_TRANSPORT",
+    ))
     .args(ignored)
     .args(certificates)
     .arg(unverified)
     .arg(discovery)
+}
+
+/// The flag that selects TLS if it is false.
+fn plaintext(name: &'static str) -> Arg {
+    let help = "With =false, use TLS for addresses without a scheme, even without certificate files";
+    switch(name, help).default_value("true")
+}
+
+/// The help text of `etcdctl options`.
+pub fn options() -> Command {
+    with_globals(Command::new(NAME))
+        .help_template("{all-args}")
+        .disable_help_flag(true)
 }
 
 /// A command with subcommands.
@@ -192,192 +212,305 @@ fn restore() -> Command {
 
 /// The definition of the command line.
 pub fn definition() -> Command {
-    let peer_urls = || text("peer-urls", "", "Peer URLs of the member, comma-separated").value_name("URL");
-    let consistency = || text("consistency", "l", "l for linearizable, s for serializable reads");
+    let root = with_globals(Command::new(NAME))
+        .about("The commands of etcd's etcdctl")
+        .after_help("kvorum's own commands are in `kvorum --help`.")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .args_override_self(true)
+        .infer_subcommands(true);
+    with_auth(with_cluster(with_coordination(with_keys(root))))
+        .subcommand(make_mirror())
+        .subcommand(command("options", "", "List the options of all commands"))
+        .subcommand(command("version", "", "Print the version"))
+}
+
+fn consistency() -> Arg {
+    text("consistency", "l", "l for linearizable, s for serializable reads")
+}
+
+fn prefix() -> Arg {
+    switch("prefix", "All keys that start with KEY")
+}
+
+fn range() -> [Arg; 2] {
+    let help = "All keys that are greater than or equal to KEY, compared byte by byte";
+    [prefix(), switch("from-key", help)]
+}
+
+fn with_keys(root: Command) -> Command {
     let prev_kv = |help| switch("prev-kv", help);
+    let interactive = |help| switch("interactive", help).short('i');
+    root.subcommand(
+        command("get", "KEY [RANGE_END]", "Read a key or a range of keys")
+            .args(range())
+            .arg(consistency())
+            .arg(text("order", "", "ASCEND or DESCEND"))
+            .arg(text("sort-by", "", "CREATE, KEY, MODIFY, VALUE or VERSION"))
+            .arg(number("limit", "Maximum number of keys; 0 for all"))
+            .arg(number("rev", "Revision to read at; 0 for the newest"))
+            .arg(switch("keys-only", "Print the keys only"))
+            .arg(switch("count-only", "Print the number of keys only"))
+            .arg(switch("print-value-only", "Print the values only"))
+            .arg(number("min-create-rev", "Minimum create revision"))
+            .arg(number("max-create-rev", "Maximum create revision"))
+            .arg(number("min-mod-rev", "Minimum modification revision"))
+            .arg(number("max-mod-rev", "Maximum modification revision"))
+            .arg(switch(
+                "stream",
+                "Receive the keys in parts, with the method RangeStream",
+            )),
+    )
+    .subcommand(
+        command(
+            "put",
+            "KEY [VALUE]",
+            "Write a key; the value is read from standard input if omitted",
+        )
+        .arg(text("lease", "0", "Lease to attach the key to, in hexadecimal").value_name("ID"))
+        .arg(prev_kv("Print the previous record, too"))
+        .arg(switch("ignore-value", "Keep the key's value"))
+        .arg(switch("ignore-lease", "Keep the key's lease")),
+    )
+    .subcommand(
+        command("del", "KEY [RANGE_END]", "Delete a key or a range of keys")
+            .args(range())
+            .arg(prev_kv("Print the deleted records, too"))
+            .arg(switch("range", "Skip the 2-second wait before deleting a range")),
+    )
+    .subcommand(
+        command("compaction", "REVISION", "Discard the history before a revision").arg(switch(
+            "physical",
+            "Wait until the server has removed the discarded versions from its store",
+        )),
+    )
+    .subcommand(
+        command("txn", "", "Run a transaction from standard input")
+            .after_help(TXN)
+            .arg(interactive("Print a prompt before each section")),
+    )
+    .subcommand(
+        command(
+            "watch",
+            "KEY [RANGE_END] [-- COMMAND...]",
+            "Print changes of keys, and run a command for each",
+        )
+        .arg(prefix())
+        .arg(number("rev", "First revision; 0 for the next change"))
+        .arg(prev_kv("Print the previous record, too"))
+        .arg(switch(
+            "progress-notify",
+            "Print the revision periodically while nothing changes",
+        ))
+        .arg(interactive(
+            "Read the lines `watch ARGUMENTS` and `progress` from standard input",
+        )),
+    )
+}
+
+fn with_coordination(root: Command) -> Command {
+    root.subcommand(
+        group("lease", "Grant, renew, list and revoke leases")
+            .subcommand(command("lease grant", "SECONDS", "Create a lease"))
+            .subcommand(command("lease revoke", "ID", "End a lease and delete its keys"))
+            .subcommand(
+                command("lease timetolive", "ID", "Print the remaining time of a lease")
+                    .arg(switch("keys", "Print its keys, too")),
+            )
+            .subcommand(command("lease list", "", "List the leases"))
+            .subcommand(
+                command("lease keep-alive", "ID", "Renew a lease until it ends")
+                    .arg(switch("once", "Renew it once")),
+            ),
+    )
+    .subcommand(
+        command(
+            "lock",
+            "NAME [--] [COMMAND...]",
+            "Hold a lock while a command runs, or until interrupted",
+        )
+        .arg(number("ttl", "Time to live of the lock's lease, in seconds").default_value("10")),
+    )
+    .subcommand(
+        command(
+            "elect",
+            "NAME [VALUE]",
+            "Take part in a leader election, or observe it",
+        )
+        .arg(switch("listen", "Print each leader until interrupted").short('l')),
+    )
+}
+
+fn with_cluster(root: Command) -> Command {
+    let peer_urls = || text("peer-urls", "", "Peer URLs of the member, comma-separated").value_name("URL");
     let cluster = || {
         let help = "Use the client URLs of all members instead of --endpoints";
         switch("cluster", help)
     };
-    let range = [
-        switch("prefix", "All keys that start with KEY"),
-        switch(
-            "from-key",
-            "All keys that are greater than or equal to KEY, compared byte by byte",
-        ),
-    ];
-    with_globals(Command::new(NAME))
-        .about("etcdctl's commands for keys, members and maintenance")
-        .after_help("Other commands are in `kvorum --help`.")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .allow_external_subcommands(true)
-        .args_override_self(true)
-        .infer_subcommands(true)
-        .disable_help_subcommand(true)
-        .subcommand(
-            command("get", "KEY [RANGE_END]", "Read a key or a range of keys")
-                .args(range.clone())
-                .arg(consistency())
-                .arg(text("order", "", "ASCEND or DESCEND"))
-                .arg(text("sort-by", "", "CREATE, KEY, MODIFY, VALUE or VERSION"))
-                .arg(number("limit", "Maximum number of keys; 0 for all"))
-                .arg(number("rev", "Revision to read at; 0 for the newest"))
-                .arg(switch("keys-only", "Print the keys only"))
-                .arg(switch("count-only", "Print the number of keys only"))
-                .arg(switch("print-value-only", "Print the values only"))
-                .arg(number("min-create-rev", "Minimum create revision"))
-                .arg(number("max-create-rev", "Maximum create revision"))
-                .arg(number("min-mod-rev", "Minimum modification revision"))
-                .arg(number("max-mod-rev", "Maximum modification revision")),
-        )
-        .subcommand(
-            command(
-                "put",
-                "KEY [VALUE]",
-                "Write a key; the value is read from standard input if omitted",
+    root.subcommand(
+        group("endpoint", "Check the servers at --endpoints")
+            .subcommand(command("endpoint health", "", "Check that requests are served").arg(cluster()))
+            .subcommand(
+                command("endpoint status", "", "Print version, size, leader and indexes").arg(cluster()),
             )
-            .arg(text("lease", "0", "Lease to attach the key to, in hexadecimal").value_name("ID"))
-            .arg(prev_kv("Print the previous record, too"))
-            .arg(switch("ignore-value", "Keep the key's value"))
-            .arg(switch("ignore-lease", "Keep the key's lease")),
-        )
-        .subcommand(
-            command("del", "KEY [RANGE_END]", "Delete a key or a range of keys")
-                .args(range)
-                .arg(prev_kv("Print the deleted records, too"))
-                .arg(switch("range", "Skip the 2-second wait before deleting a range")),
-        )
-        .subcommand(
-            command("compaction", "REVISION", "Discard the history before a revision").arg(switch(
-                "physical",
-                "Wait until the server has removed the discarded versions from its store",
-            )),
-        )
-        .subcommand(
-            group("endpoint", "Check the servers at --endpoints")
-                .subcommand(command("endpoint health", "", "Check that requests are served").arg(cluster()))
-                .subcommand(
-                    command("endpoint status", "", "Print version, size, leader and indexes").arg(cluster()),
-                )
-                .subcommand(
-                    command("endpoint hashkv", "", "Print a hash over the history of the keys")
-                        .arg(cluster())
-                        .arg(number("rev", "Newest revision to include; 0 for all")),
-                ),
-        )
-        .subcommand(
-            group("member", "List and change the members")
-                .subcommand(command("member list", "", "List the members").arg(consistency()))
-                .subcommand(
-                    command("member add", "NAME", "Add a member; start it afterwards")
-                        .arg(peer_urls())
-                        .arg(switch("learner", "Add the member as a learner")),
-                )
-                .subcommand(command("member remove", "MEMBER_ID", "Remove a member"))
-                .subcommand(
-                    command("member update", "MEMBER_ID", "Change the peer URLs of a member")
-                        .arg(peer_urls()),
-                )
-                .subcommand(command("member promote", "MEMBER_ID", "Make a learner a voter")),
-        )
-        .subcommand(
-            group("alarm", "List and disarm alarms")
-                .subcommand(command("alarm list", "", "List the alarms"))
-                .subcommand(command("alarm disarm", "", "Disarm all alarms")),
-        )
-        .subcommand(command("defrag", "", "Free disk space of the servers at --endpoints").arg(cluster()))
-        .subcommand(
-            group("snapshot", "Save and check backups")
-                .subcommand(command(
-                    "snapshot save",
-                    "FILE",
-                    "Save the state of a server to a file, for `kvorum restore`",
-                ))
-                .subcommand(command(
-                    "snapshot status",
-                    "FILE",
-                    "Check a saved file, and print its hash, revision and size",
-                ))
-                .subcommand(restore()),
+            .subcommand(
+                command("endpoint hashkv", "", "Print a hash over the history of the keys")
+                    .arg(cluster())
+                    .arg(number("rev", "Newest revision to include; 0 for all")),
+            ),
+    )
+    .subcommand(
+        group("member", "List and change the members")
+            .subcommand(command("member list", "", "List the members").arg(consistency()))
+            .subcommand(
+                command("member add", "NAME", "Add a member; start it afterwards")
+                    .arg(peer_urls())
+                    .arg(switch("learner", "Add the member as a learner")),
+            )
+            .subcommand(command("member remove", "MEMBER_ID", "Remove a member"))
+            .subcommand(
+                command("member update", "MEMBER_ID", "Change the peer URLs of a member").arg(peer_urls()),
+            )
+            .subcommand(command("member promote", "MEMBER_ID", "Make a learner a voter")),
+    )
+    .subcommand(
+        group("alarm", "List and disarm alarms")
+            .subcommand(command("alarm list", "", "List the alarms"))
+            .subcommand(command("alarm disarm", "", "Disarm all alarms")),
+    )
+    .subcommand(command("defrag", "", "Free disk space of the servers at --endpoints").arg(cluster()))
+    .subcommand(
+        group("snapshot", "Save and check backups")
+            .subcommand(command(
+                "snapshot save",
+                "FILE",
+                "Save the state of a server to a file, for `kvorum restore`",
+            ))
+            .subcommand(command(
+                "snapshot status",
+                "FILE",
+                "Check a saved file, and print its hash, revision and size",
+            ))
+            .subcommand(restore()),
+    )
+    .subcommand(command(
+        "move-leader",
+        "MEMBER_ID",
+        "Transfer leadership to a member",
+    ))
+    .subcommand(
+        group(
+            "downgrade",
+            "Downgrade a cluster of etcd; for kvorum, see `kvorum upgrade`",
         )
         .subcommand(command(
-            "move-leader",
-            "MEMBER_ID",
-            "Transfer leadership to a member",
+            "downgrade validate",
+            "VERSION",
+            "Check that a downgrade is possible",
         ))
-        .subcommand(command("version", "", "Print the version"))
+        .subcommand(command("downgrade enable", "VERSION", "Start a downgrade"))
+        .subcommand(command("downgrade cancel", "", "Cancel a downgrade")),
+    )
 }
 
-/// True if this module supports the command.
-pub fn is_known(name: &str) -> bool {
-    definition()
-        .get_subcommands()
-        .any(|command| command.get_name() == name)
+fn with_auth(root: Command) -> Command {
+    let interactive = || {
+        switch(
+            "interactive",
+            "With =false, read the password from standard input once, not twice",
+        )
+        .default_value("true")
+    };
+    root.subcommand(
+        group("auth", "Enable and disable authentication")
+            .subcommand(command("auth enable", "", "Require a user for all requests"))
+            .subcommand(command("auth disable", "", "Allow all requests without a user"))
+            .subcommand(command(
+                "auth status",
+                "",
+                "Print whether authentication is enabled",
+            )),
+    )
+    .subcommand(
+        group("user", "Manage users")
+            .subcommand(
+                command("user add", "NAME[:PASSWORD]", "Add a user")
+                    .arg(interactive())
+                    .arg(text("new-user-password", "", "Password of the new user"))
+                    .arg(switch(
+                        "no-password",
+                        "Add a user that only a certificate can identify",
+                    )),
+            )
+            .subcommand(command("user delete", "NAME", "Delete a user"))
+            .subcommand(
+                command("user get", "NAME", "Print the roles of a user")
+                    .arg(switch("detail", "Print the permissions of the roles, too")),
+            )
+            .subcommand(command("user list", "", "List the users"))
+            .subcommand(command("user passwd", "NAME", "Change the password of a user").arg(interactive()))
+            .subcommand(command("user grant-role", "NAME ROLE", "Give a user a role"))
+            .subcommand(command(
+                "user revoke-role",
+                "NAME ROLE",
+                "Take a role from a user",
+            )),
+    )
+    .subcommand(
+        group("role", "Manage roles and their permissions")
+            .subcommand(command("role add", "ROLE", "Add a role"))
+            .subcommand(command("role delete", "ROLE", "Delete a role"))
+            .subcommand(command("role get", "ROLE", "Print the permissions of a role"))
+            .subcommand(command("role list", "", "List the roles"))
+            .subcommand(
+                command(
+                    "role grant-permission",
+                    "ROLE read|write|readwrite KEY [RANGE_END]",
+                    "Give a role access to keys",
+                )
+                .args(range()),
+            )
+            .subcommand(
+                command(
+                    "role revoke-permission",
+                    "ROLE KEY [RANGE_END]",
+                    "Take a permission from a role",
+                )
+                .args(range()),
+            ),
+    )
 }
 
-/// The error for an unsupported command.
-pub fn not_here(name: &str) -> Failed {
-    Failed::error(match ELSEWHERE.iter().find(|(known, _)| *known == name) {
-        Some((_, "")) => format!("`etcdctl {name}` is not supported by kvorum"),
-        Some((_, instead)) => {
-            format!("`etcdctl {name}` is not supported by kvorum: use {instead}, or etcd's own etcdctl")
-        }
-        None => format!("unknown command \"{name}\" for \"{NAME}\"\nRun '{NAME} --help' for usage."),
-    })
-}
-
-/// The positional arguments.
-pub fn given(matches: &ArgMatches) -> Vec<&OsString> {
-    matches.get_many("words").into_iter().flatten().collect()
-}
-
-/// The value of a string flag.
-pub fn text_of<'a>(matches: &'a ArgMatches, name: &str) -> &'a str {
-    matches.get_one::<String>(name).map_or("", String::as_str)
-}
-
-/// The value of an integer flag.
-pub fn number_of(matches: &ArgMatches, name: &str) -> i64 {
-    *matches.get_one(name).expect("numbers have defaults")
+fn make_mirror() -> Command {
+    let file = |name, help| text(name, "", help).value_name("FILE");
+    command(
+        "make-mirror",
+        "DESTINATION",
+        "Copy keys to another cluster, and then all of their changes",
+    )
+    .arg(text("prefix", "", "Copy only the keys that start with this"))
+    .arg(number("rev", "Copy only the changes from this revision on"))
+    .arg(number("max-txn-ops", "Maximum number of changes in one transaction").default_value("128"))
+    .arg(text(
+        "dest-prefix",
+        "",
+        "Replacement of --prefix at the destination",
+    ))
+    .arg(switch("no-dest-prefix", "Remove --prefix at the destination"))
+    .arg(file("dest-cacert", "CA certificates that verify the destination"))
+    .arg(file("dest-cert", "Client certificate for the destination"))
+    .arg(file("dest-key", "Private key of that certificate"))
+    .arg(plaintext("dest-insecure-transport"))
+    .arg(text("dest-user", "", "User at the destination").value_name("NAME[:PASSWORD]"))
+    .arg(text("dest-password", "", "Password of that user"))
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 
     #[test]
     fn the_definition_is_sound() {
         definition().debug_assert();
-    }
-
-    #[test]
-    fn flags_stand_anywhere_and_the_last_of_two_counts() {
-        let words =
-            "etcdctl --endpoints=a:1,b:2 get k -w json --prefix --write-out=table --limit=3 --hex=false";
-        let matches = definition().try_get_matches_from(words.split(' ')).unwrap();
-        let (name, get) = matches.subcommand().unwrap();
-        assert_eq!(name, "get");
-        assert!(get.get_flag("prefix") && !get.get_flag("hex") && !get.get_flag("keys-only"));
-        assert_eq!((text_of(get, "write-out"), number_of(get, "limit")), ("table", 3));
-        let endpoints: Vec<&String> = get.get_many("endpoints").unwrap().collect();
-        assert_eq!(endpoints, ["a:1", "b:2"]);
-        assert_eq!(given(get), ["k"]);
-    }
-
-    #[test]
-    fn a_command_may_be_shortened() {
-        let matches = definition()
-            .try_get_matches_from(["etcdctl", "compact", "7"])
-            .unwrap();
-        assert_eq!(matches.subcommand_name(), Some("compaction"));
-    }
-
-    #[test]
-    fn other_commands_name_their_replacement() {
-        assert!(not_here("watch").message.contains("use kvorum watch"));
-        assert!(not_here("nonsense").message.starts_with("unknown command"));
-        assert!(is_known("get") && !is_known("watch"));
     }
 }

@@ -1,6 +1,9 @@
-//! Formats values as Go and the libraries of `etcdctl` do.
+//! Formats and parses values as Go and the libraries of `etcdctl` do.
 
+use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
+
+use bytes::Bytes;
 
 /// Formats a duration like Go's `Duration.String`: `1m2.5s`, `3.004ms`.
 pub fn duration(duration: Duration) -> String {
@@ -44,13 +47,108 @@ pub fn quoted(bytes: &[u8]) -> String {
                 '\t' => text.push_str("\\t"),
                 '\x0b' => text.push_str("\\v"),
                 c if c.is_ascii_control() => text.push_str(&format!("\\x{:02x}", u32::from(c))),
-                c if c.is_control() => text.push_str(&format!("\\u{:04x}", u32::from(c))),
-                c => text.push(c),
+                c if is_printable(c) => text.push(c),
+                '\0'..='\u{ffff}' => text.push_str(&format!("\\u{:04x}", u32::from(c))),
+                c => text.push_str(&format!("\\U{:08x}", u32::from(c))),
             }
         }
         text.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
     }
     text + "\""
+}
+
+/// Go and Rust print the same classes of characters. Rust escapes a combining mark only at the start of a string.
+fn is_printable(c: char) -> bool {
+    c.is_ascii() || format!(" {c}").escape_debug().nth(1) == Some(c)
+}
+
+/// Splits off a string in double quotes, with Go's escapes, or a raw string in backquotes.
+pub fn unquote(text: &str) -> Result<(Bytes, &str), String> {
+    const UNCLOSED: &str = "a quote is not closed";
+    if let Some(raw) = text.strip_prefix('`') {
+        let (word, rest) = raw.split_once('`').ok_or(UNCLOSED)?;
+        return Ok((Bytes::copy_from_slice(word.as_bytes()), rest));
+    }
+    let mut rest = text
+        .strip_prefix('"')
+        .ok_or("write keys and values in double quotes")?;
+    let mut word = Vec::new();
+    loop {
+        let (plain, special) = rest.split_at(rest.find(['"', '\\']).ok_or(UNCLOSED)?);
+        word.extend(plain.as_bytes());
+        if let Some(rest) = special.strip_prefix('"') {
+            return Ok((word.into(), rest));
+        }
+        rest = unescape(&special[1..], &mut word)
+            .ok_or("a backslash starts no escape of Go; write \\\\ for a backslash")?;
+    }
+}
+
+/// Appends the meaning of the escape whose backslash precedes `text`. Returns the rest of the text.
+fn unescape<'a>(text: &'a str, word: &mut Vec<u8>) -> Option<&'a str> {
+    let first = text.chars().next()?;
+    if let Some(at) = "abfnrtv\\\"".find(first) {
+        word.push(b"\x07\x08\x0c\n\r\t\x0b\\\""[at]);
+        return Some(&text[1..]);
+    }
+    let (start, end, radix) = match first {
+        'x' => (1, 3, 16),
+        'u' => (1, 5, 16),
+        'U' => (1, 9, 16),
+        _ => (0, 3, 8),
+    };
+    let digits = text.get(start..end).filter(|digits| !digits.starts_with('+'))?;
+    let number = u32::from_str_radix(digits, radix).ok()?;
+    match first {
+        'u' | 'U' => word.extend(char::from_u32(number)?.encode_utf8(&mut [0; 4]).as_bytes()),
+        _ => word.push(u8::try_from(number).ok()?),
+    }
+    Some(&text[end..])
+}
+
+/// Splits a line of input into words. A word may be in single quotes, or in double quotes with Go's escapes.
+pub fn words(line: &str) -> Result<Vec<Bytes>, String> {
+    let (mut words, mut rest) = (Vec::new(), line.trim_ascii_start());
+    let plain = |(word, rest): (&str, _)| (Bytes::copy_from_slice(word.as_bytes()), rest);
+    while let Some(first) = rest.chars().next() {
+        let (word, left) = match first {
+            '"' => unquote(rest)?,
+            '\'' => plain(rest[1..].split_once('\'').ok_or("a quote is not closed")?),
+            _ => plain(
+                rest.split_once(|c: char| c.is_ascii_whitespace())
+                    .unwrap_or((rest, "")),
+            ),
+        };
+        words.push(word);
+        rest = left.trim_ascii_start();
+    }
+    Ok(words)
+}
+
+/// Parses a signed number. The error has the text of Go's `strconv`.
+pub fn signed(text: &str, radix: u32) -> Result<i64, String> {
+    i64::from_str_radix(text, radix).map_err(|error| not_a_number("ParseInt", text, &error))
+}
+
+/// Parses the hexadecimal ID of a member. The error has the text of Go's `strconv`.
+pub fn member_id(text: &str) -> Result<u64, String> {
+    u64::from_str_radix(text, 16).map_err(|error| not_a_number("ParseUint", text, &error))
+}
+
+fn not_a_number(function: &str, text: &str, error: &ParseIntError) -> String {
+    let why = match error.kind() {
+        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "value out of range",
+        _ => "invalid syntax",
+    };
+    format!("strconv.{function}: parsing {}: {why}", quoted(text.as_bytes()))
+}
+
+/// Formats the ID of a lease like Go's `%016x`, which prints a negative number with a sign.
+pub fn lease(id: i64) -> String {
+    match id {
+        0.. => format!("{id:016x}"),
+        _ => format!("-{:015x}", id.unsigned_abs()),
+    }
 }
 
 /// Formats bytes like `etcdctl --hex`: `\x6b\x31`.
@@ -141,6 +239,32 @@ mod tests {
     fn strings_are_quoted_as_by_go() {
         assert_eq!(quoted(b"a\"\n\x00\xff\xc3\xa9"), "\"a\\\"\\n\\x00\\xff\u{e9}\"");
         assert_eq!(hex(b"k1"), "\\x6b\\x31");
+    }
+
+    #[test]
+    fn invisible_characters_are_escaped_and_accents_are_not() {
+        assert_eq!(
+            quoted("\u{a0}\u{200b}e\u{301}\u{e0001}".as_bytes()),
+            "\"\\u00a0\\u200be\u{301}\\U000e0001\""
+        );
+    }
+
+    #[test]
+    fn lines_are_split_as_by_etcdctl() {
+        let split = words(r#" put  "a \"\000\xff\u00e4\a" 'b\n c'x"y"#);
+        let expected: [&[u8]; 4] = [b"put", b"a \"\0\xff\xc3\xa4\x07", b"b\\n c", b"x\"y"];
+        assert_eq!(split, Ok(expected.map(Bytes::from_static).to_vec()));
+        for malformed in [
+            r#""a"#,
+            "'a",
+            r#""\q""#,
+            r#""\400""#,
+            r#""\x+1""#,
+            r#""\ud800""#,
+            r#""\"#,
+        ] {
+            assert!(words(malformed).is_err(), "{malformed}");
+        }
     }
 
     #[test]

@@ -13,14 +13,16 @@ use kvorum_client::proto::etcd::{
     range_request::{SortOrder, SortTarget},
 };
 
-use super::command::{given, number_of, text_of};
-use super::print::Format;
+use super::line::{exactly, given, number_of, text_of};
+use super::print::{self, Format};
 use super::{Failed, Global, go};
 
 /// How long `del KEY RANGE_END` waits before deleting, so that the user can interrupt it. `--range` skips the wait.
 const SECOND_THOUGHTS: Duration = Duration::from_secs(2);
+/// Maximum size of a value on standard input, in bytes. Servers accept far less by default.
+const VALUE_BYTES_MAX: u64 = 64 << 20;
 
-fn bytes(word: &OsString) -> Bytes {
+pub fn bytes(word: &OsString) -> Bytes {
     Bytes::copy_from_slice(word.as_bytes())
 }
 
@@ -58,8 +60,8 @@ fn range(matches: &ArgMatches, words: &[&OsString]) -> Result<(Bytes, Bytes), Fa
     })
 }
 
-/// Reads keys.
-pub async fn get(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
+/// The request of `get`.
+pub fn range_request(matches: &ArgMatches) -> Result<RangeRequest, Failed> {
     let words = given(matches);
     if words.is_empty() {
         return Err(Failed::arguments(
@@ -114,8 +116,7 @@ pub async fn get(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     };
     let (min_create_revision, max_create_revision) = at_least_and_most("create", "Create")?;
     let (min_mod_revision, max_mod_revision) = at_least_and_most("mod", "Mod")?;
-    let client = global.client()?;
-    let answer = client.range(RangeRequest {
+    Ok(RangeRequest {
         key,
         range_end,
         limit: number_of(matches, "limit"),
@@ -129,24 +130,32 @@ pub async fn get(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
         max_mod_revision,
         min_create_revision,
         max_create_revision,
-    });
-    let answer = answer.await?;
-    if count_only && global.format != Format::Fields {
+    })
+}
+
+/// Reads keys.
+pub async fn get(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
+    let request = range_request(matches)?;
+    let client = global.client().await?;
+    let answer = match matches.get_flag("stream") {
+        true => client.range_stream(request).await?,
+        false => client.range(request).await?,
+    };
+    if matches.get_flag("count-only") && global.format != Format::Fields {
         return Err(Failed::arguments("--count-only is only for `--write-out=fields`"));
     }
     let mut out = global.printer();
     out.value_only = matches.get_flag("print-value-only");
-    if out.value_only && out.format() != Format::Simple {
+    if out.value_only && out.format != Format::Simple {
         return Err(Failed::arguments(
             "print-value-only is only for `--write-out=simple`",
         ));
     }
-    out.get(&answer)?;
-    out.end()
+    out.get(&answer)
 }
 
-/// Writes a key.
-pub async fn put(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
+/// The request of `put`. Without the argument VALUE, the value is all of `input`.
+pub fn put_request(matches: &ArgMatches, input: impl Read) -> Result<PutRequest, Failed> {
     const ARGUMENTS: &str = "put command needs 1 argument and input from stdin or 2 arguments";
     let words = given(matches);
     let Some(key) = words.first() else {
@@ -163,33 +172,39 @@ pub async fn put(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
         None if ignore_value => Bytes::new(),
         None => {
             let mut value = Vec::new();
-            let read = std::io::stdin().lock().read_to_end(&mut value);
+            let read = input.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value);
+            if value.len() as u64 > VALUE_BYTES_MAX {
+                return Err(Failed::error(
+                    "the value on standard input exceeds 64MiB, the maximum of this command",
+                ));
+            }
             if read.is_err() || value.is_empty() {
                 return Err(Failed::arguments(ARGUMENTS));
             }
             value.into()
         }
     };
-    let lease = text_of(matches, "lease");
-    let lease = i64::from_str_radix(lease, 16)
+    let lease = go::signed(text_of(matches, "lease"), 16)
         .map_err(|error| Failed::arguments(format!("bad lease ID ({error}), expecting ID in Hex")))?;
-    let client = global.client()?;
-    let answer = client.put_request(PutRequest {
+    Ok(PutRequest {
         key: bytes(key),
         value,
         lease,
         prev_kv: matches.get_flag("prev-kv"),
         ignore_value,
         ignore_lease: matches.get_flag("ignore-lease"),
-    });
-    let answer = answer.await?;
-    let mut out = global.printer();
-    out.put(&answer)?;
-    out.end()
+    })
 }
 
-/// Deletes keys.
-pub async fn del(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
+/// Writes a key.
+pub async fn put(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
+    let request = put_request(matches, std::io::stdin())?;
+    let answer = global.client().await?.put_request(request).await?;
+    global.printer().put(&answer)
+}
+
+/// The request of `del`. Warns and waits if it has a RANGE_END.
+pub async fn delete_request(matches: &ArgMatches) -> Result<DeleteRangeRequest, Failed> {
     let words = given(matches);
     if words.is_empty() || words.len() > 2 {
         return Err(Failed::arguments(
@@ -206,33 +221,25 @@ pub async fn del(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
         );
         tokio::time::sleep(SECOND_THOUGHTS).await;
     }
-    let client = global.client()?;
-    let answer = client.delete(DeleteRangeRequest {
+    Ok(DeleteRangeRequest {
         key,
         range_end,
         prev_kv: matches.get_flag("prev-kv"),
-    });
-    let answer = answer.await?;
-    let mut out = global.printer();
-    out.del(&answer)?;
-    out.end()
+    })
+}
+
+/// Deletes keys.
+pub async fn del(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
+    let request = delete_request(matches).await?;
+    let answer = global.client().await?.delete(request).await?;
+    global.printer().del(&answer)
 }
 
 /// Discards the history before the given revision.
 pub async fn compaction(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
-    let words = given(matches);
-    let [revision] = words.as_slice() else {
-        return Err(Failed::arguments("compaction command needs 1 argument"));
-    };
-    let revision = revision.to_string_lossy();
-    let revision: i64 = revision
-        .parse()
-        .map_err(|_| Failed::error(format!("\"{revision}\" is not a revision")))?;
-    global
-        .client()?
-        .compact(revision, matches.get_flag("physical"))
-        .await?;
-    let mut out = global.printer();
-    out.line(&format!("compacted revision {revision}"))?;
-    out.end()
+    let [revision] = exactly(matches, "compaction command needs 1 argument")?;
+    let revision = go::signed(&revision, 10).map_err(Failed::error)?;
+    let client = global.client().await?;
+    client.compact(revision, matches.get_flag("physical")).await?;
+    print::lines(&format!("compacted revision {revision}"))
 }

@@ -1,29 +1,36 @@
 //! The commands of `etcdctl`. Run them with `kvorum etcdctl`, or by starting the program under the name `etcdctl`.
 //!
-//! Probes, backup jobs and administrators run `etcdctl` inside a member's container. This module has the commands for
-//! those uses, with etcd's flags, variables, output and exit codes. Other etcdctl commands fail with an error that
-//! names their replacement in `kvorum`.
+//! Start scripts, probes and backup jobs run `etcdctl` inside a member's container. This module has the commands of
+//! etcdctl 3.7, with its flags, variables, output and exit codes. `docs/etcdctl.md` lists the differences. Messages keep
+//! etcdctl's text where scripts may search for it.
 //!
-//! [`command`] defines the command line, [`keys`] and [`cluster`] run the commands, and [`print`] prints the responses.
+//! [`command`] defines the command line, [`line`] parses it, and [`global`] turns the global flags into clients.
+//! [`print`], [`fields`] and [`json`] are the output formats. The other modules run the commands.
 
+mod auth;
 mod cluster;
 mod command;
+mod concurrency;
+mod fields;
+mod global;
 mod go;
+mod json;
 mod keys;
+mod lease;
+mod line;
+mod mirror;
 mod print;
+mod txn;
+mod watch;
 
 use std::ffi::OsString;
-use std::io;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::io::{self, Write};
 
-use clap::error::ErrorKind;
-use clap::{ArgMatches, Args};
-use kvorum_cli::args::Identity;
+use clap::Args;
+use global::Global;
 use kvorum_cli::failure::{self, Failure};
-use kvorum_cli::password::parse_user;
-use kvorum_client::{Client, Credentials, Error, TlsOptions};
-use print::{Format, Printer};
+use kvorum_client::Error;
+use line::Line;
 
 /// The program name under which kvorum acts as `etcdctl`.
 pub const NAME: &str = "etcdctl";
@@ -46,33 +53,55 @@ pub struct Failed {
 }
 
 impl Failed {
+    fn new(code: u8, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Failed { code, message }
+    }
+
     /// A general error, for example from the server or the operating system.
     fn error(message: impl Into<String>) -> Self {
-        let message = message.into();
-        Failed { code: 1, message }
+        Failed::new(1, message)
+    }
+
+    /// An error of the endpoints or the login. Some commands of `lease` report every error in this way.
+    fn connection(error: Error) -> Self {
+        Failed::new(2, Failed::from(error).message)
+    }
+
+    /// An error for malformed standard input.
+    fn input(message: impl Into<String>) -> Self {
+        Failed::new(3, message)
     }
 
     /// An error for an unsupported flag or flag value.
     fn feature(message: impl Into<String>) -> Self {
-        let message = message.into();
-        Failed { code: 4, message }
+        Failed::new(4, message)
+    }
+
+    /// An error of a watch or a snapshot that ended early.
+    fn interrupted(message: impl Into<String>) -> Self {
+        Failed::new(5, message)
     }
 
     /// An error for malformed arguments.
     fn arguments(message: impl Into<String>) -> Self {
-        let message = message.into();
-        Failed { code: 128, message }
+        Failed::new(128, message)
     }
 }
 
 impl From<Error> for Failed {
     fn from(error: Error) -> Self {
         Failed::error(match error {
+            // The refusal of the session that precedes a write. etcdctl gets the refusal of the write itself.
+            Error::Rejected { message, .. } if message.starts_with("kvorum: authentication is on") => {
+                "etcdserver: user name is empty".to_owned()
+            }
             Error::Rejected { message, .. } => message,
             // Start with etcdctl's text for a timeout, because scripts search for that text.
             Error::Unavailable { message } | Error::Unknown { message } => {
                 format!("context deadline exceeded ({message})")
             }
+            Error::Compacted { .. } => "etcdserver: mvcc: required revision has been compacted".to_owned(),
             other => other.to_string(),
         })
     }
@@ -90,127 +119,75 @@ impl From<io::Error> for Failed {
     }
 }
 
-/// The values of the global flags.
-struct Global {
-    endpoints: Vec<String>,
-    timeout: Duration,
-    format: Format,
-    hex: bool,
-    identity: Identity,
-}
-
-impl Global {
-    fn read(matches: &ArgMatches) -> Result<Global, Failed> {
-        let text = |name: &str| matches.get_one::<String>(name).map_or("", String::as_str);
-        let endpoints: Vec<String> = matches
-            .get_many::<String>("endpoints")
-            .into_iter()
-            .flatten()
-            .map(|endpoint| endpoint.trim().to_owned())
-            .collect();
-        if !text("discovery-srv").is_empty() {
-            return Err(Failed::feature("DNS discovery is not supported; set --endpoints"));
-        }
-        let file = |name| Some(PathBuf::from(text(name))).filter(|path| !path.as_os_str().is_empty());
-        let tls = TlsOptions {
-            ca_file: file("cacert"),
-            cert_file: file("cert"),
-            key_file: file("key"),
-            insecure_skip_verify: matches.get_flag("insecure-skip-tls-verify"),
-        };
-        let credentials = match (text("user"), text("password")) {
-            ("", _) => None,
-            (user, "") => Some(parse_user(user).map_err(Failed::arguments)?.credentials()?),
-            (user, password) => Some(Credentials {
-                user: user.to_owned(),
-                password: password.to_owned(),
-            }),
-        };
-        let format =
-            Format::of(text("write-out")).ok_or_else(|| Failed::feature("unsupported output format"));
-        Ok(Global {
-            endpoints,
-            timeout: *matches.get_one("command-timeout").expect("it has a default"),
-            format: format?,
-            hex: matches.get_flag("hex"),
-            identity: Identity { credentials, tls },
-        })
-    }
-
-    /// Creates a client for all endpoints.
-    fn client(&self) -> Result<Client, Failed> {
-        self.client_of(self.endpoints.clone())
-    }
-
-    fn client_of(&self, endpoints: Vec<String>) -> Result<Client, Failed> {
-        Ok(self.identity.client(endpoints, self.timeout)?)
-    }
-
-    fn printer(&self) -> Printer {
-        Printer::new(self.format, self.hex)
-    }
-}
-
 /// Runs a command.
 ///
 /// # Errors
 /// The command failed. Its message is already printed, in etcdctl's format, so the error has only the exit code.
 pub async fn run(args: EtcdctlArgs) -> Result<(), Failure> {
-    let arguments = [OsString::from(NAME)].into_iter().chain(args.arguments);
-    let failed = match command::definition().try_get_matches_from(arguments) {
-        Ok(matches) => match carry_out(&matches).await {
-            Ok(()) => return Ok(()),
-            Err(failed) => failed,
-        },
-        Err(error) => match error.kind() {
-            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-                return failure::printed(error.print());
-            }
-            _ => {
-                let text = error.render().to_string();
-                let text = text.strip_prefix("error: ").unwrap_or(&text);
-                Failed::error(text.trim_end())
-            }
-        },
+    let outcome = match Line::parse(args.arguments) {
+        Ok(line) => carry_out(&line).await,
+        // clap itself would print the help of a group without a subcommand to standard error.
+        Err(help) if line::is_help(&help) => {
+            return failure::printed(write!(io::stdout(), "{}", help.render()));
+        }
+        Err(error) => Err(line::refusal(&error)),
     };
-    if !failed.message.is_empty() {
-        eprintln!("Error: {}", failed.message);
-    }
-    Err(Failure::of_command(failed.code))
+    outcome.map_err(|failed| {
+        if !failed.message.is_empty() {
+            eprintln!("Error: {}", failed.message);
+        }
+        Failure::of_command(failed.code)
+    })
 }
 
-async fn carry_out(matches: &ArgMatches) -> Result<(), Failed> {
-    let (name, command) = matches.subcommand().expect("a command is required");
-    // Read the global flags from the innermost subcommand. clap copies them there, wherever they appear on the command
-    // line.
-    let innermost = command.subcommand().map_or(command, |(_, matches)| matches);
-    if !command::is_known(name) {
-        return Err(command::not_here(name));
+async fn carry_out(line: &Line) -> Result<(), Failed> {
+    let (what, matches) = (line.subcommand.as_str(), &line.matches);
+    match line.command.as_str() {
+        "version" => return version(),
+        "options" => return Ok(failure::printed(command::options().print_help())?),
+        _ => {}
     }
-    let global = Global::read(innermost)?;
-    match (name, command.subcommand()) {
-        ("get", _) => keys::get(&global, command).await,
-        ("put", _) => keys::put(&global, command).await,
-        ("del", _) => keys::del(&global, command).await,
-        ("compaction", _) => keys::compaction(&global, command).await,
-        ("endpoint", Some((what, matches))) => cluster::endpoint(&global, what, matches).await,
-        ("member", Some((what, matches))) => cluster::member(&global, what, matches).await,
-        ("alarm", Some((what, matches))) => cluster::alarm(&global, what, matches).await,
-        ("snapshot", Some((what, matches))) => cluster::snapshot(&global, what, matches).await,
-        ("defrag", _) => cluster::defrag(&global, command).await,
-        ("move-leader", _) => cluster::move_leader(&global, command).await,
-        ("version", _) => version(&global),
-        _ => unreachable!("clap knows the commands and requires their subcommands"),
+    let global = &Global::read(matches)?;
+    match line.command.as_str() {
+        "get" => keys::get(global, matches).await,
+        "put" => keys::put(global, matches).await,
+        "del" => keys::del(global, matches).await,
+        "compaction" => keys::compaction(global, matches).await,
+        "txn" => txn::run(global, matches).await,
+        "watch" => watch::run(global, line).await,
+        "lease" => lease::run(global, what, matches).await,
+        "lock" => concurrency::lock(global, matches).await,
+        "elect" => concurrency::elect(global, matches).await,
+        "auth" => auth::auth(global, what, matches).await,
+        "user" => auth::user(global, what, matches).await,
+        "role" => auth::role(global, what, matches).await,
+        "endpoint" => cluster::endpoint(global, what, matches).await,
+        "member" => cluster::member(global, what, matches).await,
+        "alarm" => cluster::alarm(global, what, matches).await,
+        "snapshot" => cluster::snapshot(global, what, matches).await,
+        "defrag" => cluster::defrag(global, matches).await,
+        "move-leader" => cluster::move_leader(global, matches).await,
+        "downgrade" => cluster::downgrade(global, what, matches).await,
+        "make-mirror" => mirror::run(global, matches).await,
+        other => unreachable!("`{other}` is defined but has no function"),
     }
 }
 
-fn version(global: &Global) -> Result<(), Failed> {
+fn version() -> Result<(), Failed> {
     let version = kvorum_runtime::ETCD_VERSION;
     let api = version
         .rsplit_once('.')
         .map_or(version, |(major_minor, _)| major_minor);
-    let mut out = global.printer();
-    out.line(&format!("etcdctl version: {version}"))?;
-    out.line(&format!("API version: {api}"))?;
-    out.end()
+    print::lines(&format!("etcdctl version: {version}\nAPI version: {api}"))
+}
+
+/// Entry point for `kvorum-fuzz`: whether `input` is a well-formed line of a transaction or of `watch --interactive`.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) -> bool {
+    let quoted = go::quoted(input);
+    assert_eq!(go::words(&quoted), Ok(vec![input.to_vec().into()]), "{quoted}");
+    let Ok(text) = str::from_utf8(input) else {
+        return false;
+    };
+    txn::compare(text).is_ok() || Line::of_input(text).is_ok()
 }

@@ -2,14 +2,13 @@
 
 use std::io::{self, Write};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use kvorum_cli::print::Output;
-use kvorum_client::proto::etcd;
+use kvorum_client::proto::etcd::{self, response_op::Response};
 use kvorum_client::proto::mvcc::KeyValue;
 use prost::Message;
-use serde_json::{Map, Value, json};
 
+use super::fields::Fields;
+use super::json::{self, Json, Text, object, or_null};
 use super::{Failed, go};
 
 /// An output format: the value of `--write-out`.
@@ -36,7 +35,7 @@ impl Format {
     }
 
     /// The error of a command that cannot print this format.
-    fn unsupported(self) -> Failed {
+    pub fn unsupported(self) -> Failed {
         let name = match self {
             Format::Simple => "simple",
             Format::Fields => "fields",
@@ -55,20 +54,30 @@ pub struct Health {
     pub error: Option<String>,
 }
 
-/// Prints responses to standard output.
+/// Prints responses to standard output. Each method that prints a whole response also flushes it.
 pub struct Printer {
-    format: Format,
-    hex: bool,
+    pub format: Format,
+    pub hex: bool,
     /// Print values without their keys.
     pub value_only: bool,
     out: Output,
 }
 
-/// Prints `"Name" : value`.
-macro_rules! field {
-    ($out:expr, $name:expr, $($value:tt)*) => {
-        writeln!($out, "\"{}\" : {}", $name, format_args!($($value)*))
-    };
+impl Write for Printer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Write::flush(&mut self.out)
+    }
+}
+
+/// Prints text that is the same in all formats, and a line end.
+pub fn lines(text: &str) -> Result<(), Failed> {
+    let mut out = Output::start();
+    out.line(text.as_bytes())?;
+    Ok(out.end()?)
 }
 
 impl Printer {
@@ -81,146 +90,93 @@ impl Printer {
         }
     }
 
-    pub fn format(&self) -> Format {
-        self.format
-    }
-
-    /// Flushes the buffer.
-    pub fn end(self) -> Result<(), Failed> {
-        Ok(self.out.end()?)
-    }
-
-    /// Prints a line.
-    pub fn line(&mut self, text: &str) -> Result<(), Failed> {
-        Ok(writeln!(self.out, "{text}")?)
-    }
-
-    fn json(&mut self, value: &Value) -> Result<(), Failed> {
-        Ok(self.out.json(value)?)
-    }
-
-    fn protobuf(&mut self, message: &impl Message) -> Result<(), Failed> {
-        Ok(self.out.write_all(&message.encode_to_vec())?)
-    }
-
-    fn id(&self, id: u64) -> String {
-        match self.hex {
-            true => format!("{id:x}"),
-            false => id.to_string(),
+    /// Prints a response in the selected format. `simple` prints the simple format.
+    pub fn response(
+        &mut self,
+        response: &(impl Json + Fields + Message),
+        simple: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> Result<(), Failed> {
+        match self.format {
+            Format::Simple => simple(self)?,
+            Format::Fields => response.fields(self)?,
+            Format::Json => self.json(response)?,
+            Format::Protobuf => self.write_all(&response.encode_to_vec())?,
+            Format::Table => return Err(self.format.unsupported()),
         }
+        Ok(self.flush()?)
     }
 
-    /// Prints the key on one line and the value on the next, or only the value.
-    fn pair(&mut self, kv: &KeyValue) -> io::Result<()> {
-        let parts = [(&kv.key, !self.value_only), (&kv.value, true)];
-        for (bytes, _) in parts.into_iter().filter(|(_, is_wanted)| *is_wanted) {
-            match self.hex {
-                true => self.out.write_all(go::hex(bytes).as_bytes())?,
-                false => self.out.write_all(bytes)?,
+    /// Prints a response whose simple format is `line`.
+    pub fn confirm(&mut self, response: &(impl Json + Fields + Message), line: &str) -> Result<(), Failed> {
+        self.response(response, |out| writeln!(out, "{line}"))
+    }
+
+    fn json(&mut self, value: &dyn Json) -> io::Result<()> {
+        let mut text = String::new();
+        value.write(&mut text);
+        writeln!(self, "{text}")
+    }
+
+    /// Prints each key on one line and its value on the next, or only the values.
+    fn pairs<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) -> io::Result<()> {
+        for kv in kvs {
+            for bytes in [&kv.key, &kv.value].into_iter().skip(self.value_only.into()) {
+                match self.hex {
+                    true => self.write_all(go::hex(bytes).as_bytes())?,
+                    false => self.write_all(bytes)?,
+                }
+                writeln!(self)?;
             }
-            self.out.write_all(b"\n")?;
         }
         Ok(())
     }
 
-    fn kv_fields(&mut self, prefix: &str, kv: &KeyValue) -> io::Result<()> {
-        let out = &mut self.out;
-        field!(out, format_args!("{prefix}Key"), "{}", go::quoted(&kv.key))?;
-        field!(
-            out,
-            format_args!("{prefix}CreateRevision"),
-            "{}",
-            kv.create_revision
-        )?;
-        field!(out, format_args!("{prefix}ModRevision"), "{}", kv.mod_revision)?;
-        field!(out, format_args!("{prefix}Version"), "{}", kv.version)?;
-        field!(out, format_args!("{prefix}Value"), "{}", go::quoted(&kv.value))?;
-        match self.hex {
-            true => field!(out, format_args!("{prefix}Lease"), "{:016x}", kv.lease),
-            false => field!(out, format_args!("{prefix}Lease"), "{}", kv.lease),
-        }
-    }
-
-    fn header_fields(&mut self, header: &Option<etcd::ResponseHeader>) -> io::Result<()> {
-        let header = header.unwrap_or_default();
-        let (cluster, member) = (self.id(header.cluster_id), self.id(header.member_id));
-        field!(self.out, "ClusterID", "{cluster}")?;
-        field!(self.out, "MemberID", "{member}")?;
-        if header.revision > 0 {
-            field!(self.out, "Revision", "{}", header.revision)?;
-        }
-        field!(self.out, "RaftTerm", "{}", header.raft_term)
-    }
-
     pub fn get(&mut self, answer: &etcd::RangeResponse) -> Result<(), Failed> {
-        match self.format {
-            Format::Simple => {
-                for kv in &answer.kvs {
-                    self.pair(kv)?;
-                }
-                Ok(())
-            }
-            Format::Fields => {
-                self.header_fields(&answer.header)?;
-                for kv in &answer.kvs {
-                    self.kv_fields("", kv)?;
-                }
-                field!(self.out, "More", "{}", answer.more)?;
-                Ok(field!(self.out, "Count", "{}", answer.count)?)
-            }
-            Format::Json => self.json(&object([
-                ("header", header(&answer.header)),
-                ("kvs", answer.kvs.iter().map(record).collect()),
-                ("more", answer.more.into()),
-                ("count", answer.count.into()),
-            ])),
-            Format::Protobuf => self.protobuf(answer),
-            Format::Table => Err(self.format.unsupported()),
-        }
+        self.response(answer, |out| out.pairs(&answer.kvs))
     }
 
     pub fn put(&mut self, answer: &etcd::PutResponse) -> Result<(), Failed> {
-        match self.format {
-            Format::Simple => {
-                self.line("OK")?;
-                Ok(answer.prev_kv.iter().try_for_each(|kv| self.pair(kv))?)
-            }
-            Format::Fields => {
-                self.header_fields(&answer.header)?;
-                let before = answer.prev_kv.iter();
-                Ok(before.into_iter().try_for_each(|kv| self.kv_fields("Prev", kv))?)
-            }
-            Format::Json => self.json(&object([
-                ("header", header(&answer.header)),
-                ("prev_kv", answer.prev_kv.as_ref().map_or(Value::Null, record)),
-            ])),
-            Format::Protobuf => self.protobuf(answer),
-            Format::Table => Err(self.format.unsupported()),
-        }
+        self.response(answer, |out| out.simple_put(answer))
     }
 
     pub fn del(&mut self, answer: &etcd::DeleteRangeResponse) -> Result<(), Failed> {
-        match self.format {
-            Format::Simple => {
-                self.line(&answer.deleted.to_string())?;
-                Ok(answer.prev_kvs.iter().try_for_each(|kv| self.pair(kv))?)
+        self.response(answer, |out| out.simple_del(answer))
+    }
+
+    fn simple_put(&mut self, answer: &etcd::PutResponse) -> io::Result<()> {
+        writeln!(self, "OK")?;
+        self.pairs(&answer.prev_kv)
+    }
+
+    fn simple_del(&mut self, answer: &etcd::DeleteRangeResponse) -> io::Result<()> {
+        writeln!(self, "{}", answer.deleted)?;
+        self.pairs(&answer.prev_kvs)
+    }
+
+    pub fn txn(&mut self, answer: &etcd::TxnResponse) -> Result<(), Failed> {
+        self.response(answer, |out| {
+            writeln!(out, "{}", if answer.succeeded { "SUCCESS" } else { "FAILURE" })?;
+            for operation in &answer.responses {
+                writeln!(out)?;
+                match &operation.response {
+                    Some(Response::ResponseRange(range)) => out.pairs(&range.kvs)?,
+                    Some(Response::ResponsePut(put)) => out.simple_put(put)?,
+                    Some(Response::ResponseDeleteRange(delete)) => out.simple_del(delete)?,
+                    // The command cannot request a nested transaction.
+                    Some(Response::ResponseTxn(_)) | None => {}
+                }
             }
-            Format::Fields => {
-                self.header_fields(&answer.header)?;
-                field!(self.out, "Deleted", "{}", answer.deleted)?;
-                Ok(answer
-                    .prev_kvs
-                    .iter()
-                    .try_for_each(|kv| self.kv_fields("Prev", kv))?)
-            }
-            Format::Json => self.json(&object([
-                ("header", header(&answer.header)),
-                ("deleted", answer.deleted.into()),
-                ("prev_kvs", answer.prev_kvs.iter().map(record).collect()),
-            ])),
-            Format::Protobuf => self.protobuf(answer),
-            Format::Table => Err(self.format.unsupported()),
-        }
+            Ok(())
+        })
+    }
+
+    pub fn watch(&mut self, answer: &etcd::WatchResponse) -> Result<(), Failed> {
+        self.response(answer, |out| {
+            answer.events.iter().try_for_each(|event| {
+                writeln!(out, "{}", event.r#type().as_str_name())?;
+                out.pairs(event.prev_kv.iter().chain(&event.kv))
+            })
+        })
     }
 
     pub fn members(&mut self, answer: &etcd::MemberListResponse) -> Result<(), Failed> {
@@ -244,159 +200,87 @@ impl Printer {
             answer.members.iter().map(row).collect::<Vec<_>>()
         };
         match self.format {
-            Format::Simple => self.rows(&rows()),
-            Format::Table => Ok(self.out.write_all(go::table(&HEAD, &rows()).as_bytes())?),
-            Format::Fields => {
-                self.header_fields(&answer.header)?;
-                for member in &answer.members {
-                    let id = self.id(member.id);
-                    field!(self.out, "ID", "{id}")?;
-                    field!(self.out, "Name", "{}", go::quoted(member.name.as_bytes()))?;
-                    for url in &member.peer_ur_ls {
-                        field!(self.out, "PeerURL", "{}", go::quoted(url.as_bytes()))?;
-                    }
-                    for url in &member.client_ur_ls {
-                        field!(self.out, "ClientURL", "{}", go::quoted(url.as_bytes()))?;
-                    }
-                    field!(self.out, "IsLearner", "{}", member.is_learner)?;
-                    writeln!(self.out)?;
-                }
-                Ok(())
-            }
+            Format::Table => self.table(&HEAD, &rows())?,
             Format::Json if self.hex => {
-                let of = answer.header.unwrap_or_default();
-                let member = |member: &etcd::Member| {
-                    json!({
-                        "ID": format!("{:x}", member.id),
-                        "name": member.name,
-                        "peerURLs": member.peer_ur_ls,
-                        "clientURLs": member.client_ur_ls,
-                    })
-                };
-                self.json(&json!({
-                    "header": {
-                        "cluster_id": format!("{:x}", of.cluster_id),
-                        "member_id": format!("{:x}", of.member_id),
-                        "raft_term": of.raft_term,
-                    },
-                    "members": answer.members.iter().map(member).collect::<Vec<_>>(),
-                }))
+                self.json(&json::hex_members(answer.header, None, &answer.members))?
             }
-            Format::Json => self.json(&object([
-                ("header", header(&answer.header)),
-                ("members", answer.members.iter().map(member).collect()),
-            ])),
-            Format::Protobuf => self.protobuf(answer),
+            _ => self.response(answer, |out| out.rows(&rows()))?,
         }
+        Ok(self.flush()?)
     }
 
-    /// Prints the response to a membership change or a leadership transfer. The simple format prints `text`, and the
-    /// protobuf format prints `message`. JSON prints the response header (`of`), then the fields in `more`.
+    /// Prints the response to a membership change. `hex` is its JSON with `--hex`.
     pub fn change(
         &mut self,
-        text: &str,
-        of: &Option<etcd::ResponseHeader>,
-        more: [(&str, Value); 2],
-        message: &impl Message,
+        answer: &(impl Json + Fields + Message),
+        hex: &Text,
+        line: &str,
     ) -> Result<(), Failed> {
-        let [one, other] = more;
         match self.format {
-            Format::Simple => self.line(text),
-            Format::Json => self.json(&object([("header", header(of)), one, other])),
-            Format::Protobuf => self.protobuf(message),
-            Format::Fields | Format::Table => Err(self.format.unsupported()),
+            Format::Json if self.hex => lines(&hex.0),
+            _ => self.confirm(answer, line),
         }
     }
 
     pub fn alarms(&mut self, answer: &etcd::AlarmResponse) -> Result<(), Failed> {
-        match self.format {
-            Format::Simple => {
-                for alarm in &answer.alarms {
-                    let name = alarm.alarm().as_str_name();
-                    writeln!(self.out, "memberID:{} alarm:{name} ", alarm.member_id)?;
-                }
-                Ok(())
-            }
-            Format::Fields => {
-                self.header_fields(&answer.header)?;
-                for alarm in &answer.alarms {
-                    let id = self.id(alarm.member_id);
-                    field!(self.out, "MemberID", "{id}")?;
-                    field!(self.out, "AlarmType", "{}", alarm.alarm().as_str_name())?;
-                    writeln!(self.out)?;
-                }
-                Ok(())
-            }
-            Format::Json => {
-                let alarm = |alarm: &etcd::AlarmMember| {
-                    object([
-                        ("memberID", alarm.member_id.into()),
-                        ("alarm", alarm.alarm.into()),
-                    ])
-                };
-                let alarms = answer.alarms.iter().map(alarm).collect();
-                self.json(&object([("header", header(&answer.header)), ("alarms", alarms)]))
-            }
-            Format::Protobuf => self.protobuf(answer),
-            Format::Table => Err(self.format.unsupported()),
-        }
+        self.response(answer, |out| {
+            answer.alarms.iter().try_for_each(|alarm| {
+                let name = alarm.alarm().as_str_name();
+                writeln!(out, "memberID:{} alarm:{name} ", alarm.member_id)
+            })
+        })
     }
 
     pub fn health(&mut self, all: &[Health]) -> Result<(), Failed> {
-        let is_healthy = |health: &Health| health.error.is_none();
         match self.format {
             Format::Simple => {
-                for health in all {
-                    let endpoint = &health.endpoint;
-                    match &health.error {
-                        None => self.line(&format!(
-                            "{endpoint} is healthy: successfully committed proposal: took = {}",
-                            health.took
-                        ))?,
-                        Some(why) => {
-                            eprintln!("{endpoint} is unhealthy: failed to commit proposal: {why}");
-                        }
+                for Health {
+                    endpoint,
+                    took,
+                    error,
+                } in all
+                {
+                    match error {
+                        None => writeln!(
+                            self,
+                            "{endpoint} is healthy: successfully committed proposal: took = {took}"
+                        )?,
+                        Some(why) => eprintln!("{endpoint} is unhealthy: failed to commit proposal: {why}"),
                     }
                 }
-                Ok(())
             }
             Format::Fields => {
                 for health in all {
-                    field!(self.out, "Endpoint", "{}", go::quoted(health.endpoint.as_bytes()))?;
-                    field!(self.out, "Health", "{}", is_healthy(health))?;
-                    field!(self.out, "Took", "{}", health.took)?;
-                    field!(self.out, "Error", "{}", health.error.as_deref().unwrap_or(""))?;
-                    writeln!(self.out)?;
+                    self.quoted_field("Endpoint", &health.endpoint)?;
+                    self.field("Health", health.error.is_none())?;
+                    self.field("Took", &health.took)?;
+                    self.field("Error", health.error.as_deref().unwrap_or(""))?;
+                    writeln!(self)?;
                 }
-                Ok(())
             }
-            Format::Json => {
-                let one = |health: &Health| {
-                    let mut json = json!({
-                        "endpoint": health.endpoint, "health": is_healthy(health), "took": health.took,
-                    });
-                    if let Some(why) = &health.error {
-                        json["error"] = why.as_str().into();
-                    }
-                    json
-                };
-                self.json(&all.iter().map(one).collect())
-            }
+            Format::Json => self.json_list(all, |health| {
+                json::sparse(&[
+                    ("endpoint", &health.endpoint),
+                    ("health", &Some(health.error.is_none())),
+                    ("took", &health.took),
+                    ("error", &health.error),
+                ])
+            })?,
             Format::Table => {
                 let row = |health: &Health| {
                     vec![
                         health.endpoint.clone(),
-                        is_healthy(health).to_string(),
+                        health.error.is_none().to_string(),
                         health.took.clone(),
                         health.error.clone().unwrap_or_default(),
                     ]
                 };
                 let rows: Vec<_> = all.iter().map(row).collect();
-                let table = go::table(&["endpoint", "health", "took", "error"], &rows);
-                Ok(self.out.write_all(table.as_bytes())?)
+                self.table(&["endpoint", "health", "took", "error"], &rows)?;
             }
-            Format::Protobuf => Err(self.format.unsupported()),
+            Format::Protobuf => return Err(self.format.unsupported()),
         }
+        Ok(self.flush()?)
     }
 
     pub fn status(&mut self, all: &[(String, etcd::StatusResponse)]) -> Result<(), Failed> {
@@ -418,65 +302,36 @@ impl Printer {
             "downgrade target version",
             "downgrade enabled",
         ];
+        let rows = || all.iter().map(status_row).collect::<Vec<_>>();
         match self.format {
-            Format::Simple => self.rows(&all.iter().map(status_row).collect::<Vec<_>>()),
-            Format::Table => {
-                let rows: Vec<_> = all.iter().map(status_row).collect();
-                Ok(self.out.write_all(go::table(&HEAD, &rows).as_bytes())?)
-            }
+            Format::Simple => self.rows(&rows())?,
+            Format::Table => self.table(&HEAD, &rows())?,
             Format::Fields => {
                 for (endpoint, status) in all {
-                    self.header_fields(&status.header)?;
                     let downgrade = status.downgrade_info.clone().unwrap_or_default();
-                    let out = &mut self.out;
-                    field!(out, "Version", "{}", go::quoted(status.version.as_bytes()))?;
-                    let storage = go::quoted(status.storage_version.as_bytes());
-                    field!(out, "StorageVersion", "{storage}")?;
-                    field!(out, "DBSize", "{}", status.db_size)?;
-                    field!(out, "DBSizeInUse", "{}", status.db_size_in_use)?;
-                    field!(out, "DBSizeQuota", "{}", status.db_size_quota)?;
-                    field!(out, "Leader", "{}", status.leader)?;
-                    field!(out, "IsLearner", "{}", status.is_learner)?;
-                    field!(out, "RaftIndex", "{}", status.raft_index)?;
-                    field!(out, "RaftAppliedIndex", "{}", status.raft_applied_index)?;
-                    field!(out, "Errors", "[{}]", status.errors.join(" "))?;
-                    field!(out, "Endpoint", "{}", go::quoted(endpoint.as_bytes()))?;
-                    let target = go::quoted(downgrade.target_version.as_bytes());
-                    field!(out, "DowngradeTargetVersion", "{target}")?;
-                    field!(out, "DowngradeEnabled", "{}", downgrade.enabled)?;
-                    writeln!(out)?;
+                    self.header_fields(status.header)?;
+                    self.quoted_field("Version", &status.version)?;
+                    self.quoted_field("StorageVersion", &status.storage_version)?;
+                    self.field("DBSize", status.db_size)?;
+                    self.field("DBSizeInUse", status.db_size_in_use)?;
+                    self.field("DBSizeQuota", status.db_size_quota)?;
+                    self.field("Leader", status.leader)?;
+                    self.field("IsLearner", status.is_learner)?;
+                    self.field("RaftIndex", status.raft_index)?;
+                    self.field("RaftAppliedIndex", status.raft_applied_index)?;
+                    self.field("Errors", format_args!("[{}]", status.errors.join(" ")))?;
+                    self.quoted_field("Endpoint", endpoint)?;
+                    self.quoted_field("DowngradeTargetVersion", &downgrade.target_version)?;
+                    self.field("DowngradeEnabled", downgrade.enabled)?;
+                    writeln!(self)?;
                 }
-                Ok(())
             }
-            Format::Json => {
-                let one = |(endpoint, status): &(String, etcd::StatusResponse)| {
-                    let downgrade = status.downgrade_info.as_ref().map_or(Value::Null, |info| {
-                        object([
-                            ("enabled", info.enabled.into()),
-                            ("targetVersion", info.target_version.as_str().into()),
-                        ])
-                    });
-                    let status = object([
-                        ("header", header(&status.header)),
-                        ("version", status.version.as_str().into()),
-                        ("dbSize", status.db_size.into()),
-                        ("leader", status.leader.into()),
-                        ("raftIndex", status.raft_index.into()),
-                        ("raftTerm", status.raft_term.into()),
-                        ("raftAppliedIndex", status.raft_applied_index.into()),
-                        ("errors", status.errors.clone().into()),
-                        ("dbSizeInUse", status.db_size_in_use.into()),
-                        ("isLearner", status.is_learner.into()),
-                        ("storageVersion", status.storage_version.as_str().into()),
-                        ("dbSizeQuota", status.db_size_quota.into()),
-                        ("downgradeInfo", downgrade),
-                    ]);
-                    json!({"Endpoint": endpoint, "Status": status})
-                };
-                self.json(&all.iter().map(one).collect())
-            }
-            Format::Protobuf => Err(self.format.unsupported()),
+            Format::Json => self.json_list(all, |(endpoint, status)| {
+                object(&[("Endpoint", endpoint), ("Status", status)])
+            })?,
+            Format::Protobuf => return Err(self.format.unsupported()),
         }
+        Ok(self.flush()?)
     }
 
     pub fn hashes(&mut self, all: &[(String, etcd::HashKvResponse)]) -> Result<(), Failed> {
@@ -491,35 +346,23 @@ impl Printer {
             all.iter().map(row).collect::<Vec<_>>()
         };
         match self.format {
-            Format::Simple => self.rows(&rows()),
-            Format::Table => {
-                let table = go::table(&["endpoint", "hash", "hash_revision"], &rows());
-                Ok(self.out.write_all(table.as_bytes())?)
-            }
+            Format::Simple => self.rows(&rows())?,
+            Format::Table => self.table(&["endpoint", "hash", "hash_revision"], &rows())?,
             Format::Fields => {
                 for (endpoint, answer) in all {
-                    self.header_fields(&answer.header)?;
-                    field!(self.out, "Endpoint", "{}", go::quoted(endpoint.as_bytes()))?;
-                    field!(self.out, "Hash", "{}", answer.hash)?;
-                    field!(self.out, "HashRevision", "{}", answer.hash_revision)?;
-                    writeln!(self.out)?;
+                    self.header_fields(answer.header)?;
+                    self.quoted_field("Endpoint", endpoint)?;
+                    self.field("Hash", answer.hash)?;
+                    self.field("HashRevision", answer.hash_revision)?;
+                    writeln!(self)?;
                 }
-                Ok(())
             }
-            Format::Json => {
-                let one = |(endpoint, answer): &(String, etcd::HashKvResponse)| {
-                    let hash = object([
-                        ("header", header(&answer.header)),
-                        ("hash", answer.hash.into()),
-                        ("compact_revision", answer.compact_revision.into()),
-                        ("hash_revision", answer.hash_revision.into()),
-                    ]);
-                    json!({"Endpoint": endpoint, "HashKV": hash})
-                };
-                self.json(&all.iter().map(one).collect())
-            }
-            Format::Protobuf => Err(self.format.unsupported()),
+            Format::Json => self.json_list(all, |(endpoint, hash)| {
+                object(&[("Endpoint", endpoint), ("HashKV", hash)])
+            })?,
+            Format::Protobuf => return Err(self.format.unsupported()),
         }
+        Ok(self.flush()?)
     }
 
     /// Prints the status of a saved snapshot like `etcdctl` 3.5. Version 3.6 no longer has this command.
@@ -533,26 +376,37 @@ impl Printer {
             go::size(i64::try_from(bytes).unwrap_or(i64::MAX)),
         ];
         match self.format {
-            Format::Simple => self.rows(&[row]),
-            Format::Table => {
-                let table = go::table(&["hash", "revision", "total keys", "total size"], &[row]);
-                Ok(self.out.write_all(table.as_bytes())?)
-            }
-            Format::Json => self.json(&json!({
-                "hash": hash, "revision": summary.revision, "totalKey": keys, "totalSize": bytes, "version": "",
-            })),
+            Format::Simple => self.rows(&[row])?,
+            Format::Table => self.table(&["hash", "revision", "total keys", "total size"], &[row])?,
+            Format::Json => self.json(&object(&[
+                ("hash", &hash),
+                ("revision", &summary.revision),
+                ("totalKey", &keys),
+                ("totalSize", &bytes),
+                ("version", &String::new()),
+            ]))?,
             Format::Fields => {
-                field!(self.out, "Hash", "{hash}")?;
-                field!(self.out, "Revision", "{}", summary.revision)?;
-                field!(self.out, "Keys", "{keys}")?;
-                Ok(field!(self.out, "Size", "{bytes}")?)
+                self.field("Hash", hash)?;
+                self.field("Revision", summary.revision)?;
+                self.field("Keys", keys)?;
+                self.field("Size", bytes)?;
             }
-            Format::Protobuf => Err(self.format.unsupported()),
+            Format::Protobuf => return Err(self.format.unsupported()),
         }
+        Ok(self.flush()?)
     }
 
-    fn rows(&mut self, rows: &[Vec<String>]) -> Result<(), Failed> {
-        rows.iter().try_for_each(|row| self.line(&row.join(", ")))
+    fn json_list<T>(&mut self, all: &[T], one: impl Fn(&T) -> Text) -> io::Result<()> {
+        self.json(&or_null(&all.iter().map(one).collect::<Vec<_>>()))
+    }
+
+    fn rows(&mut self, rows: &[Vec<String>]) -> io::Result<()> {
+        rows.iter()
+            .try_for_each(|row| writeln!(self, "{}", row.join(", ")))
+    }
+
+    fn table(&mut self, head: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
+        self.write_all(go::table(head, rows).as_bytes())
     }
 }
 
@@ -581,51 +435,4 @@ fn status_row((endpoint, status): &(String, etcd::StatusResponse)) -> Vec<String
         downgrade.target_version,
         downgrade.enabled.to_string(),
     ]
-}
-
-/// A JSON object without empty fields, as with Go's `omitempty`.
-pub fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
-    let is_empty = |value: &Value| match value {
-        Value::Null | Value::Bool(false) => true,
-        Value::Number(number) => number.as_u64() == Some(0),
-        Value::String(text) => text.is_empty(),
-        Value::Array(all) => all.is_empty(),
-        Value::Bool(true) | Value::Object(_) => false,
-    };
-    let fields = fields.into_iter().filter(|(_, value)| !is_empty(value));
-    Value::Object(Map::from_iter(
-        fields.map(|(name, value)| (name.to_owned(), value)),
-    ))
-}
-
-fn header(header: &Option<etcd::ResponseHeader>) -> Value {
-    let header = header.unwrap_or_default();
-    object([
-        ("cluster_id", header.cluster_id.into()),
-        ("member_id", header.member_id.into()),
-        ("revision", header.revision.into()),
-        ("raft_term", header.raft_term.into()),
-    ])
-}
-
-fn record(kv: &KeyValue) -> Value {
-    object([
-        ("key", BASE64.encode(&kv.key).into()),
-        ("create_revision", kv.create_revision.into()),
-        ("mod_revision", kv.mod_revision.into()),
-        ("version", kv.version.into()),
-        ("value", BASE64.encode(&kv.value).into()),
-        ("lease", kv.lease.into()),
-    ])
-}
-
-/// A member as JSON.
-pub fn member(member: &etcd::Member) -> Value {
-    object([
-        ("ID", member.id.into()),
-        ("name", member.name.as_str().into()),
-        ("peerURLs", member.peer_ur_ls.clone().into()),
-        ("clientURLs", member.client_ur_ls.clone().into()),
-        ("isLearner", member.is_learner.into()),
-    ])
 }

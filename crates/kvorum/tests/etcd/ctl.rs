@@ -1,11 +1,13 @@
-//! A session of the unmodified `etcdctl`, on kvorum and on the reference: exit codes and words must be the same.
+//! One session of `etcdctl`, run three times. Exit codes and output must be the same:
 //!
-//! Commands stand in [`SESSION`], in order: each finds what those before it left. Not in it:
+//! - of etcd's own etcdctl on the reference and on kvorum, which compares the servers;
+//! - of etcd's own etcdctl and `kvorum etcdctl`, each on a kvorum, which compares the programs. Both also send each
+//!   command that only reads to the same server, and must print the same bytes.
 //!
-//! - `check perf` and `check datascale`: they take a minute, and print what the machine can do;
-//! - `make-mirror`: it does not end; the Go client's mirror is in `clients/go`;
-//! - `downgrade enable`, and `validate` of a version before: kvorum refuses, in etcd's words, what etcd would do;
-//! - `completion` and `help`: they ask no server.
+//! [`session`] has the commands. [`own`] has the intended differences, and what needs two commands at once.
+
+mod own;
+mod session;
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -13,13 +15,14 @@ use std::time::Duration;
 
 use kvorum_client::proto::etcd::{self, cluster_client::ClusterClient, lease_client::LeaseClient};
 use prost::Message;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::Command;
+use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Member};
 use crate::program::binary;
 use crate::reference::{Reference, tool};
 
@@ -30,7 +33,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 enum As {
     /// Word for word.
     Text,
-    /// As JSON, but for the fields that are a server's own.
+    /// As JSON with the order of its fields, but for the values that are a server's own.
     Json,
     /// Line by line, but for words with digits: identifiers, addresses, sizes, times.
     Shape,
@@ -38,259 +41,22 @@ enum As {
     Sorted,
     /// As a message, but for the header's own fields.
     Message(fn(&[u8]) -> String),
-    /// The first so many lines word for word; then the command, which goes on, is ended.
+    /// The first so many lines word for word; then the command, which goes on, gets SIGTERM.
     Lines(usize),
     /// The same, but for words with digits.
     ShapedLines(usize),
+    /// Word for word, but the error must only contain this text.
+    Naming(&'static str),
 }
-use As::{Json, Lines, Message as AsMessage, Shape, ShapedLines, Sorted, Text};
+use As::{Json, Lines, Message as AsMessage, Naming, Shape, ShapedLines, Sorted, Text};
 
 /// One command: its arguments, divided at spaces, its standard input, and how it is compared. In the arguments, `$OWN`
-/// is the ID of the first member, `$LEARNER` that of the learner, `$FILE` a file that is not there.
+/// is the ID of the first member, `$LEARNER` that of the learner, `$FILE` a file that is not there, `$PORT`
+/// the server's port, and `''` an empty argument. Variables come first, as in a shell.
 struct Row(&'static str, &'static str, As);
 
 /// A lease that both have from the beginning: those of `lease grant` have IDs of their own.
 const LEASE: i64 = 0x10e1;
-
-const SESSION: &[Row] = &[
-    Row("put k1 v1", "", Text),
-    Row("put k1 v2 --prev-kv", "", Text),
-    Row("put k2 v2", "", Text),
-    Row("put k3", "value from standard input", Text),
-    Row("put k1 --ignore-value", "", Text),
-    Row("put k0 --ignore-value", "", Text),
-    Row("put k0 v --lease=4d2", "", Text),
-    Row("put k1 v3 --ignore-lease --prev-kv", "", Text),
-    Row("put key1 w --write-out=json", "", Json),
-    Row("get k1", "", Text),
-    Row("get nothing", "", Text),
-    Row("get k1 --print-value-only", "", Text),
-    Row("get k --prefix", "", Text),
-    Row("get k --prefix --keys-only", "", Text),
-    Row("get k --prefix --count-only --write-out=fields", "", Shape),
-    Row("get k --prefix --limit=2 --write-out=json", "", Json),
-    Row("get k --prefix --sort-by=MODIFY --order=DESCEND", "", Text),
-    Row("get k2 --from-key", "", Text),
-    Row("get k1 k3", "", Text),
-    Row("get k3 k1", "", Text),
-    Row("get k1 --rev=2", "", Text),
-    Row("get k1 --rev=1000", "", Text),
-    Row("get k1 --consistency=s --write-out=json", "", Json),
-    Row("get k1 --hex", "", Text),
-    Row("get k1 --write-out=fields", "", Shape),
-    Row("get k1 --write-out=protobuf", "", AsMessage(range)),
-    Row("get k1 --write-out=table", "", Text),
-    Row("get k --prefix --sort-by=VALUE --order=ASCEND", "", Text),
-    Row("get k --prefix --sort-by=NONSENSE", "", Text),
-    Row("get k --prefix --min-mod-rev=4", "", Text),
-    Row("get k --prefix --max-create-rev=3 --keys-only", "", Text),
-    Row("get k --prefix --count-only", "", Text),
-    Row("get", "", Text),
-    Row("put", "", Text),
-    Row("put k7 -- -dash", "", Text),
-    Row("put k7 again --write-out=fields", "", Shape),
-    Row("put k7 again --write-out=protobuf", "", AsMessage(put)),
-    Row("del k7 --write-out=protobuf --prev-kv", "", AsMessage(delete)),
-    Row(
-        "txn",
-        "value(\"k1\") = \"v3\"\n\nput k1 w1\nget k1\n\nget k2\n\n",
-        Text,
-    ),
-    Row(
-        "txn",
-        "ver(\"k9\") > \"0\"\ncreate(\"k1\") = \"2\"\n\nput k9 x\n\ndel k2\nget k --prefix\n\n",
-        Text,
-    ),
-    Row(
-        "txn --write-out=json",
-        "mod(\"k1\") > \"1\"\n\nput k5 5\ndel nothing\n\n\n",
-        Json,
-    ),
-    Row(
-        "txn --write-out=protobuf",
-        "\n\nget k1\nput k6 6\n\n\n",
-        AsMessage(txn),
-    ),
-    Row("txn --write-out=fields", "\n\nget k1\ndel k6\n\n\n", Shape),
-    Row(
-        "txn --interactive",
-        "lease(\"k1\") = \"0\"\n\nget k1\n\nget k2\n\n",
-        Text,
-    ),
-    Row("txn", "\n\nput k1 a\nput k1 b\n\n\n", Text),
-    Row("txn", "nonsense\n\n\n\n", Text),
-    Row("del k3", "", Text),
-    Row("del k3", "", Text),
-    Row("del k5 --prev-kv", "", Text),
-    Row("del key --prefix --write-out=json", "", Json),
-    Row("put k6 six", "", Text),
-    Row("put k8 eight", "", Text),
-    Row("watch k1 --rev=2", "", Lines(9)),
-    Row("watch k1 k3 --rev=2", "", Lines(9)),
-    Row("watch k8 --rev=2 -- echo event", "", Lines(4)),
-    Row(
-        "watch k8 --rev=2 --progress-notify --write-out=fields",
-        "",
-        ShapedLines(4),
-    ),
-    Row("watch", "", Text),
-    Row("watch k --prefix --rev=4 --prev-kv", "", Lines(12)),
-    Row("compaction 4", "", Text),
-    Row("compaction 4", "", Text),
-    Row("compaction 1000", "", Text),
-    Row("compaction 6 --physical", "", Text),
-    Row("get k1 --rev=5", "", Text),
-    Row("get k1 --rev=6", "", Text),
-    Row("watch k1 --rev=3", "", Text),
-    Row("watch k --prefix --rev=6 --prev-kv", "", Lines(8)),
-    Row("endpoint hashkv --write-out=json", "", Json),
-    Row("endpoint hashkv --rev=8 --write-out=json", "", Json),
-    Row("endpoint hashkv --rev=1000", "", Shape),
-    Row("del k2 k6 --prev-kv", "", Text),
-    Row("del k6 --from-key --write-out=fields", "", Shape),
-    Row("del k --prefix", "", Text),
-    Row("get k --prefix", "", Text),
-    Row("put l1 1 --lease=10e1", "", Text),
-    Row("put l2 2 --lease=10e1 --write-out=json", "", Json),
-    Row("get l1 --write-out=json", "", Json),
-    Row("lease list", "", Text),
-    Row("lease list --write-out=json", "", Json),
-    Row("lease grant 1000", "", Shape),
-    Row("lease grant 1000 --write-out=json", "", Json),
-    Row("lease grant 0", "", Shape),
-    Row("lease grant 10000000000", "", Text),
-    Row("lease grant nonsense", "", Text),
-    Row("lease timetolive 4d2", "", Text),
-    Row("lease timetolive 10e1", "", Shape),
-    Row("lease timetolive 10e1 --keys", "", Shape),
-    Row("lease timetolive 10e1 --keys --write-out=json", "", Json),
-    Row("lease timetolive 10e1 --write-out=fields", "", Shape),
-    Row("lease keep-alive 10e1", "", Lines(1)),
-    Row("lease keep-alive 10e1 --once", "", Text),
-    Row("lease keep-alive 10e1 --once --write-out=json", "", Json),
-    Row("lease keep-alive 4d2 --once", "", Text),
-    Row("lease keep-alive 4d2", "", Text),
-    Row("lease revoke 4d2", "", Text),
-    Row("lease revoke 10e1", "", Text),
-    Row("get l --prefix", "", Text),
-    Row("lease list", "", Shape),
-    Row("lock name echo held", "", Text),
-    Row("elect name value", "", ShapedLines(2)),
-    Row("elect name --listen", "", ShapedLines(2)),
-    Row("member list", "", Shape),
-    Row("member list --write-out=json", "", Json),
-    Row("member list --write-out=table", "", Shape),
-    Row("member list --write-out=fields", "", Shape),
-    Row("member add n9", "", Text),
-    Row("member add n9 --peer-urls=nonsense", "", Text),
-    Row(
-        "member add n9 --learner --peer-urls=http://127.0.0.1:1",
-        "",
-        Sorted,
-    ),
-    Row("member add n8 --learner --peer-urls=http://127.0.0.1:3", "", Text),
-    Row("member list", "", Sorted),
-    Row("member update $LEARNER --peer-urls=http://127.0.0.1:2", "", Shape),
-    Row("member promote $LEARNER", "", Text),
-    Row("member remove $LEARNER", "", Shape),
-    Row("member promote $OWN", "", Text),
-    Row("member promote 1", "", Text),
-    Row("member remove 1", "", Text),
-    Row("member update 1 --peer-urls=http://127.0.0.1:2", "", Text),
-    Row("endpoint health", "", Shape),
-    Row("endpoint health --cluster", "", Shape),
-    Row("endpoint health --write-out=json", "", Json),
-    Row("endpoint health --write-out=table", "", Shape),
-    Row("endpoint status", "", Shape),
-    Row("endpoint status --cluster", "", Shape),
-    Row("endpoint status --write-out=json", "", Json),
-    Row("endpoint status --write-out=table", "", Shape),
-    Row("endpoint status --write-out=fields", "", Shape),
-    Row("endpoint hashkv --cluster", "", Shape),
-    Row("alarm list", "", Text),
-    Row("alarm disarm", "", Text),
-    Row("defrag", "", Shape),
-    Row("defrag --cluster", "", Shape),
-    Row("snapshot save $FILE", "", Shape),
-    Row("move-leader 1", "", Text),
-    Row("move-leader $OWN", "", Shape),
-    Row("downgrade cancel", "", Text),
-    Row("downgrade validate nonsense", "", Text),
-    Row("downgrade validate 3.1", "", Text),
-    Row("auth status", "", Text),
-    Row("auth enable", "", Text),
-    Row("role add reader", "", Text),
-    Row("role add reader", "", Text),
-    Row("role add nobody", "", Text),
-    Row("role grant-permission reader read k --prefix", "", Text),
-    Row("role grant-permission reader readwrite a c", "", Text),
-    Row("role grant-permission reader write z", "", Text),
-    Row("role grant-permission reader read y --from-key", "", Text),
-    Row("role grant-permission reader nonsense k", "", Text),
-    Row("role grant-permission nothing read k", "", Text),
-    Row("role get reader", "", Text),
-    Row("role get reader --write-out=json", "", Json),
-    Row("role get nothing", "", Text),
-    Row("role revoke-permission reader z", "", Text),
-    Row("role revoke-permission reader z", "", Text),
-    Row("role list", "", Text),
-    Row("user add alice:secret", "", Text),
-    Row("user add alice:secret", "", Text),
-    Row("user add bob --no-password", "", Text),
-    Row("user add carol --new-user-password=secret", "", Text),
-    Row("user add dave --interactive=false", "secret\n", Text),
-    Row("user grant-role alice reader", "", Text),
-    Row("user grant-role alice nothing", "", Text),
-    Row("user grant-role nobody reader", "", Text),
-    Row("user get alice", "", Text),
-    Row("user get alice --detail", "", Text),
-    Row("user get alice --write-out=json", "", Json),
-    Row("user list", "", Text),
-    Row("user passwd alice --interactive=false", "better\n", Text),
-    Row("user revoke-role alice nobody", "", Text),
-    Row("user delete bob", "", Text),
-    Row("user delete bob", "", Text),
-    Row("auth enable", "", Text),
-    Row("user add root:secret", "", Text),
-    Row("user grant-role root root", "", Text),
-    Row("auth enable", "", Text),
-    Row("auth status --user=root:secret", "", Text),
-    Row("put kk vv", "", Text),
-    Row("put kk vv --user=root:wrong", "", Text),
-    Row("put kk vv --user=nobody:secret", "", Text),
-    Row("put kk vv --user=root:secret", "", Text),
-    Row("put kk vv --user=alice:better", "", Text),
-    Row("get k --prefix --user=alice:better", "", Text),
-    Row("get k l --user=alice:better", "", Text),
-    Row("get k m --user=alice:better", "", Text),
-    Row("get a --prefix --user=alice:better", "", Text),
-    Row("put a 1 --user=alice:better", "", Text),
-    Row("del a --prev-kv --user=alice:better", "", Text),
-    Row(
-        "txn --user=alice:better",
-        "value(\"z\") = \"1\"\n\nput a 1\n\n\n",
-        Text,
-    ),
-    Row("watch m --user=alice:better", "", Text),
-    Row("compaction 1 --user=alice:better", "", Text),
-    Row("lease grant 100 --user=alice:better", "", Shape),
-    Row("member list --user=alice:better", "", Shape),
-    Row("user list --user=alice:better", "", Text),
-    Row("user get alice --user=alice:better", "", Text),
-    Row("role get reader --user=alice:better", "", Text),
-    Row("role get root --user=alice:better", "", Text),
-    Row("user delete root --user=root:secret", "", Text),
-    Row("role delete root --user=root:secret", "", Text),
-    Row("role delete reader --user=root:secret", "", Text),
-    Row("get k --prefix --user=alice:better", "", Text),
-    Row("auth disable --user=alice:better", "", Text),
-    Row("auth disable --user=root:secret", "", Text),
-    Row("auth status", "", Text),
-    Row("auth disable", "", Text),
-    Row("put kk vv", "", Text),
-    Row("version", "", Text),
-    Row("nonsense", "", Text),
-];
 
 /// Fields of JSON that are a server's own.
 const OWN_FIELDS: [&str; 16] = [
@@ -312,6 +78,25 @@ const OWN_FIELDS: [&str; 16] = [
     "peerURLs",
 ];
 
+/// Commands that kvorum answers as etcd 3.7 does, and not as the reference: RangeStream, and AuthStatus without a user.
+const NEWER: [&str; 2] = ["--stream", "auth status --user=:"];
+
+/// Commands that change nothing, and print the same each time.
+const READS: [&str; 12] = [
+    "get ",
+    "watch ",
+    "member list",
+    "endpoint status",
+    "endpoint hashkv",
+    "alarm list",
+    "lease list",
+    "auth status",
+    "user get",
+    "user list",
+    "role get",
+    "role list",
+];
+
 /// What a command left behind.
 #[derive(Debug, PartialEq)]
 struct Left {
@@ -320,7 +105,8 @@ struct Left {
     stderr: String,
 }
 
-/// One of the two servers, and the `etcdctl` that asks it.
+/// A server, and the `etcdctl` that asks it.
+#[derive(Clone)]
 struct Side {
     etcdctl: PathBuf,
     endpoint: String,
@@ -346,9 +132,21 @@ impl Side {
         }
     }
 
+    /// The same server with etcd's own `etcdctl`.
+    fn with_reference(&self) -> Side {
+        Side {
+            etcdctl: tool("etcd-ref-ctl"),
+            ..self.clone()
+        }
+    }
+
+    fn port(&self) -> &str {
+        self.endpoint.rsplit(':').next().unwrap()
+    }
+
     async fn arguments(&self, args: &str) -> Vec<String> {
-        let mut args = args.replace("$FILE", &self.file);
-        if args.contains('$') {
+        let mut args = args.replace("$FILE", &self.file).replace("$PORT", self.port());
+        if args.contains("$OWN") || args.contains("$LEARNER") {
             let request = etcd::MemberListRequest { linearizable: true };
             let mut client = ClusterClient::new(self.channel.clone());
             let members = client.member_list(request).await.unwrap().into_inner().members;
@@ -358,61 +156,60 @@ impl Side {
                 }
             }
         }
-        args.split(' ').map(str::to_owned).collect()
+        args.split(' ').map(|word| word.replace("''", "")).collect()
     }
 
-    async fn run(&self, row: &Row) -> Left {
-        let Row(args, stdin, how) = row;
-        let mut child = Command::new(&self.etcdctl)
-            .args(["--endpoints", &self.endpoint])
-            .args(self.arguments(args).await)
+    async fn start(&self, args: &str) -> Running {
+        let mut command = Command::new(&self.etcdctl);
+        command
+            .env_clear()
+            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        if !args.to_lowercase().contains("endpoints") {
+            command.args(["--endpoints", &self.endpoint]);
+        }
+        for word in self.arguments(args).await {
+            match word.split_once('=').filter(|_| word.starts_with("ETCDCTL_")) {
+                Some((name, value)) => command.env(name, value),
+                None => command.arg(word),
+            };
+        }
+        command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        let mut input = child.stdin.take().unwrap();
-        // A command that reads nothing may be gone already.
-        let _ = input.write_all(stdin.as_bytes()).await;
-        drop(input);
-        let (mut stdout, mut stderr) = (Vec::new(), String::new());
-        let mut output = BufReader::new(child.stdout.take().unwrap());
-        let mut errors = child.stderr.take().unwrap();
-        let ended = timeout(COMMAND_TIMEOUT, async {
-            if let Lines(count) | ShapedLines(count) = how {
-                for _ in 0..*count {
-                    output.read_until(b'\n', &mut stdout).await.unwrap();
-                }
-                child.kill().await.unwrap();
-            } else {
-                output.read_to_end(&mut stdout).await.unwrap();
-            }
-            errors.read_to_string(&mut stderr).await.unwrap();
-            child.wait().await.unwrap()
-        });
-        let Ok(ended) = ended.await else {
-            panic!(
-                "etcdctl {args} does not end on {}; so far: {}",
-                self.endpoint,
-                String::from_utf8_lossy(&stdout)
-            )
+            .stderr(Stdio::piped());
+        let mut child = command.kill_on_drop(true).spawn().unwrap();
+        Running {
+            name: format!("{} {args} on {}", self.etcdctl.display(), self.endpoint),
+            output: BufReader::new(child.stdout.take().unwrap()),
+            child,
+        }
+    }
+
+    async fn run(&self, Row(args, stdin, how): &Row) -> Left {
+        let mut running = self.start(args).await;
+        running.write(stdin).await;
+        let (Lines(count) | ShapedLines(count)) = how else {
+            return running.end(how).await;
         };
+        drop(running.child.stdin.take());
+        let stdout = running.lines(*count).await;
         Left {
-            code: ended.code(),
-            stdout: match how {
-                AsMessage(decode) => decode(&stdout),
-                _ => self.level(std::str::from_utf8(&stdout).unwrap(), how),
+            stdout,
+            ..running.terminate().await
+        }
+    }
+
+    /// What is left if the server's own values are replaced.
+    fn levelled(&self, left: &Left, how: &As) -> Left {
+        let stderr = self.level(&left.stderr, how);
+        Left {
+            code: left.code,
+            stdout: self.level(&left.stdout, how),
+            stderr: match how {
+                Naming(text) if stderr.contains(text) => (*text).to_owned(),
+                Naming(_) => format!("on {}: {stderr}", self.endpoint),
+                _ => stderr,
             },
-            // Lines of its log tell of retries, with times and addresses.
-            stderr: self.level(
-                &stderr
-                    .lines()
-                    .filter(|line| !line.starts_with('{'))
-                    .map(|line| format!("{line}\n"))
-                    .collect::<String>(),
-                how,
-            ),
         }
     }
 
@@ -422,7 +219,7 @@ impl Side {
             .replace(&self.file, "FILE");
         let shaped = || text.lines().map(|line| shape(line) + "\n");
         match how {
-            Text | Lines(_) | AsMessage(_) => text,
+            Text | Lines(_) | AsMessage(_) | Naming(_) => text,
             Shape | ShapedLines(_) => shaped().collect(),
             Sorted => {
                 let mut lines: Vec<String> = shaped().collect();
@@ -432,12 +229,84 @@ impl Side {
             Json => match serde_json::from_str(&text) {
                 Ok(mut json) => {
                     level_json(&mut json);
-                    json.to_string()
+                    let names = text.split("\":").filter_map(|before| before.rsplit_once('"'));
+                    let names = names.map(|(_, name)| name).filter(|name| *name != "dbSizeQuota");
+                    format!("{json} in the order {}", names.collect::<Vec<_>>().join(" "))
                 }
                 Err(_) => text,
             },
         }
     }
+}
+
+/// A command that has started.
+struct Running {
+    name: String,
+    child: Child,
+    output: BufReader<ChildStdout>,
+}
+
+impl Running {
+    async fn write(&mut self, text: &str) {
+        // A command that reads nothing may be gone already.
+        let _ = self
+            .child
+            .stdin
+            .as_mut()
+            .unwrap()
+            .write_all(text.as_bytes())
+            .await;
+    }
+
+    /// The next lines of its output; fewer if it ends.
+    async fn lines(&mut self, count: usize) -> String {
+        let mut text = String::new();
+        for _ in 0..count {
+            let read = timeout(COMMAND_TIMEOUT, self.output.read_line(&mut text)).await;
+            read.unwrap_or_else(|_| panic!("{} prints only: {text}", self.name))
+                .unwrap();
+        }
+        text
+    }
+
+    async fn terminate(self) -> Left {
+        let pid = Pid::from_raw(self.child.id().unwrap() as i32).unwrap();
+        kill_process(pid, Signal::TERM).unwrap();
+        self.end(&Text).await
+    }
+
+    /// Closes its input, and waits for its end.
+    async fn end(mut self, how: &As) -> Left {
+        let mut stdout = Vec::new();
+        drop(self.child.stdin.take());
+        let both = async {
+            tokio::join!(
+                self.output.read_to_end(&mut stdout),
+                self.child.wait_with_output()
+            )
+        };
+        let Ok((read, ended)) = timeout(COMMAND_TIMEOUT, both).await else {
+            panic!("{} does not end; so far: {}", self.name, stdout.escape_ascii())
+        };
+        let (_, ended) = (read.unwrap(), ended.unwrap());
+        // Lines of its log tell of retries, with times and addresses.
+        let stderr = String::from_utf8_lossy(&ended.stderr);
+        let stderr = stderr.split_inclusive('\n').filter(|line| !line.starts_with('{'));
+        Left {
+            code: ended.status.code(),
+            stdout: match how {
+                AsMessage(decode) => decode(&stdout),
+                _ => ascii_table(&String::from_utf8_lossy(&stdout)),
+            },
+            stderr: stderr.collect(),
+        }
+    }
+}
+
+/// Replaces the borders of etcdctl 3.7 by those of earlier versions, which `kvorum etcdctl` prints.
+fn ascii_table(text: &str) -> String {
+    let corners = ['┌', '┬', '┐', '├', '┼', '┤', '└', '┴', '┘'];
+    text.replace('│', "|").replace('─', "-").replace(corners, "+")
 }
 
 /// A message that was printed, with a levelled header.
@@ -506,65 +375,67 @@ fn level_json(json: &mut Value) {
     }
 }
 
+/// The program under the name `etcdctl`.
+fn own_etcdctl(dir: &Path) -> PathBuf {
+    let path = dir.join("etcdctl");
+    std::os::unix::fs::symlink(std::path::absolute(binary()).unwrap(), &path).unwrap();
+    path
+}
+
 #[tokio::test]
 #[ignore = "needs the reference: tools/etcd-diff/run"]
 async fn etcdctl_says_the_same() {
-    compare(|_| tool("etcd-ref-ctl"), |_| true).await;
-}
-
-/// The program under the name `etcdctl` has only some of the commands, and its own version.
-#[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
-async fn the_programs_own_etcdctl_says_the_same() {
-    const COMMANDS: [&str; 10] = [
-        "get",
-        "put",
-        "del",
-        "compaction",
-        "endpoint",
-        "member",
-        "alarm",
-        "defrag",
-        "snapshot",
-        "move-leader",
-    ];
-    let own = |dir: &Path| {
-        let path = dir.join("etcdctl");
-        std::os::unix::fs::symlink(std::path::absolute(binary()).unwrap(), &path).unwrap();
-        path
-    };
-    compare(own, |args| {
-        COMMANDS.contains(&args.split(' ').next().unwrap_or_default())
-    })
-    .await;
-}
-
-/// Runs the commands that are `wanted` with `etcdctl`, made in a directory, on kvorum, and with the reference's on the
-/// reference.
-async fn compare(etcdctl: impl Fn(&Path) -> PathBuf, wanted: impl Fn(&str) -> bool) {
     let cluster = Cluster::start(1, &[]).await;
-    let reference = Reference::start(&["--name=n1"]).await;
     let dir = cluster.dir.path();
-    let ours = Side::of(etcdctl(dir), &cluster.members[0].client, dir, "ours").await;
-    let theirs = Side::of(tool("etcd-ref-ctl"), &reference.client, dir, "theirs").await;
+    let other_dir = tempfile::tempdir_in(dir).unwrap();
+    let mut other = Member::new("n1", other_dir.path(), &[]);
+    other.start();
+    other.wait_for_status().await;
+    other.client().get("ready").await.unwrap();
+    let etcd = Reference::start(&["--name=n1"]).await;
+    let reference = Side::of(tool("etcd-ref-ctl"), &etcd.client, dir, "reference").await;
+    let served = Side::of(tool("etcd-ref-ctl"), &cluster.members[0].client, dir, "served").await;
+    let own = Side::of(own_etcdctl(dir), &other.client, dir, "own").await;
     let mut differences = Vec::new();
-    let mut count = 0;
-    for row in SESSION {
-        if !wanted(row.0) {
-            continue;
+    let mut reads = 0;
+    for row @ Row(args, _, how) in session::SESSION {
+        let mut compare = |[one, other]: [&str; 2], left: &Left, right: &Left| {
+            if left != right {
+                differences.push(format!("etcdctl {args}\n  {one}: {left:?}\n  {other}: {right:?}"));
+            }
+        };
+        let (on_etcd, on_kvorum, ours) = tokio::join!(reference.run(row), served.run(row), own.run(row));
+        let on_kvorum = served.levelled(&on_kvorum, how);
+        if !NEWER.iter().any(|newer| args.contains(newer)) {
+            compare(
+                ["on etcd", "on kvorum"],
+                &reference.levelled(&on_etcd, how),
+                &on_kvorum,
+            );
         }
-        let (ours, theirs) = tokio::join!(ours.run(row), theirs.run(row));
-        count += 1;
-        if ours != theirs {
-            differences.push(format!(
-                "etcdctl {}\n  kvorum:    {ours:?}\n  reference: {theirs:?}",
-                row.0
-            ));
+        compare(["etcd's", "kvorum's"], &on_kvorum, &own.levelled(&ours, how));
+        if ours.code.unwrap_or(0) == 0 && READS.iter().any(|read| args.starts_with(read)) {
+            let (ours, theirs) = read_by_both(&own, row, ours).await;
+            compare(["bytes of etcd's", "bytes of kvorum's"], &theirs, &ours);
+            reads += 1;
         }
     }
     println!(
-        "{count} commands of etcdctl, {} of them with other words",
+        "{} commands of etcdctl, {reads} of them byte for byte; {} differences",
+        session::SESSION.len(),
         differences.len()
     );
     assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+/// What both programs print for one server. Indexes and sizes change by themselves, so a difference must last.
+async fn read_by_both(own: &Side, row: &Row, mut ours: Left) -> (Left, Left) {
+    let reference = own.with_reference();
+    let mut theirs = reference.run(row).await;
+    for _ in 0..5 {
+        if ours != theirs {
+            (ours, theirs) = tokio::join!(own.run(row), reference.run(row));
+        }
+    }
+    (ours, theirs)
 }
