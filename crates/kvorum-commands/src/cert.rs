@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::{self, Failure};
+use kvorum_tls::Hosts;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose,
@@ -46,6 +47,7 @@ enum CertCommand {
         /// Name of the member
         name: String,
         /// Host names and IP addresses by which clients and other members reach the member, comma-separated
+        /// [default with --replace: those of the replaced certificate]
         #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
         host: Vec<String>,
         #[command(flatten)]
@@ -80,17 +82,23 @@ struct Files {
 pub fn run(args: &CertArgs) -> Result<(), Failure> {
     let made = match &args.what {
         CertCommand::Member { name, host, files } => {
-            if host.is_empty() {
+            let hosts = match checked(host)? {
+                none if none.is_empty() => (former_hosts(files, name)).map_err(|why| {
+                    Failure::error(why).advise("name the member's hosts with --host HOST,...")
+                })?,
+                given => given,
+            };
+            if hosts.is_empty() {
                 eprintln!(
                     "the certificate is valid on this machine only; add other host names with --host HOST,..."
                 );
             }
-            create(files, name, of_member(host)?)?
+            create_and_compare(files, name, of_member(&hosts)?, &hosts)?
         }
         CertCommand::Client { user, files } => {
             let mut params = CertificateParams::default();
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-            create(files, user, params)?
+            create_and_compare(files, user, params, &[])?
         }
     };
     for path in made {
@@ -113,7 +121,47 @@ pub fn for_this_machine(dir: &Path, name: &str) -> Result<(), Failure> {
     create(&files, name, of_member(&[])?).map(drop)
 }
 
-fn of_member(hosts: &[String]) -> Result<CertificateParams, Failure> {
+/// The hosts of the certificate that `--replace` replaces, without those that every member certificate has.
+fn former_hosts(files: &Files, name: &str) -> Result<Vec<String>, String> {
+    let path = files.dir.join(format!("{name}.crt"));
+    if !files.replace || !path.exists() {
+        return Ok(Vec::new());
+    }
+    let mut hosts = Hosts::in_file("the replaced certificate", &path)?;
+    hosts.retain(|host| !LOCAL.contains(&host.as_str()));
+    Ok(hosts)
+}
+
+/// Like [`create`]. Warns about changes from a replaced certificate that would cut its owner off.
+fn create_and_compare(
+    files: &Files,
+    name: &str,
+    params: CertificateParams,
+    hosts: &[String],
+) -> Result<Vec<PathBuf>, Failure> {
+    // A certificate that cannot be read has no hosts to lose.
+    let mut lost = former_hosts(files, name).unwrap_or_default();
+    lost.retain(|former| !hosts.iter().any(|host| host.eq_ignore_ascii_case(former)));
+    let has_authority = files.dir.join("ca.crt").exists();
+    let made = create(files, name, params)?;
+    if !lost.is_empty() {
+        eprintln!(
+            "warning: the new certificate is no longer valid for {}",
+            lost.join(", ")
+        );
+    }
+    if files.replace && !has_authority {
+        eprintln!(
+            "warning: {} had no authority, so a new one signed this certificate; to renew a certificate of an existing \
+             cluster, set --dir to the directory of its ca.crt and ca.key",
+            files.dir.display()
+        );
+    }
+    Ok(made)
+}
+
+/// The values of `--host`, without surrounding spaces.
+fn checked(hosts: &[String]) -> Result<Vec<String>, Failure> {
     for host in hosts {
         // Check the host here, because rcgen accepts any ASCII text as a host name.
         if ServerName::try_from(host.trim()).is_err() {
@@ -122,12 +170,11 @@ fn of_member(hosts: &[String]) -> Result<CertificateParams, Failure> {
             )));
         }
     }
-    let local = LOCAL.iter().map(|name| (*name).to_owned());
-    let mut hosts: Vec<String> = hosts
-        .iter()
-        .map(|host| host.trim().to_owned())
-        .chain(local)
-        .collect();
+    Ok(hosts.iter().map(|host| host.trim().to_owned()).collect())
+}
+
+fn of_member(hosts: &[String]) -> Result<CertificateParams, Failure> {
+    let mut hosts = [hosts, &LOCAL.map(str::to_owned)].concat();
     hosts.sort_unstable();
     hosts.dedup();
     let mut params = CertificateParams::new(hosts)

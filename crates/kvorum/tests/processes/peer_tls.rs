@@ -1,5 +1,7 @@
 //! Members over TLS: who is taken for one, and how a running cluster moves there.
 
+mod renewal;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
