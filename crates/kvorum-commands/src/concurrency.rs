@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use clap::Args;
 use kvorum_cli::failure::{self, Code, Failure};
-use kvorum_cli::units::format_duration;
+use kvorum_cli::units::{format_duration, parse_seconds};
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::etcd::range_request::{SortOrder, SortTarget};
 use kvorum_client::proto::mvcc::KeyValue;
@@ -53,7 +53,7 @@ pub struct LockArgs {
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<OsString>,
     /// Time to live of the lock's lease, in seconds; if the lease is not renewed in this time, the lock is lost
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(i64).range(1..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
     ttl: i64,
     #[command(flatten)]
     pub client: ClientArgs,
@@ -76,7 +76,7 @@ pub struct ElectArgs {
     #[arg(short, long)]
     listen: bool,
     /// Time to live of the leader's lease, in seconds; if the lease is not renewed in this time, leadership is lost
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(i64).range(1..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
     ttl: i64,
     #[command(flatten)]
     pub client: ClientArgs,

@@ -364,6 +364,10 @@ impl ReplicaHandle {
         let status = self.status();
         let in_doubt = status.last.index.saturating_sub(status.commit);
         match status.leader {
+            0 if status.readiness == Readiness::CatchingUp && status.awaits_initial_members() => {
+                "etcdserver: no leader (this new cluster waits for a majority of its initial members: start them)"
+                    .to_owned()
+            }
             0 if in_doubt > 0 && status.readiness == Readiness::CatchingUp => format!(
                 "etcdserver: no leader (no majority has confirmed the last {in_doubt} entries of this member's log \
                  since its start; if the other members are lost for good, stop this member, and create a \

@@ -126,3 +126,25 @@ async fn a_new_cluster_says_that_it_waits_for_its_members() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_new_cluster_does_not_advise_a_restore_before_its_first_election() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let [mut member, absent] =
+        ["a", "b"].map(|name| Member::new(name, dir.path(), &["--election-timeout=30s"]));
+    member
+        .settings
+        .push(format!("--initial-cluster=a={},b={}", member.peer, absent.peer));
+    member.start();
+    member.wait_for_log("listening").await;
+    let table = eventually("it answers", PATIENCE, async || {
+        let ran = try_run(&["status", "--endpoints", &member.client]).await;
+        ran.stdout.contains("no leader").then_some(ran.stdout)
+    })
+    .await;
+    assert!(
+        table.contains("initial members") && !table.contains("restore"),
+        "{table}"
+    );
+    assert_eq!(row(&table, &member.client)[2], "running");
+}
