@@ -174,6 +174,7 @@ pub struct Run {
 
 /// Runs a member until it is stopped by a signal or by the end of standard input.
 pub fn run_member(run: Run) -> Result<(), Failure> {
+    process::refuse_huge_pages();
     log::start(&run.settings.log)?;
     for warning in &run.warnings {
         tracing::warn!("{warning}");

@@ -1,4 +1,4 @@
-//! The process of a member: the limit of open files, and requests to stop.
+//! The process of a member: the limit of open files, huge pages, and requests to stop.
 
 use std::future::Future;
 use std::io::Read;
@@ -27,6 +27,13 @@ pub fn raise_open_files() {
             tracing::warn!("cannot raise the limit of open files: {error}");
         }
     }
+}
+
+/// Turns transparent huge pages off for this process, also where the system gives them to all. See docs/adr/0006.
+pub fn refuse_huge_pages() {
+    // A kernel or emulator that refuses the call costs only memory.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 /// A request to stop, from a signal or from the end of standard input.

@@ -87,3 +87,11 @@ async fn a_single_member_keeps_every_acknowledged_write() {
         }
     }
 }
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_member_gets_no_huge_pages() {
+    let cluster = Cluster::start(1, &[]).await;
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.members[0].pid())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
