@@ -248,7 +248,7 @@ pub(super) async fn greet(
     };
     tokio::time::timeout(CONNECT_TIMEOUT, exchange)
         .await
-        .map_err(|_| Status::unavailable("the peer does not answer"))?
+        .map_err(|_| Status::unavailable("no reply in time"))?
         .map_err(explained)
 }
 

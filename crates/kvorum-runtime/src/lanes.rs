@@ -91,7 +91,7 @@ pub(super) async fn run_lane(
         let Some(opened) = outbox.closed_until(opening).await else {
             return;
         };
-        match opened.unwrap_or_else(|_| Err(Status::unavailable("the peer does not answer in time"))) {
+        match opened.unwrap_or_else(|_| Err(Status::unavailable("no reply in time"))) {
             Ok(stream) => {
                 tracing::debug!(peer = %format_args!("{id:016x}"), address, ?lane, "connected to peer");
                 dialer.connected();

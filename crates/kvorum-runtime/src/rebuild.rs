@@ -129,7 +129,7 @@ impl Rebuilder {
                 self.0.port.publish_damage(Some(text));
             }
         };
-        show("it rebuilds the store from a healthy peer by itself, so no action is needed");
+        show("it rebuilds the store from a healthy peer by itself");
         loop {
             tokio::time::sleep(pause).await;
             let wanted = self.0.health.lock().expect("no panic while held").rebuild.clone();
