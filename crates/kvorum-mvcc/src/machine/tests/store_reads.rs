@@ -194,7 +194,8 @@ fn a_list_reads_large_values_by_revision_and_walks_over_small_ones() {
     let mut machine = filled(true);
     let large = (101..111).map(|index| entry(index, put(&format!("large/{index}"), "a large value")));
     machine.apply(&large.collect::<Vec<_>>()).unwrap();
-    for (prefix, expected) in [("large/", (10, 10)), ("1", (11, 1))] {
+    // Each portion of keys from the index has its own walk.
+    for (prefix, expected) in [("large/", (10, 10)), ("1", (11, 3))] {
         machine.store().1.store(0, Relaxed);
         let request = RangeRequest {
             range: KeyRange::prefix(prefix.as_bytes()),
