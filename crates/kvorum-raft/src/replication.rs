@@ -288,6 +288,12 @@ impl Raft {
         let Some(peer) = self.peer_mut(from) else { return };
         peer.is_hindered = installing;
         let restarted = peer.boot.replace(boot).is_some_and(|before| before != boot);
+        // A match below the base may be outdated. A probe from there would ask for a snapshot without asking the peer.
+        let next = if peer.matched >= base {
+            peer.matched + 1
+        } else {
+            last + 1
+        };
         if let Stream::Snapshot(transfer) = &mut peer.stream {
             match transfer {
                 Transfer::Sent(_, deadline) if installing => *deadline = now + t_max,
@@ -298,16 +304,10 @@ impl Raft {
                 *transfer = Transfer::Failed;
             }
             if *transfer == Transfer::Failed {
-                let next = if peer.matched >= base {
-                    peer.matched + 1
-                } else {
-                    last + 1
-                };
                 peer.probe(fresh, next, false);
                 self.epoch = fresh;
             }
         } else if restarted {
-            let next = peer.matched + 1;
             peer.probe(fresh, next, false);
             self.epoch = fresh;
         } else if epoch == peer.epoch {

@@ -80,6 +80,7 @@ scripts! {
     read_retry
     removed_unaware
     replace_leader
+    restart_in_probe
     restart_silence
     self_vote_gated
     single
