@@ -30,9 +30,6 @@ pub(crate) const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Size of the flow-control windows of an HTTP/2 connection between members, in bytes.
 pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// The error of a TLS handshake with a plaintext port, as `kvorum-tls` words it.
-const NO_TLS: &str = "the other side does not speak TLS";
-
 /// Timeouts of connections to peers. Zero means the default.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerTimeouts {
@@ -155,7 +152,8 @@ impl Calls {
             Err(error) => error,
         };
         let why = cause(&error);
-        let (has_no_tls, is_refused) = (why == NO_TLS, causes(&error).any(is_refusal));
+        let refused = causes(&error).find_map(refusal);
+        let (has_no_tls, is_refused) = (refused.is_some_and(Refused::has_no_tls), refused.is_some());
         let falls_back = match is_refused {
             true => self.allow_plaintext || (has_no_tls && self.plaintext_peers.permits(address)),
             // A proxy in front of a plaintext port may close the connection without an answer.
@@ -203,10 +201,9 @@ impl Calls {
     }
 }
 
-/// Whether the error is a failed TLS handshake.
-fn is_refusal(error: &(dyn Error + 'static)) -> bool {
-    let inner = error.downcast_ref().and_then(std::io::Error::get_ref);
-    inner.is_some_and(|inner| inner.is::<Refused>())
+/// The failed TLS handshake, if the error is one.
+fn refusal<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Refused> {
+    error.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref()
 }
 
 /// An error, followed by its causes.

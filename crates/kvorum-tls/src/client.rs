@@ -186,6 +186,9 @@ impl ServerCertVerifier for Servers {
     }
 }
 
+/// The reason if the other side answers in plaintext.
+pub(crate) const NO_TLS: &str = "the other side does not speak TLS";
+
 /// A readable reason why a connection failed. Errors that do not come from TLS keep their text.
 pub fn explain(error: &std::io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
@@ -199,7 +202,7 @@ fn words(error: &Error) -> String {
     match error {
         Error::InvalidMessage(
             InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
-        ) => "the other side does not speak TLS".to_owned(),
+        ) => NO_TLS.to_owned(),
         Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
             format!("the certificate expired on {}", date(*not_after))
         }

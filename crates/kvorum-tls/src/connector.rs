@@ -51,6 +51,13 @@ pub struct Connector {
 #[error("{0}")]
 pub struct Refused(String);
 
+impl Refused {
+    /// Whether the other side answered in plaintext.
+    pub fn has_no_tls(&self) -> bool {
+        self.0 == crate::client::NO_TLS
+    }
+}
+
 impl Connector {
     async fn connect(self) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
         let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
