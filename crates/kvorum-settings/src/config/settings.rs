@@ -897,7 +897,7 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     size!(
         "write-bytes-max",
-        "Maximum total size of writes waiting to be appended to the Raft log; further writes are refused",
+        "Maximum total size of writes waiting to be appended to the Raft log, and of large writes waiting for their answer; further writes are refused",
         serve.write_bytes_max
     ),
     number!(
