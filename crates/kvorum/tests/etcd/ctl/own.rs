@@ -122,13 +122,22 @@ async fn both_etcdctls_wait_for_the_lock_and_the_leadership_of_the_other() {
         for args in ["lock name", "elect name value"] {
             let mut holder = first.start(args).await;
             let key = holder.lines(1).await;
-            let (mut waiter, quitter) = (second.start(args).await, second.start(args).await);
             let keys = "get name/ --prefix --keys-only";
+            let mut waiter = second.start(args).await;
+            own.wait_for(keys, |keys| keys.matches("name/").count() == 2)
+                .await;
+            let staying = own.done(keys).await;
+            let quitter = second.start(args).await;
             own.wait_for(keys, |keys| keys.matches("name/").count() == 3)
                 .await;
             let quit = quitter.terminate().await;
             assert_eq!((quit.code, &*quit.stdout), (Some(1), ""), "{args}: {quit:?}");
             assert_eq!(quit.stderr, "Error: context canceled\n");
+            // etcd's own leaves its key to the lease if the signal comes before it has read the answer to its write.
+            for left in own.done(keys).await.lines().filter(|key| !staying.contains(key)) {
+                assert!(std::ptr::eq(second, &reference), "{args} left {left}");
+                own.done(&format!("del {left}")).await;
+            }
             assert_eq!(holder.terminate().await.code, Some(0));
             let next = waiter.lines(1).await;
             assert!(next.starts_with("name/") && next != key, "{next}");
