@@ -13,7 +13,7 @@ use crate::process::Process;
 
 /// Between two looks.
 pub(crate) const LOOK_INTERVAL: Micros = 250_000;
-/// Within so long a healthy majority serves.
+/// Within so long a healthy majority serves; twice that on a network that loses messages, where any election can fail.
 const PATIENCE: Micros = 5_000_000;
 /// A leader with a full disk or a damaged store hands over within this time, if others could lead.
 const HANDOVER: Micros = 3_000_000;
@@ -47,9 +47,12 @@ impl Service {
             self.had_space_at = env.now;
         }
         let states = || hosts.values().map(|host| format!("\n  {}", host.describe()));
-        if self.could_serve(env.now, hosts, self.served_at + PATIENCE, PATIENCE) {
-            let states: String = states().collect();
-            env.fail(format!("a healthy majority has not served for 5 s:{states}"));
+        let patience = PATIENCE * if env.profile.loss > 0 { 2 } else { 1 };
+        if self.could_serve(env.now, hosts, self.served_at + patience, patience) {
+            let (seconds, states) = (patience / 1_000_000, states().collect::<String>());
+            env.fail(format!(
+                "a healthy majority has not served for {seconds} s:{states}"
+            ));
         }
         if self.could_serve(env.now, hosts, self.had_space_at + HANDOVER, HANDOVER) {
             let states: String = states().collect();
