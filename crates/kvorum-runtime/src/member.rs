@@ -26,7 +26,7 @@ use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{LsmStore, OpenError, StateMachine, StoreError, lsm};
 use kvorum_node::peers::Links;
 use kvorum_node::recovery::{Replica, assemble, assemble_damaged};
-use kvorum_node::{AdminRequest, Input};
+use kvorum_node::{AdminError, AdminRequest, Input};
 use kvorum_port::Share;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::sockets::Socket;
@@ -282,7 +282,13 @@ impl Member {
             apply: apply_work.clone(),
             peers: net.clone(),
             send_snapshot: Box::new(move |message| sender.send(message)),
-            cluster_changed: cluster_watcher(options.clone(), directory, net.clone(), ending.clone()),
+            cluster_changed: cluster_watcher(
+                options.clone(),
+                directory,
+                net.clone(),
+                &rebuilder,
+                ending.clone(),
+            ),
             publish: {
                 let (port, leadership) = (
                     port.clone(),
@@ -542,7 +548,12 @@ impl Member {
         let deadline = Instant::now() + timeout;
         runtime.block_on(async {
             if let Err(error) = self.handle.admin(AdminRequest::Transfer(0), deadline).await {
-                tracing::warn!("cannot transfer leadership: {error:?}");
+                match error {
+                    AdminError::CannotLead(_) => {
+                        tracing::warn!("cannot transfer leadership: no other voter is able to lead")
+                    }
+                    error => tracing::warn!("cannot transfer leadership: {error:?}"),
+                }
                 return;
             }
             while self.handle.leader() == status.id && Instant::now() < deadline {

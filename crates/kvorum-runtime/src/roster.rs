@@ -11,6 +11,7 @@ use crate::directory::Directory;
 use crate::ending::End;
 use crate::identity::{Identity, configured_member_id};
 use crate::peers::PeerNet;
+use crate::rebuild::Rebuilder;
 use crate::replica_thread::OnCluster;
 use crate::shutdown::Ending;
 
@@ -19,13 +20,15 @@ pub(super) fn cluster_watcher(
     options: ServeOptions,
     directory: Directory,
     net: PeerNet,
+    rebuilder: &Rebuilder,
     ending: Ending,
 ) -> OnCluster {
-    if directory.identity.initial_members.is_empty() {
+    if directory.identity.initial_members.is_empty() || rebuilder.is_damaged() {
         let others = options.initial_members().into_iter();
         let others = others.filter(|initial_member| initial_member.name != options.name);
         let others = others.flat_map(|initial_member| options.initial_member_addresses(&initial_member));
-        net.shared.runtime.spawn(greet(net.clone(), others.collect()));
+        let greeting = greet(net.clone(), others.collect(), rebuilder.clone());
+        net.shared.runtime.spawn(greeting);
     }
     let directory = Mutex::new(directory);
     Box::new(move |cluster| {
@@ -54,9 +57,12 @@ pub(super) fn initial_members(options: &ServeOptions, identity: &Identity) -> BT
 
 /// Sends Hellos to `addresses` until this member has received the cluster's configuration. Each Hello carries this
 /// member's real address, so that the peers can connect even if `member add` was given a wrong address.
-async fn greet(net: PeerNet, addresses: Vec<String>) {
+///
+/// A member whose store did not open has lost the addresses of its peers, and greets until the store is rebuilt.
+async fn greet(net: PeerNet, addresses: Vec<String>, rebuilder: Rebuilder) {
     let (mut backoff, mut refusals) = (Backoff::default(), BTreeMap::new());
-    while net.shared.replica.status().configuration.is_empty() && !addresses.is_empty() {
+    let is_lost = || net.shared.replica.status().configuration.is_empty() || rebuilder.is_damaged();
+    while is_lost() && !addresses.is_empty() {
         for address in &addresses {
             let hello = net.hello(0);
             let own = hello.member;

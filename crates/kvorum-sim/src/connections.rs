@@ -15,6 +15,7 @@ use kvorum_node::{Input, PeerMessage};
 use kvorum_raft::{MemberId, Micros, Token};
 
 use crate::bugs::Bug;
+use crate::damage::Rot;
 use crate::env::{Env, ProcessEvent};
 use crate::marks::Mark;
 use crate::network::{Frame, HostId};
@@ -121,9 +122,7 @@ impl Process {
         self.net.led_at = env.now;
         let cluster = self.machine().cluster();
         self.learn_cluster(env, &cluster);
-        if self.node().raft().latest_configuration().is_empty() {
-            self.greet(env);
-        }
+        self.greet(env);
         self.after(env, LOOK_INTERVAL, ProcessEvent::Connections);
     }
 
@@ -400,9 +399,9 @@ impl Process {
     }
 
     /// A joiner calls the cluster until it has a log: so the others learn where it is, even if another address was
-    /// announced for it.
+    /// announced for it. So does a member whose store, which has the addresses of the others, did not open.
     pub(crate) fn greet(&mut self, env: &mut Env) {
-        if !self.node().raft().latest_configuration().is_empty() {
+        if !self.node().raft().latest_configuration().is_empty() && self.rot != Rot::Unreadable {
             return;
         }
         for address in env.net.addresses_but(self.host) {

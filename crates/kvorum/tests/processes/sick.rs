@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, Member, PATIENCE, client, turn};
 use crate::http::request;
-use crate::program::{eventually, try_run};
+use crate::program::{eventually, free_port, run, try_run};
 use crate::replacement::SETTINGS;
 
 const VALUE_BYTES: usize = 100_000;
@@ -361,6 +361,27 @@ async fn stores_that_do_not_open_stay_unchanged_until_a_healthy_peer_is_there() 
         );
     }
     assert_eq!(cluster.check_agreement().await[0].keys, 41);
+}
+
+#[tokio::test]
+async fn a_moved_member_whose_store_does_not_open_finds_the_peers_in_its_options() {
+    let mut cluster = Cluster::start_in_turn(2, &[]).await;
+    let mut late = Member::new("late", cluster.dir.path(), &["--join"]);
+    let at = ["--endpoints", &cluster.members[0].client];
+    run(&[&["member", "add", "late", "--peer", &late.peer][..], &at].concat()).await;
+    let peers = format!("n1={},n2={}", cluster.members[0].peer, cluster.members[1].peer);
+    let command =
+        |late: &Member| late.command(&["--initial-cluster", &format!("{peers},late={}", late.peer)]);
+    late.start_as(command(&late));
+    late.client().put("before", "1").await.unwrap();
+    late.kill().await;
+
+    flip(&late.data_dir.join("store/CURRENT"));
+    late.peer = format!("127.0.0.1:{}", free_port());
+    late.start_as(command(&late));
+    cluster.members.push(late);
+    cluster.members[2].wait_for_log("rebuilt the damaged store").await;
+    assert_eq!(cluster.check_agreement().await[2].keys, 1);
 }
 
 #[tokio::test]
