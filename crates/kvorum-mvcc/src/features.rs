@@ -46,6 +46,9 @@ pub(crate) const READS_NOT_REPLICATED: u32 = 5;
 /// From this level on, a large revision may reach the store in parts. Earlier versions do not remove them after a crash.
 pub(crate) const REVISIONS_IN_PARTS: u32 = 5;
 
+/// From this level on, `Maintenance.Snapshot` sends etcd's format by default. Earlier versions cannot restore it.
+pub(crate) const ETCD_SNAPSHOTS: u32 = 5;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

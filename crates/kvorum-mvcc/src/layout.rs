@@ -222,6 +222,13 @@ pub(crate) fn read_change(stored_key: &[u8], record: &Bytes) -> Result<Change, S
     })
 }
 
+/// Encodes a history record.
+pub(crate) fn write_change(change: &Change) -> (Bytes, Option<Bytes>) {
+    let mut record = Vec::with_capacity(HISTORY_HEADER_BYTES + change.key.len());
+    push_change(&mut record, change.kind, change.prev, &change.key);
+    (history_key(change.main, change.sub), Some(record.into()))
+}
+
 /// The two writes of one change, and the state that they leave the key in.
 pub(crate) struct Written {
     pub data: (Bytes, Bytes),

@@ -103,7 +103,7 @@ impl Leases {
             return Err(Error::LeaseExists);
         }
         record.ttl_s = record.ttl_s.max(ttl_s_min);
-        writes.push((grant_key(record.id), Some(encode(&record))));
+        writes.push(grant_write(&record));
         self.changes.push(LeaseChange::Granted(record));
         let keys = BTreeSet::new();
         self.leases.insert(record.id, Lease { record, keys });
@@ -155,7 +155,7 @@ impl Leases {
                 continue;
             }
             record.remaining_s = remainder.remaining_s.clamp(0, record.ttl_s);
-            writes.push((grant_key(record.id), Some(encode(record))));
+            writes.push(grant_write(record));
             self.changes.push(LeaseChange::Checkpointed {
                 id: record.id,
                 remaining_s: record.remaining_s,
@@ -179,7 +179,7 @@ impl Leases {
                 .expect("a put that names no lease is refused before");
             // It stays for long: without the memory of the value beside it.
             lease.keys.insert(Bytes::copy_from_slice(key));
-            writes.push((attachment_key(now, key), Some(Bytes::new())));
+            writes.push(attachment_write(now, key));
         }
     }
 
@@ -234,6 +234,16 @@ pub(crate) fn stored_keys(view: &impl View, id: i64) -> Result<Vec<Bytes>, Store
         keys.push(key.slice(prefix.len()..));
     }
     Ok(keys)
+}
+
+/// The write that stores a lease.
+pub(crate) fn grant_write(record: &LeaseRecord) -> Write {
+    (grant_key(record.id), Some(encode(record)))
+}
+
+/// The write that attaches a key to a lease.
+pub(crate) fn attachment_write(id: i64, key: &[u8]) -> Write {
+    (attachment_key(id, key), Some(Bytes::new()))
 }
 
 fn encode(record: &LeaseRecord) -> Bytes {

@@ -7,12 +7,14 @@
 //! - [`StateMachine`] is the applier's: it takes committed entries and answers them.
 //! - [`Reader`] is everyone's: it gives consistent views without waiting for the applier.
 //! - [`SnapshotReader`] and [`SnapshotSink`] carry the state to another member, or to a file and back.
+//! - [`exchange`] carries it to and from other systems.
 //! - [`watch::Hub`] turns events into the answers of watch streams.
 //! - [`Store`] is what an engine must do for all of them.
 
 mod auth;
 mod cache;
 mod events;
+pub mod exchange;
 mod features;
 mod join_tokens;
 mod key_map;
@@ -39,8 +41,8 @@ pub use keys::Metadata;
 pub use leases::{LeaseChange, LeaseRecord};
 pub use lsm::LsmStore;
 pub use machine::{
-    Applied, ApplyEntry, ApplyOutcome, Fatal, Maintenance, MemoryLimit, OpenError, Options, Payload,
-    RevisionEvents, SkipEntry, StateMachine, Unread,
+    Applied, ApplyEntry, ApplyOutcome, Fatal, Founding, Maintenance, MemoryLimit, OpenError, Options,
+    Payload, RevisionEvents, SkipEntry, StateMachine, Unread,
 };
 pub use read::{
     HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Values,

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use crate::layout::{META, corrupt};
-use crate::store::{StoreError, View};
+use crate::store::{StoreError, StoreIter, View};
 
 /// A write to the store.
 pub(crate) type Write = (Bytes, Option<Bytes>);
@@ -67,10 +67,7 @@ pub(crate) fn id_key(kind: u8, id: u64) -> Bytes {
 }
 
 /// All records whose key begins so. The last byte of `prefix` is not 0xff.
-pub(crate) fn prefixed<'a>(
-    view: &'a impl View,
-    prefix: &[u8],
-) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> + 'a {
+pub(crate) fn prefixed<'a>(view: &'a impl View, prefix: &[u8]) -> StoreIter<'a> {
     let mut end = prefix.to_vec();
     *end.last_mut().expect("a prefix is not empty") += 1;
     view.range(

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kvorum_model::{Alarm, Command, MemberRecord, Revision, limits};
 
-use crate::features::{FIRST_LEVEL, JOIN_TOKENS, LAG_REPORTS};
+use crate::features::{ETCD_SNAPSHOTS, FIRST_LEVEL, JOIN_TOKENS, LAG_REPORTS};
 use crate::join_tokens::JoinTokens;
 use crate::layout::{META, corrupt};
 use crate::records::{Fields, Write, id_key, prefixed};
@@ -300,6 +300,11 @@ impl ClusterState {
     /// Whether all members can read reports of lag.
     pub fn has_lag_reports(&self) -> bool {
         self.has(LAG_REPORTS)
+    }
+
+    /// Whether every version that a member may still go back to restores snapshots in etcd's format.
+    pub fn has_etcd_snapshots(&self) -> bool {
+        self.has(ETCD_SNAPSHOTS)
     }
 
     /// Whether an alarm of this kind stands, whoever it is about.

@@ -13,6 +13,7 @@
 //! Invariants: `grants` of a user is the union of its roles' permissions; a role that a user has exists, but for
 //! `root`; permissions of a role ascend by key, and no two are for one range.
 
+mod accounts;
 mod grants;
 #[cfg(test)]
 mod tests;

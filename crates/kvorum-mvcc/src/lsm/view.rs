@@ -264,6 +264,10 @@ impl View for LsmView {
         self.state.is_renewed.store(true, Ordering::Relaxed);
     }
 
+    fn scratch_dir(&self) -> Option<std::path::PathBuf> {
+        Some(self.state.home.dir().to_owned())
+    }
+
     fn read_each<T: Send>(
         &self,
         keys: &[Bytes],

@@ -13,6 +13,7 @@ mod apply;
 mod changes;
 mod core;
 mod digest;
+mod founding;
 mod gaps;
 mod parts;
 mod prefetch;
@@ -47,6 +48,7 @@ use crate::state::{
 };
 use crate::store::{Batch, Store, StoreError, View};
 use crate::terms::Terms;
+pub use founding::Founding;
 use removal::Removal;
 pub use room::MemoryLimit;
 pub use skip::SkipEntry;
@@ -522,28 +524,6 @@ impl<S: Store> StateMachine<S> {
     /// Whether the index of live keys is still being built. [`StateMachine::maintenance`] then needs no pause between calls.
     pub fn is_warming_up(&self) -> bool {
         self.warmup.is_pending(&self.core)
-    }
-
-    /// Makes this state the beginning of another cluster, of these members: keys, history and sessions stay, and who
-    /// the members were is forgotten, with their alarms. Nobody reads it meanwhile.
-    pub fn found_anew(&mut self, configuration: Bytes) -> Result<(), StoreError> {
-        let mut writes = self.core.cluster.forget();
-        self.core.cluster = Arc::new(ClusterState {
-            next_member: self.core.cluster.next_member,
-            settings: self.core.cluster.settings,
-            feature_level: self.core.cluster.feature_level,
-            ..ClusterState::default()
-        });
-        writes.push(self.core.cluster.record());
-        writes.push((CONFIGURATION_KEY, Some(configuration.clone())));
-        self.core.configuration = configuration;
-        self.store.write(Batch {
-            writes,
-            mark: self.core.state.index,
-        })?;
-        self.cluster_version += 1;
-        self.publish();
-        Ok(())
     }
 
     /// One step of removal whatever the rate limit says; whether there is more to remove.

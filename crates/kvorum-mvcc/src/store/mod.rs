@@ -126,6 +126,11 @@ pub trait View: Clone + Send + Sync + 'static {
     /// Asks the engine not to end this view for its age yet, because its reader makes progress.
     fn renew(&self) {}
 
+    /// A directory in which a reader may create files without a name; `None` if the engine has no disk.
+    fn scratch_dir(&self) -> Option<std::path::PathBuf> {
+        None
+    }
+
     /// Calls `read` for each key, and returns the results in the order of the keys. An engine whose reads wait for a disk
     /// makes several calls at the same time.
     fn read_each<T: Send>(

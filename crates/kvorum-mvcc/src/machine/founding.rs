@@ -1,0 +1,76 @@
+//! Turns a state into the beginning of another cluster.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_model::{MemberRecord, Revision};
+
+use super::StateMachine;
+use crate::state::{CONFIGURATION_KEY, ClusterState, STATE_KEY};
+use crate::store::{Batch, Store, StoreError};
+
+/// What a new cluster begins with, beside the keys, history, leases, users and sessions of the old one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Founding {
+    /// The encoded configuration.
+    pub configuration: Bytes,
+    /// The records of members that have not started yet, so that they find each other.
+    pub members: Vec<MemberRecord>,
+    /// Whether the alarms of the old cluster stay active.
+    pub keeps_alarms: bool,
+    /// Added to the revision. Unless it is 0, the whole history is compacted.
+    pub revision_bump: Revision,
+    /// The limit on the length of keys is raised to this, in bytes.
+    pub key_bytes_min: u64,
+}
+
+impl<S: Store> StateMachine<S> {
+    /// Makes this state the beginning of another cluster, of these members: keys, history and sessions stay, and who
+    /// the members were is forgotten, with their alarms. Nobody reads it meanwhile.
+    pub fn found_anew(&mut self, configuration: Bytes) -> Result<(), StoreError> {
+        self.found(&Founding {
+            configuration,
+            ..Founding::default()
+        })
+    }
+
+    /// Like [`StateMachine::found_anew`], with more choices. Equal states and arguments give equal results.
+    ///
+    /// # Panics
+    /// If the bump is negative, or overflows the revision.
+    pub fn found(&mut self, founding: &Founding) -> Result<(), StoreError> {
+        let old = Arc::clone(&self.core.cluster);
+        let mut writes = old.forget();
+        let mut cluster = ClusterState {
+            next_member: old.next_member,
+            settings: old.settings,
+            feature_level: old.feature_level,
+            ..ClusterState::default()
+        };
+        cluster.settings.key_bytes_max = cluster.settings.key_bytes_max.max(founding.key_bytes_min);
+        for (alarm, member) in old.alarms.iter().filter(|_| founding.keeps_alarms) {
+            cluster.set_alarm(*alarm, *member, true, &mut writes);
+        }
+        for member in &founding.members {
+            cluster.add_member(member, &mut writes);
+        }
+        writes.push(cluster.record());
+        writes.push((CONFIGURATION_KEY, Some(founding.configuration.clone())));
+        let state = &mut self.core.state;
+        if founding.revision_bump != 0 {
+            let bumped = state.revision.checked_add(founding.revision_bump);
+            let bumped = bumped.filter(|bumped| *bumped > state.revision);
+            state.revision = bumped.expect("a bump raises the revision");
+            state.compacted = state.revision;
+            writes.push((STATE_KEY, Some(state.encode(cluster.feature_level))));
+        }
+        let mark = state.index;
+        self.core.cluster = Arc::new(cluster);
+        self.core.configuration = founding.configuration.clone();
+        self.store.write(Batch { writes, mark })?;
+        self.cluster_version += 1;
+        self.publish();
+        Ok(())
+    }
+}
