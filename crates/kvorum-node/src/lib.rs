@@ -11,8 +11,9 @@
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
 //! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `damage` (a
 //! damaged store), `health`,
-//! [`peers`] (what members decide about each other, beside the replica).
+//! [`peers`] (what members decide about each other, beside the replica), [`adoption`] (whose etcd data they take over).
 
+pub mod adoption;
 mod apply_driver;
 mod clock;
 mod damage;

@@ -4,9 +4,11 @@
 //! ahead of its log is legal only right after an install whose log reset a crash prevented: then the store
 //! carries an install record, and the log is reset to it here.
 
+use kvorum_model::{Command, Envelope, Origin};
 use kvorum_mvcc::{StateMachine, Store};
 use kvorum_raft::{
-    Configuration, EntryKind, Index, LogId, Micros, Raft, Restored, SnapshotMeta, Term, founders_entry,
+    ConfigEntry, Configuration, Entry, EntryKind, Index, LogId, Micros, Raft, Restored, SnapshotMeta, Term,
+    founders_entry,
 };
 use kvorum_wal::{Base, Disk, Recovered, Wal, WalError, Write};
 
@@ -49,6 +51,42 @@ pub fn founding_write(founders: &[u64]) -> Write {
             vote: 0,
         }),
         entries: vec![entry],
+        ..Write::default()
+    }
+}
+
+/// The write with which an operator makes a member the only one of its cluster, without the consent of a majority. The member
+/// then elects itself, and commits its whole log.
+pub fn sole_voter_write(raft: &Raft) -> Write {
+    let (id, old, term) = (raft.id(), raft.latest_configuration(), raft.term() + 1);
+    let others = || old.members().into_iter().filter(move |other| *other != id);
+    let mut configuration = Configuration::of_voters([id]);
+    configuration.removed = old.removed.iter().copied().chain(others()).collect();
+    let removal = Envelope {
+        time_ms: 0,
+        origin: Origin {
+            member: id,
+            boot: 0,
+            seq: Node::INTERNAL,
+        },
+        session: None,
+        caller: None,
+        command: Command::Batch(others().map(Command::RemoveMember).collect()),
+    };
+    let context = removal.encode();
+    let entry = Entry {
+        term,
+        index: raft.last().index + 1,
+        kind: EntryKind::Config,
+        data: ConfigEntry {
+            configuration,
+            context,
+        }
+        .encode(),
+    };
+    Write {
+        hard_state: Some(kvorum_wal::HardState { term, vote: id }),
+        entries: vec![entry_to_log(&entry)],
         ..Write::default()
     }
 }
@@ -184,7 +222,7 @@ fn recovered_time(recovered: &Recovered) -> u64 {
         .rev()
         .filter(|entry| entry.kind == EntryKind::Command as u8);
     stamps
-        .filter_map(|entry| kvorum_model::Envelope::peek_time(&entry.data).ok())
+        .filter_map(|entry| Envelope::peek_time(&entry.data).ok())
         .next()
         .unwrap_or(0)
 }
@@ -200,7 +238,7 @@ fn restore(recovered: Recovered, applied: LogId) -> Result<Restored, RecoveryErr
     };
     let mut configs = Vec::new();
     for entry in recovered.kinds_kept {
-        let config = kvorum_raft::ConfigEntry::decode(&entry.data).map_err(malformed)?;
+        let config = ConfigEntry::decode(&entry.data).map_err(malformed)?;
         configs.push((entry.index, config.configuration));
     }
     Ok(Restored {
