@@ -20,6 +20,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     && ln -s kvorum /out/bin/raft-kv \
     && ln -s kvorum /out/bin/etcd \
     && ln -s kvorum /out/bin/etcdctl \
+    && ln -s kvorum /out/bin/etcdutl \
     && ln -s /data /out/tmp/raft-data \
     && ln -s /usr/local/bin/kvorum /out/app/raft-kv-store
 

@@ -8,7 +8,7 @@ from hypothesis import settings
 
 # Tests that do not pass, with the reason. They are run, too: one that passes is a failure. Delete its row then.
 LEFT_OUT = {
-    "TestEtcd3::test_snapshot": "etcdctl is to read the file: it is in kvorum's own format, see docs/api.md",
+    "TestEtcd3::test_snapshot": "it runs `etcdctl snapshot status`, which etcdctl 3.7 no longer has",
 }
 
 # Each example of hypothesis starts etcdctl once or twice. The tests load a profile of their own, which takes what it

@@ -1,5 +1,7 @@
 //! Options of all client commands: endpoints, credentials, TLS and output format.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,6 +24,14 @@ pub enum Format {
     /// Raw bytes, for `get` and `ls` only. A single value is printed without a newline. In lists, a NUL byte follows
     /// each key and each value
     Raw,
+}
+
+/// Default timeout per operation in long-running commands such as `import`. Long enough to outlast a leader election.
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// True if a path argument means standard input or output.
+pub fn is_dash(path: &OsStr) -> bool {
+    path.as_bytes() == b"-"
 }
 
 /// The error of commands that do not support [`Format::Raw`].

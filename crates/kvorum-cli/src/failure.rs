@@ -271,6 +271,36 @@ pub fn printed(outcome: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
+/// Converts the error of a read or compaction at `revision`. If the revision is out of range, the message gives the
+/// valid range.
+pub async fn revision_failure(
+    client: &kvorum_client::Client,
+    revision: i64,
+    error: kvorum_client::Error,
+) -> Failure {
+    let out_of_range = matches!(
+        &error,
+        kvorum_client::Error::Rejected {
+            code: kvorum_client::Code::OutOfRange,
+            ..
+        }
+    );
+    if !out_of_range || revision <= 0 {
+        return error.into();
+    }
+    match client.status().await {
+        Ok(status) if revision > status.revision => Failure::error(format!(
+            "revision {revision} is in the future: the newest is {}",
+            status.revision
+        )),
+        Ok(status) if revision < status.compact_revision => Failure::error(format!(
+            "revision {revision} is compacted: revisions {} to {} can be read",
+            status.compact_revision, status.revision
+        )),
+        _ => error.into(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

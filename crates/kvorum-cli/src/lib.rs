@@ -8,6 +8,7 @@ pub mod output;
 
 pub mod args;
 pub mod failure;
+pub mod new_file;
 pub mod password;
 pub mod print;
 pub mod text;

@@ -2,9 +2,11 @@
 
 use std::io::Write;
 
+use kvorum_proto::SNAPSHOT_FORMAT;
 use kvorum_proto::etcdserverpb::SnapshotRequest;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use sha2::{Digest, Sha256};
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 
 use crate::endpoint::Unreachable;
@@ -22,13 +24,34 @@ fn failed(status: &Status) -> Error {
 }
 
 impl Client {
-    /// Writes the state of the preferred server to `out`: the snapshot, and its SHA-256 as the server sent it, which is
+    /// Writes the state of the preferred server to `out`: the snapshot in kvorum's format, and its SHA-256 as the server sent it, which is
     /// verified. Returns the number of bytes. An interrupted stream is not resumed; if the future is dropped, `out` is
     /// incomplete.
     ///
     /// # Errors
     /// See [`Error`]; [`Error::Protocol`] if the snapshot is incomplete or its hash is wrong.
     pub async fn snapshot(&self, out: &mut impl Write) -> Result<u64, Error> {
+        self.snapshot_as(Some("kvorum"), out).await
+    }
+
+    /// Like [`Client::snapshot`], but in etcd's format, which `etcdutl` restores.
+    ///
+    /// # Errors
+    /// Also [`Error::Protocol`] if the server is too old for that format.
+    pub async fn etcd_snapshot(&self, out: &mut impl Write) -> Result<u64, Error> {
+        self.snapshot_as(Some("etcd"), out).await
+    }
+
+    /// Like [`Client::snapshot`], but in the format that clients of etcd get. That is etcd's, unless the cluster can still go
+    /// back to kvorum 0.2.0.
+    ///
+    /// # Errors
+    /// See [`Client::snapshot`].
+    pub async fn default_snapshot(&self, out: &mut impl Write) -> Result<u64, Error> {
+        self.snapshot_as(None, out).await
+    }
+
+    async fn snapshot_as(&self, format: Option<&'static str>, out: &mut impl Write) -> Result<u64, Error> {
         // Finds a server that answers. If there is none, this call explains why, as every call does that can be
         // repeated.
         self.etcd_status().await?;
@@ -40,6 +63,11 @@ impl Client {
             .await
             .map_err(Unreachable::into_error)?;
         let mut request = Request::new(SnapshotRequest {});
+        if let Some(format) = format {
+            request
+                .metadata_mut()
+                .insert(SNAPSHOT_FORMAT, MetadataValue::from_static(format));
+        }
         let signed = self.sign(&channel, inner.attempt_timeout, &mut request).await;
         signed.map_err(|status| failed(&status))?;
         let mut client = MaintenanceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -50,6 +78,10 @@ impl Client {
             let message = stream.message().await;
             let message = message.map_err(|status| unavailable(describe(&status)))?;
             let message = message.ok_or_else(|| Error::Protocol("the snapshot is incomplete".to_owned()))?;
+            if bytes == 0 && format == Some("etcd") && message.blob.starts_with(b"kvS") {
+                let why = "the member cannot write etcd's format before version 0.3.0; upgrade it";
+                return Err(Error::Protocol(why.to_owned()));
+            }
             out.write_all(&message.blob)
                 .map_err(|error| Error::Config(format!("cannot write the snapshot: {error}")))?;
             bytes += message.blob.len() as u64;

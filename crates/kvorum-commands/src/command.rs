@@ -41,7 +41,7 @@ pub enum Command {
     Elect(crate::concurrency::ElectArgs),
     /// Show the state of the members
     Status(crate::status::StatusArgs),
-    /// Import records from a file of JSON lines
+    /// Import records from a JSON file
     Import(crate::import::ImportArgs),
     /// Export records as JSON lines
     Export(crate::export::ExportArgs),

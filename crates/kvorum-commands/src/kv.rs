@@ -337,7 +337,7 @@ async fn print_pages(
                 } else {
                     Record::from(kv)
                 };
-                serde_json::to_writer(&mut *out, &record).map_err(std::io::Error::from)?;
+                record.print(out)?;
             } else {
                 print(out, kv)?;
             }

@@ -14,16 +14,14 @@ mod command;
 pub mod concurrency;
 mod diagnosis;
 pub mod etcdctl;
-pub mod export;
 pub mod history;
-pub mod import;
 pub mod join_token;
 pub mod kv;
 pub mod lease;
 pub mod member;
 mod member_text;
-pub mod new_file;
-pub mod record;
+mod progress;
+mod restore;
 pub mod send;
 pub mod signals;
 pub mod snapshot;
@@ -38,47 +36,22 @@ pub mod watch;
 
 pub use command::{Command, block_on, in_background, run};
 pub use diagnosis::CommandFuture;
+pub use kvorum_cli::args::{LONG_TIMEOUT, is_dash};
+pub use kvorum_cli::failure::revision_failure;
+pub use kvorum_cli::new_file;
+pub use kvorum_records::{export, import, record};
 
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_cli::args::{ClientArgs, Format, Identity};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
-use kvorum_client::{Client, Error};
-
-/// Converts the error of a read or compaction at `revision`. If the revision is out of range, the message gives the
-/// valid range.
-pub async fn revision_failure(client: &Client, revision: i64, error: Error) -> Failure {
-    let out_of_range = matches!(
-        &error,
-        Error::Rejected {
-            code: kvorum_client::Code::OutOfRange,
-            ..
-        }
-    );
-    if !out_of_range || revision <= 0 {
-        return error.into();
-    }
-    match client.status().await {
-        Ok(status) if revision > status.revision => Failure::error(format!(
-            "revision {revision} is in the future: the newest is {}",
-            status.revision
-        )),
-        Ok(status) if revision < status.compact_revision => Failure::error(format!(
-            "revision {revision} is compacted: revisions {} to {} can be read",
-            status.compact_revision, status.revision
-        )),
-        _ => error.into(),
-    }
-}
 
 /// Default timeout of an operation.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// Default timeout per operation in long-running commands such as `import`. Long enough to outlast a leader election.
-pub const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The bytes of an argument, which need not be UTF-8.
 pub fn bytes(argument: OsString) -> Bytes {
@@ -91,9 +64,4 @@ pub fn key(argument: OsString) -> Result<Bytes, Failure> {
         return Err(Failure::usage("the key is empty; give at least one byte"));
     }
     Ok(bytes(argument))
-}
-
-/// True if a path argument means standard input or output.
-pub fn is_dash(path: &OsStr) -> bool {
-    path.as_bytes() == b"-"
 }

@@ -1,17 +1,15 @@
-//! `snapshot` saves the state of a member to a file. `restore` creates the first member of a new cluster from
-//! that file, or from the data directory of an old member.
+//! `snapshot` saves the state of a member to a file, and checks such a file.
 
-use std::fs::File;
-use std::io::{BufReader, IsTerminal, Read};
-use std::path::{Path, PathBuf};
+use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
-use kvorum_api::ServeOptions;
-use kvorum_cli::failure::{self, Failure};
-use kvorum_runtime as runtime;
+use clap::{Args, Subcommand, ValueEnum};
+use kvorum_cli::failure::Failure;
+use kvorum_runtime::{self as runtime, SnapshotFormat};
 
 use crate::new_file::NewFile;
-use crate::{ClientArgs, LONG_TIMEOUT, Output, is_dash};
+pub use crate::restore::{RestoreArgs, restore};
+use crate::{ClientArgs, LONG_TIMEOUT, Output, is_dash, progress, restore};
 
 /// Arguments of `snapshot`.
 #[derive(Args)]
@@ -30,7 +28,7 @@ enum Action {
 
 #[derive(Args)]
 struct StatusArgs {
-    /// File written by `snapshot save`, or `-` for standard input
+    /// Snapshot of kvorum or etcd, or `-` for standard input
     file: PathBuf,
     #[command(flatten)]
     client: ClientArgs,
@@ -40,8 +38,22 @@ struct StatusArgs {
 struct SaveArgs {
     /// File to write, or `-` for standard output. The file appears when it is complete
     file: PathBuf,
+    /// Format of the file
+    #[arg(long, value_enum, default_value_t = FileFormat::Kvorum)]
+    format: FileFormat,
+    /// Read the data directory of a stopped member of kvorum or etcd, instead of asking a running member
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     #[command(flatten)]
     client: ClientArgs,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum FileFormat {
+    /// kvorum's own, which is smaller and also has sessions and settings
+    Kvorum,
+    /// etcd's, which etcdutl restores
+    Etcd,
 }
 
 impl SnapshotArgs {
@@ -54,32 +66,6 @@ impl SnapshotArgs {
     }
 }
 
-/// Arguments of `restore`.
-#[derive(Args)]
-pub struct RestoreArgs {
-    /// File written by `snapshot save`, `-` for standard input, or data directory of a member of a cluster that lost its majority
-    #[arg(value_name = "FILE|DIR")]
-    file: PathBuf,
-    /// Data directory to create; it must be empty or not exist
-    #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
-    /// Name of the new cluster's first member
-    #[arg(long, default_value = "node-1")]
-    name: String,
-    /// Token of the new cluster; see --cluster-token of `serve`
-    #[arg(long, default_value = "kvorum")]
-    cluster_token: String,
-    /// Log entries to skip because they cannot be applied. A member that stops at such an entry prints the value to
-    /// give here
-    #[arg(
-        long,
-        env = "KVORUM_SKIP_ENTRY",
-        value_name = "INDEX-CHECKSUM,...",
-        default_value = ""
-    )]
-    skip_entry: String,
-}
-
 /// Runs a `snapshot` command.
 pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
     match args.action {
@@ -88,37 +74,26 @@ pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
     }
 }
 
-/// Opens a saved snapshot.
-fn open(path: &Path) -> Result<BufReader<Box<dyn Read>>, Failure> {
-    let input: Box<dyn Read> = match is_dash(path.as_os_str()) {
-        true => Box::new(std::io::stdin()),
-        false => Box::new(File::open(path).map_err(|error| {
-            Failure::error(format!("cannot read {}: {}", path.display(), failure::os(&error)))
-        })?),
-    };
-    Ok(BufReader::with_capacity(1 << 20, input))
-}
-
 fn show(args: &StatusArgs) -> Result<(), Failure> {
-    let path = &args.file;
-    let summary = runtime::inspect(&mut open(path)?)
-        .map_err(|error| Failure::error(error.to_string()).context(&path.display().to_string()))?;
+    let status = restore::from(&args.file, runtime::inspect_from)?;
+    let (summary, format) = (status.summary, status.etcd.map_or("kvorum", |_| "etcd"));
     let (revision, keys, bytes) = (summary.revision, summary.keys, summary.bytes);
     let sha256: String = summary.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
     match args.client.json() {
         true => {
             println!(
                 "{}",
-                serde_json::json!({ "revision": revision, "keys": keys, "bytes": bytes, "sha256": sha256 })
+                serde_json::json!({ "revision": revision, "keys": keys, "bytes": bytes, "sha256": sha256, "format": format })
             );
         }
-        false => println!("complete: revision {revision}, {keys} keys, {bytes} bytes, SHA-256 {sha256}"),
+        false => println!(
+            "complete: revision {revision}, {keys} keys, {bytes} bytes, SHA-256 {sha256}, {format}'s format"
+        ),
     }
     Ok(())
 }
 
 async fn save(args: SaveArgs) -> Result<(), Failure> {
-    let client = args.client.client(LONG_TIMEOUT)?;
     let path = &args.file;
     if is_dash(path.as_os_str()) {
         if std::io::stdout().is_terminal() {
@@ -127,13 +102,13 @@ async fn save(args: SaveArgs) -> Result<(), Failure> {
             ));
         }
         let mut out = Output::start();
-        let bytes = client.snapshot(&mut out).await?;
+        let bytes = write(&args, &mut out).await?;
         out.end()?;
         eprintln!("saved {bytes} bytes to standard output");
         return Ok(());
     }
     let mut out = NewFile::at(path)?;
-    let bytes = client.snapshot(&mut out).await?;
+    let bytes = write(&args, &mut out).await?;
     out.commit()?;
     match args.client.json() {
         true => println!("{}", serde_json::json!({ "bytes": bytes })),
@@ -142,45 +117,25 @@ async fn save(args: SaveArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Creates a data directory from a backup or from another data directory.
-pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
-    let skip_entries = args.skip_entry.split(',').map(str::trim);
-    let skip_entries = skip_entries.filter(|entry| !entry.is_empty()).map(str::parse);
-    let options = ServeOptions {
-        skip_entries: skip_entries
-            .collect::<Result<_, String>>()
-            .map_err(Failure::usage)?,
-        name: args.name,
-        data_dir: args.data_dir,
-        cluster_token: args.cluster_token,
-        ..ServeOptions::default()
+async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure> {
+    let Some(dir) = &args.data_dir else {
+        let client = args.client.client(LONG_TIMEOUT)?;
+        return Ok(match args.format {
+            FileFormat::Kvorum => client.snapshot(&mut out).await?,
+            FileFormat::Etcd => client.etcd_snapshot(&mut out).await?,
+        });
     };
-    options
-        .validate()
-        .map_err(|error| Failure::usage(error.to_string()))?;
-    let failed = |error: runtime::RestoreError| Failure::error(error.to_string());
-    if !is_dash(args.file.as_os_str()) && args.file.is_dir() {
-        let rescued = runtime::restore_member(&options, &args.file).map_err(failed)?;
-        if rescued.in_doubt > 0 {
-            eprintln!(
-                "the last {} log entries may not have been committed; their writes are included in the restored data",
-                rescued.in_doubt
-            );
-        }
-        print_restored(&options, rescued.restored);
-        return Ok(());
-    }
-    let restored = runtime::restore(&options, &mut open(&args.file)?).map_err(failed)?;
-    print_restored(&options, restored);
-    Ok(())
-}
-
-fn print_restored(options: &ServeOptions, restored: runtime::Restored) {
-    eprintln!(
-        "restored {} keys at revision {}; start the member with `kvorum serve --name {} --data-dir {}`",
-        restored.keys,
-        restored.revision,
-        options.name,
-        options.data_dir.display()
-    );
+    let format = match args.format {
+        FileFormat::Kvorum => SnapshotFormat::Kvorum,
+        FileFormat::Etcd => SnapshotFormat::Etcd,
+    };
+    // The copy of the directory is about as large as the file, so it goes to the same disk.
+    let scratch = match is_dash(args.file.as_os_str()) {
+        true => std::env::temp_dir(),
+        false => std::path::absolute(&args.file)?.with_file_name(""),
+    };
+    let saved = progress::shown(|progress| runtime::save_directory(dir, &scratch, format, out, progress));
+    let (bytes, in_doubt) = saved.map_err(|error| Failure::error(error.to_string()))?;
+    restore::print_in_doubt(in_doubt);
+    Ok(bytes)
 }

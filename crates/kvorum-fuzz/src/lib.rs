@@ -12,6 +12,7 @@
 
 mod certificates;
 mod connections;
+mod etcd_files;
 mod requests;
 mod stored;
 mod text;
@@ -60,6 +61,7 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
         certificates::TARGETS,
         connections::TARGETS,
         stored::TARGETS,
+        etcd_files::TARGETS,
         text::TARGETS,
     ]
     .into_iter()

@@ -71,7 +71,7 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
 }
 
 /// The commands in a log of version 0.1.0, and some of later feature levels.
-fn entry_examples() -> Vec<Vec<u8>> {
+pub(crate) fn entry_examples() -> Vec<Vec<u8>> {
     let mut rest = &include_bytes!("../../kvorum-mvcc/src/machine/tests/level-1.log")[..];
     let mut examples = Vec::new();
     while !rest.is_empty() {
@@ -107,7 +107,7 @@ fn entry_examples() -> Vec<Vec<u8>> {
     examples
 }
 
-fn apply(machine: &mut StateMachine<MemStore>, command: &[u8]) -> Vec<Result<Reply, Error>> {
+pub(crate) fn apply(machine: &mut StateMachine<MemStore>, command: &[u8]) -> Vec<Result<Reply, Error>> {
     let entry = ApplyEntry {
         index: machine.applied().1 + 1,
         term: 1,

@@ -83,6 +83,12 @@ pub(crate) const TARGETS: &[Target] = &[
         rounds: 5000,
     },
     Target {
+        name: "import",
+        examples: import_examples,
+        check: kvorum_commands::import::fuzz,
+        rounds: 2000,
+    },
+    Target {
         name: "txn",
         examples: txn_examples,
         check: kvorum_commands::txn::fuzz,
@@ -332,6 +338,14 @@ fn export(input: &[u8]) -> bool {
     parse_line(input)
         .map(|(key, value)| survives(&key, &value))
         .is_ok()
+}
+
+fn import_examples() -> Vec<Vec<u8>> {
+    texts(&[
+        r#"[{"key":"a\"]","value":"1"}, {"key_b64":"/wA=","value":""}]"#,
+        r#"{"header":{"revision":3},"kvs":[{"key":"YQ==","version":1,"lease":7}],"more":true}"#,
+        r#"{"revision":3,"count":1,"kvs":[{"key":"a","value":"\\","version":1}]}"#,
+    ])
 }
 
 fn txn_examples() -> Vec<Vec<u8>> {

@@ -15,6 +15,9 @@ mod status;
 
 pub use status::{OUTCOME, Outcome, Rejected, refused, status_of};
 
+/// The request metadata that chooses the format of `Maintenance.Snapshot`: `etcd` or `kvorum`.
+pub const SNAPSHOT_FORMAT: &str = "kvorum-snapshot-format";
+
 /// Every message and service as a `google.protobuf.FileDescriptorSet`, encoded.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 

@@ -1,6 +1,7 @@
 //! Opens connections to other members, with TLS if this member has a peer certificate. Each stream starts with a
 //! handshake message, the [`Hello`].
 
+mod etcd_peer;
 mod plaintext_peers;
 
 use std::collections::BTreeSet;

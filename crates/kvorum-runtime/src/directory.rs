@@ -42,6 +42,11 @@ pub fn is_initialized(dir: &Path) -> bool {
     matches!(identity, Ok(Some(identity)) if identity.started)
 }
 
+/// Like [`is_initialized`], but also true for a directory of etcd, which a member with etcd's flags takes over.
+pub fn has_data(dir: &Path) -> bool {
+    is_initialized(dir) || dir.join("member/snap/db").exists() || dir.join(crate::adoption::BACKUP).exists()
+}
+
 /// An open and locked data directory.
 pub(crate) struct Directory {
     pub(crate) disk: RealDisk,
@@ -107,15 +112,7 @@ impl Directory {
         for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
             ownership::check(elsewhere).map_err(directory_error)?;
         }
-        let lock = disk.lock(&path.join("lock")).map_err(|error| match error {
-            LockError::Held { pid } => StartError::InUse {
-                dir: path.clone(),
-                pid,
-            },
-            LockError::Io(error) => {
-                directory_error(format!("cannot be locked: {error}; make this user its owner"))
-            }
-        })?;
+        let lock = lock(&path)?;
         let known = Identity::load(&disk, &path).map_err(|error| directory_error(error.to_string()))?;
         let identity = match known {
             // Reuses the stored identity. Exception: a joining member whose first start was interrupted joins again.
@@ -285,20 +282,36 @@ impl Directory {
         (log, store)
     }
 
-    /// The log's options. Even an empty log preallocates four segments, so segments are half the default size to save
-    /// disk space.
     fn log_options(&self) -> kvorum_wal::Options {
-        kvorum_wal::Options {
-            segment_bytes: 32 << 20,
-            // If the log is in another directory, the file `vote` is next to the identity.
-            vote_dir: self.log_dir.is_some().then(|| self.path.clone()),
-            ..kvorum_wal::Options::default()
-        }
+        log_options(self.log_dir.is_some(), &self.path)
     }
 
     pub(crate) fn store_identity(&self) -> Result<(), StartError> {
         let stored = self.identity.store(&self.disk, &self.path);
         stored.map_err(|error| identity_error(&self.path, error))
+    }
+}
+
+/// Keeps other processes away from a data directory.
+pub(crate) fn lock(dir: &Path) -> Result<RealLock, StartError> {
+    let dir = dir.to_owned();
+    RealDisk.lock(&dir.join("lock")).map_err(|error| match error {
+        LockError::Held { pid } => StartError::InUse { dir, pid },
+        LockError::Io(error) => StartError::Directory {
+            dir,
+            why: format!("cannot be locked: {error}; make this user its owner"),
+        },
+    })
+}
+
+/// The log's options. Even an empty log preallocates four segments, so segments are half the default size to save
+/// disk space.
+pub(crate) fn log_options(is_elsewhere: bool, data_dir: &Path) -> kvorum_wal::Options {
+    kvorum_wal::Options {
+        segment_bytes: 32 << 20,
+        // If the log is in another directory, the file `vote` is next to the identity.
+        vote_dir: is_elsewhere.then(|| data_dir.to_owned()),
+        ..kvorum_wal::Options::default()
     }
 }
 
@@ -415,7 +428,7 @@ fn recognise(mut identity: Identity, options: &ServeOptions) -> Result<Identity,
 }
 
 /// Generates the random ID of a new data directory.
-fn incarnation() -> Result<u128, StartError> {
+pub(crate) fn incarnation() -> Result<u128, StartError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)
         .map_err(|error| StartError::Other(format!("cannot get random bytes from the system: {error}")))?;
@@ -443,7 +456,7 @@ pub(super) fn found(options: &ServeOptions) -> Result<Identity, StartError> {
 }
 
 /// The addresses of the other initial members.
-fn others(options: &ServeOptions) -> Vec<String> {
+pub(crate) fn others(options: &ServeOptions) -> Vec<String> {
     let initial_members = options.initial_members();
     initial_members
         .iter()
@@ -474,6 +487,12 @@ fn join(
                     initial_members: Vec::new(),
                     started: false,
                 });
+            }
+            Err(_) if runtime.block_on(calls.is_etcd_at(&address)) => {
+                return Err(StartError::Refused(format!(
+                    "{address} runs etcd, and kvorum cannot be a member of an etcd cluster; remove this member with \
+                     `etcdctl member remove`, stop all members, and start them as kvorum on their data directories"
+                )));
             }
             Err(status) => last = status,
         }

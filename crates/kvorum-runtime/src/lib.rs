@@ -10,6 +10,7 @@
 // is exempt, because it provides the real clock and threads for that loop.
 #![allow(clippy::disallowed_methods)]
 
+mod adoption;
 mod apply_thread;
 mod availability;
 mod clock;
@@ -19,6 +20,7 @@ mod dial;
 mod directory;
 mod drain;
 mod ending;
+mod force;
 mod handshake;
 pub(crate) mod identity;
 mod inbox;
@@ -48,14 +50,18 @@ mod serve;
 mod shutdown;
 mod snapshots;
 mod space;
-mod survivor;
+mod starting;
 mod upgrade_log;
 
 pub use availability::Availability;
-pub use directory::is_initialized;
+pub use directory::{has_data, is_initialized};
 pub use ending::{End, ServeError, StartError};
+pub use force::force_new_cluster;
 pub use kvorum_api::etcd_options::ETCD_VERSION;
 pub use member::MakeRoutes;
 pub use placement::choose_data_dir;
-pub use restore::{Rescued, RestoreError, Restored, SnapshotSummary, inspect, restore, restore_member};
+pub use restore::{
+    Progress, Rescued, RestoreError, RestoreOptions, RestoreReport, Restored, SnapshotFormat, SnapshotStatus,
+    SnapshotSummary, Source, inspect, inspect_from, restore, restore_from, restore_member, save_directory,
+};
 pub use serve::{run, run_and_report};

@@ -34,6 +34,7 @@ use kvorum_wal::VoteCopy;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tonic::Status;
 
+use crate::adoption;
 use crate::apply_thread::{Applier, ApplyWork};
 use crate::clock;
 use crate::condition::Condition;
@@ -55,7 +56,7 @@ use crate::peer_service::{self, DrainSignal, PeerService};
 use crate::peers::{PeerNet, WINDOW_BYTES};
 use crate::rebuild::Rebuilder;
 use crate::replica_thread::{self, Outlets};
-use crate::roster::{cluster_watcher, initial_members};
+use crate::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::shutdown::{Ending, task, thread};
 use crate::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
 use crate::space::{SpaceWatch, report_free_space};
@@ -127,6 +128,7 @@ impl Member {
             &store_options,
             machine_options.clone(),
         )?;
+        warn_if_apart(options, &identity, node.raft().latest_configuration());
         let limit = kvorum_mvcc::MemoryLimit::new(identity.member, boot, piece_bytes);
         apply.machine_mut().limit_memory(limit);
 
@@ -246,7 +248,8 @@ impl Member {
                 drain,
             )
             .open_to_joiners(options.surfaces.open_join)
-            .with_write_budget(writes.clone()),
+            .with_write_budget(writes.clone())
+            .with_adoption(adoption::outcome(options)),
         );
         let peer_port = (!peer_listeners.is_empty())
             .then(|| open_peer_port(runtime.clone(), peer_listeners, peer_service.clone()))
@@ -583,7 +586,7 @@ impl Member {
 
 /// Opens the log and the store, and assembles the replica. If the store is too damaged to open, the replica starts without
 /// it, and the reason is returned, too.
-fn recover(
+pub(super) fn recover(
     directory: &mut Directory,
     node_options: kvorum_node::Options,
     store_options: &lsm::Options,

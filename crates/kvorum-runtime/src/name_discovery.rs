@@ -7,28 +7,19 @@
 use std::time::{Duration, Instant};
 
 use kvorum_api::options::{Address, InitialMember, ServeOptions, check_name};
-use kvorum_api::routes::RoutesBuilder;
-use kvorum_port::http::{HttpLimits, HttpServer, Phase};
-use kvorum_proto::kvorum::v1::peer_server::Peer;
-use kvorum_proto::kvorum::v1::{
-    Frame, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest, PeerChangeResponse,
-    PeerJoinRequest, PeerWriteRequest, PeerWriteResponse, SnapshotChunk, SnapshotDone,
-};
 use kvorum_wal::RealDisk;
 use tokio::sync::watch;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::Status;
 
 use crate::dial::Calls;
 use crate::ending::ServeError;
 use crate::ending::StartError;
 use crate::identity::Identity;
 use crate::listeners::Listeners;
-use crate::peer_service::{self, FrameStream};
+use crate::starting::{Starting, introduce};
 
 /// First and longest pause between two attempts. The pause doubles each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// How long to wait for the response of one member.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between log messages about the members that have not reported their names yet.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -51,16 +42,8 @@ pub(crate) async fn learn_names(
     listeners: &Listeners,
     stopped: &watch::Receiver<bool>,
 ) -> Result<Vec<InitialMember>, ServeError> {
-    let socket = listeners.peer_socket().map_err(StartError::other)?;
-    let service = peer_service::methods(DiscoveryService {
-        name: options.name.clone(),
-    });
-    let routes = RoutesBuilder::default().service(service).build();
-    let (phase, _) = watch::channel(Phase::Serving);
-    let server = HttpServer::start(vec![(socket, routes)], HttpLimits::default(), 1, phase, |_| {
-        std::future::pending()
-    })
-    .map_err(StartError::other)?;
+    let why = "waiting for the names of the other initial members";
+    let server = Starting::new(&options.name, why).serve(listeners)?;
     let mut stopped = stopped.clone();
     let calls = listeners.calls(options);
     let learned = tokio::select! {
@@ -124,60 +107,7 @@ async fn ask_all(options: &ServeOptions, calls: &Calls) -> Vec<InitialMember> {
 }
 
 async fn ask(calls: &Calls, address: &Address, own: &str) -> Result<String, Status> {
-    let question = async {
-        let mut client = calls.connect(&address.to_string()).await?;
-        let request = IntroduceRequest { name: own.to_owned() };
-        let name = client.introduce(request).await?.into_inner().name;
-        check_name("its name", &name).map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(name)
-    };
-    tokio::time::timeout(ANSWER_TIMEOUT, question)
-        .await
-        .map_err(|_| Status::unavailable("no answer"))?
-}
-
-/// The peer service of a member that does not know all initial members yet.
-struct DiscoveryService {
-    name: String,
-}
-
-fn not_yet<T>() -> Result<Response<T>, Status> {
-    Err(Status::unavailable(
-        "waiting for the names of the other initial members",
-    ))
-}
-
-#[tonic::async_trait]
-impl Peer for DiscoveryService {
-    type VotesStream = FrameStream;
-    type AppendsStream = FrameStream;
-
-    async fn votes(&self, _: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {
-        not_yet()
-    }
-
-    async fn appends(&self, _: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {
-        not_yet()
-    }
-
-    async fn snapshot(&self, _: Request<Streaming<SnapshotChunk>>) -> Result<Response<SnapshotDone>, Status> {
-        not_yet()
-    }
-
-    async fn join(&self, _: Request<PeerJoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        not_yet()
-    }
-
-    async fn change(&self, _: Request<PeerChangeRequest>) -> Result<Response<PeerChangeResponse>, Status> {
-        not_yet()
-    }
-
-    async fn write(&self, _: Request<PeerWriteRequest>) -> Result<Response<PeerWriteResponse>, Status> {
-        not_yet()
-    }
-
-    async fn introduce(&self, _: Request<IntroduceRequest>) -> Result<Response<IntroduceResponse>, Status> {
-        let name = self.name.clone();
-        Ok(Response::new(IntroduceResponse { name }))
-    }
+    let name = introduce(calls, &address.to_string(), own, 0).await?.name;
+    check_name("its name", &name).map_err(|error| Status::unavailable(error.to_string()))?;
+    Ok(name)
 }

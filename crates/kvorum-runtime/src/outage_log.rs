@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 use crate::clock;
 use crate::peers::{PeerNet, Shared};
 use crate::refusals::parse_refusal;
-use crate::survivor::rescue_command;
+use crate::restore::survivor::rescue_command;
 
 /// How often the member checks whether it has a leader.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

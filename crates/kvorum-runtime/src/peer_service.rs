@@ -61,6 +61,8 @@ pub struct PeerService {
     drain: Option<DrainSignal>,
     open_join: bool,
     writes: WriteBudget,
+    /// How this member has taken over a directory of etcd, if it has.
+    adoption: Option<wire::Adoption>,
 }
 
 /// Tells a draining member when to close the peer streams on a port that peers share with clients.
@@ -120,12 +122,18 @@ impl PeerService {
             drain,
             open_join: false,
             writes: WriteBudget::new(usize::MAX),
+            adoption: None,
         }
     }
 
     /// Sets the memory limit for forwarded writes.
     pub(crate) fn with_write_budget(self, writes: WriteBudget) -> Self {
         PeerService { writes, ..self }
+    }
+
+    /// Sets what members that still have a directory of etcd learn from this one.
+    pub(crate) fn with_adoption(self, adoption: Option<wire::Adoption>) -> Self {
+        PeerService { adoption, ..self }
     }
 
     /// Sets whether processes that are not members yet may send join requests to this port.
@@ -323,9 +331,21 @@ impl Peer for PeerService {
             .map(Response::new)
     }
 
-    async fn introduce(&self, _: Request<IntroduceRequest>) -> Result<Response<IntroduceResponse>, Status> {
-        let name = self.net.hello(0).name;
-        Ok(Response::new(IntroduceResponse { name }))
+    async fn introduce(
+        &self,
+        request: Request<IntroduceRequest>,
+    ) -> Result<Response<IntroduceResponse>, Status> {
+        let (own, cluster) = (self.handle.identity(), self.handle.state().cluster());
+        let caller = cluster.members.get(&request.get_ref().member_id);
+        Ok(Response::new(IntroduceResponse {
+            name: own.name.clone(),
+            cluster_id: own.cluster_id,
+            member_id: own.member_id,
+            has_leader: self.handle.leader() != 0,
+            adoption: self.adoption,
+            caller_has_run: caller.is_some_and(|caller| caller.incarnation != 0),
+            caller_is_unknown: caller.is_none() && !cluster.members.is_empty(),
+        }))
     }
 }
 

@@ -151,8 +151,8 @@ pub(crate) fn refuse_strange_content(options: &ServeOptions, dir: &Path) -> Resu
         };
         if is_of_etcd {
             return Err(format!(
-                "{place} holds `{name}`: the data of an etcd, which kvorum does not read; choose an empty --data-dir, \
-                 and copy the keys over with `etcdctl make-mirror`"
+                "{place} holds `{name}`: the data of an etcd; to take it over, start with `kvorum etcd` and etcd's flags, \
+                 including --wal-dir if it had one; to copy it, use `kvorum restore`"
             ));
         }
         if is_member(&entry) {

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use kvorum_api::options::ServeOptions;
 use kvorum_node::peers::Backoff;
+use kvorum_raft::Configuration;
 
-use crate::directory::Directory;
+use crate::directory::{Directory, others};
 use crate::ending::End;
 use crate::identity::{Identity, configured_member_id};
 use crate::peers::PeerNet;
@@ -24,10 +25,7 @@ pub(super) fn cluster_watcher(
     ending: Ending,
 ) -> OnCluster {
     if directory.identity.initial_members.is_empty() || rebuilder.is_damaged() {
-        let others = options.initial_members().into_iter();
-        let others = others.filter(|initial_member| initial_member.name != options.name);
-        let others = others.flat_map(|initial_member| options.initial_member_addresses(&initial_member));
-        let greeting = greet(net.clone(), others.collect(), rebuilder.clone());
+        let greeting = greet(net.clone(), others(&options), rebuilder.clone());
         net.shared.runtime.spawn(greeting);
     }
     let directory = Mutex::new(directory);
@@ -53,6 +51,18 @@ pub(super) fn initial_members(options: &ServeOptions, identity: &Identity) -> BT
     initial_members
         .filter(|(id, _)| identity.initial_members.contains(id))
         .collect()
+}
+
+/// Warns if the options list several initial members, but the directory is that of a cluster of one. After `kvorum restore`
+/// on each machine, the members would otherwise be separate clusters without a sign.
+pub(super) fn warn_if_apart(options: &ServeOptions, identity: &Identity, configuration: &Configuration) {
+    let is_alone = identity.initial_members == [identity.member] && configuration.members().len() == 1;
+    if is_alone && options.initial_cluster.len() > 1 {
+        tracing::warn!(
+            "--initial-cluster lists other members, but this data directory is a cluster of one, and its writes reach \
+             none of them; restore each member with --initial-cluster, or add them to this one with `kvorum member add`"
+        );
+    }
 }
 
 /// Sends Hellos to `addresses` until this member has received the cluster's configuration. Each Hello carries this

@@ -8,26 +8,18 @@
 //! Limit: the old cluster is found only if one of its members is running, has this member's current address, and can
 //! reach that address.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use kvorum_api::options::ServeOptions;
-use kvorum_api::routes::RoutesBuilder;
-use kvorum_port::http::{HttpLimits, HttpServer, Phase};
-use kvorum_proto::kvorum::v1::peer_server::Peer;
-use kvorum_proto::kvorum::v1::{
-    Frame, Hello, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest, PeerChangeResponse,
-    PeerJoinRequest, PeerWriteRequest, PeerWriteResponse, SnapshotChunk, SnapshotDone,
-};
+use kvorum_proto::kvorum::v1::Hello;
 use kvorum_wal::RealDisk;
 use tokio::sync::{mpsc, watch};
-use tonic::{Request, Response, Status, Streaming};
 
 use crate::ending::ServeError;
 use crate::ending::StartError;
 use crate::identity::Identity;
 use crate::listeners::Listeners;
-use crate::peer_service::{self, FrameStream};
+use crate::starting::Starting;
 
 /// Whether this member is about to start a new cluster and must first [`listen`] for members of an existing one.
 pub(crate) fn are_awaited(options: &ServeOptions) -> Result<bool, StartError> {
@@ -49,18 +41,11 @@ pub(crate) async fn listen(
     listeners: &Listeners,
     stopped: &watch::Receiver<bool>,
 ) -> Result<Vec<String>, ServeError> {
-    let socket = listeners.peer_socket().map_err(StartError::other)?;
     let (notify, mut calls) = mpsc::unbounded_channel();
-    let service = peer_service::methods(Listening {
-        name: options.name.clone(),
-        notify: Mutex::new(notify),
-    });
-    let routes = RoutesBuilder::default().service(service).build();
-    let (phase, _) = watch::channel(Phase::Serving);
-    let server = HttpServer::start(vec![(socket, routes)], HttpLimits::default(), 1, phase, |_| {
-        std::future::pending()
-    })
-    .map_err(StartError::other)?;
+    let why = "this member has an empty data directory and is checking whether its cluster already exists";
+    let server = Starting::new(&options.name, why)
+        .reporting_to(notify)
+        .serve(listeners)?;
     let timeout: Duration = options.listen_before_founding;
     tracing::info!(
         "waiting {timeout:?} before starting a new cluster, in case a running cluster contacts this member"
@@ -85,64 +70,4 @@ pub(crate) async fn listen(
         options.peer_address()
     );
     Ok(hello.peer_addresses)
-}
-
-/// The peer service of a member that only listens for an existing cluster.
-struct Listening {
-    name: String,
-    notify: Mutex<mpsc::UnboundedSender<Hello>>,
-}
-
-impl Listening {
-    async fn note<T>(&self, calls: Request<Streaming<Frame>>) -> Result<Response<T>, Status> {
-        let first = calls.into_inner().message().await?;
-        let hello = first.and_then(|frame| frame.hello);
-        let of_a_cluster = |hello: &Hello| !hello.cluster_uuid.is_empty() && !hello.peer_addresses.is_empty();
-        if let Some(hello) = hello.filter(of_a_cluster) {
-            // Ignore a failed send: `listen` needs only the first `Hello`, and may have dropped the receiver.
-            let _ = self.notify.lock().expect("no panic while held").send(hello);
-        }
-        not_yet()
-    }
-}
-
-fn not_yet<T>() -> Result<Response<T>, Status> {
-    Err(Status::unavailable(
-        "this member has an empty data directory and is checking whether its cluster already exists",
-    ))
-}
-
-#[tonic::async_trait]
-impl Peer for Listening {
-    type VotesStream = FrameStream;
-    type AppendsStream = FrameStream;
-
-    async fn votes(&self, calls: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {
-        self.note(calls).await
-    }
-
-    async fn appends(&self, calls: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {
-        self.note(calls).await
-    }
-
-    async fn snapshot(&self, _: Request<Streaming<SnapshotChunk>>) -> Result<Response<SnapshotDone>, Status> {
-        not_yet()
-    }
-
-    async fn join(&self, _: Request<PeerJoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        not_yet()
-    }
-
-    async fn change(&self, _: Request<PeerChangeRequest>) -> Result<Response<PeerChangeResponse>, Status> {
-        not_yet()
-    }
-
-    async fn write(&self, _: Request<PeerWriteRequest>) -> Result<Response<PeerWriteResponse>, Status> {
-        not_yet()
-    }
-
-    async fn introduce(&self, _: Request<IntroduceRequest>) -> Result<Response<IntroduceResponse>, Status> {
-        let name = self.name.clone();
-        Ok(Response::new(IntroduceResponse { name }))
-    }
 }

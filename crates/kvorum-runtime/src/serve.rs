@@ -10,6 +10,7 @@ use kvorum_api::jwt::Jwt;
 use kvorum_api::options::{AuthToken, ServeOptions};
 use tokio::sync::watch;
 
+use crate::adoption;
 use crate::availability::{self, Availability};
 use crate::compactor;
 use crate::directory::Directory;
@@ -83,6 +84,10 @@ fn run_with(
     });
     if runtime.block_on(delay(options.start_delay, &stopped))? {
         return Ok(());
+    }
+    match adoption::run(&options, &mut listeners, &runtime, &stopped) {
+        Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
+        adopted => adopted?,
     }
     if name_discovery::is_needed(&options)? {
         match runtime.block_on(name_discovery::learn_names(&options, &listeners, &stopped)) {

@@ -5,7 +5,8 @@ use std::future::Future;
 use kvorum_api::options::ServeOptions;
 pub use kvorum_runtime::{
     Availability, ETCD_VERSION, End, Rescued, RestoreError, Restored, ServeError, SnapshotSummary,
-    StartError, choose_data_dir, inspect, is_initialized, restore, restore_member,
+    StartError, choose_data_dir, force_new_cluster, has_data, inspect, is_initialized, restore,
+    restore_member,
 };
 
 use crate::api::routes_of;

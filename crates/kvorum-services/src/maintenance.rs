@@ -284,9 +284,8 @@ impl Maintenance for MaintenanceService {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let open = async {
             self.require_admin(&request).await?;
-            let frames = self.0.handle.state().snapshot();
             let version = storage_version(self.0.etcd_version);
-            Ok(stream(frames, version))
+            stream(&**self.0.handle.state(), request.metadata(), version)
         };
         self.0.streamed(Method::Snapshot, requires_leader, open).await
     }

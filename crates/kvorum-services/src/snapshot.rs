@@ -1,20 +1,22 @@
 //! The method `Maintenance/Snapshot`: sends the state of the store as one stream of bytes. Each message says how many
 //! bytes remain, and a hash at the end proves that the stream is complete.
 //!
-//! The format is kvorum's own (`docs/design/snapshot-format.md`), with the same frames as a snapshot sent between
-//! members. To avoid buffering the whole snapshot, the frames are generated twice from one view of the store. The first
-//! pass computes their total length, and the second sends them. Only a few frames are in memory at a time, even if the
-//! client reads slowly.
+//! The format is etcd's (`kvorum-etcd`), or kvorum's own (`docs/design/snapshot-format.md`) with the same frames as a snapshot
+//! sent between members. Either is generated in two passes over one view of the store. The first computes the length, and the
+//! second sends the bytes. Only a few messages are in memory at a time, even if the client reads slowly.
+
+use std::io::{self, Write};
 
 use bytes::{Bytes, BytesMut};
-use kvorum_mvcc::StoreError;
-use kvorum_proto::etcdserverpb as pb;
+use kvorum_api::local::{LocalState, SnapshotFrames};
+use kvorum_etcd::{Error, Export};
+use kvorum_mvcc::exchange::Contents;
+use kvorum_proto::{SNAPSHOT_FORMAT, etcdserverpb as pb};
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-
-use kvorum_api::local::SnapshotFrames;
+use tonic::metadata::MetadataMap;
 
 /// Maximum size of the data in one message, in bytes. The same as in etcd.
 const BLOB_BYTES: usize = 32 * 1024;
@@ -26,63 +28,120 @@ const MESSAGES_AHEAD: usize = 64;
 
 pub(crate) type SnapshotStream = ReceiverStream<Result<pb::SnapshotResponse, Status>>;
 
-/// Generates a snapshot on a blocking thread and returns it as a stream.
-pub(crate) fn stream(frames: Box<dyn SnapshotFrames>, version: String) -> SnapshotStream {
-    let (messages, receiver) = mpsc::channel(MESSAGES_AHEAD);
-    tokio::task::spawn_blocking(move || {
-        if let Err(error) = feed(frames, &version, &messages) {
-            let status = Status::unavailable(format!("kvorum: the snapshot was interrupted: {error}; retry"));
-            // Ignores a failed send: the client has disconnected.
-            let _ = messages.blocking_send(Err(status));
-        }
-    });
-    ReceiverStream::new(receiver)
+enum Source {
+    Own(Box<dyn SnapshotFrames>),
+    Etcd(Box<dyn Contents>),
 }
 
-fn feed(
-    mut frames: Box<dyn SnapshotFrames>,
-    version: &str,
-    messages: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
-) -> Result<(), StoreError> {
-    let mut remaining = 0;
-    while let Some(frame) = frames.next_frame()? {
-        if messages.is_closed() {
-            return Ok(());
+/// Generates a snapshot on a blocking thread and returns it as a stream. Its format is the one in `metadata`. The default is
+/// etcd's, unless the members can still go back to a version that does not restore it.
+pub(crate) fn stream(
+    state: &dyn LocalState,
+    metadata: &MetadataMap,
+    version: String,
+) -> Result<SnapshotStream, Status> {
+    let is_etcds = match metadata.get(SNAPSHOT_FORMAT).map(|format| format.as_bytes()) {
+        None => state.cluster().has_etcd_snapshots(),
+        Some(b"etcd") => true,
+        Some(b"kvorum") => false,
+        Some(_) => {
+            return Err(Status::invalid_argument(format!(
+                "kvorum: {SNAPSHOT_FORMAT} must be etcd or kvorum"
+            )));
         }
-        remaining += frame.len() as u64;
-    }
-    let padding = remaining.next_multiple_of(SECTOR_BYTES) - remaining;
-    remaining += padding;
-    frames.restart();
-    let (mut hash, mut waiting) = (Sha256::new(), BytesMut::new());
-    let send = |blob: Bytes, remaining: u64| {
-        let message = pb::SnapshotResponse {
-            header: None,
-            remaining_bytes: remaining,
-            blob,
-            version: version.to_owned(),
-        };
-        messages.blocking_send(Ok(message)).is_ok()
     };
-    loop {
-        let frame = frames.next_frame()?;
-        let is_end = frame.is_none();
-        match frame {
-            Some(frame) => waiting.extend_from_slice(&frame),
-            None => waiting.resize(waiting.len() + padding as usize, 0),
+    let contents = is_etcds.then(|| state.contents()).flatten();
+    let source = contents.map_or_else(|| Source::Own(state.snapshot()), Source::Etcd);
+    let (messages, receiver) = mpsc::channel(MESSAGES_AHEAD);
+    let mut blobs = Blobs {
+        messages,
+        version,
+        remaining: 0,
+        waiting: BytesMut::new(),
+        hash: Sha256::new(),
+    };
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = feed(source, &mut blobs) {
+            let status = Status::unavailable(format!("kvorum: the snapshot was interrupted: {error}; retry"));
+            // Ignores a failed send: the client has disconnected.
+            let _ = blobs.messages.blocking_send(Err(status));
         }
-        while waiting.len() >= BLOB_BYTES || (is_end && !waiting.is_empty()) {
-            let blob = waiting.split_to(waiting.len().min(BLOB_BYTES)).freeze();
-            hash.update(&blob);
-            remaining -= blob.len() as u64;
-            if !send(blob, remaining) {
-                return Ok(());
+    });
+    Ok(ReceiverStream::new(receiver))
+}
+
+fn feed(source: Source, blobs: &mut Blobs) -> Result<(), Error> {
+    match source {
+        Source::Etcd(contents) => {
+            let export = Export::plan(contents, &mut |_, _| !blobs.messages.is_closed())?;
+            blobs.remaining = export.bytes();
+            export.write(blobs)?;
+        }
+        Source::Own(mut frames) => {
+            while let Some(frame) = frames.next_frame()? {
+                if blobs.messages.is_closed() {
+                    return Err(Error::Cancelled);
+                }
+                blobs.remaining += frame.len() as u64;
+            }
+            blobs.remaining = blobs.remaining.next_multiple_of(SECTOR_BYTES);
+            frames.restart();
+            while let Some(frame) = frames.next_frame()? {
+                blobs.write_all(&frame)?;
             }
         }
-        if is_end {
-            let digest = hash.finalize();
-            send(Bytes::copy_from_slice(&digest), remaining);
-            return Ok(());
+    }
+    Ok(blobs.finish()?)
+}
+
+/// Cuts the bytes of a snapshot into messages.
+struct Blobs {
+    messages: mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
+    version: String,
+    /// The bytes that are not sent yet, with the padding and without the hash.
+    remaining: u64,
+    waiting: BytesMut,
+    hash: Sha256,
+}
+
+impl Blobs {
+    /// Sends the padding and the hash.
+    fn finish(&mut self) -> io::Result<()> {
+        self.write_all(&vec![0; self.remaining as usize - self.waiting.len()])?;
+        self.flush()?;
+        self.send(Bytes::copy_from_slice(&self.hash.clone().finalize()))
+    }
+
+    fn send(&self, blob: Bytes) -> io::Result<()> {
+        let message = pb::SnapshotResponse {
+            header: None,
+            remaining_bytes: self.remaining,
+            blob,
+            version: self.version.clone(),
+        };
+        let sent = self.messages.blocking_send(Ok(message));
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl Write for Blobs {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let room = BLOB_BYTES - self.waiting.len();
+        self.waiting.reserve(room);
+        self.waiting.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        if self.waiting.len() == BLOB_BYTES {
+            self.flush()?;
+        }
+        Ok(bytes.len().min(room))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let blob = self.waiting.split().freeze();
+        self.hash.update(&blob);
+        self.remaining -= blob.len() as u64;
+        match blob.is_empty() {
+            true => Ok(()),
+            false => self.send(blob),
         }
     }
 }

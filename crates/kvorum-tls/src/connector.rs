@@ -11,7 +11,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ProtocolVersion};
-use tokio::io::AsyncBufRead;
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -59,6 +59,11 @@ impl Refused {
 }
 
 impl Connector {
+    /// Opens a connection for another protocol than gRPC.
+    pub async fn stream(self) -> io::Result<impl AsyncRead + AsyncWrite + Unpin + Send> {
+        Ok(self.connect().await?.into_inner())
+    }
+
     async fn connect(self) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
         let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
         stream.set_nodelay(true)?;

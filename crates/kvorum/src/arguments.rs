@@ -23,7 +23,7 @@ pub fn arguments(mut args: Vec<OsString>, program: &Command, is_set: impl Fn(&st
     let name = args
         .first()
         .and_then(|program| Path::new(program).file_name()?.to_str());
-    if let Some(name) = [etcd::NAME, etcdctl::NAME]
+    if let Some(name) = [etcd::NAME, etcdctl::NAME, etcdctl::utl::NAME]
         .into_iter()
         .find(|own| name == Some(*own))
     {

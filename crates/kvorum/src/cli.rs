@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use kvorum_cli::failure::{self, Code, Failure};
+use kvorum_commands::etcdctl::utl;
 use kvorum_commands::in_background;
 use kvorum_mvcc::FEATURE_LEVEL;
 
@@ -31,6 +32,8 @@ pub enum Command {
     Serve(serve::ServeArgs),
     /// Run a member with etcd's flags, variables and configuration file
     Etcd(etcd::EtcdArgs),
+    /// Check or restore a snapshot, with etcdutl's flags and output
+    Etcdutl(utl::EtcdutlArgs),
     /// Run a local cluster to try kvorum out
     Demo(demo::DemoArgs),
     /// Print the effective configuration of `serve` and the origin of each value
@@ -62,11 +65,11 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "user", "role", "cert", "bench", "send",
         ],
     ),
-    ("Replace etcd", &["etcd", "etcdctl"]),
+    ("Replace etcd", &["etcd", "etcdctl", "etcdutl"]),
 ];
 
 /// Examples for the help of commands.
-const EXAMPLES: [(&str, &str); 28] = [
+const EXAMPLES: [(&str, &str); 29] = [
     (
         "cert",
         "kvorum cert member a --host 10.0.0.1\n  kvorum cert client alice",
@@ -112,6 +115,7 @@ const EXAMPLES: [(&str, &str); 28] = [
     ("bench", "kvorum bench put --seconds 5"),
     ("send", "kvorum send 1000"),
     ("etcdctl", "kvorum etcdctl endpoint health"),
+    ("etcdutl", "kvorum etcdutl snapshot status backup.db"),
     ("lease", "kvorum lease grant 60"),
     (
         "member",
@@ -243,6 +247,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(args) => serve::run(args),
         Command::Etcd(args) => etcd::run(&args),
+        Command::Etcdutl(args) => utl::run(args),
         Command::Config(args) => serve::print_config(&args),
         Command::Bench(args) => kvorum_bench::run(args),
         Command::Demo(args) => in_background(demo::run(args)),

@@ -8,9 +8,9 @@ use std::path::Path;
 
 use clap::Args;
 use kvorum_cli::failure::{self, Failure};
-use kvorum_server::runtime::{ServeError, is_initialized};
+use kvorum_server::runtime::{ServeError, has_data, is_initialized};
 use kvorum_settings::config::{GivenNames, LogFormat};
-use kvorum_settings::etcd::{Start, read};
+use kvorum_settings::etcd::{Start, read_with_force};
 
 use crate::serve::{self, Run};
 
@@ -28,7 +28,8 @@ pub struct EtcdArgs {
 /// # Errors
 /// One line. Flags that cannot be parsed have exit code 2.
 pub fn run(args: &EtcdArgs) -> Result<(), Failure> {
-    match read(&args.arguments, is_initialized)? {
+    let (start, forces_new_cluster) = read_with_force(&args.arguments, has_data)?;
+    match start {
         Start::Text(usage, text) => {
             if let Some(usage) = usage {
                 eprintln!("{usage}");
@@ -44,6 +45,7 @@ pub fn run(args: &EtcdArgs) -> Result<(), Failure> {
                 warnings: plan.warnings,
                 notes: plan.notes,
                 until_stdin_closes: plan.until_stdin_closes,
+                forces_new_cluster: Some(forces_new_cluster),
             });
             ended.inspect_err(|failure| log_end(&failure.to_string(), format, &data_dir))
         }
@@ -56,7 +58,8 @@ fn log_end(error: &str, format: LogFormat, data_dir: &Path) {
     // process.
     let is_foreign = error.starts_with("data directory ")
         && (!is_initialized(data_dir) || error.contains("is in use by process"));
-    let is_foreign = is_foreign || data_dir.join("member/snap").exists();
+    let is_foreign =
+        is_foreign || data_dir.join("member/snap").exists() || data_dir.join("etcd-backup").exists();
     if error == ServeError::Removed.to_string() {
         let error = "the member has been permanently removed from the cluster";
         tracing::warn!(error, "server error");

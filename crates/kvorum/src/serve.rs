@@ -15,7 +15,9 @@ use clap::Args;
 use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
-use kvorum_server::runtime::{choose_data_dir, is_initialized, serve, serve_and_report};
+use kvorum_server::runtime::{
+    ServeError, choose_data_dir, force_new_cluster, has_data, serve, serve_and_report,
+};
 use kvorum_settings::config::{Config, Flags, GivenNames, Settings, Sources, memory};
 use kvorum_settings::etcd::read_file;
 use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
@@ -108,7 +110,7 @@ pub fn print_config(args: &ConfigArgs) -> Result<(), Failure> {
 /// # Errors
 /// The file cannot be read, or a value in it is invalid.
 fn print_etcd_file(path: &Path, format: Format, out: &mut Output) -> Result<(), Failure> {
-    let (given, plan) = read_file(path, is_initialized)?;
+    let (given, plan) = read_file(path, has_data)?;
     print_remarks(&plan.warnings, &plan.notes);
     match format {
         Format::Text => {
@@ -156,6 +158,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         warnings,
         notes,
         until_stdin_closes: args.until_stdin_closes,
+        forces_new_cluster: None,
     })
 }
 
@@ -170,6 +173,8 @@ pub struct Run {
     pub words: GivenNames,
     /// Stop the member when its standard input is closed.
     pub until_stdin_closes: bool,
+    /// The value of `--force-new-cluster`, for a member with etcd's flags.
+    pub forces_new_cluster: Option<bool>,
 }
 
 /// Runs a member until it is stopped by a signal or by the end of standard input.
@@ -197,6 +202,11 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
     }
     process::raise_open_files();
     allocator::keep_within(options.memory_budget);
+    let failed = |error: ServeError| Failure::error(run.words.substitute(&error.to_string()));
+    // Signals still end the process at once here, which is harmless.
+    if let Some(is_asked) = run.forces_new_cluster {
+        force_new_cluster(&options, is_asked).map_err(failed)?;
+    }
     let stop = process::Stop::new();
     stop.on_signals()?;
     if run.until_stdin_closes {
@@ -206,5 +216,5 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
         Some(mut supervisor) => serve_and_report(options, stop.requested(), |now| supervisor.report(now)),
         None => serve(options, stop.requested()),
     };
-    stopped.map_err(|error| Failure::error(run.words.substitute(&error.to_string())))
+    stopped.map_err(failed)
 }

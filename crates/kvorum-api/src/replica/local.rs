@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{Alarm, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse};
+use kvorum_mvcc::exchange::Contents;
 use kvorum_mvcc::{
     AuthState, ClusterState, KeyspaceHash, LeaseRecord, Listing, Measure, Page, ReadError, ReadView, Reader,
     Reserve, SnapshotReader, Store, StoreError, Unread, View,
@@ -88,7 +89,7 @@ pub trait SnapshotFrames: Send {
 /// Read access to this member's state machine. Methods may read from the disk unless they are documented as cheap.
 ///
 /// Each call reads from one view: a consistent, point-in-time version of the store. Only the results of
-/// [`Self::pinned`], [`Self::snapshot`] and [`Self::list`] keep their view open after the call.
+/// [`Self::pinned`], [`Self::snapshot`], [`Self::contents`] and [`Self::list`] keep their view open after the call.
 pub trait LocalState: Send + Sync {
     /// A summary of the current state; cheap.
     fn facts(&self) -> StateSummary;
@@ -197,6 +198,11 @@ pub trait LocalState: Send + Sync {
 
     /// A snapshot of the current state. The snapshot keeps a read view of the store open until it is dropped.
     fn snapshot(&self) -> Box<dyn SnapshotFrames>;
+
+    /// The current state, for a snapshot in another format; `None` if this state cannot keep a view open.
+    fn contents(&self) -> Option<Box<dyn Contents>> {
+        None
+    }
 }
 
 /// Runs `ask` on a new read view of the store. Retries up to twice with a fresh view on `ViewExpired`, which means that
@@ -354,6 +360,10 @@ impl<S: Store> LocalState for Reader<S> {
 
     fn snapshot(&self) -> Box<dyn SnapshotFrames> {
         Box::new(self.view().snapshot())
+    }
+
+    fn contents(&self) -> Option<Box<dyn Contents>> {
+        Some(Box::new(self.view()))
     }
 }
 

@@ -1,16 +1,12 @@
-//! `endpoint`, `member`, `alarm`, `defrag`, `move-leader`, `downgrade` and `snapshot`.
+//! `endpoint`, `member`, `alarm`, `defrag`, `move-leader` and `downgrade`.
 
-use std::fs::File;
-use std::io::BufReader;
-use std::path::Path;
 use std::time::Instant;
 
 use clap::ArgMatches;
-use kvorum_cli::failure;
+
 use kvorum_client::proto::etcd::downgrade_request::DowngradeAction;
 use kvorum_client::proto::etcd::{self, AlarmType, MemberAddRequest, MemberUpdateRequest};
 use kvorum_client::{Client, Code, Error};
-use kvorum_runtime as runtime;
 use kvorum_settings::etcd::urls::parse_list;
 
 use super::json::hex_members;
@@ -18,7 +14,6 @@ use super::keys::is_serializable;
 use super::line::{exactly, given, number_of, text_of};
 use super::print::{self, Format, Health};
 use super::{Failed, Global, go};
-use crate::new_file::NewFile;
 
 /// The endpoints to call one by one: `--endpoints`, or the client URLs of all members if `--cluster` is set.
 async fn endpoints(global: &Global, matches: &ArgMatches) -> Result<Vec<String>, Failed> {
@@ -323,45 +318,4 @@ pub async fn downgrade(global: &Global, what: &str, matches: &ArgMatches) -> Res
         .await?;
     let line = format!("Downgrade {what} success, cluster version {}", answer.version);
     global.printer().confirm(&answer, &line)
-}
-
-/// Runs `snapshot save` or `snapshot status`. `snapshot restore` fails with a hint to use `kvorum restore`.
-pub async fn snapshot(global: &Global, what: &str, matches: &ArgMatches) -> Result<(), Failed> {
-    let words = given(matches);
-    if what == "restore" {
-        return Err(Failed::error(
-            "restore the snapshot with `kvorum restore FILE --data-dir DIR`",
-        ));
-    }
-    let [path] = words.as_slice() else {
-        return Err(Failed::arguments(format!(
-            "snapshot {what} expects one argument <filename>"
-        )));
-    };
-    let path = Path::new(path);
-    if what == "status" {
-        let cannot = |why: String| Failed::error(format!("cannot read {}: {why}", path.display()));
-        let file = File::open(path).map_err(|error| cannot(failure::os(&error)))?;
-        let summary = runtime::inspect(&mut BufReader::with_capacity(1 << 20, file));
-        return global
-            .printer()
-            .snapshot(&summary.map_err(|error| cannot(error.to_string()))?);
-    }
-    let client = global.access.client(&global.endpoints)?;
-    let version = save(&client, path).await;
-    let version = version.map_err(|failed| Failed::interrupted(failed.message))?;
-    print::lines(&format!("Snapshot saved at {}", path.display()))?;
-    match version.as_str() {
-        "" => Ok(()),
-        _ => print::lines(&format!("Server version {version}")),
-    }
-}
-
-/// Saves a snapshot. Returns the storage version of the server.
-async fn save(client: &Client, path: &Path) -> Result<String, Failed> {
-    let mut file = NewFile::at(path)?;
-    let version = client.etcd_status().await?.storage_version;
-    client.snapshot(&mut file).await?;
-    file.commit()?;
-    Ok(version)
 }

@@ -7,7 +7,7 @@ use clap::builder::Resettable;
 use clap::{Arg, ArgAction, Command, value_parser};
 use kvorum_settings::etcd::values;
 
-use super::NAME;
+use super::{NAME, utl};
 
 const TXN: &str = r#"The input has three sections, and an empty line ends each of them:
   conditions             TARGET("KEY") OP "OPERAND"    TARGET: value version create mod lease; OP: = != < >
@@ -203,11 +203,85 @@ fn group(name: &'static str, about: &'static str) -> Command {
         .arg_required_else_help(true)
 }
 
-/// A stub for the unsupported `snapshot restore`. It accepts any flags, so that the user gets an error that points to
-/// `kvorum restore` instead of a usage error.
-fn restore() -> Command {
-    let words = words("FILE").trailing_var_arg(true).allow_hyphen_values(true);
-    Command::new("restore").hide(true).arg(words)
+/// Adds `status` and `restore` to the group `snapshot` of a program.
+fn with_snapshot_files(snapshot: Command, program: &str) -> Command {
+    let status = command(
+        "status",
+        "FILE",
+        "Check a saved file, and print its hash, revision and size",
+    );
+    let restore = command(
+        "restore",
+        "FILE",
+        "Create the data directory of one member of a new cluster from a saved file",
+    )
+    .arg(text("data-dir", "", "Data directory to create [default: NAME.etcd]").value_name("DIR"))
+    .arg(
+        text(
+            "wal-dir",
+            "",
+            "Directory for the log, if the member has --wal-dir",
+        )
+        .value_name("DIR"),
+    )
+    .arg(text("name", "default", "Name of this member"))
+    .arg(
+        text(
+            "initial-cluster",
+            "default=http://localhost:2380",
+            "All members of the new cluster",
+        )
+        .value_name("NAME=URL,..."),
+    )
+    .arg(text(
+        "initial-cluster-token",
+        "etcd-cluster",
+        "Token of the new cluster",
+    ))
+    .arg(
+        text(
+            "initial-advertise-peer-urls",
+            "http://localhost:2380",
+            "Peer URLs of this member",
+        )
+        .value_name("URL"),
+    )
+    .arg(switch(
+        "skip-hash-check",
+        "Accept a file whose checksum is missing or wrong",
+    ))
+    .arg(number("bump-revision", "Add this to the revision").value_parser(value_parser!(u64)))
+    .arg(switch(
+        "mark-compacted",
+        "Compact the history at the new revision; required with --bump-revision",
+    ))
+    .arg(text("initial-memory-map-size", "", "").hide(true));
+    snapshot.subcommands([status, restore].map(|command| {
+        let usage = format!("{program} snapshot {} [OPTIONS] FILE", command.get_name());
+        command.override_usage(usage)
+    }))
+}
+
+/// The definition of the command line of `etcdutl`.
+pub fn etcdutl() -> Command {
+    let format = text(
+        "write-out",
+        "simple",
+        "Output format: fields, json, simple or table",
+    );
+    Command::new(utl::NAME)
+        .about("The commands of etcd's etcdutl for snapshots")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .args_override_self(true)
+        .infer_subcommands(true)
+        .arg(format.value_name("FORMAT").short('w').global(true))
+        .arg(text("timeout", "", "").hide(true).global(true))
+        .subcommand(with_snapshot_files(
+            group("snapshot", "Check and restore backups"),
+            utl::NAME,
+        ))
+        .subcommand(Command::new("version").about("Print the version"))
 }
 
 /// The definition of the command line.
@@ -379,20 +453,14 @@ fn with_cluster(root: Command) -> Command {
             .subcommand(command("alarm disarm", "", "Disarm all alarms")),
     )
     .subcommand(command("defrag", "", "Free disk space of the servers at --endpoints").arg(cluster()))
-    .subcommand(
-        group("snapshot", "Save and check backups")
-            .subcommand(command(
-                "snapshot save",
-                "FILE",
-                "Save the state of a server to a file, for `kvorum restore`",
-            ))
-            .subcommand(command(
-                "snapshot status",
-                "FILE",
-                "Check a saved file, and print its hash, revision and size",
-            ))
-            .subcommand(restore()),
-    )
+    .subcommand(with_snapshot_files(
+        group("snapshot", "Save, check and restore backups").subcommand(command(
+            "snapshot save",
+            "FILE",
+            "Save the state of a server to a file",
+        )),
+        NAME,
+    ))
     .subcommand(command(
         "move-leader",
         "MEMBER_ID",

@@ -25,7 +25,11 @@ impl Line {
     /// # Errors
     /// The arguments are malformed, or ask for help: see [`is_help`].
     pub fn parse(arguments: Vec<OsString>) -> Result<Line, clap::Error> {
-        let definition = command::definition();
+        Line::parse_as(command::definition(), arguments)
+    }
+
+    /// Like [`Line::parse`], for any program.
+    pub fn parse_as(definition: Command, arguments: Vec<OsString>) -> Result<Line, clap::Error> {
         let arguments = names_first(&definition, arguments);
         let after_dashes = arguments.iter().position(|word| word == "--");
         let after_dashes = after_dashes.map(|at| arguments.len() - at - 1);
@@ -46,7 +50,7 @@ impl Line {
         let words = words.into_iter().map(|word| OsString::from_vec(word.into()));
         Line::parse(words.collect()).map_err(|error| match is_help(&error) {
             true => "not a request".to_owned(),
-            false => refusal(&error)
+            false => refusal(NAME, &error)
                 .message
                 .lines()
                 .next()
@@ -58,7 +62,7 @@ impl Line {
 
 /// Moves the names of the command and the subcommand before all flags. clap expects the flags of a command after it.
 fn names_first(root: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
-    let (mut ordered, mut flags) = (vec![OsString::from(NAME)], Vec::new());
+    let (mut ordered, mut flags) = (vec![OsString::from(root.get_name())], Vec::new());
     let (mut arguments, mut command) = (arguments.into_iter().peekable(), Some(root));
     while let Some(parent) = command.filter(|command| command.has_subcommands())
         && let Some(word) = arguments.next_if(|word| word != "--")
@@ -110,16 +114,20 @@ pub fn is_help(error: &clap::Error) -> bool {
 }
 
 /// The error for malformed arguments, with etcdctl's text for an unknown command or flag.
-pub fn refusal(error: &clap::Error) -> Failed {
+pub fn refusal(program: &str, error: &clap::Error) -> Failed {
     let culprit = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let usage = format!("Run '{NAME} --help' for usage.");
+    let usage = format!("Run '{program} --help' for usage.");
     Failed::error(match error.kind() {
         ErrorKind::InvalidSubcommand => match culprit(ContextKind::InvalidSubcommand).as_str() {
             name @ "check" => {
-                format!("`{NAME} {name}` is not supported by kvorum: use kvorum bench, or etcd's own etcdctl")
+                format!(
+                    "`{program} {name}` is not supported by kvorum: use kvorum bench, or etcd's own etcdctl"
+                )
             }
-            name @ "completion" => format!("`{NAME} {name}` is not supported by kvorum"),
-            name => format!("unknown command \"{name}\" for \"{NAME}\"\n{usage}"),
+            name @ ("completion" | "defrag" | "hashkv" | "migrate") => {
+                format!("`{program} {name}` is not supported by kvorum")
+            }
+            name => format!("unknown command \"{name}\" for \"{program}\"\n{usage}"),
         },
         ErrorKind::UnknownArgument => {
             format!("unknown flag: {}\n{usage}", culprit(ContextKind::InvalidArg))
@@ -200,7 +208,7 @@ mod tests {
 
     #[test]
     fn refusals_name_the_word() {
-        let refused = |words| refusal(&parse(words).err().unwrap()).message;
+        let refused = |words| refusal(NAME, &parse(words).err().unwrap()).message;
         assert!(refused("check perf --load=s").contains("use kvorum bench"));
         assert!(refused("nonsense").starts_with("unknown command \"nonsense\""));
         assert!(refused("--nonsense get k").starts_with("unknown flag: --nonsense\n"));

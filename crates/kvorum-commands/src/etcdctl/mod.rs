@@ -5,7 +5,7 @@
 //! etcdctl's text where scripts may search for it.
 //!
 //! [`command`] defines the command line, [`line`] parses it, and [`global`] turns the global flags into clients.
-//! [`print`], [`fields`] and [`json`] are the output formats. The other modules run the commands.
+//! [`print`], [`fields`] and [`json`] are the output formats. The other modules run the commands, and [`utl`] those of `etcdutl`.
 
 mod auth;
 mod cluster;
@@ -20,7 +20,9 @@ mod lease;
 mod line;
 mod mirror;
 mod print;
+mod snapshot;
 mod txn;
+pub mod utl;
 mod watch;
 
 use std::ffi::OsString;
@@ -124,26 +126,32 @@ impl From<io::Error> for Failed {
 /// # Errors
 /// The command failed. Its message is already printed, in etcdctl's format, so the error has only the exit code.
 pub async fn run(args: EtcdctlArgs) -> Result<(), Failure> {
-    let outcome = match Line::parse(args.arguments) {
-        Ok(line) => carry_out(&line).await,
+    match Line::parse(args.arguments) {
+        Ok(line) => carry_out(&line).await.map_err(report),
+        Err(error) => refused(NAME, &error),
+    }
+}
+
+/// The end of a command line that is malformed, or asks for help.
+fn refused(program: &str, error: &clap::Error) -> Result<(), Failure> {
+    match line::is_help(error) {
         // clap itself would print the help of a group without a subcommand to standard error.
-        Err(help) if line::is_help(&help) => {
-            return failure::printed(write!(io::stdout(), "{}", help.render()));
-        }
-        Err(error) => Err(line::refusal(&error)),
-    };
-    outcome.map_err(|failed| {
-        if !failed.message.is_empty() {
-            eprintln!("Error: {}", failed.message);
-        }
-        Failure::of_command(failed.code)
-    })
+        true => failure::printed(write!(io::stdout(), "{}", error.render())),
+        false => Err(report(line::refusal(program, error))),
+    }
+}
+
+fn report(failed: Failed) -> Failure {
+    if !failed.message.is_empty() {
+        eprintln!("Error: {}", failed.message);
+    }
+    Failure::of_command(failed.code)
 }
 
 async fn carry_out(line: &Line) -> Result<(), Failed> {
     let (what, matches) = (line.subcommand.as_str(), &line.matches);
     match line.command.as_str() {
-        "version" => return version(),
+        "version" => return version(NAME),
         "options" => return Ok(failure::printed(command::options().print_help())?),
         _ => {}
     }
@@ -164,7 +172,7 @@ async fn carry_out(line: &Line) -> Result<(), Failed> {
         "endpoint" => cluster::endpoint(global, what, matches).await,
         "member" => cluster::member(global, what, matches).await,
         "alarm" => cluster::alarm(global, what, matches).await,
-        "snapshot" => cluster::snapshot(global, what, matches).await,
+        "snapshot" => snapshot::run(global, what, matches).await,
         "defrag" => cluster::defrag(global, matches).await,
         "move-leader" => cluster::move_leader(global, matches).await,
         "downgrade" => cluster::downgrade(global, what, matches).await,
@@ -173,12 +181,12 @@ async fn carry_out(line: &Line) -> Result<(), Failed> {
     }
 }
 
-fn version() -> Result<(), Failed> {
+fn version(program: &str) -> Result<(), Failed> {
     let version = kvorum_runtime::ETCD_VERSION;
     let api = version
         .rsplit_once('.')
         .map_or(version, |(major_minor, _)| major_minor);
-    print::lines(&format!("etcdctl version: {version}\nAPI version: {api}"))
+    print::lines(&format!("{program} version: {version}\nAPI version: {api}"))
 }
 
 /// Entry point for `kvorum-fuzz`: whether `input` is a well-formed line of a transaction or of `watch --interactive`.

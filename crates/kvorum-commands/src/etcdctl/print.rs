@@ -365,31 +365,44 @@ impl Printer {
         Ok(self.flush()?)
     }
 
-    /// Prints the status of a saved snapshot like `etcdctl` 3.5. Version 3.6 no longer has this command.
-    pub fn snapshot(&mut self, summary: &kvorum_runtime::SnapshotSummary) -> Result<(), Failed> {
-        let hash = u32::from_be_bytes(summary.sha256[..4].try_into().expect("a SHA-256 is longer"));
-        let (keys, bytes) = (summary.keys, summary.bytes);
-        let row = vec![
+    /// Prints the status of a saved snapshot like `etcdutl`, or without the version like `etcdctl` 3.5.
+    pub fn snapshot(
+        &mut self,
+        status: &kvorum_runtime::SnapshotStatus,
+        with_version: bool,
+    ) -> Result<(), Failed> {
+        let (summary, keys) = (&status.summary, status.summary.keys);
+        let own_hash = u32::from_be_bytes(summary.sha256[..4].try_into().expect("a SHA-256 is longer"));
+        let (hash, bytes, version) = match &status.etcd {
+            Some(etcd) => (etcd.hash, etcd.bytes, etcd.version.clone()),
+            None => (own_hash, summary.bytes, String::new()),
+        };
+        let mut row = vec![
             format!("{hash:x}"),
             summary.revision.to_string(),
             keys.to_string(),
             go::size(i64::try_from(bytes).unwrap_or(i64::MAX)),
         ];
+        row.extend(with_version.then(|| version.clone()));
+        let head = &["hash", "revision", "total keys", "total size", "version"][..row.len()];
         match self.format {
             Format::Simple => self.rows(&[row])?,
-            Format::Table => self.table(&["hash", "revision", "total keys", "total size"], &[row])?,
+            Format::Table => self.table(head, &[row])?,
             Format::Json => self.json(&object(&[
                 ("hash", &hash),
                 ("revision", &summary.revision),
                 ("totalKey", &keys),
                 ("totalSize", &bytes),
-                ("version", &String::new()),
+                ("version", &version),
             ]))?,
             Format::Fields => {
                 self.field("Hash", hash)?;
                 self.field("Revision", summary.revision)?;
                 self.field("Keys", keys)?;
                 self.field("Size", bytes)?;
+                if with_version {
+                    writeln!(self, "\"Version\" : {version}")?;
+                }
             }
             Format::Protobuf => return Err(self.format.unsupported()),
         }

@@ -297,12 +297,58 @@ pub struct IntroduceRequest {
     /// Who asks.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// The caller's ID, if it has one.
+    #[prost(uint64, tag = "2")]
+    pub member_id: u64,
 }
+/// Versions before 0.3.0 send only the name.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IntroduceResponse {
     /// The member's name.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub cluster_id: u64,
+    #[prost(uint64, tag = "3")]
+    pub member_id: u64,
+    #[prost(bool, tag = "4")]
+    pub has_leader: bool,
+    /// Set if the member takes over a data directory of etcd, or has done so.
+    #[prost(message, optional, tag = "5")]
+    pub adoption: ::core::option::Option<Adoption>,
+    /// A member with the caller's ID has run in this cluster.
+    #[prost(bool, tag = "6")]
+    pub caller_has_run: bool,
+    /// The cluster has no member with the caller's ID.
+    #[prost(bool, tag = "7")]
+    pub caller_is_unknown: bool,
+}
+/// A member's part in the agreement on the member whose etcd data the cluster takes over. Members also store this message.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Adoption {
+    /// etcd's ID of the cluster.
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub rank: ::core::option::Option<AdoptionRank>,
+    #[prost(bool, tag = "3")]
+    pub is_voter: bool,
+    /// The member that this one supports, if any.
+    #[prost(message, optional, tag = "4")]
+    pub candidate: ::core::option::Option<AdoptionRank>,
+    /// A majority supports the candidate.
+    #[prost(bool, tag = "5")]
+    pub is_founder: bool,
+}
+/// The end of a member's etcd log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptionRank {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(uint64, tag = "3")]
+    pub member_id: u64,
 }
 /// Who forwards, and what.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -281,7 +281,7 @@ pub static FLAGS: &[Flag] = &[
     flag("experimental-enable-lease-checkpoint-persist", Experimental, Bool, "false", Gate("LeaseCheckpointPersist"), ""),
     flag("experimental-txn-mode-write-with-shared-buffer", Experimental, Bool, "true", Gate("TxnModeWriteWithSharedBuffer"), ""),
     flag("experimental-stop-grpc-service-on-defrag", Experimental, Bool, "false", Gate("StopGRPCServiceOnDefrag"), ""),
-    flag("force-new-cluster", Unsafe, Bool, "false", Ignored("if the other members are lost, `kvorum restore DATA_DIR` starts a new cluster from the data of this member"), "Start a new one-member cluster from existing data."),
+    flag("force-new-cluster", Unsafe, Bool, "false", Effect, "Start a new one-member cluster from existing data."),
     flag("unsafe-no-fsync", Unsafe, Bool, "false", Ignored("kvorum always syncs writes to disk before it acknowledges them"), "Disable fsync. A crash can then lose data."),
     flag("config-file", Kvorum, Text, "", Effect, "Path to the server configuration file, in YAML. With this file, all other flags and the environment are ignored."),
     flag("version", Kvorum, Bool, "false", Effect, "Print the version and exit."),

@@ -25,9 +25,10 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use command_line::{Invocation, UsageError};
+use kvorum_api::ServeOptions;
 use kvorum_cli::failure::Failure;
 pub use plan::Plan;
-use values::Values;
+use values::{ValueSource, Values};
 
 use crate::config::{self, Flags, Settings, Sources};
 use crate::start::{EnvFile, StoreFlags, Variables};
@@ -56,14 +57,51 @@ pub enum Start {
 /// A flag, a variable or the configuration file is invalid. If the flags cannot be parsed, the exit code is 2 and the
 /// usage follows the error.
 pub fn read(arguments: &[OsString], is_initialized: IsInitialized) -> Result<Start, Failure> {
-    match command_line::read(arguments).map_err(usage_failure)? {
-        Invocation::Help => Ok(Start::Text(Some(help::USAGE), help::flags())),
-        Invocation::Member(values) if values.is_set("version") => Ok(Start::Text(None, help::version())),
+    Ok(read_with_force(arguments, is_initialized)?.0)
+}
+
+/// Like [`read`], and also returns the value of `--force-new-cluster`.
+///
+/// # Errors
+/// See [`read`].
+pub fn read_with_force(
+    arguments: &[OsString],
+    is_initialized: IsInitialized,
+) -> Result<(Start, bool), Failure> {
+    Ok(match command_line::read(arguments).map_err(usage_failure)? {
+        Invocation::Help => (Start::Text(Some(help::USAGE), help::flags()), false),
+        Invocation::Member(values) if values.is_set("version") => (Start::Text(None, help::version()), false),
         Invocation::Member(values) => {
-            let plan = planned(with_file_or_environment(values)?, is_initialized)?;
-            Ok(Start::Member(Box::new(plan)))
+            let values = with_file_or_environment(values)?;
+            let forces = values.is_set("force-new-cluster");
+            (Start::Member(Box::new(planned(values, is_initialized)?)), forces)
         }
+    })
+}
+
+/// The flags of `etcdutl snapshot restore` that describe the member. They mean the same as etcd's.
+pub const RESTORE_FLAGS: [&str; 6] = [
+    "name",
+    "data-dir",
+    "wal-dir",
+    "initial-cluster",
+    "initial-cluster-token",
+    "initial-advertise-peer-urls",
+];
+
+/// The name, directories and initial cluster of a member with these values of [`RESTORE_FLAGS`]. Reads no variables.
+///
+/// # Errors
+/// A value is invalid, or contradicts another one.
+pub fn restored_member(texts: [&str; 6]) -> Result<ServeOptions, String> {
+    let (mut values, mut serve) = (Values::default(), ServeOptions::default());
+    for (name, text) in RESTORE_FLAGS.into_iter().zip(texts) {
+        values.put(name, (text.to_owned(), ValueSource::Flag));
     }
+    cluster::directories(&values, &mut serve, &mut Vec::new());
+    cluster::membership(&values, &mut serve, |_| false)?;
+    serve.validate().map_err(|error| error.to_string())?;
+    Ok(serve)
 }
 
 /// Reads an etcd configuration file as [`read`] does. Returns the flags set in the file, and the resulting plan.

@@ -25,6 +25,7 @@ mod generate;
 mod http;
 mod intended;
 mod limits;
+mod moving;
 #[path = "../processes/place.rs"]
 #[allow(dead_code, reason = "shared with the tests of processes")]
 mod place;

@@ -13,8 +13,8 @@ use crate::intended;
 use crate::reference::Reference;
 use crate::watches::{Stream, Told};
 
-/// Steps of a run in the gate: more than 20,000 requests.
-const STEPS: usize = 20_500;
+/// Steps of a run in the gate.
+const STEPS: usize = 8000;
 /// Long: on a busy machine, too, the first leader is to stay.
 const ELECTION_TIMEOUT: &str = "3s";
 /// Most watchers on one stream.

@@ -38,6 +38,7 @@ mod place;
 mod poison;
 mod privacy;
 mod program;
+mod recovery;
 mod released;
 mod removal;
 mod replaced;

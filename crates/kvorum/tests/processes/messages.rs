@@ -10,8 +10,6 @@ use crate::program::try_run;
 const TOOLS: [&str; 4] = ["kvorum-check", "kvorum-fuzz", "kvorum-sim", "kvorum-testkit"];
 /// Flags that the program passes to itself, and that its help omits.
 const HIDDEN: [&str; 2] = ["--until-stdin-closes", "--started-as"];
-/// Commands that only etcd's own etcdctl has.
-const FOREIGN: [&str; 1] = ["etcdctl make-mirror"];
 
 /// The source files below `dir`, without those of tests and generated code.
 fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
@@ -128,8 +126,7 @@ impl Program {
             }
         }
         let Some(help) = self.0.get(&words) else {
-            let command = words.join(" ");
-            return (!FOREIGN.contains(&command.as_str())).then(|| format!("no command `kvorum {command}`"));
+            return Some(format!("no command `kvorum {}`", words.join(" ")));
         };
         // A placeholder stands for the command, or the options come first.
         let helps = self.0.iter().filter(|(other, _)| other.starts_with(&words));

@@ -373,7 +373,10 @@ async fn a_moved_member_whose_store_does_not_open_finds_the_peers_in_its_options
     let command =
         |late: &Member| late.command(&["--initial-cluster", &format!("{peers},late={}", late.peer)]);
     late.start_as(command(&late));
-    late.client().put("before", "1").await.unwrap();
+    eventually("it votes", PATIENCE, async || {
+        late.client().put("before", "1").await.ok()
+    })
+    .await;
     late.kill().await;
 
     flip(&late.data_dir.join("store/CURRENT"));

@@ -7,7 +7,7 @@ use kvorum_check::timeline::{Call, Found, Read, Step};
 use kvorum_check::{KeyRange, Kv, Received, Watcher};
 use kvorum_client::proto::etcd::{self, response_op::Response, watch_request::RequestUnion};
 use kvorum_client::proto::mvcc;
-use kvorum_mvcc::{MemStore, SnapshotSink, frame_bytes};
+use kvorum_mvcc::MemStore;
 use tokio::time::{sleep, timeout};
 
 use super::keys::reading;
@@ -201,12 +201,11 @@ impl Worker {
             return None;
         }
         let blobs: Vec<Bytes> = parts.into_iter().map(|part| part.blob).collect();
-        let mut rest = Bytes::from(blobs.concat());
-        let mut sink = SnapshotSink::new(MemStore::new()).unwrap();
-        while !sink.is_complete() {
-            sink.push(rest.split_to(frame_bytes(&rest).unwrap())).unwrap();
-        }
-        let view = sink.finish(Default::default()).unwrap().reader().view();
+        let mut file = tempfile::tempfile().unwrap();
+        std::io::Write::write_all(&mut file, &blobs.concat()).unwrap();
+        let database = kvorum_etcd::Database::open(file).unwrap();
+        let converted = database.convert(MemStore::new(), &mut |_, _| true).unwrap();
+        let view = converted.machine.reader().view();
         let everything = etcd::RangeRequest {
             key: "a".into(),
             range_end: "z".into(),

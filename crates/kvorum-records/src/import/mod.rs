@@ -1,33 +1,31 @@
-//! `import`: reads records from a file of JSON lines and writes them to the cluster.
+//! `import`: reads records from a file ([`input`]) and writes them to the cluster.
 //!
-//! Each batch of lines is one transaction, and several transactions are in flight at a time. **Two transactions in
-//! flight never write the same key**, so if two lines have the same key, the later line wins. To complete a failed
+//! Each batch of records is one transaction, and several transactions are in flight at a time. **Two transactions in
+//! flight never write the same key**, so if two records have the same key, the later one wins. To complete a failed
 //! import, run it again.
+
+mod input;
 
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use kvorum_cli::args::{ClientArgs, LONG_TIMEOUT, is_dash};
 use kvorum_cli::failure::{self, Code, Failure};
 use kvorum_client::proto::etcd::{self, request_op};
 use kvorum_client::{Client, Error};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::record::parse_line;
-use crate::{ClientArgs, LONG_TIMEOUT, is_dash};
+use self::input::{Input, Place, Record};
+use crate::Running;
 
-/// Maximum length of a line, in bytes. Large enough for a 1.5 MiB record (the default request limit) in which every
-/// byte is escaped.
-const LINE_BYTES_MAX: u64 = 16 << 20;
-/// The UTF-8 byte order mark.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// A batch is full once its keys and values reach this many bytes, which is well below the request size limit.
 const BATCH_BYTES: usize = 256 * 1024;
 /// Minimum size of a file for which a progress bar is shown, in bytes.
@@ -36,9 +34,15 @@ const PROGRESS_BYTES: u64 = 1 << 20;
 /// Arguments of `import`.
 #[derive(Args)]
 pub struct ImportArgs {
-    /// File with one JSON object per line, or `-` for standard input. The fields are `key` and `value`; use `key_b64`
-    /// and `value_b64` for base64-encoded data
+    /// File to read, or `-` for standard input: JSON lines or a JSON array of objects with `key` and `value` (`key_b64` and
+    /// `value_b64` for base64), or the output of `kvorum get -o json` or `etcdctl get -w json`. It may be compressed with gzip
     file: OsString,
+    /// Check the file and count its records, without connecting to a cluster
+    #[arg(long)]
+    dry_run: bool,
+    /// Also import keys that had a lease, such as locks. They become permanent
+    #[arg(long)]
+    with_leased: bool,
     /// Number of concurrent transactions
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     in_flight: u16,
@@ -52,15 +56,25 @@ pub struct ImportArgs {
 /// The records of one transaction.
 #[derive(Clone, Debug, Default)]
 struct Batch {
-    /// Line number, key and value of each record.
-    records: Vec<(u64, Bytes, Bytes)>,
+    /// Place, key and value of each record.
+    records: Vec<(Place, Bytes, Bytes)>,
     /// Total size of the keys and values.
     bytes: usize,
 }
 
 /// Writes the records of the file to the cluster.
 pub async fn run(args: ImportArgs) -> Result<(), Failure> {
-    let client = args.client.client(LONG_TIMEOUT)?;
+    start(args).await
+}
+
+fn start(args: ImportArgs) -> Running {
+    Box::pin(import(args))
+}
+
+async fn import(args: ImportArgs) -> Result<(), Failure> {
+    let client = (!args.dry_run)
+        .then(|| args.client.client(LONG_TIMEOUT))
+        .transpose()?;
     let (input, length): (Box<dyn Read>, Option<u64>) = if is_dash(&args.file) {
         (Box::new(io::stdin()), None)
     } else {
@@ -86,13 +100,18 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
         keys: HashSet::new(),
         records: 0,
         in_doubt: false,
+        leased: (!args.with_leased).then_some(0),
         progress: progress(length),
     };
     let started = Instant::now();
-    let outcome = import.run(Lines::new(input)).await;
+    let mut input = Input::new(Box::new(import.progress.wrap_read(input)))?;
+    let outcome = import.run(&mut input).await;
     import.progress.finish_and_clear();
     let records = import.records;
     if let Err(failure) = outcome {
+        if args.dry_run {
+            return Err(failure);
+        }
         // `records` counts only confirmed writes. Batches that were still in flight may also have been written.
         let perhaps = match import.in_doubt {
             true => ", perhaps more",
@@ -103,12 +122,19 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
             "import stopped, {records} record{plural} written{perhaps}"
         )));
     }
+    if let Some(leased @ 1..) = import.leased {
+        eprintln!("left out {leased} keys that had a lease; --with-leased imports them as permanent keys");
+    }
+    if input.is_partial {
+        eprintln!("warning: the file has only a part of its range, because it was read with a limit");
+    }
     let elapsed = started.elapsed();
     match args.client.json() {
         true => println!(
             "{}",
             json!({"records": records, "seconds": elapsed.as_secs_f64()})
         ),
+        false if args.dry_run => eprintln!("would import {records} records"),
         false => {
             eprintln!("imported {records} records in {}", seconds(elapsed));
         }
@@ -145,7 +171,8 @@ struct Stopped {
 }
 
 struct Import {
-    client: Client,
+    /// `None` in a dry run.
+    client: Option<Client>,
     in_flight_max: usize,
     batch_max: usize,
     running: JoinSet<Result<Batch, Stopped>>,
@@ -155,20 +182,30 @@ struct Import {
     records: u64,
     /// True if the import failed and may have written more records than `records` counts.
     in_doubt: bool,
+    /// Number of records that were left out because of their lease; `None` if they are imported.
+    leased: Option<u64>,
     progress: ProgressBar,
 }
 
 impl Import {
-    async fn run(&mut self, mut lines: Lines) -> Result<(), Failure> {
+    async fn run(&mut self, input: &mut Input) -> Result<(), Failure> {
         let mut batch = Batch::default();
         let mut batched: HashSet<Bytes> = HashSet::new();
         let result = loop {
-            let (number, key, value) = match lines.next() {
-                Ok(Some(line)) => line,
+            let Record {
+                place,
+                key,
+                value,
+                has_lease,
+            } = match input.next() {
+                Ok(Some(record)) => record,
                 Ok(None) => break Ok(()),
                 Err(failure) => break Err(failure),
             };
-            self.progress.set_position(lines.position);
+            if let Some(leased) = self.leased.as_mut().filter(|_| has_lease) {
+                *leased += 1;
+                continue;
+            }
             let full = batch.records.len() >= self.batch_max || batch.bytes >= BATCH_BYTES;
             if full || batched.contains(&key) {
                 self.send(std::mem::take(&mut batch)).await?;
@@ -179,24 +216,24 @@ impl Import {
             }
             batch.bytes += key.len() + value.len();
             batched.insert(key.clone());
-            batch.records.push((number, key, value));
+            batch.records.push((place, key, value));
         };
-        // Even if a line is malformed, write the lines before it.
+        // Even if a record is malformed, write those before it.
         self.send(batch).await?;
         self.drain().await?;
         result
     }
 
     async fn send(&mut self, batch: Batch) -> Result<(), Failure> {
-        if batch.records.is_empty() {
+        let Some(client) = self.client.clone().filter(|_| !batch.records.is_empty()) else {
+            self.records += batch.records.len() as u64;
             return Ok(());
-        }
+        };
         while self.running.len() >= self.in_flight_max {
             self.finish_one().await?;
         }
         self.keys
             .extend(batch.records.iter().map(|(_, key, _)| key.clone()));
-        let client = self.client.clone();
         self.running
             .spawn(async move { write(&client, &batch).await.map(|()| batch) });
         Ok(())
@@ -231,9 +268,9 @@ impl Import {
     }
 }
 
-/// Writes a batch. If the server rejects the batch, retries record by record, so that the error can name the line.
+/// Writes a batch. If the server rejects the batch, retries record by record, so that the error can name the record.
 async fn write(client: &Client, batch: &Batch) -> Result<(), Stopped> {
-    let at = |written: usize, number: u64, error: Error| {
+    let at = |written: usize, place: Place, error: Error| {
         let is_input =
             matches!(&error, Error::Rejected { code, .. } if *code == kvorum_client::Code::InvalidArgument);
         let failure = match is_input {
@@ -241,7 +278,7 @@ async fn write(client: &Client, batch: &Batch) -> Result<(), Stopped> {
             false => error.into(),
         };
         Stopped {
-            failure: failure.context(&format!("line {number}")),
+            failure: failure.context(&place.to_string()),
             written: written as u64,
         }
     };
@@ -259,11 +296,11 @@ async fn write(client: &Client, batch: &Batch) -> Result<(), Stopped> {
             Err(error) => return Err(at(0, batch.records[0].0, error)),
         }
     }
-    for (written, (number, key, value)) in batch.records.iter().enumerate() {
+    for (written, (place, key, value)) in batch.records.iter().enumerate() {
         client
             .put_request(put(key, value))
             .await
-            .map_err(|error| at(written, *number, error))?;
+            .map_err(|error| at(written, *place, error))?;
     }
     Ok(())
 }
@@ -276,97 +313,23 @@ fn put(key: &Bytes, value: &Bytes) -> etcd::PutRequest {
     }
 }
 
-/// The lines of the input, numbered from 1. Blank lines are counted, but not returned.
-struct Lines {
-    input: BufReader<Box<dyn Read>>,
-    number: u64,
-    /// Number of bytes read.
-    position: u64,
-    buffer: Vec<u8>,
-}
-
-impl Lines {
-    fn new(input: Box<dyn Read>) -> Self {
-        Lines {
-            input: BufReader::with_capacity(1 << 18, input),
-            number: 0,
-            position: 0,
-            buffer: Vec::new(),
-        }
-    }
-
-    fn next(&mut self) -> Result<Option<(u64, Bytes, Bytes)>, Failure> {
-        loop {
-            self.buffer.clear();
-            self.number += 1;
-            let number = self.number;
-            let read = (&mut self.input)
-                .take(LINE_BYTES_MAX + 1)
-                .read_until(b'\n', &mut self.buffer)
-                .map_err(|error| {
-                    Failure::error(format!("line {number}: cannot read: {}", failure::os(&error)))
-                })?;
-            if read == 0 {
-                return Ok(None);
-            }
-            self.position += read as u64;
-            if read as u64 > LINE_BYTES_MAX {
-                return Err(Failure::usage(format!(
-                    "line {number}: longer than {LINE_BYTES_MAX} bytes"
-                )));
-            }
-            let mut line = &self.buffer[..];
-            if number == 1 {
-                // Some editors write a byte order mark at the start of a file. It is not part of the first record.
-                line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
-                if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
-                    return Err(Failure::usage("the file is UTF-16; save it as UTF-8"));
-                }
-            }
-            let line = line.trim_ascii();
-            if !line.is_empty() {
-                let (key, value) =
-                    parse_line(line).map_err(|what| Failure::usage(format!("line {number}: {what}")))?;
-                return Ok(Some((number, key, value)));
-            }
+/// Entry point for `kvorum-fuzz`: whether all records of `input` are well-formed.
+#[cfg(feature = "fuzzing")]
+pub fn fuzz(input: &[u8]) -> bool {
+    let Ok(mut input) = Input::new(Box::new(io::Cursor::new(input.to_vec()))) else {
+        return false;
+    };
+    loop {
+        match input.next() {
+            Ok(Some(record)) => assert!(!record.key.is_empty()),
+            ended => return ended.is_ok(),
         }
     }
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn lines_are_numbered_and_blank_ones_passed_over() {
-        let text = "{\"key\":\"a\",\"value\":\"1\"}\n\n  \r\n{\"key\":\"b\",\"value\":\"2\"}";
-        let mut lines = Lines::new(Box::new(text.as_bytes()));
-        assert_eq!(lines.next().unwrap(), Some((1, "a".into(), "1".into())));
-        assert_eq!(lines.next().unwrap(), Some((4, "b".into(), "2".into())));
-        assert_eq!(lines.position, text.len() as u64);
-        assert_eq!(lines.next().unwrap(), None);
-    }
-
-    #[test]
-    fn a_byte_order_mark_is_no_part_of_the_first_line_and_a_mistake_elsewhere() {
-        let line = "\u{feff}{\"key\":\"a\",\"value\":\"1\"}\n";
-        let mut lines = Lines::new(Box::new(std::io::Cursor::new(line.repeat(2))));
-        assert_eq!(lines.next().unwrap(), Some((1, "a".into(), "1".into())));
-        let error = lines.next().unwrap_err().to_string();
-        assert!(error.starts_with("line 2: not a JSON object"), "{error}");
-        let utf16 = Lines::new(Box::new(&b"\xff\xfe{\0"[..])).next();
-        assert_eq!(
-            utf16.unwrap_err().to_string(),
-            "the file is UTF-16; save it as UTF-8"
-        );
-    }
-
-    #[test]
-    fn a_list_is_no_record() {
-        let error = Lines::new(Box::new(&b"5\n"[..])).next().unwrap_err().to_string();
-        assert!(error.contains("expected an object with key and value"), "{error}");
-    }
 
     #[test]
     fn how_long_it_took() {
@@ -374,18 +337,5 @@ mod tests {
         check(67, "67 ms");
         check(5_067, "5.1 s");
         check(213_400, "213 s");
-    }
-
-    #[test]
-    fn a_malformed_line_is_named() {
-        let mut lines = Lines::new(Box::new(
-            &b"{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\"}\n"[..],
-        ));
-        lines.next().unwrap();
-        let error = lines.next().unwrap_err().to_string();
-        assert_eq!(error, "line 2: the object has neither `value` nor `value_b64`");
-        let endless = io::repeat(b'x').take(LINE_BYTES_MAX + 10);
-        let error = Lines::new(Box::new(endless)).next().unwrap_err().to_string();
-        assert!(error.contains("line 1: longer than"), "{error}");
     }
 }

@@ -6,13 +6,14 @@ use std::path::Path;
 
 use bytes::Bytes;
 use clap::Args;
-use kvorum_cli::failure::Failure;
+use kvorum_cli::args::{ClientArgs, LONG_TIMEOUT, is_dash};
+use kvorum_cli::failure::{Failure, revision_failure};
+use kvorum_cli::new_file::NewFile;
 use kvorum_client::{Client, prefix_range};
 use serde_json::json;
 
-use crate::new_file::NewFile;
+use crate::Running;
 use crate::record::ExportLine;
-use crate::{ClientArgs, LONG_TIMEOUT, bytes, is_dash, revision_failure};
 
 /// Arguments of `export`.
 #[derive(Args)]
@@ -35,8 +36,16 @@ pub struct ExportArgs {
 
 /// Writes the records to standard output or to a file.
 pub async fn run(args: ExportArgs) -> Result<(), Failure> {
+    start(args).await
+}
+
+fn start(args: ExportArgs) -> Running {
+    Box::pin(export(args))
+}
+
+async fn export(args: ExportArgs) -> Result<(), Failure> {
     let client = args.client.client(LONG_TIMEOUT)?;
-    let range = prefix_range(&bytes(args.prefix));
+    let range = prefix_range(args.prefix.as_encoded_bytes());
     if is_dash(&args.file) {
         let mut out = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
         write(&client, range, args.rev, args.serializable, &mut out).await?;

@@ -21,9 +21,9 @@ fn base64(bytes: &[u8]) -> Option<String> {
 #[derive(Serialize)]
 pub struct ExportLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) key: Option<&'a str>,
+    pub key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) key_b64: Option<String>,
+    pub key_b64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,21 +60,68 @@ struct ImportLine<'a> {
 /// # Errors
 /// The line is malformed. The caller adds the line number to the message.
 pub fn parse_line(line: &[u8]) -> Result<(Bytes, Bytes), String> {
-    let line: ImportLine<'_> = serde_json::from_slice(line).map_err(|error| {
-        let text = error.to_string();
-        let what = text
-            .rsplit_once(" at line ")
-            .map_or(text.as_str(), |(what, _)| what);
-        match error.is_data() {
-            true => format!("{what} (column {})", error.column()),
-            false => format!("not a JSON object: {what} (column {})", error.column()),
-        }
+    let line: ImportLine<'_> = serde_json::from_slice(line).map_err(|error| malformed(&error))?;
+    pair(line)
+}
+
+/// How the fields `key` and `value` of a response are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    /// As in an export, by `kvorum get`.
+    Text,
+    /// By etcdctl, which leaves out an empty value.
+    Base64,
+}
+
+#[derive(Deserialize)]
+#[serde(expecting = "an object with key and value")]
+struct ResponseRecord {
+    key: Option<String>,
+    key_b64: Option<String>,
+    value: Option<String>,
+    value_b64: Option<String>,
+    /// A number, or a string in the output of the JSON gateway.
+    lease: Option<serde_json::Value>,
+}
+
+/// Parses a record of the response to `get`. Returns key and value, and whether the key has a lease.
+pub(crate) fn parse_response_record(text: &[u8], encoding: Encoding) -> Result<(Bytes, Bytes, bool), String> {
+    let record: ResponseRecord = serde_json::from_slice(text).map_err(|error| malformed(&error))?;
+    let [key, key_b64, value, value_b64] = match encoding {
+        Encoding::Text => [record.key, record.key_b64, record.value, record.value_b64],
+        Encoding::Base64 => [None, record.key, None, Some(record.value.unwrap_or_default())],
+    }
+    .map(|field| field.map(Cow::Owned));
+    let (key, value) = pair(ImportLine {
+        key,
+        key_b64,
+        value,
+        value_b64,
     })?;
+    Ok((
+        key,
+        value,
+        record.lease.is_some_and(|lease| lease != 0 && lease != "0"),
+    ))
+}
+
+fn pair(line: ImportLine<'_>) -> Result<(Bytes, Bytes), String> {
     let key = field("key", line.key, line.key_b64)?;
     if key.is_empty() {
         return Err("the key is empty".to_owned());
     }
     Ok((key, field("value", line.value, line.value_b64)?))
+}
+
+fn malformed(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    let what = text
+        .rsplit_once(" at line ")
+        .map_or(text.as_str(), |(what, _)| what);
+    match error.is_data() {
+        true => format!("{what} (column {})", error.column()),
+        false => format!("not a JSON object: {what} (column {})", error.column()),
+    }
 }
 
 fn field(name: &str, text: Option<Cow<'_, str>>, base64: Option<Cow<'_, str>>) -> Result<Bytes, String> {
@@ -125,6 +172,11 @@ impl<'a> Record<'a> {
         let mut record = Record::from(kv);
         record.line.value = None;
         record
+    }
+
+    /// Prints the record as a JSON object, without a line end.
+    pub fn print(&self, out: &mut kvorum_cli::print::Output) -> std::io::Result<()> {
+        Ok(serde_json::to_writer(out, self)?)
     }
 }
 

@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use kvorum_cli::failure::{self, Failure};
 use tempfile::NamedTempFile;
+
+use crate::failure::{self, Failure};
 
 const BUFFER_BYTES: usize = 1 << 20;
 

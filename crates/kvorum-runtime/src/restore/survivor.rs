@@ -4,12 +4,11 @@
 //! committed. So all entries are applied. The source directory is not changed: the log and the store are copied, and
 //! the entries are applied to the copy.
 
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 
-use bytes::{Buf, Bytes};
 use kvorum_api::options::ServeOptions;
-use kvorum_mvcc::{LsmStore, SkipEntry, SnapshotReader, StateMachine, View, lsm};
+use kvorum_mvcc::{LsmStore, SkipEntry, StateMachine, lsm};
 use kvorum_node::recovery::{Replica, assemble};
 use kvorum_node::shell::word;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
@@ -17,13 +16,14 @@ use kvorum_wal::{Disk, Wal};
 
 use crate::clock;
 use crate::identity::Identity;
+use crate::log_disk::LogDisk;
 use crate::node_options::node_options;
 
 /// Approximate size of the entries that are applied as one batch, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
 
 /// The command that starts a new cluster from this data directory, quoted for a shell.
-pub(super) fn rescue_command(data_dir: &Path) -> String {
+pub(crate) fn rescue_command(data_dir: &Path) -> String {
     let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
     let data_dir = data_dir.to_string_lossy();
     format!(
@@ -35,7 +35,7 @@ pub(super) fn rescue_command(data_dir: &Path) -> String {
 /// A copy of a member's state with its whole log applied. The member's data directory stays locked until this value is
 /// dropped, so that the member cannot start.
 pub(super) struct Survivor {
-    machine: StateMachine<LsmStore>,
+    pub(super) machine: StateMachine<LsmStore>,
     /// Number of entries at the end of the log that were applied although they may be uncommitted.
     pub(super) in_doubt: u64,
     _lock: RealLock,
@@ -71,7 +71,7 @@ impl Survivor {
             })?;
         }
         let opened = Wal::open(
-            disk,
+            LogDisk::default(),
             &log_dir,
             kvorum_wal::Options::default(),
             &identity.log_mark(),
@@ -93,65 +93,41 @@ impl Survivor {
         let options =
             node_options(&ServeOptions::default(), &identity, 0).map_err(|error| error.to_string())?;
         let installed = install.map(|record| (record.index, record.term));
-        let Replica { log, mut apply, .. } =
-            assemble(options, wal, recovered, machine, installed, clock::now())
-                .map_err(|error| error.to_string())?;
-        let known = mark.max(apply.applied().index);
-        let reader = log.reader();
-        while apply.applied().index < last {
-            let from = apply.applied().index + 1;
-            let entries = reader
-                .fetch(from, last, APPLY_BYTES)
-                .map_err(|error| error.to_string())?;
-            apply.apply(entries).map_err(|error| error.to_string())?;
-        }
+        let replica = assemble(options, wal, recovered, machine, installed, clock::now());
+        let mut replica = replica.map_err(|error| error.to_string())?;
+        let known = mark.max(replica.apply.applied().index);
+        apply_log(&mut replica, last)?;
         Ok(Survivor {
-            machine: apply.into_machine(),
+            machine: replica.apply.into_machine(),
             in_doubt: last.saturating_sub(known),
             _lock: lock,
         })
     }
+}
 
-    /// The state in the format of a saved snapshot.
-    pub(super) fn snapshot(&self) -> impl Read {
-        Frames {
-            reader: self.machine.reader().view().snapshot(),
-            rest: Bytes::new(),
-        }
+/// Applies the entries of a replica's log up to `last`.
+pub(crate) fn apply_log(replica: &mut Replica<LogDisk, LsmStore>, last: u64) -> Result<(), String> {
+    let reader = replica.log.reader();
+    while replica.apply.applied().index < last {
+        let entries = reader.fetch(replica.apply.applied().index + 1, last, APPLY_BYTES);
+        let entries = entries.map_err(|error| error.to_string())?;
+        replica.apply.apply(entries).map_err(|error| error.to_string())?;
     }
+    Ok(())
 }
 
-/// Reads the frames of a snapshot as one stream of bytes.
-struct Frames<V> {
-    reader: SnapshotReader<V>,
-    rest: Bytes,
-}
-
-impl<V: View> Read for Frames<V> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.rest.is_empty() {
-            match self.reader.next_frame().map_err(io::Error::other)? {
-                Some(frame) => self.rest = frame,
-                None => return Ok(0),
-            }
-        }
-        let count = into.len().min(self.rest.len());
-        self.rest.copy_to_slice(&mut into[..count]);
-        Ok(count)
-    }
-}
-
-fn copy(from: &Path, to: &PathBuf) -> io::Result<()> {
+/// Copies a directory to a new one, durably.
+pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
         match std::fs::metadata(&from)?.is_dir() {
             true => copy(&from, &to)?,
-            false => drop(std::fs::copy(&from, &to)?),
+            false => std::fs::copy(&from, &to).and_then(|_| std::fs::File::open(&to)?.sync_all())?,
         }
     }
-    Ok(())
+    RealDisk.sync_dir(to)
 }
 
 #[cfg(test)]

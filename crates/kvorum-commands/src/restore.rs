@@ -1,0 +1,125 @@
+//! `restore` creates a member of a new cluster from a snapshot, or from the data directory of an old member.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use kvorum_api::{InitialMember, ServeOptions};
+use kvorum_cli::failure::{self, Failure};
+use kvorum_runtime::{self as runtime, RestoreError, RestoreOptions, RestoreReport, Source};
+
+use crate::{is_dash, progress};
+
+/// Arguments of `restore`.
+#[derive(Args)]
+pub struct RestoreArgs {
+    /// Snapshot of kvorum or etcd, `-` for standard input, or data directory of a member of a cluster that lost its majority
+    #[arg(value_name = "FILE|DIR")]
+    file: PathBuf,
+    /// Data directory to create; it must be empty or not exist
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Name of the member
+    #[arg(long, default_value = "node-1")]
+    name: String,
+    /// All members of the new cluster, comma-separated. Restore each from the same file [default: only this member]
+    #[arg(long, value_name = "NAME=HOST:PORT", value_delimiter = ',')]
+    initial_cluster: Vec<InitialMember>,
+    /// Token of the new cluster; see --cluster-token of `serve`
+    #[arg(long, default_value = "kvorum")]
+    cluster_token: String,
+    /// Add this to the revision, so that the new cluster uses no revision that clients have seen in the old one
+    #[arg(long, value_name = "N", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
+    bump_revision: Option<u64>,
+    /// Compact the history at the new revision, so that watchers start over. Required with --bump-revision
+    #[arg(long, requires = "bump_revision")]
+    mark_compacted: bool,
+    /// Accept a snapshot of etcd whose checksum is missing or wrong, such as a copy of member/snap/db
+    #[arg(long)]
+    skip_hash_check: bool,
+    /// Log entries to skip because they cannot be applied. A member that stops at such an entry prints the value to
+    /// give here
+    #[arg(
+        long,
+        env = "KVORUM_SKIP_ENTRY",
+        value_name = "INDEX-CHECKSUM,...",
+        default_value = ""
+    )]
+    skip_entry: String,
+}
+
+/// Creates a data directory from a backup or from another data directory.
+pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
+    let skip_entries = args.skip_entry.split(',').map(str::trim);
+    let skip_entries = skip_entries.filter(|entry| !entry.is_empty()).map(str::parse);
+    let options = ServeOptions {
+        skip_entries: skip_entries
+            .collect::<Result<_, String>>()
+            .map_err(Failure::usage)?,
+        name: args.name,
+        data_dir: args.data_dir,
+        initial_cluster: args.initial_cluster,
+        cluster_token: args.cluster_token,
+        ..ServeOptions::default()
+    };
+    options
+        .validate()
+        .map_err(|error| Failure::usage(error.to_string()))?;
+    let mut how = RestoreOptions::default();
+    (how.skip_hash_check, how.bump_revision) = (args.skip_hash_check, args.bump_revision.unwrap_or(0));
+    let report = from(&args.file, |source, progress| {
+        runtime::restore_from(&options, source, &how, progress)
+    })?;
+    print_notes(&report);
+    let (keys, revision) = (report.restored.keys, report.restored.revision);
+    if how.bump_revision == 0 {
+        eprintln!(
+            "warning: the new cluster uses the revisions after {revision} again. Watchers that have seen later ones miss \
+             changes without an error, and Kubernetes serves stale objects; restart all clients, or restore with \
+             --bump-revision 1000000000 --mark-compacted"
+        );
+    }
+    eprintln!(
+        "restored {keys} keys at revision {revision}; start the member with `kvorum serve --name {} --data-dir {}`",
+        options.name,
+        options.data_dir.display()
+    );
+    Ok(())
+}
+
+/// Runs `work` on a file, or on standard input for `-`, and shows its progress.
+pub(crate) fn from<T>(
+    path: &Path,
+    work: impl FnOnce(Source<'_>, runtime::Progress<'_>) -> Result<T, RestoreError>,
+) -> Result<T, Failure> {
+    let mut stdin = std::io::stdin();
+    let source = match is_dash(path.as_os_str()) {
+        true => Source::Stream(&mut stdin),
+        false => Source::Path(path),
+    };
+    progress::shown(|progress| work(source, progress)).map_err(|error| failure(path, &error))
+}
+
+pub(crate) fn failure(path: &Path, error: &RestoreError) -> Failure {
+    match error {
+        RestoreError::Read(error) => {
+            Failure::error(format!("cannot read {}: {}", path.display(), failure::os(error)))
+        }
+        RestoreError::Snapshot(_) | RestoreError::Hash | RestoreError::Start(_) => {
+            Failure::error(error.to_string()).context(&path.display().to_string())
+        }
+        other => Failure::error(other.to_string()),
+    }
+}
+
+pub(crate) fn print_notes(report: &RestoreReport) {
+    print_in_doubt(report.in_doubt);
+    report.notes.iter().for_each(|note| eprintln!("{note}"));
+}
+
+pub(crate) fn print_in_doubt(entries: u64) {
+    if entries > 0 {
+        eprintln!(
+            "the last {entries} log entries may not have been committed; their writes are included in the restored data"
+        );
+    }
+}

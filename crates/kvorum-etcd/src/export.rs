@@ -1,0 +1,163 @@
+//! Writes a state as a snapshot of etcd.
+//!
+//! A store lists its versions by key, and etcd wants them by revision. One scan of the store yields their order and sizes, and so
+//! the size of the file. Large values are then read a second time, one by one.
+
+use std::io::{self, Write};
+
+use kvorum_model::EventKind;
+use kvorum_mvcc::exchange::{Contents, Extras};
+use kvorum_proto::authpb::UserAddOptions;
+use kvorum_proto::etcdserverpb::AlarmMember;
+use prost::Message;
+
+use crate::bolt::{Tree, Writer};
+use crate::schema::{self, Place};
+use crate::sorter::{Item, Sorter};
+use crate::{Error, Progress};
+
+/// Records up to this size are sorted whole, which is faster than a second read.
+const SMALL_BYTES: usize = 512;
+
+/// A snapshot whose size is known. It keeps its view of the store open.
+pub struct Export {
+    contents: Box<dyn Contents>,
+    extras: Extras,
+    sorter: Sorter,
+    tree: Tree,
+}
+
+impl Export {
+    /// Scans the store. `progress` gets no total.
+    pub fn plan(contents: Box<dyn Contents>, progress: Progress<'_>) -> Result<Export, Error> {
+        let (mut sorter, mut read) = (Sorter::new(contents.scratch_dir()), 0);
+        for version in contents.versions() {
+            let version = version?;
+            let (place, record) = (Place::of(&version), schema::record(version.kind, version.kv));
+            let bytes = record.encoded_len();
+            let item = Item {
+                place,
+                record_bytes: u32::try_from(bytes).expect("a record is far below 4 GiB"),
+                is_whole: place.is_deletion || bytes <= SMALL_BYTES,
+            };
+            match item.is_whole {
+                true => sorter.push(item, &record.encode_to_vec())?,
+                false => sorter.push(item, &record.key)?,
+            }
+            read += bytes as u64;
+            if !progress(read, 0) {
+                return Err(Error::Cancelled);
+            }
+        }
+        let mut export = Export {
+            extras: contents.extras()?,
+            contents,
+            sorter,
+            tree: Tree::default(),
+        };
+        export.tree = export.pass(&mut io::sink(), false)?;
+        Ok(export)
+    }
+
+    /// The size of the database.
+    pub fn bytes(&self) -> u64 {
+        self.tree.bytes()
+    }
+
+    /// Writes the database in small pieces. The caller adds the SHA-256.
+    pub fn write(mut self, out: &mut dyn Write) -> Result<(), Error> {
+        let written = self.pass(out, true)?;
+        assert_eq!(written, self.tree, "both passes see the same records");
+        Ok(())
+    }
+
+    fn pass(&mut self, out: &mut dyn Write, with_values: bool) -> Result<Tree, Error> {
+        let mut writer = Writer::begin(out, self.tree)?;
+        for (name, mut records) in small_buckets(&self.extras) {
+            records.sort_unstable();
+            for (key, value) in records {
+                writer.put(&key, &value)?;
+            }
+            if name == schema::KEY {
+                let mut record = Vec::new();
+                self.sorter.each(&mut |item, payload| {
+                    if item.is_whole {
+                        return Ok(writer.put(&item.place.encode(), payload)?);
+                    }
+                    if with_values {
+                        let kv = self.contents.record(payload, item.place.revision)?;
+                        record = schema::record(EventKind::Put, kv).encode_to_vec();
+                    }
+                    record.resize(item.record_bytes as usize, 0);
+                    Ok(writer.put(&item.place.encode(), &record)?)
+                })?;
+            }
+            writer.end_bucket(name)?;
+        }
+        Ok(writer.finish()?)
+    }
+}
+
+type Records = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// All buckets in order, with the records of all but `key`. Members and versions are left out: a restore sets the members, and
+/// every etcd starts without a version.
+fn small_buckets(extras: &Extras) -> [(&'static [u8], Records); 10] {
+    let accounts = &extras.accounts;
+    let alarms = extras.alarms.iter().map(|(alarm, member_id)| {
+        let alarm = AlarmMember {
+            member_id: *member_id,
+            alarm: schema::stored_alarm(*alarm).into(),
+        };
+        (alarm.encode_to_vec(), Vec::new())
+    });
+    let auth = vec![
+        (schema::AUTH_ENABLED.into(), vec![u8::from(accounts.is_enabled)]),
+        (
+            schema::AUTH_REVISION.into(),
+            accounts.revision.to_be_bytes().into(),
+        ),
+    ];
+    let roles = accounts.roles.iter().map(|(name, permissions)| {
+        let role = schema::Role {
+            name: name.clone(),
+            permissions: permissions.iter().map(schema::stored_permission).collect(),
+        };
+        (name.clone().into(), role.encode_to_vec())
+    });
+    let users = accounts.users.iter().map(|account| {
+        let user = schema::User {
+            name: account.name.clone(),
+            password: account.password.clone().unwrap_or_default().0.into(),
+            roles: account.roles.clone(),
+            options: Some(UserAddOptions {
+                no_password: account.password.is_none(),
+            }),
+        };
+        (account.name.clone().into(), user.encode_to_vec())
+    });
+    // Without lease checkpoints, etcd would renew a lease to its stored remainder for ever.
+    let leases = extras.leases.iter().map(|lease| {
+        let lease = schema::Lease {
+            id: lease.id,
+            ttl: lease.ttl_s,
+            remaining_ttl: 0,
+        };
+        (lease.id.to_be_bytes().into(), lease.encode_to_vec())
+    });
+    let marks = [schema::FINISHED_COMPACTION, schema::SCHEDULED_COMPACTION].into_iter();
+    let marks = marks.filter(|_| extras.compacted > 0);
+    let marks = marks.map(|name| (name.into(), Place::first_of(extras.compacted).encode()));
+    [
+        (schema::ALARM, alarms.collect()),
+        (schema::AUTH, auth),
+        (schema::ROLES, roles.collect()),
+        (schema::USERS, users.collect()),
+        (schema::CLUSTER, Vec::new()),
+        (schema::KEY, Vec::new()),
+        (schema::LEASE, leases.collect()),
+        (schema::MEMBERS, Vec::new()),
+        (schema::MEMBERS_REMOVED, Vec::new()),
+        (schema::META, marks.collect()),
+    ]
+}

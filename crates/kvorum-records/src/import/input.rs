@@ -1,0 +1,412 @@
+//! Reads the records of an input one by one, whatever its size. The start of the input tells its format:
+//!
+//! - JSON lines, as `export` writes them;
+//! - a JSON array of the same objects;
+//! - the response that `etcdctl get -w json` or `kvorum get -o json` prints.
+//!
+//! Each may be compressed with gzip. This module only finds where a record ends; `serde_json` parses it.
+
+use std::fmt;
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+
+use bytes::Bytes;
+use flate2::read::MultiGzDecoder;
+use kvorum_cli::failure::{self, Failure};
+
+use crate::record::{Encoding, parse_line, parse_response_record};
+
+/// Maximum length of a record, in bytes. Large enough for 1.5 MiB (the default request limit) in which every byte is escaped.
+const RECORD_BYTES_MAX: usize = 16 << 20;
+/// Enough of an input to tell its format.
+const START_BYTES: u64 = 256;
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+const GZIP: &[u8] = b"\x1f\x8b";
+/// The fields with which a response may begin.
+const RESPONSE_FIELDS: [&str; 5] = ["header", "revision", "count", "kvs", "more"];
+
+/// Where a record is in the input, counted from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    Line(u64),
+    Record(u64),
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Place::Line(number) => write!(f, "line {number}"),
+            Place::Record(number) => write!(f, "record {number}"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Record {
+    pub place: Place,
+    pub key: Bytes,
+    pub value: Bytes,
+    pub has_lease: bool,
+}
+
+/// What the reader is inside of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Within {
+    Lines,
+    /// Before or between documents.
+    Nothing,
+    Array,
+    /// The fields of a response, and its encoding once that is known.
+    Response(Option<Encoding>),
+    /// The field `kvs` of a response.
+    Records(Encoding),
+}
+
+pub(super) struct Input {
+    input: BufReader<Box<dyn Read>>,
+    within: Within,
+    /// Whether the next element or field is the first one, so that no comma comes before it.
+    is_first: bool,
+    /// The lines or records so far.
+    count: u64,
+    buffer: Vec<u8>,
+    /// Whether a response says that its range has more keys than it contains.
+    pub is_partial: bool,
+}
+
+impl Input {
+    pub(super) fn new(mut input: Box<dyn Read>) -> Result<Input, Failure> {
+        let peek = |input: &mut dyn Read| {
+            let mut start = Vec::new();
+            let read = input.take(START_BYTES).read_to_end(&mut start);
+            read.map(|_| start).map_err(|error| unreadable(&error))
+        };
+        let mut start = peek(&mut input)?;
+        if start.starts_with(GZIP) {
+            input = Box::new(MultiGzDecoder::new(Cursor::new(start).chain(input)));
+            start = peek(&mut input)?;
+        }
+        if start.starts_with(b"\xff\xfe") || start.starts_with(b"\xfe\xff") {
+            return Err(Failure::usage("the file is UTF-16; save it as UTF-8"));
+        }
+        if start.starts_with(b"kvSH") || start.get(16..20) == Some(b"\xed\xda\x0c\xed") {
+            return Err(Failure::usage("the file is a snapshot; use `kvorum restore`"));
+        }
+        // Some editors write a byte order mark at the start of a file. It is not part of the first record.
+        let start = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&start).to_vec();
+        let text = String::from_utf8_lossy(&start);
+        let field = text
+            .trim_start()
+            .strip_prefix('{')
+            .and_then(|rest| rest.split('"').nth(1));
+        let is_document =
+            text.trim_start().starts_with('[') || field.is_some_and(|name| RESPONSE_FIELDS.contains(&name));
+        Ok(Input {
+            within: if is_document {
+                Within::Nothing
+            } else {
+                Within::Lines
+            },
+            input: BufReader::with_capacity(1 << 18, Box::new(Cursor::new(start).chain(input))),
+            is_first: true,
+            count: 0,
+            buffer: Vec::new(),
+            is_partial: false,
+        })
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<Record>, Failure> {
+        let read = match self.within {
+            Within::Lines => self.next_line(),
+            _ => self.next_of_document(),
+        };
+        let place = self.place();
+        let read = read.map_err(|failure| failure.context(&place.to_string()))?;
+        self.count += 1;
+        Ok(read.map(|(key, value, has_lease)| Record {
+            place,
+            key,
+            value,
+            has_lease,
+        }))
+    }
+
+    /// The place of the record that is being read.
+    fn place(&self) -> Place {
+        match self.within {
+            Within::Lines => Place::Line(self.count + 1),
+            _ => Place::Record(self.count + 1),
+        }
+    }
+
+    /// Blank lines are counted, but not returned.
+    fn next_line(&mut self) -> Result<Option<(Bytes, Bytes, bool)>, Failure> {
+        loop {
+            self.buffer.clear();
+            let mut line = (&mut self.input).take(RECORD_BYTES_MAX as u64 + 1);
+            match line
+                .read_until(b'\n', &mut self.buffer)
+                .map_err(|error| unreadable(&error))?
+            {
+                0 => return Ok(None),
+                read if read > RECORD_BYTES_MAX => return Err(too_long()),
+                _ if self.buffer.trim_ascii().is_empty() => self.count += 1,
+                _ => {
+                    let (key, value) = parse_line(self.buffer.trim_ascii()).map_err(Failure::usage)?;
+                    return Ok(Some((key, value, false)));
+                }
+            }
+        }
+    }
+
+    fn next_of_document(&mut self) -> Result<Option<(Bytes, Bytes, bool)>, Failure> {
+        loop {
+            let within = self.within;
+            match within {
+                Within::Lines | Within::Nothing => match self.peek()? {
+                    None => return Ok(None),
+                    Some(b'[') => self.enter(b'[', Within::Array)?,
+                    Some(_) => self.enter(b'{', Within::Response(None))?,
+                },
+                Within::Array if self.has_more(b']', Within::Nothing)? => {
+                    let (key, value) = parse_line(self.value()?).map_err(|why| match why.contains("revision") {
+                        true => Failure::usage("it is part of a response; import the whole response, which tells the encoding"),
+                        false => Failure::usage(why),
+                    })?;
+                    return Ok(Some((key, value, false)));
+                }
+                Within::Records(encoding) if self.has_more(b']', Within::Response(Some(encoding)))? => {
+                    return parse_response_record(self.value()?, encoding)
+                        .map(Some)
+                        .map_err(Failure::usage);
+                }
+                Within::Response(encoding) if self.has_more(b'}', Within::Nothing)? => {
+                    self.field(encoding)?
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Reads a field of a response, or the beginning of its records.
+    fn field(&mut self, encoding: Option<Encoding>) -> Result<(), Failure> {
+        let name = self.value()?.to_vec();
+        self.expect(b':')?;
+        match &name[..] {
+            br#""kvs""# => {
+                let unknown = "the response has neither `header` nor `revision` before `kvs`, so its encoding is unknown";
+                return self.enter(
+                    b'[',
+                    Within::Records(encoding.ok_or_else(|| Failure::usage(unknown))?),
+                );
+            }
+            br#""header""# => self.within = Within::Response(Some(Encoding::Base64)),
+            br#""revision""# => self.within = Within::Response(Some(Encoding::Text)),
+            _ => {}
+        }
+        let is_true = self.value()? == b"true";
+        self.is_partial |= is_true && name == br#""more""#;
+        Ok(())
+    }
+
+    fn enter(&mut self, opening: u8, within: Within) -> Result<(), Failure> {
+        (self.within, self.is_first) = (within, true);
+        self.expect(opening)
+    }
+
+    /// Moves to the next element or field. If there is none, moves past `closing`, into `outer`.
+    fn has_more(&mut self, closing: u8, outer: Within) -> Result<bool, Failure> {
+        let is_first = std::mem::replace(&mut self.is_first, false);
+        if self.peek()? == Some(closing) {
+            self.within = outer;
+            return self.expect(closing).map(|()| false);
+        }
+        if !is_first {
+            self.expect(b',')?;
+        }
+        Ok(true)
+    }
+
+    fn expect(&mut self, wanted: u8) -> Result<(), Failure> {
+        match self.peek()? {
+            Some(found) if found == wanted => self.input.consume(1),
+            Some(found) => {
+                let (wanted, found) = (char::from(wanted), found.escape_ascii());
+                return Err(Failure::usage(format!(
+                    "not JSON: expected `{wanted}`, found `{found}`"
+                )));
+            }
+            None => return Err(cut_off()),
+        }
+        Ok(())
+    }
+
+    /// The next byte that is not white space.
+    fn peek(&mut self) -> Result<Option<u8>, Failure> {
+        loop {
+            match self.input.fill_buf().map_err(|error| unreadable(&error))?.first() {
+                Some(byte) if byte.is_ascii_whitespace() => self.input.consume(1),
+                other => return Ok(other.copied()),
+            }
+        }
+    }
+
+    /// The text of the next value: everything up to the punctuation that is outside of its strings and brackets.
+    fn value(&mut self) -> Result<&[u8], Failure> {
+        let (mut depth, mut is_in_string, mut is_escaped) = (0usize, false, false);
+        self.buffer.clear();
+        loop {
+            let available = self.input.fill_buf().map_err(|error| unreadable(&error))?;
+            if available.is_empty() {
+                return Err(cut_off());
+            }
+            let end = available.iter().position(|byte| {
+                match byte {
+                    _ if is_escaped => is_escaped = false,
+                    b'"' => is_in_string = !is_in_string,
+                    b'\\' => is_escaped = is_in_string,
+                    _ if is_in_string => {}
+                    b',' | b':' | b']' | b'}' if depth == 0 => return true,
+                    b'[' | b'{' => depth += 1,
+                    b']' | b'}' => depth -= 1,
+                    _ => {}
+                }
+                false
+            });
+            let taken = end.unwrap_or(available.len());
+            self.buffer.extend_from_slice(&available[..taken]);
+            self.input.consume(taken);
+            if self.buffer.len() > RECORD_BYTES_MAX {
+                return Err(too_long());
+            }
+            if end.is_some() {
+                return Ok(self.buffer.trim_ascii());
+            }
+        }
+    }
+}
+
+fn unreadable(error: &io::Error) -> Failure {
+    Failure::error(format!("cannot read: {}", failure::os(error)))
+}
+
+fn too_long() -> Failure {
+    Failure::usage(format!("longer than {RECORD_BYTES_MAX} bytes"))
+}
+
+fn cut_off() -> Failure {
+    Failure::usage("the file ends in the middle of its JSON")
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    /// The records as `place key=value`, with `*` for a lease, and the error that ends them.
+    fn read(input: impl AsRef<[u8]>) -> Vec<String> {
+        let mut input = match Input::new(Box::new(Cursor::new(input.as_ref().to_vec()))) {
+            Ok(input) => input,
+            Err(failure) => return vec![failure.to_string()],
+        };
+        let mut found = Vec::new();
+        loop {
+            match input.next() {
+                Ok(Some(Record {
+                    place,
+                    key,
+                    value,
+                    has_lease,
+                })) => {
+                    let lease = if has_lease { "*" } else { "" };
+                    found.push(format!(
+                        "{place} {}={}{lease}",
+                        key.escape_ascii(),
+                        value.escape_ascii()
+                    ));
+                }
+                Ok(None) => return found,
+                Err(failure) => return [found, vec![failure.to_string()]].concat(),
+            }
+        }
+    }
+
+    #[test]
+    fn lines_are_numbered_and_blank_ones_passed_over() {
+        let text = "{\"key\":\"a\",\"value\":\"1\"}\n\n  \r\n{\"key\":\"b\",\"value\":\"2\"}";
+        assert_eq!(read(text), ["line 1 a=1", "line 4 b=2"]);
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_the_first_line_and_a_mistake_elsewhere() {
+        let found = read("\u{feff}{\"key\":\"a\",\"value\":\"1\"}\n".repeat(2));
+        assert_eq!(found[0], "line 1 a=1");
+        assert!(found[1].starts_with("line 2: not a JSON object"), "{found:?}");
+        assert_eq!(read(b"\xff\xfe{\0"), ["the file is UTF-16; save it as UTF-8"]);
+    }
+
+    #[test]
+    fn a_malformed_line_is_named() {
+        assert!(read("5\n")[0].contains("expected an object with key and value"));
+        assert_eq!(
+            read("{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\"}\n")[1],
+            "line 2: the object has neither `value` nor `value_b64`"
+        );
+        assert!(read(vec![b'x'; RECORD_BYTES_MAX + 10])[0].contains("line 1: longer than"));
+    }
+
+    #[test]
+    fn arrays_and_responses_are_read_plain_and_compressed() {
+        let etcdctl = r#"{"header":{"cluster_id":1,"revision":3},"kvs":[{"key":"YQ==","create_revision":2,"mod_revision":2,
+            "version":1,"value":"MQ=="},{"key":"/w==","version":1,"lease":7}],"more":true,"count":3}"#;
+        let own = "{\"revision\":3,\"count\":1,\"kvs\":[\n{\"key\":\"YQ==\",\"value\":\"]}\\\\\",\"version\":1}]}\n";
+        for (text, expected) in [
+            (etcdctl, &["record 1 a=1", "record 2 \\xff=*"][..]),
+            (&own.repeat(2), &["record 1 YQ===]}\\\\", "record 2 YQ===]}\\\\"]),
+            (r#"{"header":{"revision":1}}"#, &[]),
+            (
+                "\u{feff} [\r\n {\"key\": \"a,\\\"\", \"value_b64\": \"MQ==\"}\r\n]\r\n",
+                &["record 1 a,\\\"=1"],
+            ),
+            ("[]", &[]),
+        ] {
+            assert_eq!(read(text), expected, "{text}");
+            let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            packed.write_all(text.as_bytes()).unwrap();
+            let packed = packed.finish().unwrap();
+            assert_eq!(read(&packed), expected, "{text}");
+            assert!(
+                read(&packed[..packed.len() - 3])
+                    .last()
+                    .unwrap()
+                    .contains("cannot read")
+            );
+        }
+    }
+
+    #[test]
+    fn a_document_that_is_cut_or_ambiguous_is_refused() {
+        for (text, expected) in [
+            (
+                r#"[{"key":"a","value":"1"},{"key""#,
+                "record 2: the file ends in the middle",
+            ),
+            (r#"{"header":{},"kvs":[]"#, "the file ends in the middle"),
+            (r#"{"kvs":[{"key":"YQ=="}]}"#, "its encoding is unknown"),
+            (
+                r#"[{"key":"YQ==","create_revision":2}]"#,
+                "import the whole response",
+            ),
+            (
+                r#"{"revision":2,"kvs":[{"key":"a","version":1}]}"#,
+                "neither `value` nor",
+            ),
+            (r#"{"header":{},"kvs":[{"key":"a!"}]}"#, "not base64"),
+            ("[]x", "expected `{`, found `x`"),
+        ] {
+            let found = read(text);
+            assert!(found.last().unwrap().contains(expected), "{text}: {found:?}");
+        }
+    }
+}

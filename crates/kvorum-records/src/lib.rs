@@ -1,0 +1,18 @@
+//! Records as JSON, and the commands `import` and `export`.
+//!
+//! They handle millions of records, so a release build optimizes this crate, and not `kvorum-commands`, which re-exports it. Async
+//! and generic code is compiled where it is used. The loops are therefore behind functions that are neither.
+
+// Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
+#![allow(clippy::disallowed_methods)]
+// Only the `kvorum` program uses this crate, so docs are optional. Doc comments on clap arguments become help texts.
+#![allow(missing_docs)]
+
+#[macro_use(println, eprintln)]
+extern crate kvorum_cli;
+
+pub mod export;
+pub mod import;
+pub mod record;
+
+type Running = std::pin::Pin<Box<dyn Future<Output = Result<(), kvorum_cli::failure::Failure>>>>;

@@ -1,0 +1,148 @@
+//! Takes over a data directory of etcd, before the member opens it as its own.
+//!
+//! The members agree on a founder ([`kvorum_node::adoption`]), which converts its directory. The others begin with an empty log
+//! under their old IDs, and get the founder's state as a snapshot. [`files`] keeps each step safe from crashes.
+
+mod files;
+mod member;
+mod message;
+
+use kvorum_api::etcd_ids::first_8;
+use kvorum_api::options::ServeOptions;
+use kvorum_mvcc::LsmStore;
+use kvorum_node::adoption::Choice;
+use kvorum_proto::kvorum::v1::Adoption;
+use kvorum_wal::{RealDisk, Wal};
+use sha2::{Digest, Sha256};
+use tokio::sync::watch;
+
+use self::files::Files;
+pub(crate) use self::member::Adopter;
+use crate::directory::{incarnation, lock};
+use crate::ending::{ServeError, StartError};
+use crate::identity::Identity;
+use crate::listeners::Listeners;
+
+/// The directory to which etcd's files are moved. etcd can start on it.
+pub(crate) const BACKUP: &str = "etcd-backup";
+
+/// Returns when the data directory holds no data of etcd, at once for most members. Waits for other members without a time limit.
+///
+/// # Errors
+/// The directory cannot be taken over, or the member is asked to stop.
+pub(crate) fn run(
+    options: &ServeOptions,
+    listeners: &mut Listeners,
+    runtime: &tokio::runtime::Runtime,
+    stopped: &watch::Receiver<bool>,
+) -> Result<(), ServeError> {
+    if let Some(mut adopter) = open(options)? {
+        // With open ports, clients would hang, and probes that only connect would succeed.
+        listeners.clients.retain(|client| client.is_shared);
+        adopter.agree(listeners, runtime, stopped)?;
+        finish(options)?;
+        if !options.shares_peer_port() {
+            listeners.clients = Listeners::open_clients(options)?;
+        }
+        return Ok(());
+    }
+    Ok(finish(options)?)
+}
+
+/// Opens etcd's files, if this member has to take them over and knows no founder yet.
+pub(crate) fn open(options: &ServeOptions) -> Result<Option<Adopter<'_>>, StartError> {
+    let (files, dir) = (Files::of(options), &options.data_dir);
+    if !kvorum_etcd::has_log(&files.wal) {
+        return Ok(None);
+    }
+    let log_dir = options.log_dir.clone().unwrap_or_else(|| dir.join("log"));
+    if dir.join("identity").exists() || Wal::exists(&RealDisk, &log_dir).unwrap_or(true) {
+        let why = format!(
+            "it holds the data of both kvorum and etcd, as after a restore with etcd's tools; nothing was changed; to keep \
+             kvorum's data, move {} and the .wal files in {} elsewhere; to use etcd's, stop all members, and on each move \
+             everything but etcd's files elsewhere",
+            files.snap.display(),
+            files.wal.display()
+        );
+        return Err(unusable(options, why));
+    }
+    if options.etcd.identity.is_none() {
+        return Ok(None);
+    }
+    let stored = files
+        .choice()
+        .map_err(|error| unusable(options, error.to_string()))?;
+    match (
+        stored.map(|stored| message::decode(&stored).choice),
+        files.old_backup(),
+    ) {
+        (Some(Choice::Founder(_)), _) => Ok(None),
+        (None, Some(backup)) => Err(unusable(
+            options,
+            format!(
+                "{} holds the files of an earlier etcd; move it elsewhere",
+                backup.display()
+            ),
+        )),
+        (choice, _) => Adopter::open(options, choice.unwrap_or(Choice::None)).map(Some),
+    }
+}
+
+/// The last choice of a member that has taken over a directory of etcd.
+pub(crate) fn outcome(options: &ServeOptions) -> Option<Adoption> {
+    let stored = Files::of(options).choice().ok().flatten();
+    stored.filter(|stored| stored.is_founder)
+}
+
+/// Makes the directory that of a member, if the founder is known and that is not done yet.
+fn finish(options: &ServeOptions) -> Result<(), StartError> {
+    let (files, dir) = (Files::of(options), &options.data_dir);
+    let log_dir = options.log_dir.clone().unwrap_or_else(|| dir.join("log"));
+    let is_done = || dir.join("identity").exists() || Wal::exists(&RealDisk, &log_dir).unwrap_or(true);
+    let Some(stored) = outcome(options).filter(|_| !is_done()) else {
+        return Ok(());
+    };
+    let standing = message::decode(&stored);
+    let (Choice::Founder(founder), _lock) = (standing.choice, lock(dir)?) else {
+        return Ok(());
+    };
+    if is_done() {
+        return Ok(());
+    }
+    let is_founder = founder == standing.rank;
+    if is_founder && LsmStore::exists(&files.store) != Ok(true) {
+        let why = format!(
+            "the converted data in {} is gone; start anew with an empty directory",
+            files.store.display()
+        );
+        return Err(unusable(options, why));
+    }
+    // The upper half is the ID of the cluster. The lower one keeps members away that descend from other data.
+    let origin = [founder.term, founder.index, founder.member]
+        .map(u64::to_le_bytes)
+        .concat();
+    let identity = Identity {
+        member: standing.rank.member,
+        name: options.name.clone(),
+        token: options.cluster_token.clone(),
+        token_hash: u128::from(stored.cluster_id) << 64 | u128::from(first_8(&Sha256::digest(origin))),
+        cluster_uuid: 0,
+        incarnation: incarnation()?,
+        initial_members: Vec::new(),
+        started: false,
+    };
+    let backup = files
+        .finish(&identity, is_founder)
+        .map_err(|error| unusable(options, error.to_string()))?;
+    tracing::info!(
+        founder = %format_args!("{:016x}", founder.member),
+        "took over the data directory from etcd; delete etcd's files in {} when they are no longer needed",
+        backup.display()
+    );
+    Ok(())
+}
+
+fn unusable(options: &ServeOptions, why: String) -> StartError {
+    let dir = options.data_dir.clone();
+    StartError::Directory { dir, why }
+}

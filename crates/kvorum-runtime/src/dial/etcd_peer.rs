@@ -1,0 +1,47 @@
+//! Finds out whether a peer port belongs to etcd. kvorum does not speak etcd's peer protocol, but the port tells its version.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_api::options::Address;
+use kvorum_tls::Connector;
+use rustls::ClientConfig;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::Calls;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+const ANSWER_BYTES_MAX: u64 = 4096;
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+impl Calls {
+    /// Whether etcd answers at the address. Call this after a call to kvorum has failed there: a port that kvorum shares with its
+    /// clients answers in the same way.
+    pub(crate) async fn is_etcd_at(&self, address: &str) -> bool {
+        let asked = tokio::time::timeout(TIMEOUT, self.version(address)).await;
+        matches!(asked, Ok(Ok(answer)) if answer.contains(r#"{"etcdserver":"#))
+    }
+
+    async fn version(&self, address: &str) -> io::Result<String> {
+        let Address { host, port } = address.parse().map_err(io::Error::other)?;
+        let mut stream: Box<dyn Stream> = match &self.tls {
+            Some(tls) if !self.plaintext_peers.permits(address) => {
+                let mut config = ClientConfig::clone(&tls.calls());
+                config.alpn_protocols.clear();
+                let config = Arc::new(config);
+                Box::new(Connector { config, host, port }.stream().await?)
+            }
+            _ => Box::new(TcpStream::connect((host, port)).await?),
+        };
+        let request = format!("GET /version HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await?;
+        let mut answer = Vec::new();
+        // The answer counts even if the connection does not end cleanly.
+        let _ = stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await;
+        Ok(String::from_utf8_lossy(&answer).into_owned())
+    }
+}

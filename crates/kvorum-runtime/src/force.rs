@@ -1,0 +1,235 @@
+//! etcd's `--force-new-cluster`: a member whose peers are lost goes on as a cluster of one, with its whole log.
+//!
+//! A flag that is left in a file must not split a cluster. So it acts only once, and only if the old cluster cannot work.
+
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use kvorum_api::options::ServeOptions;
+use kvorum_model::MemberRecord;
+use kvorum_mvcc::lsm;
+use kvorum_node::recovery::sole_voter_write;
+use kvorum_raft::Configuration;
+use kvorum_wal::disk::replace_file_durably;
+use kvorum_wal::{Disk, RealDisk};
+use tokio::runtime::Runtime;
+
+use crate::adoption;
+use crate::directory::{Directory, is_initialized, others};
+use crate::ending::{ServeError, StartError};
+use crate::listeners::Listeners;
+use crate::member::recover;
+use crate::node_options::node_options;
+use crate::restore::survivor::{apply_log, copy};
+use crate::starting::{Found, Starting};
+
+/// While this file exists, the flag has no effect. A start without the flag removes it.
+const USED: &str = ".force-new-cluster-used";
+/// How long to look for former peers. Members that start at the same time find each other within it.
+const SEARCH: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(100);
+/// Versions below this feature level ignored the flag.
+const FIRST_LEVEL: u32 = 5;
+
+/// Call this before each start of a member with etcd's flags. If `is_asked`, makes the member the only one of its cluster, or logs
+/// why not. Blocks for a few seconds then.
+///
+/// # Errors
+/// The directory cannot be used, or it is one of etcd whose cluster still works.
+pub fn force_new_cluster(options: &ServeOptions, is_asked: bool) -> Result<(), ServeError> {
+    let used = options.data_dir.join(USED);
+    let unusable = |why: String| StartError::Directory {
+        dir: options.data_dir.clone(),
+        why,
+    };
+    if !is_asked {
+        // If it stays, the flag has no effect, and says so.
+        let _ = std::fs::remove_file(&used);
+        return Ok(());
+    }
+    let again = format!(
+        "remove the flag; to make it act, delete {} and start again",
+        used.display()
+    );
+    if let Some(mut adopter) = adoption::open(options)? {
+        let search = Search::new(options)?;
+        if let Some(why) = search.finds_cluster(adopter.ids(), &adopter.configuration, &adopter.members)? {
+            return Err(unusable(format!(
+                "--force-new-cluster is refused, and nothing was changed: {why}"
+            ))
+            .into());
+        }
+        adopter.go_alone()?;
+        tracing::warn!("forced a new cluster of one from etcd's data; remove --force-new-cluster");
+    } else if used.exists() {
+        tracing::warn!("--force-new-cluster has no effect, because it was set at an earlier start; {again}");
+        return Ok(());
+    } else if is_initialized(&options.data_dir)
+        && let Some(why) = force(options)?
+    {
+        tracing::error!("--force-new-cluster is refused, and this member starts as usual: {why}; {again}");
+    }
+    let marked = RealDisk.create_dir(&options.data_dir);
+    let marked = marked.and_then(|()| replace_file_durably(&RealDisk, &used, b""));
+    Ok(marked.map_err(|error| unusable(format!("cannot write {USED}: {error}")))?)
+}
+
+/// Appends the entry that removes all other members. Returns why it did not, unless there are none.
+fn force(options: &ServeOptions) -> Result<Option<String>, ServeError> {
+    let search = Search::new(options)?;
+    let (calls, (_stop, stopped)) = (
+        search.listeners.calls(options),
+        tokio::sync::watch::channel(false),
+    );
+    let mut directory = Directory::open(options, &calls, &search.runtime, &stopped, Vec::new())?;
+    let identity = directory.identity.clone();
+    let machine_options = kvorum_mvcc::Options {
+        skip: options.skip_entries.iter().copied().collect(),
+        ..kvorum_mvcc::Options::default()
+    };
+    let node_options = node_options(options, &identity, 0)?;
+    let (mut replica, damage) = recover(
+        &mut directory,
+        node_options,
+        &lsm::Options::default(),
+        machine_options,
+    )?;
+    let raft = replica.node.raft();
+    let (configuration, write, commit) = (
+        raft.latest_configuration().clone(),
+        sole_voter_write(raft),
+        raft.commit(),
+    );
+    if configuration.members().into_iter().eq([identity.member]) {
+        return Ok(None);
+    }
+    if damage.is_some() || !configuration.contains(identity.member) {
+        return Ok(Some(
+            "this member has no usable copy of the cluster's data".to_owned(),
+        ));
+    }
+    apply_log(&mut replica, commit).map_err(StartError::Other)?;
+    let members: Vec<MemberRecord> = replica
+        .apply
+        .machine()
+        .cluster()
+        .members
+        .values()
+        .cloned()
+        .collect();
+    drop(replica);
+    let is_old = |own: &MemberRecord| {
+        own.id == identity.member && own.incarnation != 0 && own.feature_level < FIRST_LEVEL
+    };
+    if members.iter().any(is_old) {
+        return Ok(Some(
+            "the flag may be left over from the previous version, which ignored it".to_owned(),
+        ));
+    }
+    let ids = (identity.cluster_id(), identity.member);
+    if let Some(why) = search.finds_cluster(ids, &configuration, &members)? {
+        return Ok(Some(why));
+    }
+    let backup = directory
+        .path
+        .join(format!("before-force-{}", write.entries[0].index));
+    keep(&directory, &backup).map_err(|error| StartError::Directory {
+        dir: directory.path.clone(),
+        why: format!("cannot copy it to {}: {error}; free up space", backup.display()),
+    })?;
+    let (mut wal, _) = directory.open_log()?;
+    wal.append(&[write]).map_err(StartError::other)?;
+    wal.close().map_err(StartError::other)?;
+    tracing::warn!(
+        "forced a new cluster of one; remove --force-new-cluster, and delete the copy of the old files in {} when it is no \
+         longer needed",
+        backup.display()
+    );
+    Ok(None)
+}
+
+/// Copies the member's files to `backup`, which becomes a data directory.
+fn keep(directory: &Directory, backup: &Path) -> io::Result<()> {
+    // What an interrupted attempt has left.
+    let _ = std::fs::remove_dir_all(backup);
+    RealDisk.create_dir(backup)?;
+    copy(&directory.log_dir(), &backup.join("log"))?;
+    copy(&directory.store_dir(), &backup.join("store"))?;
+    directory
+        .identity
+        .store(&RealDisk, backup)
+        .map_err(io::Error::other)?;
+    RealDisk.sync_dir(&directory.path)
+}
+
+/// The search for the old cluster.
+struct Search<'a> {
+    options: &'a ServeOptions,
+    listeners: Listeners,
+    runtime: Runtime,
+}
+
+impl Search<'_> {
+    fn new(options: &ServeOptions) -> Result<Search<'_>, ServeError> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build();
+        let mut listeners = Listeners::open(options)?;
+        listeners.clients.retain(|client| client.is_shared);
+        Ok(Search {
+            options,
+            listeners,
+            runtime: runtime.map_err(StartError::other)?,
+        })
+    }
+
+    /// Says how the old cluster shows that it works, or could work; `None` if it does not.
+    fn finds_cluster(
+        &self,
+        (cluster_id, own): (u64, u64),
+        configuration: &Configuration,
+        members: &[MemberRecord],
+    ) -> Result<Option<String>, StartError> {
+        if configuration.members().into_iter().eq([own]) {
+            return Ok(None);
+        }
+        let service = Starting::new(&self.options.name, "this member is about to force a new cluster");
+        service.identify(cluster_id, own, None);
+        let _server = service.serve(&self.listeners)?;
+        let peers = members.iter().filter(|member| member.id != own);
+        let mut addresses: Vec<String> = peers.flat_map(|member| member.peer_addresses.clone()).collect();
+        addresses.extend(others(self.options));
+        addresses.sort();
+        addresses.dedup();
+        let (calls, started, mut present) = (self.listeners.calls(self.options), Instant::now(), vec![own]);
+        tracing::info!("looking for the other members for {SEARCH:?} before forcing a new cluster");
+        while started.elapsed() < SEARCH {
+            for (address, found) in service.survey(&calls, self.runtime.handle(), &addresses) {
+                match found {
+                    Found::Etcd => return Ok(Some(format!("the former peer {address} still runs etcd"))),
+                    Found::Kvorum(peer) if peer.cluster_id == cluster_id && peer.has_leader => {
+                        return Ok(Some(format!("the former peer {} has a leader", peer.name)));
+                    }
+                    Found::Kvorum(peer) if peer.cluster_id == cluster_id => present.push(peer.member_id),
+                    // Older versions tell only their name.
+                    Found::Kvorum(peer) if peer.cluster_id == 0 => {
+                        present.extend(
+                            members
+                                .iter()
+                                .find(|known| known.name == peer.name)
+                                .map(|known| known.id),
+                        );
+                    }
+                    _ => {}
+                }
+            }
+            if present.len() > 1 && configuration.has_quorum(|id| present.contains(&id)) {
+                return Ok(Some("a majority of the members is running".to_owned()));
+            }
+            std::thread::sleep(PAUSE);
+        }
+        Ok(None)
+    }
+}

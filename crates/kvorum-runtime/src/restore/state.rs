@@ -1,0 +1,204 @@
+//! Reads an old cluster's state into a new store, and makes it the beginning of a new cluster.
+
+use std::path::Path;
+
+use kvorum_api::options::ServeOptions;
+use kvorum_etcd::{Converted, Database, Replay};
+use kvorum_model::{MemberRecord, Revision, limits};
+use kvorum_mvcc::lsm::{self, InstallRecord, Installer};
+use kvorum_mvcc::{Founding, LsmStore, SnapshotSink, StateMachine, StoreError};
+use kvorum_raft::Configuration;
+
+use super::saved::{Saved, read_frames};
+use super::survivor::Survivor;
+use super::{Progress, RestoreError, RestoreOptions, RestoreReport, Restored, refusal};
+
+/// A state in a store that is not current yet.
+pub(crate) struct State {
+    pub(super) machine: StateMachine<LsmStore>,
+    /// The length of the longest key, if the state comes from etcd. Such a state keeps its alarms, as in etcd.
+    etcd_key_bytes: Option<usize>,
+    pub(super) in_doubt: u64,
+    notes: Vec<String>,
+}
+
+/// Creates the store for a [`State`] in `dir`.
+pub(crate) fn new_store(options: &ServeOptions, dir: &Path) -> Result<LsmStore, StoreError> {
+    let options = lsm::Options {
+        memtable_bytes: options.memtable_bytes as u64,
+        cache_bytes: options.cache_bytes as u64,
+        ..lsm::Options::default()
+    };
+    drop(LsmStore::create(dir, options.clone())?);
+    Ok(Installer::begin(dir, options)?.into_store())
+}
+
+/// Whether `dir` is a data directory of etcd that kvorum has not taken over.
+pub(super) fn is_of_etcd(dir: &Path) -> bool {
+    dir.join("member/snap/db").exists() && !dir.join("identity").exists()
+}
+
+pub(super) fn unusable(dir: &Path, why: impl ToString) -> RestoreError {
+    RestoreError::Survivor {
+        dir: dir.to_owned(),
+        why: why.to_string(),
+    }
+}
+
+/// Converts an error in a snapshot of etcd.
+pub(super) fn invalid(error: kvorum_etcd::Error) -> RestoreError {
+    match error {
+        kvorum_etcd::Error::Io(error) => error.into(),
+        kvorum_etcd::Error::Store(error) => error.into(),
+        kvorum_etcd::Error::Damaged(why) => refusal(format!("invalid snapshot: {why}; save it again")),
+        other => refusal(format!("cannot use the snapshot: {other}")),
+    }
+}
+
+/// Reports the progress of `kvorum-etcd` as the step `name`.
+pub(super) fn step<'a>(name: &'static str, progress: Progress<'a>) -> impl FnMut(u64, u64) -> bool + 'a {
+    move |done, total| {
+        progress(name, done, total);
+        true
+    }
+}
+
+impl State {
+    pub(super) fn of_snapshot(
+        saved: Saved<'_>,
+        store: LsmStore,
+        how: &RestoreOptions,
+        progress: Progress<'_>,
+    ) -> Result<State, RestoreError> {
+        let file = match saved {
+            Saved::Etcd(file) => file,
+            Saved::Own(mut frames) => {
+                let (mut sink, mut read) = (SnapshotSink::new(store)?, 0);
+                read_frames(&mut frames, &mut |frame| {
+                    read += frame.len() as u64;
+                    progress("restoring", read, 0);
+                    sink.push(frame)?;
+                    Ok(sink.is_complete())
+                })?;
+                return State::of_sink(sink, 0);
+            }
+        };
+        let database = Database::open(file.try_clone()?).map_err(invalid)?;
+        if !how.skip_hash_check {
+            if !database.has_hash().map_err(invalid)? {
+                return Err(refusal(
+                    "invalid snapshot: it does not end with a checksum; save it again, or set --skip-hash-check if it \
+                     is a copy of member/snap/db"
+                        .into(),
+                ));
+            }
+            Database::check_hash(&file, &mut step("checking", progress)).map_err(invalid)?;
+        }
+        let converted = database.convert(store, &mut step("restoring", progress));
+        Ok(State::converted(converted.map_err(invalid)?, 0))
+    }
+
+    /// The state after the whole log of a stopped member. Uses `scratch` for a copy of its files.
+    pub(super) fn of_directory(
+        options: &ServeOptions,
+        from: &Path,
+        store: LsmStore,
+        scratch: &Path,
+        progress: Progress<'_>,
+    ) -> Result<State, RestoreError> {
+        if is_of_etcd(from) {
+            let wal = from.join("member/wal");
+            if !kvorum_etcd::has_log(&wal) {
+                return Err(unusable(
+                    from,
+                    "it has no log; if etcd had --wal-dir, symlink that to member/wal",
+                ));
+            }
+            let etcd = kvorum_etcd::Directory::open(&from.join("member/snap"), &wal);
+            let state = etcd
+                .and_then(|etcd| State::of_etcd(options, &etcd, store, &mut step("converting", progress)));
+            return state.map_err(|error| unusable(from, error));
+        }
+        let work = tempfile::tempdir_in(scratch).map_err(|error| unusable(scratch, error))?;
+        let survivor = Survivor::open(from, work.path(), &options.skip_entries);
+        let survivor = survivor.map_err(|why| unusable(from, why))?;
+        let (mut frames, mut sink, mut read) = (survivor.machine.snapshot(), SnapshotSink::new(store)?, 0);
+        while let Some(frame) = frames.next_frame()? {
+            read += frame.len() as u64;
+            progress("restoring", read, 0);
+            sink.push(frame)?;
+        }
+        State::of_sink(sink, survivor.in_doubt)
+    }
+
+    /// The state after the whole log of a stopped member of etcd.
+    pub(crate) fn of_etcd(
+        options: &ServeOptions,
+        etcd: &kvorum_etcd::Directory,
+        store: LsmStore,
+        progress: kvorum_etcd::Progress<'_>,
+    ) -> Result<State, kvorum_etcd::Error> {
+        let replay = Replay::new(
+            options.election_timeout.as_millis() as u64,
+            options.auth.bcrypt_cost,
+        );
+        let in_doubt = etcd.last().index - etcd.committed();
+        Ok(State::converted(etcd.convert(store, replay, progress)?, in_doubt))
+    }
+
+    fn converted(converted: Converted<LsmStore>, in_doubt: u64) -> State {
+        State {
+            machine: converted.machine,
+            etcd_key_bytes: Some(converted.key_bytes),
+            in_doubt,
+            notes: converted.notes,
+        }
+    }
+
+    fn of_sink(sink: SnapshotSink<LsmStore>, in_doubt: u64) -> Result<State, RestoreError> {
+        Ok(State {
+            machine: sink.finish(kvorum_mvcc::Options::default())?,
+            etcd_key_bytes: None,
+            in_doubt,
+            notes: Vec::new(),
+        })
+    }
+
+    /// Gives the state its new members, and makes the store current.
+    pub(crate) fn found(
+        &mut self,
+        options: &ServeOptions,
+        configuration: &Configuration,
+        members: Vec<MemberRecord>,
+        revision_bump: Revision,
+    ) -> Result<RestoreReport, StoreError> {
+        let (mut founding, mut encoded, mut notes) = (Founding::default(), Vec::new(), self.notes.clone());
+        configuration.encode(&mut encoded);
+        (founding.configuration, founding.members) = (encoded.into(), members);
+        founding.revision_bump = revision_bump;
+        founding.keeps_alarms = self.etcd_key_bytes.is_some();
+        if let Some(longest) = self.etcd_key_bytes.filter(|bytes| *bytes > options.key_bytes_max) {
+            let limit = longest.next_power_of_two().min(limits::KEY_BYTES_CEILING);
+            founding.key_bytes_min = limit as u64;
+            notes.push(format!(
+                "raised the limit for keys to {limit} bytes, because a key has {longest}"
+            ));
+        }
+        let machine = &mut self.machine;
+        machine.found(&founding)?;
+        if !machine.cluster().alarms.is_empty() {
+            notes.push("an alarm of the old cluster is still active; see `kvorum alarm list`".to_owned());
+        }
+        let (term, index) = machine.applied();
+        machine.store().make_current(InstallRecord { index, term })?;
+        let restored = Restored {
+            revision: machine.revision(),
+            keys: machine.reader().view().live_keys(),
+        };
+        Ok(RestoreReport {
+            restored,
+            in_doubt: self.in_doubt,
+            notes,
+        })
+    }
+}

@@ -1,0 +1,121 @@
+//! Creates the data directory of a restored member.
+//!
+//! The data is written to a temporary sibling directory, which is renamed at the end. No member can therefore start
+//! from an interrupted restore. If the target is an existing empty directory, such as a mounted volume, the temporary
+//! directory is created inside the target. The files are then moved up one level, `identity` last.
+
+use std::path::Path;
+
+use kvorum_api::options::ServeOptions;
+use kvorum_wal::Wal;
+use kvorum_wal::disk::RealDisk;
+
+use super::RestoreError;
+use crate::directory::log_options;
+use crate::identity::Identity;
+use crate::placement;
+
+/// Creates `options.data_dir`: fills a temporary directory first, and moves it into place when it is complete.
+pub(super) fn make<T>(
+    options: &ServeOptions,
+    fill: impl FnOnce(&Path) -> Result<T, RestoreError>,
+) -> Result<T, RestoreError> {
+    let place = &options.data_dir;
+    let directory_error = |why: String| RestoreError::Directory {
+        dir: place.clone(),
+        why,
+    };
+    let exists = place.exists();
+    if exists && !is_empty(place) {
+        return Err(directory_error(
+            "it exists and is not empty; choose another --data-dir".into(),
+        ));
+    }
+    if let Some(log_dir) = options
+        .log_dir
+        .as_ref()
+        .filter(|dir| dir.exists() && !is_empty(dir))
+    {
+        return Err(directory_error(format!(
+            "the directory for its log, {}, exists and is not empty; choose another one",
+            log_dir.display()
+        )));
+    }
+    let parent = match place.parent() {
+        _ if exists => place,
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    };
+    let partial = if exists {
+        place.join(".restoring")
+    } else {
+        let mut name = place.file_name().unwrap_or_default().to_owned();
+        name.push(".restoring");
+        parent.join(name)
+    };
+    let made = std::fs::create_dir(&partial).and_then(|()| private(&partial));
+    made.map_err(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => directory_error(format!(
+            "an earlier restore did not finish; remove {} and try again",
+            partial.display()
+        )),
+        _ => directory_error(format!("cannot create {}: {error}", partial.display())),
+    })?;
+    let result = fill(&partial).and_then(|restored| {
+        let moved = if exists {
+            move_content(&partial, place)
+        } else {
+            std::fs::rename(&partial, place)
+        };
+        let moved = moved.and_then(|()| std::fs::File::open(parent)?.sync_all());
+        moved.map_err(|error| directory_error(format!("cannot move it into place: {error}")))?;
+        Ok(restored)
+    });
+    if result.is_err() {
+        // If the cleanup fails, the next restore reports the leftover directory.
+        let _ = std::fs::remove_dir_all(&partial);
+    }
+    result
+}
+
+/// Whether a directory is empty, apart from entries that hold no data.
+fn is_empty(path: &Path) -> bool {
+    std::fs::read_dir(path).is_ok_and(|mut entries| {
+        entries.all(|entry| entry.is_ok_and(|entry| placement::holds_nothing(&entry.path())))
+    })
+}
+
+/// Moves the content of `from` into `to`. The file `identity` moves last, so that no member can start from an
+/// incomplete directory.
+fn move_content(from: &Path, to: &Path) -> std::io::Result<()> {
+    let mut names = std::fs::read_dir(from)?
+        .map(|entry| Ok(entry?.file_name()))
+        .collect::<std::io::Result<Vec<_>>>()?;
+    names.sort_by_key(|name| name == "identity");
+    for name in names {
+        // `to` may already have an empty subdirectory with this name. That is harmless: `rename` replaces it.
+        std::fs::rename(from.join(&name), to.join(&name))?;
+    }
+    std::fs::File::open(to)?.sync_all()?;
+    std::fs::remove_dir(from)
+}
+
+fn private(path: &Path) -> std::io::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))
+}
+
+/// Completes the temporary directory `dir` with an empty log and the identity.
+pub(super) fn complete(options: &ServeOptions, dir: &Path, identity: Identity) -> Result<(), RestoreError> {
+    let log_dir = options.log_dir.clone().unwrap_or_else(|| dir.join("log"));
+    let log_options = log_options(options.log_dir.is_some(), dir);
+    let first = kvorum_node::recovery::founding_write(&identity.initial_members);
+    let mut wal = Wal::create(RealDisk, &log_dir, log_options, &identity.log_mark(), &first)?;
+    wal.prepare_next()?;
+    wal.close()?;
+    let identity = Identity {
+        started: true,
+        ..identity
+    };
+    Ok(identity.store(&RealDisk, dir)?)
+}
