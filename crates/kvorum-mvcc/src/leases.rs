@@ -110,6 +110,31 @@ impl Leases {
         Ok(record)
     }
 
+    /// Adds a lease or replaces its record, without a check and without an entry in `changes`.
+    pub fn put(&mut self, record: LeaseRecord, writes: &mut Vec<Write>) {
+        writes.push(grant_write(&record));
+        let keys = BTreeSet::new();
+        self.leases
+            .entry(record.id)
+            .or_insert(Lease { record, keys })
+            .record = record;
+    }
+
+    /// Whether a lease exists and has no keys.
+    pub fn is_unused(&self, id: i64) -> bool {
+        self.leases.get(&id).is_some_and(|lease| lease.keys.is_empty())
+    }
+
+    /// Reports all leases as granted now, with their whole TTL.
+    pub fn begin_anew(&mut self, writes: &mut Vec<Write>) {
+        for Lease { record, .. } in self.leases.values_mut() {
+            if std::mem::take(&mut record.remaining_s) != 0 {
+                writes.push(grant_write(record));
+            }
+            self.changes.push(LeaseChange::Granted(*record));
+        }
+    }
+
     /// The keys of a lease that is to end, in order; `None` if `expiry` proves nothing any more and it stays.
     pub fn ending(
         &self,

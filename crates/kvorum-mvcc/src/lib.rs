@@ -8,6 +8,7 @@
 //! - [`Reader`] is everyone's: it gives consistent views without waiting for the applier.
 //! - [`SnapshotReader`] and [`SnapshotSink`] carry the state to another member, or to a file and back.
 //! - [`exchange`] carries it to and from other systems.
+//! - [`follow`] keeps it equal to a running etcd.
 //! - [`watch::Hub`] turns events into the answers of watch streams.
 //! - [`Store`] is what an engine must do for all of them.
 
@@ -16,6 +17,7 @@ mod cache;
 mod events;
 pub mod exchange;
 mod features;
+pub mod follow;
 mod join_tokens;
 mod key_map;
 mod keys;

@@ -48,6 +48,16 @@ impl Fields<'_> {
     pub fn u64(&mut self) -> Result<u64, StoreError> {
         Ok(u64::from_le_bytes(self.array()?))
     }
+    pub fn i64(&mut self) -> Result<i64, StoreError> {
+        Ok(i64::from_le_bytes(self.array()?))
+    }
+    /// A `u32` count and so many items, each of at least one byte.
+    pub fn list<T>(
+        &mut self,
+        read: impl Fn(&mut Self) -> Result<T, StoreError>,
+    ) -> Result<Vec<T>, StoreError> {
+        (0..self.u32()?).map(|_| read(self)).collect()
+    }
     pub fn u128(&mut self) -> Result<u128, StoreError> {
         Ok(u128::from_le_bytes(self.array()?))
     }
@@ -58,6 +68,16 @@ impl Fields<'_> {
             Err(corrupt("a meta record is too long"))
         }
     }
+}
+
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_count(out, bytes.len());
+    out.extend_from_slice(bytes);
+}
+
+pub(crate) fn put_count(out: &mut Vec<u8>, count: usize) {
+    let count = u32::try_from(count).expect("requests, and with them names and lists, are limited to MiB");
+    out.extend_from_slice(&count.to_le_bytes());
 }
 
 pub(crate) fn id_key(kind: u8, id: u64) -> Bytes {

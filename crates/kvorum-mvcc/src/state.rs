@@ -8,6 +8,7 @@
 //! m x | id → nothing: a member that is gone and never comes back
 //! m a | alarm | member → nothing: an alarm that stands
 //! m j | id → a join token
+//! m f, m p → the state of a follower of etcd
 //! m h → samples of time and revision
 //! m t → runs of terms of the applied entries
 //! m g → how far background removal has come (this member's own, never digested)

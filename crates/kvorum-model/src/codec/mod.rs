@@ -208,6 +208,21 @@ impl Envelope {
     pub fn peek_command(encoded: &[u8]) -> Result<&[u8], DecodeError> {
         Ok(&encoded[body_at(encoded)?..])
     }
+
+    /// The bytes of an entry that has no [`Command`], but a part of a step of a cluster that follows etcd. The leader stamps it.
+    pub fn encode_follow(origin: Origin, part: &[u8]) -> Bytes {
+        let mut out = Vec::with_capacity(HEADER_BYTES + 1 + part.len());
+        put_header(&mut out, 0, origin, None, None);
+        out.u8(request::FOLLOW);
+        out.put(part);
+        out.into()
+    }
+
+    /// The part in an entry of [`Envelope::encode_follow`]; `None` for other entries. [`Envelope::decode`] reads only those.
+    pub fn peek_follow(encoded: &Bytes) -> Option<Bytes> {
+        let at = body_at(encoded).ok()?;
+        (encoded.get(at) == Some(&request::FOLLOW)).then(|| encoded.slice(at + 1..))
+    }
 }
 
 /// The offset of the command, after the header was checked. On success the input holds everything before it.

@@ -31,6 +31,8 @@ const MOVE_MEMBER: u8 = 21;
 const CREATE_JOIN_TOKEN: u8 = 22;
 const DELETE_JOIN_TOKEN: u8 = 23;
 const USE_JOIN_TOKEN: u8 = 24;
+/// In the place of a command: a part of a follower's step, which only the state machine reads.
+pub(super) const FOLLOW: u8 = 25;
 
 pub(super) fn command(out: &mut impl Sink, command: &Command) {
     match command {

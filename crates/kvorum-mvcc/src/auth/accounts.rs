@@ -1,8 +1,10 @@
 //! Converts between the state and [`Accounts`].
 
+use std::sync::Arc;
+
 use kvorum_model::{Access, Permission, ROOT_ROLE};
 
-use super::{AuthState, User, Write, role_record, user_record};
+use super::{AuthChange, AuthState, ROLE, USER, User, Write, name_key, role_record, user_record};
 use crate::exchange::{Account, Accounts};
 
 impl AuthState {
@@ -21,28 +23,63 @@ impl AuthState {
         }
     }
 
-    /// The records of a state that permits what `accounts` permit, and meets the invariants of this module.
-    pub(crate) fn writes_of(accounts: &Accounts) -> Vec<Write> {
-        let state = AuthState {
+    /// A state that permits what `accounts` permit, and meets the invariants of this module.
+    pub(crate) fn of(accounts: &Accounts) -> AuthState {
+        let roles = accounts.roles.iter();
+        let mut state = AuthState {
             enabled: accounts.is_enabled,
             revision: accounts.revision.max(1),
+            roles: roles
+                .map(|(name, all)| (name.clone(), Arc::new(merged(all))))
+                .collect(),
             ..AuthState::default()
         };
-        let roles: std::collections::BTreeSet<&str> =
-            accounts.roles.iter().map(|(name, _)| &**name).collect();
-        let users = accounts.users.iter().map(|account| {
-            let exists = |role: &&String| *role == ROOT_ROLE || roles.contains(role.as_str());
+        for account in &accounts.users {
+            let exists = |role: &&String| *role == ROOT_ROLE || state.roles.contains_key(*role);
+            let roles = account.roles.iter().filter(exists).cloned().collect();
             let user = User {
                 password: account.password.clone().unwrap_or_default(),
                 no_password: account.password.is_none(),
-                roles: account.roles.iter().filter(exists).cloned().collect(),
-                ..User::default()
+                grants: state.grants_of(&roles),
+                roles,
             };
-            user_record(&account.name, &user)
-        });
-        let roles = accounts.roles.iter();
-        let roles = roles.map(|(name, permissions)| role_record(name, &merged(permissions)));
-        users.chain(roles).chain([state.record()]).collect()
+            state.users.insert(account.name.clone(), Arc::new(user));
+        }
+        state
+    }
+
+    /// Whether this is the state for `accounts`.
+    pub fn has(&self, accounts: &Accounts) -> bool {
+        *self == AuthState::of(accounts)
+    }
+
+    /// All records of this state.
+    pub(crate) fn writes(&self) -> impl Iterator<Item = Write> {
+        let users = self.users.iter().map(|(name, user)| user_record(name, user));
+        let roles = self.roles.iter().map(|(name, all)| role_record(name, all));
+        users.chain(roles).chain([self.record()])
+    }
+
+    /// The state for `accounts`, which takes the place of this one.
+    pub(crate) fn replaced(
+        &self,
+        accounts: &Accounts,
+        writes: &mut Vec<Write>,
+        changes: &mut Vec<AuthChange>,
+    ) -> AuthState {
+        let new = AuthState::of(accounts);
+        for (name, old) in &self.users {
+            let user = new.users.get(name);
+            writes.extend(user.is_none().then(|| (name_key(USER, name), None)));
+            if user.is_none_or(|user| user.password != old.password) {
+                changes.push(AuthChange::UserTokensEnd(name.clone()));
+            }
+        }
+        let gone = self.roles.keys().filter(|name| !new.roles.contains_key(*name));
+        writes.extend(gone.map(|name| (name_key(ROLE, name), None)));
+        writes.extend(new.writes());
+        changes.extend((self.enabled && !new.enabled).then_some(AuthChange::AllTokensEnd));
+        new
     }
 }
 

@@ -28,7 +28,7 @@ use kvorum_model::{
 };
 
 use crate::layout::{AUTH, corrupt};
-use crate::records::{Fields, prefixed};
+use crate::records::{Fields, prefixed, put_bytes, put_count};
 use crate::store::{StoreError, View};
 use grants::Grants;
 
@@ -606,16 +606,6 @@ fn name_of(key: &[u8]) -> Result<String, StoreError> {
     String::from_utf8(key[2..].to_vec()).map_err(|_| corrupt("a name is not UTF-8"))
 }
 
-fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_count(out, bytes.len());
-    out.extend_from_slice(bytes);
-}
-
-fn put_count(out: &mut Vec<u8>, count: usize) {
-    let count = u32::try_from(count).expect("requests, and with them names and lists, are limited to MiB");
-    out.extend_from_slice(&count.to_le_bytes());
-}
-
 fn user_record(name: &str, user: &User) -> Write {
     let mut out = vec![u8::from(user.no_password)];
     put_bytes(&mut out, &user.password.0);
@@ -645,23 +635,31 @@ fn read_user(record: &[u8]) -> Result<User, StoreError> {
 
 fn role_record(name: &str, permissions: &[Permission]) -> Write {
     let mut out = Vec::new();
-    put_count(&mut out, permissions.len());
+    put_permissions(&mut out, permissions);
+    (name_key(ROLE, name), Some(out.into()))
+}
+
+pub(crate) fn put_permissions(out: &mut Vec<u8>, permissions: &[Permission]) {
+    put_count(out, permissions.len());
     for permission in permissions {
         out.push(match permission.access {
             Access::Read => 1,
             Access::Write => 2,
             Access::ReadWrite => 3,
         });
-        put_bytes(&mut out, &permission.range.key);
-        put_bytes(&mut out, &permission.range.end);
+        put_bytes(out, &permission.range.key);
+        put_bytes(out, &permission.range.end);
     }
-    (name_key(ROLE, name), Some(out.into()))
 }
 
 fn read_role(record: &[u8]) -> Result<Vec<Permission>, StoreError> {
     let mut fields = Fields(record);
-    let mut permissions = Vec::new();
-    for _ in 0..fields.u32()? {
+    let permissions = read_permissions(&mut fields)?;
+    fields.end().map(|()| permissions)
+}
+
+pub(crate) fn read_permissions(fields: &mut Fields<'_>) -> Result<Vec<Permission>, StoreError> {
+    fields.list(|fields| {
         let access = match fields.u8()? {
             1 => Access::Read,
             2 => Access::Write,
@@ -672,8 +670,6 @@ fn read_role(record: &[u8]) -> Result<Vec<Permission>, StoreError> {
             key: fields.bytes()?,
             end: fields.bytes()?,
         };
-        permissions.push(Permission { access, range });
-    }
-    fields.end()?;
-    Ok(permissions)
+        Ok(Permission { access, range })
+    })
 }

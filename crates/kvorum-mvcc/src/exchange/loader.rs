@@ -151,7 +151,7 @@ impl<S: Store> Loader<S> {
         self.send(0)?;
         let (live_keys, keys_without_lease) = self.link()?;
         let (term, index) = APPLIED;
-        let mut writes = AuthState::writes_of(&self.extras.accounts);
+        let mut writes: Vec<Write> = AuthState::of(&self.extras.accounts).writes().collect();
         let mut cluster = ClusterState::default();
         for (alarm, member) in &self.extras.alarms {
             cluster.set_alarm(*alarm, *member, true, &mut writes);

@@ -10,6 +10,7 @@ use kvorum_model::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::core::Core;
+use super::follow::changes_data;
 use super::unread::{Reads, Unread};
 use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateMachine};
 use crate::features::{
@@ -119,7 +120,11 @@ impl<S: Store> StateMachine<S> {
         };
         let skip = self.options.skip.iter().any(is_it);
         let envelope = match bytes {
-            Some(bytes) if !skip => Some(Envelope::decode(bytes.clone()).map_err(decode)?),
+            Some(bytes) if !skip => match Envelope::decode(bytes.clone()) {
+                Ok(envelope) => Some(envelope),
+                Err(_) if Envelope::peek_follow(bytes).is_some() => None,
+                Err(error) => return Err(decode(error)),
+            },
             _ => None,
         };
         let level = envelope
@@ -174,7 +179,14 @@ impl<S: Store> StateMachine<S> {
             }
             (Some(bytes), None) => {
                 let origin = Envelope::peek_origin(bytes).unwrap_or_default();
-                (origin, core.ran(Err(Error::Skipped)))
+                let result = match Envelope::peek_follow(bytes).filter(|_| !skip) {
+                    Some(part) => {
+                        core.note_time(Envelope::peek_time(bytes).map_err(decode)?);
+                        core.follow(&self.store, &part)?
+                    }
+                    None => Err(Error::Skipped),
+                };
+                (origin, core.ran(result))
             }
             (None, _) => (Origin::default(), core.ran(Ok(Reply::Done))),
         };
@@ -288,10 +300,8 @@ impl<V: View> Core<V> {
         envelope: Envelope,
         request: &[u8],
     ) -> Result<Ran, CommandError> {
-        self.state.time_ms = self.state.time_ms.max(envelope.time_ms);
+        self.note_time(envelope.time_ms);
         let time_ms = self.state.time_ms;
-        self.writes
-            .extend(self.samples.note(time_ms, self.state.revision));
         let caller = envelope.caller.as_ref();
         let Some(session) = envelope.session else {
             let result = self.run(store, envelope.command, caller)?;
@@ -316,6 +326,12 @@ impl<V: View> Core<V> {
                 Ok(ran)
             }
         }
+    }
+
+    fn note_time(&mut self, time_ms: u64) {
+        self.state.time_ms = self.state.time_ms.max(time_ms);
+        self.writes
+            .extend(self.samples.note(self.state.time_ms, self.state.revision));
     }
 
     /// What came of the present entry.
@@ -375,6 +391,9 @@ impl<V: View> Core<V> {
     ) -> Result<Result<Reply, Error>, StoreError> {
         if let Some(error) = self.alarmed(&command) {
             return Ok(Err(error));
+        }
+        if self.is_following() && changes_data(&command) {
+            return Ok(Err(Error::PermissionDenied));
         }
         let lease_keys = |id| Ok(self.leases.keys(id));
         if let Err(error) = self.auth.check_command(caller, &command, lease_keys) {
@@ -464,7 +483,7 @@ impl<V: View> Core<V> {
         }
     }
 
-    fn compact(&mut self, revision: Revision) -> Result<Reply, Error> {
+    pub(super) fn compact(&mut self, revision: Revision) -> Result<Reply, Error> {
         if revision <= self.state.compacted {
             return Err(Error::Compacted);
         }

@@ -17,6 +17,7 @@ use crate::auth::{AuthChange, AuthState};
 use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
 use crate::events::RevisionEvents;
 use crate::features::COMPACTION_FORGETS_DELETIONS;
+use crate::follow::{Following, Parts};
 use crate::keys::{Gathering, Metadata, Waiting};
 use crate::layout::{read_record, split_data_key};
 use crate::leases::{LeaseRecord, Leases};
@@ -51,6 +52,8 @@ pub(super) struct Core<V> {
     pub terms: Terms,
     pub sessions: Sessions,
     pub leases: Leases,
+    pub following: Option<Arc<Following>>,
+    pub parts: Parts,
     pub pending: BTreeMap<Bytes, Head>,
     /// Keys that were searched for the current batch. A key is removed when it is written.
     pub prefetched: BTreeMap<Bytes, Prefetched>,
@@ -88,6 +91,8 @@ impl<V: View> Core<V> {
             terms: Terms::default(),
             sessions: Sessions::default(),
             leases: Leases::default(),
+            following: None,
+            parts: Parts::default(),
             pending: BTreeMap::new(),
             prefetched: BTreeMap::new(),
             recent_writes: 0,

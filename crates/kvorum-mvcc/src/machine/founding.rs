@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kvorum_model::{MemberRecord, Revision};
 
 use super::StateMachine;
+use crate::follow::Following;
 use crate::state::{CONFIGURATION_KEY, ClusterState, STATE_KEY};
 use crate::store::{Batch, Store, StoreError};
 
@@ -23,6 +24,8 @@ pub struct Founding {
     pub revision_bump: Revision,
     /// The limit on the length of keys is raised to this, in bytes.
     pub key_bytes_min: u64,
+    /// Set if the new cluster follows etcd. Whether the old one did is forgotten.
+    pub following: Option<Following>,
 }
 
 impl<S: Store> StateMachine<S> {
@@ -57,6 +60,9 @@ impl<S: Store> StateMachine<S> {
         }
         writes.push(cluster.record());
         writes.push((CONFIGURATION_KEY, Some(founding.configuration.clone())));
+        writes.push(Following::record(founding.following.as_ref()));
+        self.core.parts.take(&mut writes);
+        self.core.following = founding.following.clone().map(Arc::new);
         let state = &mut self.core.state;
         if founding.revision_bump != 0 {
             let bumped = state.revision.checked_add(founding.revision_bump);

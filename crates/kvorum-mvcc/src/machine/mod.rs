@@ -13,6 +13,7 @@ mod apply;
 mod changes;
 mod core;
 mod digest;
+mod follow;
 mod founding;
 mod gaps;
 mod parts;
@@ -38,6 +39,7 @@ use crate::auth::{AuthChange, AuthState};
 use crate::cache::HeadCache;
 pub use crate::events::RevisionEvents;
 use crate::features::{FEATURE_LEVEL, FIRST_LEVEL};
+use crate::follow::{Following, Parts};
 use crate::keys::LiveKeys;
 use crate::leases::{LeaseChange, LeaseRecord, Leases};
 use crate::read::{Published, Reader, Shared};
@@ -303,6 +305,7 @@ impl<S: Store> StateMachine<S> {
         let sessions = Sessions::load(&view)?;
         let leases = Leases::load(&view)?;
         let removal = Removal::load(&view)?;
+        let (following, parts) = (Following::load(&view)?.map(Arc::new), Parts::load(&view)?);
         let shared = Arc::new(Shared {
             published: Mutex::new(Arc::new(Published {
                 view: view.clone(),
@@ -310,12 +313,14 @@ impl<S: Store> StateMachine<S> {
                 configuration: configuration.clone(),
                 cluster: Arc::clone(&cluster),
                 auth: Arc::clone(&auth),
+                following: following.clone(),
                 removed: removal.removed(),
                 filter: None,
                 life_changes: Vec::new(),
             })),
             cache: HeadCache::new(options.cache_bytes),
             keys: LiveKeys::default(),
+            is_following: following.as_ref().is_some_and(|state| state.is_active()).into(),
         });
         let core = Core {
             view_revision: state.revision,
@@ -328,6 +333,8 @@ impl<S: Store> StateMachine<S> {
             terms,
             sessions,
             leases,
+            following,
+            parts,
             ..Core::new(Arc::clone(&shared))
         };
         Ok(StateMachine {
@@ -422,9 +429,12 @@ impl<S: Store> StateMachine<S> {
         self.core.sessions.len()
     }
 
-    /// All leases, by ID.
+    /// All leases that this cluster must expire, by ID. A follower of etcd has none.
     pub fn leases(&self) -> Vec<LeaseRecord> {
-        self.core.leases.records()
+        match self.core.is_following() {
+            true => Vec::new(),
+            false => self.core.leases.records(),
+        }
     }
 
     /// A handle for readers; it stays valid when [`StateMachine::replace`] puts another state in.
@@ -444,10 +454,10 @@ impl<S: Store> StateMachine<S> {
     }
 
     /// To which revision history may be compacted at `time_ms`, if that is more than it is: everything older than
-    /// the cluster's `HistoryMs`. `None` also if history is to be kept for ever.
+    /// the cluster's `HistoryMs`. `None` also if history is to be kept for ever, or the cluster follows etcd.
     pub fn compaction_target(&self, time_ms: u64) -> Option<Revision> {
         let keep_ms = self.core.cluster.settings.history_ms;
-        if keep_ms == 0 {
+        if keep_ms == 0 || self.core.is_following() {
             return None;
         }
         let target = self.core.samples.at(time_ms.checked_sub(keep_ms)?)?;
@@ -558,6 +568,7 @@ impl<S: Store> StateMachine<S> {
             configuration: self.core.configuration.clone(),
             cluster: Arc::clone(&self.core.cluster),
             auth: Arc::clone(&self.core.auth),
+            following: self.core.following.clone(),
             removed: self.removal.removed(),
             filter: self.core.filter.clone(),
             life_changes: self.core.life_changes.clone(),

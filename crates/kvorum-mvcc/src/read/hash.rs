@@ -8,6 +8,7 @@
 //! - At or below it those that are live and the newest of their key at the *hashed* revision. If there is no live key
 //!   at that revision, etcd leaves nothing out: then those that the compaction kept.
 //! - A deletion exactly at the compaction is kept by etcd from 3.5.16 and 3.6 on, and hashed by none of them.
+//! - A restore with `--bump-revision` leaves a record without key and value in etcd. A follower of such an etcd hashes it, too.
 //!
 //! The records below the compaction are found in key order. Their checksums, each with its length, are gathered in
 //! bounded memory, sorted, and combined as zlib does it, so that no value is read twice and none is kept.
@@ -68,7 +69,8 @@ impl<S: Store> ReadView<S> {
         let revision = if revision == 0 { current } else { revision };
         let view = self.store_view();
         let crc = crc32c::crc32c(BUCKET);
-        let crc = hash_kept(view, compacted, revision, crc, pieces_max)?;
+        let bump = self.following().map_or(0, |following| following.bump);
+        let crc = hash_kept(view, (bump, compacted), revision, crc, pieces_max)?;
         Ok(KeyspaceHash {
             hash: hash_changes(view, compacted, revision, crc)?,
             compacted: if compacted == 0 { NEVER } else { compacted },
@@ -97,7 +99,7 @@ impl<S: Store> ReadView<S> {
 /// The records at and below the compaction.
 fn hash_kept(
     view: &impl View,
-    compacted: Revision,
+    (bump, compacted): (Revision, Revision),
     revision: Revision,
     mut crc: u32,
     pieces_max: usize,
@@ -109,16 +111,24 @@ fn hash_kept(
         .next()
         .transpose()?
         .is_some();
-    let at = if any_live { revision } else { compacted };
-    let mut after = (0, 0);
+    let at = if any_live || bump != 0 {
+        revision
+    } else {
+        compacted
+    };
+    let (mut after, mut bump) = ((0, 0), (bump != 0).then_some((bump, 0)));
+    let empty = |place, crc| Marshalled::put(place, &KeyValue::default()).append_to(crc, &[]).0;
     loop {
         let (pieces, more) = gather(view, at, compacted, after, pieces_max)?;
         for piece in &pieces {
+            crc = bump
+                .take_if(|bump| *bump < piece.at)
+                .map_or(crc, |bump| empty(bump, crc));
             crc = combine(crc, piece.crc, piece.bytes);
         }
         match pieces.last() {
             Some(last) if more => after = last.at,
-            _ => return Ok(crc),
+            _ => return Ok(bump.map_or(crc, |bump| empty(bump, crc))),
         }
     }
 }

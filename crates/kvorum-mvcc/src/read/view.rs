@@ -1,6 +1,7 @@
 //! Readers: shared, on any thread, never in the applier's way.
 
 use std::ops::{Bound, ControlFlow, RangeInclusive};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use super::{check_revision_in_txn, newest, scan_at, takes_first};
 use crate::auth::AuthState;
 use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
 use crate::events::event_bytes;
+use crate::follow::Following;
 use crate::keys::{LiveKeys, Waiting};
 use crate::layout::{Change, data_key, history_key, read_change, read_record};
 use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
@@ -30,6 +32,7 @@ pub(crate) struct Published<V> {
     pub configuration: Bytes,
     pub cluster: Arc<ClusterState>,
     pub auth: Arc<AuthState>,
+    pub following: Option<Arc<Following>>,
     /// Compactions up to this revision are removed from the store, too.
     pub removed: Revision,
     /// All keys of the view, once they are gathered.
@@ -43,6 +46,8 @@ pub(crate) struct Shared<V> {
     pub published: Mutex<Arc<Published<V>>>,
     pub cache: HeadCache,
     pub keys: LiveKeys,
+    /// Whether the published state follows etcd. Each request reads it, without the lock.
+    pub is_following: AtomicBool,
 }
 
 impl<V> Shared<V> {
@@ -54,11 +59,18 @@ impl<V> Shared<V> {
     }
 
     pub fn publish(&self, published: Published<V>) {
+        let is_following = published
+            .following
+            .as_ref()
+            .is_some_and(|state| state.is_active());
+        // Set before the state, and cleared after it.
+        self.is_following.fetch_or(is_following, Ordering::SeqCst);
         let published = Arc::new(published);
         let old = std::mem::replace(
             &mut *self.published.lock().expect("no holder of the lock panics"),
             published,
         );
+        self.is_following.store(is_following, Ordering::Release);
         // Dropped outside the lock: closing a view may take the engine's own locks.
         drop(old);
     }
@@ -99,6 +111,11 @@ impl<S: Store> Reader<S> {
             shared: Arc::clone(&self.shared),
             pinned: Some(self.view().published),
         }
+    }
+
+    /// Whether the cluster follows etcd, and is not promoted. Cheaper than a view.
+    pub fn is_following(&self) -> bool {
+        self.shared.is_following.load(Ordering::Acquire)
     }
 
     /// About how much memory the index of live keys takes, in bytes; `None` if there is none, so that ranges walk over the store.
@@ -166,6 +183,11 @@ impl<S: Store> ReadView<S> {
     /// The last compaction, 0 for none: older revisions cannot be read, this one can.
     pub fn compacted(&self) -> Revision {
         self.published.state.compacted
+    }
+
+    /// The state of a cluster that follows etcd, or has done so.
+    pub fn following(&self) -> Option<Arc<Following>> {
+        self.published.following.clone()
     }
 
     /// Compactions up to this revision are removed from the store, too ("physical" in etcd's words).

@@ -4,6 +4,7 @@
 
 mod auth;
 mod differential;
+mod follow;
 mod gaps;
 mod join_tokens;
 mod limited;

@@ -1,0 +1,263 @@
+//! The bytes of a follower's steps and state, as in `docs/design/following.md`.
+
+use bytes::{BufMut, Bytes};
+use kvorum_model::{Event, EventKind, KeyValue, Secret};
+
+use super::{Contact, Following, Phase, Proof, Step};
+use crate::auth::{put_permissions, read_permissions};
+use crate::exchange::{Account, Accounts};
+use crate::layout::corrupt;
+use crate::records::{Fields, put_bytes, put_count};
+use crate::store::StoreError;
+
+const CHANGES: u8 = 1;
+const LEASES: u8 = 2;
+const COMPACT: u8 = 3;
+const ACCOUNTS: u8 = 4;
+const CONTACT: u8 = 5;
+const TROUBLE: u8 = 6;
+const PROOF: u8 = 7;
+const STOP: u8 = 8;
+const BEGIN: u8 = 9;
+const PROMOTE: u8 = 10;
+/// In the order of their numbers.
+const PHASES: [Phase; 4] = [
+    Phase::Following,
+    Phase::Promoting,
+    Phase::Promoted,
+    Phase::Stopped,
+];
+
+/// The content of one entry.
+pub(crate) struct Part {
+    /// The sequence that the state must have.
+    pub after: u64,
+    pub is_first: bool,
+    pub is_last: bool,
+    pub piece: Bytes,
+}
+
+impl Part {
+    pub const HEADER_BYTES: usize = 9;
+
+    pub fn encode(&self) -> Bytes {
+        let flags = u8::from(self.is_first) | u8::from(self.is_last) << 1;
+        [&self.after.to_le_bytes()[..], &[flags], &self.piece]
+            .concat()
+            .into()
+    }
+
+    pub fn decode(bytes: &Bytes) -> Result<Part, StoreError> {
+        let mut fields = Fields(bytes);
+        let (after, flags) = (fields.u64()?, fields.u8()?);
+        Ok(Part {
+            after,
+            is_first: flags & 1 != 0,
+            is_last: flags & 2 != 0,
+            piece: bytes.slice(Part::HEADER_BYTES..),
+        })
+    }
+
+    /// Whether this is a whole [`Step::Begin`].
+    pub fn begins(&self) -> bool {
+        self.is_first && self.is_last && self.piece.first() == Some(&BEGIN)
+    }
+}
+
+impl Step {
+    pub(super) fn encode(&self) -> Bytes {
+        let out = &mut Vec::new();
+        match self {
+            Step::Changes { leases, events } => {
+                out.push(CHANGES);
+                put_list(out, leases, put_lease);
+                put_list(out, events, put_event);
+            }
+            Step::Leases { granted, ended } => {
+                out.push(LEASES);
+                put_list(out, granted, put_lease);
+                put_list(out, ended, |out, id| out.put_i64_le(*id));
+            }
+            Step::Compact(revision) => {
+                out.push(COMPACT);
+                out.put_i64_le(*revision);
+            }
+            Step::Accounts(accounts) => {
+                out.push(ACCOUNTS);
+                put_accounts(out, accounts);
+            }
+            Step::Contact { revision, lag_ms } => {
+                out.push(CONTACT);
+                out.put_i64_le(*revision);
+                out.put_u64_le(*lag_ms);
+            }
+            Step::Trouble(why) => {
+                out.push(TROUBLE);
+                put_bytes(out, why.as_bytes());
+            }
+            Step::Proof { revision, hash } => {
+                out.push(PROOF);
+                out.put_i64_le(*revision);
+                out.put_u32_le(*hash);
+            }
+            Step::Stop(why) => {
+                out.push(STOP);
+                put_bytes(out, why.as_bytes());
+            }
+            Step::Begin(attempt) => {
+                out.push(BEGIN);
+                out.put_u32_le(*attempt);
+            }
+            Step::Promote(attempt, revision) => {
+                out.push(PROMOTE);
+                out.put_u32_le(*attempt);
+                out.put_i64_le(*revision);
+            }
+        }
+        std::mem::take(out).into()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Step, StoreError> {
+        let fields = &mut Fields(bytes);
+        let step = match fields.u8()? {
+            CHANGES => Step::Changes {
+                leases: fields.list(read_lease)?,
+                events: fields.list(read_event)?,
+            },
+            LEASES => Step::Leases {
+                granted: fields.list(read_lease)?,
+                ended: fields.list(Fields::i64)?,
+            },
+            COMPACT => Step::Compact(fields.i64()?),
+            ACCOUNTS => Step::Accounts(read_accounts(fields)?),
+            CONTACT => Step::Contact {
+                revision: fields.i64()?,
+                lag_ms: fields.u64()?,
+            },
+            TROUBLE => Step::Trouble(fields.text()?),
+            PROOF => Step::Proof {
+                revision: fields.i64()?,
+                hash: fields.u32()?,
+            },
+            STOP => Step::Stop(fields.text()?),
+            BEGIN => Step::Begin(fields.u32()?),
+            PROMOTE => Step::Promote(fields.u32()?, fields.i64()?),
+            _ => return Err(corrupt("the kind of a follower's step")),
+        };
+        fields.end().map(|()| step)
+    }
+}
+
+impl Following {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        let phase = PHASES.iter().position(|phase| *phase == self.phase);
+        out.put_u64_le(self.source);
+        out.put_i64_le(self.bump);
+        out.push(phase.expect("all are listed") as u8);
+        out.put_u32_le(self.attempts);
+        out.put_u64_le(self.sequence);
+        put_bytes(&mut out, self.why.as_bytes());
+        out.put_u64_le(self.contact.time_ms);
+        out.put_i64_le(self.contact.revision);
+        out.put_u64_le(self.contact.lag_ms);
+        put_bytes(&mut out, self.contact.trouble.as_bytes());
+        out.put_u64_le(self.proof.time_ms);
+        out.put_i64_le(self.proof.revision);
+        out.put_u32_le(self.proof.hash);
+        out.into()
+    }
+
+    pub(super) fn decode(record: &[u8]) -> Result<Following, StoreError> {
+        let mut fields = Fields(record);
+        let unknown = || corrupt("the phase of a follower");
+        let following = Following {
+            source: fields.u64()?,
+            bump: fields.i64()?,
+            phase: *PHASES.get(usize::from(fields.u8()?)).ok_or_else(unknown)?,
+            attempts: fields.u32()?,
+            sequence: fields.u64()?,
+            why: fields.text()?,
+            contact: Contact {
+                time_ms: fields.u64()?,
+                revision: fields.i64()?,
+                lag_ms: fields.u64()?,
+                trouble: fields.text()?,
+            },
+            proof: Proof {
+                time_ms: fields.u64()?,
+                revision: fields.i64()?,
+                hash: fields.u32()?,
+            },
+        };
+        fields.end().map(|()| following)
+    }
+}
+
+fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
+    put_count(out, items.len());
+    items.iter().for_each(|item| put(out, item));
+}
+
+fn put_lease(out: &mut Vec<u8>, (id, ttl_s): &(i64, i64)) {
+    out.put_i64_le(*id);
+    out.put_i64_le(*ttl_s);
+}
+
+fn read_lease(fields: &mut Fields<'_>) -> Result<(i64, i64), StoreError> {
+    Ok((fields.i64()?, fields.i64()?))
+}
+
+fn put_event(out: &mut Vec<u8>, Event { kind, kv, .. }: &Event) {
+    out.push(u8::from(*kind == EventKind::Put));
+    out.put_i64_le(kv.mod_revision);
+    put_bytes(out, &kv.key);
+    if *kind == EventKind::Put {
+        for number in [kv.create_revision, kv.version, kv.lease] {
+            out.put_i64_le(number);
+        }
+        put_bytes(out, &kv.value);
+    }
+}
+
+fn read_event(fields: &mut Fields<'_>) -> Result<Event, StoreError> {
+    let (is_put, mut kv) = (fields.u8()? != 0, KeyValue::default());
+    (kv.mod_revision, kv.key) = (fields.i64()?, fields.bytes()?);
+    if is_put {
+        (kv.create_revision, kv.version, kv.lease) = (fields.i64()?, fields.i64()?, fields.i64()?);
+        kv.value = fields.bytes()?;
+    }
+    let kind = if is_put { EventKind::Put } else { EventKind::Delete };
+    let prev_kv = None;
+    Ok(Event { kind, kv, prev_kv })
+}
+
+fn put_accounts(out: &mut Vec<u8>, accounts: &Accounts) {
+    out.push(u8::from(accounts.is_enabled));
+    out.put_u64_le(accounts.revision);
+    put_list(out, &accounts.users, |out, user| {
+        put_bytes(out, user.name.as_bytes());
+        put_list(out, user.password.as_slice(), |out, hash| put_bytes(out, &hash.0));
+        put_list(out, &user.roles, |out, role| put_bytes(out, role.as_bytes()));
+    });
+    put_list(out, &accounts.roles, |out, (name, permissions)| {
+        put_bytes(out, name.as_bytes());
+        put_permissions(out, permissions);
+    });
+}
+
+fn read_accounts(fields: &mut Fields<'_>) -> Result<Accounts, StoreError> {
+    Ok(Accounts {
+        is_enabled: fields.u8()? != 0,
+        revision: fields.u64()?,
+        users: fields.list(|fields| {
+            let (name, password) = (fields.text()?, fields.list(Fields::bytes)?.pop());
+            Ok(Account::new(
+                name,
+                password.map(Secret),
+                fields.list(Fields::text)?,
+            ))
+        })?,
+        roles: fields.list(|fields| Ok((fields.text()?, read_permissions(fields)?)))?,
+    })
+}

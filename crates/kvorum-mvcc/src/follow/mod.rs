@@ -1,0 +1,217 @@
+//! The replicated state of a cluster that follows a running etcd, its *source*, and the steps that change it.
+//!
+//! Until its promotion, such a cluster changes its keys, leases, history and users only by [`Step`]s. The leader learns them from
+//! the source (`kvorum-follow`). `docs/design/following.md` explains the protocol.
+//!
+//! ```text
+//! m f          → Following
+//! m p | number → a part of a step whose last part has not come yet
+//! ```
+
+mod codec;
+
+use bytes::Bytes;
+use kvorum_model::{Event, Revision};
+
+pub(crate) use self::codec::Part;
+use crate::exchange::Accounts;
+use crate::layout::META;
+use crate::records::{Write, id_key, prefixed};
+use crate::store::{StoreError, View};
+
+const FOLLOWING_KEY: Bytes = Bytes::from_static(&[META, b'f']);
+const PART: u8 = b'p';
+
+/// How far a follower has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Phase {
+    /// It copies the source's changes.
+    #[default]
+    Following,
+    /// It may have fenced the source, and is about to take over.
+    Promoting,
+    /// It takes writes, as any cluster does. This is final.
+    Promoted,
+    /// It can neither follow nor be promoted. This is final.
+    Stopped,
+}
+
+/// The last look at the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Contact {
+    /// The cluster time of the look, in ms.
+    pub time_ms: u64,
+    /// The newest revision that the source has reported.
+    pub revision: Revision,
+    /// How long the follower took to reach a revision of the source, or has been taking, in ms.
+    pub lag_ms: u64,
+    /// Why the source cannot be followed at the moment; empty if it can.
+    pub trouble: String,
+}
+
+/// A revision at which both sides had the same HashKV.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Proof {
+    /// The cluster time of the comparison, in ms.
+    pub time_ms: u64,
+    /// The revision; 0 before the first proof.
+    pub revision: Revision,
+    /// The hash.
+    pub hash: u32,
+}
+
+/// The state of a cluster that follows, or has followed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Following {
+    /// The source's cluster ID.
+    pub source: u64,
+    /// The revision of the empty record that `--bump-revision` has left in the source; 0 for none. It counts in HashKV.
+    pub bump: Revision,
+    /// The phase.
+    pub phase: Phase,
+    /// The number of promotions that were begun.
+    pub attempts: u32,
+    /// The number of applied parts of steps, without those of [`Step::Begin`].
+    pub sequence: u64,
+    /// Why the follower has stopped, or why its last promotion was cancelled.
+    pub why: String,
+    /// The last look at the source.
+    pub contact: Contact,
+    /// The last proof.
+    pub proof: Proof,
+}
+
+impl Following {
+    /// The state of a new follower.
+    pub fn new(source: u64, bump: Revision) -> Following {
+        Following {
+            source,
+            bump,
+            ..Following::default()
+        }
+    }
+
+    /// Whether the cluster refuses writes.
+    pub fn is_active(&self) -> bool {
+        self.phase != Phase::Promoted
+    }
+
+    /// Whether the promotion with this number will never succeed. Once true, it stays true.
+    pub fn has_cancelled(&self, attempt: u32) -> bool {
+        let is_over = matches!(self.phase, Phase::Following | Phase::Stopped);
+        attempt < self.attempts || attempt == self.attempts && is_over
+    }
+
+    pub(crate) fn load(view: &impl View) -> Result<Option<Following>, StoreError> {
+        let record = view.get(&FOLLOWING_KEY)?;
+        record.map(|record| Following::decode(&record)).transpose()
+    }
+
+    /// The write that stores this state, or that there is none.
+    pub(crate) fn record(following: Option<&Following>) -> Write {
+        (FOLLOWING_KEY, following.map(Following::encode))
+    }
+}
+
+/// A change of a follower.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    /// The next revisions of the source, each with all of its events.
+    Changes {
+        /// ID and TTL of each lease that an event names. A known lease stays as it is.
+        leases: Vec<(i64, i64)>,
+        /// The events.
+        events: Vec<Event>,
+    },
+    /// The source has other leases.
+    Leases {
+        /// ID and TTL of new or changed ones.
+        granted: Vec<(i64, i64)>,
+        /// The ones that have ended. Each stays while it has keys.
+        ended: Vec<i64>,
+    },
+    /// The source has compacted its history.
+    Compact(Revision),
+    /// The source has other users or roles.
+    Accounts(Accounts),
+    /// The source has answered. See [`Contact`].
+    Contact {
+        /// Its revision.
+        revision: Revision,
+        /// The lag.
+        lag_ms: u64,
+    },
+    /// Following was interrupted for this reason. Cancels a promotion.
+    Trouble(String),
+    /// Both sides have this hash at this revision.
+    Proof {
+        /// The revision.
+        revision: Revision,
+        /// The hash.
+        hash: u32,
+    },
+    /// Following has ended for this reason.
+    Stop(String),
+    /// Begins the promotion with this number, if it is the next one. Any member may propose this, at any sequence.
+    Begin(u32),
+    /// Ends the promotion with this number: the source is fenced at this revision, and equal.
+    Promote(u32, Revision),
+}
+
+impl Step {
+    /// The contents of the entries that carry this step, of at most `bytes_max` bytes each. They count only if they are the next
+    /// ones after `sequence`. So a step never takes effect after another one that its author has not seen.
+    pub fn parts(&self, sequence: u64, bytes_max: usize) -> Vec<Bytes> {
+        let encoded = self.encode();
+        let pieces = encoded.chunks(bytes_max.saturating_sub(Part::HEADER_BYTES).max(8));
+        let count = pieces.len();
+        let part = |(at, piece): (usize, &[u8])| {
+            let part = Part {
+                after: sequence + at as u64,
+                is_first: at == 0,
+                is_last: at + 1 == count,
+                piece: encoded.slice_ref(piece),
+            };
+            part.encode()
+        };
+        pieces.enumerate().map(part).collect()
+    }
+}
+
+/// The stored parts of an incomplete step.
+#[derive(Debug, Default)]
+pub(crate) struct Parts(Vec<Bytes>);
+
+impl Parts {
+    pub fn load(view: &impl View) -> Result<Parts, StoreError> {
+        let pieces = prefixed(view, &[META, PART]).map(|item| Ok(item?.1));
+        Ok(Parts(pieces.collect::<Result<_, StoreError>>()?))
+    }
+
+    /// Adds a part. Returns the bytes of the step if they are complete.
+    pub fn add(&mut self, part: Part, writes: &mut Vec<Write>) -> Option<Bytes> {
+        if part.is_first {
+            self.take(writes);
+        }
+        match (part.is_first, part.is_last) {
+            (true, true) => Some(part.piece),
+            (_, true) => Some([self.take(writes), vec![part.piece]].concat().concat().into()),
+            (_, false) => {
+                writes.push((id_key(PART, self.0.len() as u64), Some(part.piece.clone())));
+                self.0.push(part.piece);
+                None
+            }
+        }
+    }
+
+    /// Removes all parts.
+    pub fn take(&mut self, writes: &mut Vec<Write>) -> Vec<Bytes> {
+        writes.extend((0..self.0.len() as u64).map(|number| (id_key(PART, number), None)));
+        std::mem::take(&mut self.0)
+    }
+}
