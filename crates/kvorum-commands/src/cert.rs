@@ -88,12 +88,13 @@ pub fn run(args: &CertArgs) -> Result<(), Failure> {
                 })?,
                 given => given,
             };
+            let made = create_and_compare(files, name, of_member(&hosts)?, &hosts)?;
             if hosts.is_empty() {
                 eprintln!(
                     "the certificate is valid on this machine only; add other host names with --host HOST,..."
                 );
             }
-            create_and_compare(files, name, of_member(&hosts)?, &hosts)?
+            made
         }
         CertCommand::Client { user, files } => {
             let mut params = CertificateParams::default();

@@ -227,7 +227,7 @@ fn words(error: &Error) -> String {
             };
             let names: Vec<String> = presented.iter().map(inner).collect();
             let names = match names.is_empty() {
-                true => "no host".to_owned(),
+                true => "no host, because it has no subjectAltName".to_owned(),
                 false => names.join(", "),
             };
             let expected = host_text(expected);

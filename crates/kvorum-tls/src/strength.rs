@@ -130,6 +130,8 @@ fn unsupported(what: &str) -> String {
 
 fn with_new_key(what: String) -> String {
     format!(
-        "has {what}; create another key with `openssl genrsa -out NEW_KEY 3072`, and use a certificate for that key"
+        "has {what}; create another key with `openssl genrsa -out NEW_KEY 3072`, and a certificate for it with `openssl x509 \
+         -x509toreq -in CERT -signkey NEW_KEY -copy_extensions copy | openssl x509 -req -CA CA_FILE -CAkey CA_KEY \
+         -copy_extensions copy -sha256 -days 365 -out NEW_CERT`"
     )
 }
