@@ -231,7 +231,9 @@ pub async fn get(args: GetArgs) -> Result<(), Failure> {
     let answer = read(request).await?;
     if args.client.json() {
         let revision = revision(answer.header.as_ref());
-        out.json(&json!({"revision": revision, "count": answer.count, "kvs": records(&answer.kvs)}))?;
+        // In the order of a range's fields: `import` needs the revision first.
+        let (count, kvs) = (answer.count, json!(records(&answer.kvs)));
+        out.line(format!(r#"{{"revision":{revision},"count":{count},"kvs":{kvs}}}"#).as_bytes())?;
     }
     let Some(kv) = answer.kvs.first() else {
         out.end()?;

@@ -114,6 +114,11 @@ impl Input {
         })
     }
 
+    /// Whether the input is an array or a response.
+    pub(super) fn is_document(&self) -> bool {
+        self.within != Within::Lines
+    }
+
     pub(super) fn next(&mut self) -> Result<Option<Record>, Failure> {
         let read = match self.within {
             Within::Lines => self.next_line(),

@@ -90,6 +90,12 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
                 path.display()
             )));
         }
+        if metadata.is_file() && !args.dry_run {
+            // A document that is cut or malformed is not imported in part.
+            let mut input = Input::new(Box::new(File::open(path).map_err(cannot)?))?;
+            let unchanged = |failure: Failure| failure.context("nothing was imported");
+            while input.is_document() && input.next().map_err(unchanged)?.is_some() {}
+        }
         (Box::new(file), metadata.is_file().then_some(metadata.len()))
     };
     let mut import = Import {
