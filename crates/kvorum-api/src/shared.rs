@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod delegation;
+pub mod following;
 
 use std::sync::Arc;
 

@@ -55,6 +55,7 @@ mod cluster;
 mod endpoint;
 mod error;
 mod export;
+mod follow;
 mod lease;
 mod login;
 mod maintenance;

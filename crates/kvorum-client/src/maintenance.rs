@@ -31,6 +31,19 @@ impl Client {
         self.alarm(request).await
     }
 
+    /// Raises an alarm for a member, which need not exist.
+    ///
+    /// # Errors
+    /// See [`Error`]. After any error, the alarm may be active.
+    pub async fn raise_alarm(&self, alarm: AlarmMember) -> Result<etcd::AlarmResponse, Error> {
+        let request = etcd::AlarmRequest {
+            action: AlarmAction::Activate.into(),
+            member_id: alarm.member_id,
+            alarm: alarm.alarm,
+        };
+        self.alarm(request).await
+    }
+
     /// The state of the preferred server, as etcd reports it.
     ///
     /// # Errors
@@ -75,7 +88,7 @@ impl Client {
         self.admin("/etcdserverpb.Maintenance/Downgrade", request).await
     }
 
-    /// Disarming an alarm twice changes nothing more, so these calls are repeated like reads.
+    /// Raising or disarming an alarm twice changes nothing more, so these calls are repeated like reads.
     async fn alarm(&self, request: etcd::AlarmRequest) -> Result<etcd::AlarmResponse, Error> {
         self.read("/etcdserverpb.Maintenance/Alarm", request).await
     }

@@ -14,6 +14,7 @@ mod command;
 pub mod concurrency;
 mod diagnosis;
 pub mod etcdctl;
+pub mod follow;
 pub mod history;
 pub mod join_token;
 pub mod kv;

@@ -155,6 +155,13 @@ async fn confirm_lag(answers: &mut [Answer], clients: Vec<Client>, commits: &Com
     }
 }
 
+/// The state of a cluster that follows etcd, and the position of the first member that answered. Older versions never follow.
+async fn following(answers: &[Answer], clients: &[Client]) -> Option<(usize, v1::FollowResponse)> {
+    let position = answers.iter().position(|answer| answer.status.is_ok())?;
+    let state = clients[position].follow_status().await.ok()?;
+    (state.phase() != v1::FollowPhase::None).then_some((position, state))
+}
+
 /// Whether the member has never had a leader: its log has only the entry that it began with.
 fn awaits_initial_members(status: &v1::StatusResponse) -> bool {
     status.leader_id == 0 && status.last_index == 1 && status.members.len() > 1
@@ -189,14 +196,21 @@ pub async fn run(args: StatusArgs) -> Result<(), Failure> {
         clients.push(client);
     }
     let commits = commits(&answers);
+    let following = following(&answers, &clients).await;
     confirm_lag(&mut answers, clients, &commits).await;
     let mut out = Output::start();
     if args.client.json() {
-        let lines: Vec<Value> = answers.iter().map(to_json).collect();
+        let mut lines: Vec<Value> = answers.iter().map(to_json).collect();
+        if let Some((position, state)) = &following {
+            lines[*position]["follow"] = crate::follow::to_json(state);
+        }
         out.json(&lines)?;
     } else {
         let table = full_table(&answers, &commits, &not_started);
         std::io::Write::write_all(&mut out, table.as_bytes())?;
+        if let Some((_, state)) = &following {
+            out.line(crate::follow::describe(state).as_bytes())?;
+        }
     }
     out.end()?;
     let failed = |answer: &Answer| answer.status.is_err();

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use kvorum_model::{Revision, Secret};
-use kvorum_mvcc::exchange::{Account, Extras, Loader, Version};
+use kvorum_mvcc::exchange::{Account, Accounts, Extras, Loader, Version};
 use kvorum_mvcc::{LeaseRecord, Options, StateMachine, Store};
 use kvorum_proto::etcdserverpb::AlarmMember;
 use sha2::{Digest, Sha256};
@@ -55,6 +55,8 @@ pub struct Converted<S: Store> {
     pub machine: StateMachine<S>,
     /// The length of the longest key, in bytes.
     pub key_bytes: usize,
+    /// The revision of the last record without a key, which `--bump-revision` leaves; 0 for none.
+    pub bump: Revision,
     /// What the operator should know, one line each.
     pub notes: Vec<String>,
 }
@@ -166,7 +168,7 @@ impl Database {
         progress: Progress<'_>,
     ) -> Result<Converted<S>, Error> {
         let (mut loader, mut key_bytes) = (Loader::new(store, extras), 0);
-        self.each_version(progress, &mut |version| {
+        let bump = self.each_version(progress, &mut |version| {
             key_bytes = key_bytes.max(version.kv.key.len());
             Ok(loader.push(&version)?)
         })?;
@@ -176,23 +178,37 @@ impl Database {
         Ok(Converted {
             machine: loaded.machine,
             key_bytes,
+            bump,
             notes: Vec::from_iter((orphans > 0).then_some(note)),
         })
     }
 
+    /// Returns [`Converted::bump`].
     fn each_version(
         &self,
         progress: Progress<'_>,
         visit: &mut dyn FnMut(Version) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let (bucket, mut read) = (self.bucket(schema::KEY).expect("checked when it was opened"), 0);
+    ) -> Result<Revision, Error> {
+        let bucket = self.bucket(schema::KEY).expect("checked when it was opened");
+        let (mut read, mut bump) = (0, 0);
         self.reader.each(bucket, &mut |key, value| {
             read += (key.len() + value.len()) as u64;
             if !progress(read, self.reader.bytes()) {
                 return Err(Error::Cancelled);
             }
-            schema::version(Place::decode(&key)?, value)?.map_or(Ok(()), &mut *visit)
-        })
+            let place = Place::decode(&key)?;
+            match schema::version(place, value)? {
+                Some(version) => visit(version)?,
+                None => bump = place.revision,
+            }
+            Ok(())
+        })?;
+        Ok(bump)
+    }
+
+    /// The users and roles.
+    pub fn accounts(&self) -> Result<Accounts, Error> {
+        Ok(self.extras()?.accounts)
     }
 
     pub(crate) fn extras(&self) -> Result<Extras, Error> {

@@ -59,7 +59,7 @@ impl From<LoadError> for Error {
         match error {
             LoadError::Store(error) => Error::Store(error),
             LoadError::KeyTooLarge { .. } => Error::Unsupported(format!(
-                "{error}; delete that key in etcd, and compact the history"
+                "{error}; delete that key in etcd, write any other key, and compact the history to that write"
             )),
             LoadError::ChangedTwice => {
                 Error::Unsupported(format!("{error}; compact etcd's history to its newest revision"))

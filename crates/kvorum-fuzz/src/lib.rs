@@ -13,6 +13,7 @@
 mod certificates;
 mod connections;
 mod etcd_files;
+mod follow;
 mod requests;
 mod stored;
 mod text;
@@ -62,6 +63,7 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
         connections::TARGETS,
         stored::TARGETS,
         etcd_files::TARGETS,
+        follow::TARGETS,
         text::TARGETS,
     ]
     .into_iter()

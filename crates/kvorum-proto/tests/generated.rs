@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
@@ -17,6 +17,7 @@ const FILES: [&str; 11] = [
     "raft_pb/raft.proto",
     "kvorum/v1/kvorum.proto",
     "kvorum/v1/upgrade.proto",
+    "kvorum/v1/follow.proto",
     "grpc/health/v1/health.proto",
 ];
 

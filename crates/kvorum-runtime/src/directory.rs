@@ -392,7 +392,7 @@ const NEITHER: &str = "it is empty, and this member is not configured to start a
                        SERVICE_RAFT_LEADER=true) or to join one (--join-through, SERVICE_RAFT_JOIN_ADDR)";
 
 /// Whether this member is configured to send its own join request (`--join-through`) on its first start.
-fn joins_by_itself(options: &ServeOptions) -> bool {
+pub(crate) fn joins_by_itself(options: &ServeOptions) -> bool {
     !options.join_through.is_empty()
 }
 

@@ -142,8 +142,8 @@ fn force(options: &ServeOptions) -> Result<Option<String>, ServeError> {
     wal.append(&[write]).map_err(StartError::other)?;
     wal.close().map_err(StartError::other)?;
     tracing::warn!(
-        "forced a new cluster of one; remove --force-new-cluster, and delete the copy of the old files in {} when it is no \
-         longer needed",
+        "forced a new cluster of one; never start the other members on their old data, because a majority of them would take \
+         writes too; remove --force-new-cluster, and delete the copy of the old files in {} when it is no longer needed",
         backup.display()
     );
     Ok(None)
@@ -197,6 +197,7 @@ impl Search<'_> {
         }
         let service = Starting::new(&self.options.name, "this member is about to force a new cluster");
         service.identify(cluster_id, own, None);
+        service.announce_force();
         let _server = service.serve(&self.listeners)?;
         let peers = members.iter().filter(|member| member.id != own);
         let mut addresses: Vec<String> = peers.flat_map(|member| member.peer_addresses.clone()).collect();
@@ -205,12 +206,21 @@ impl Search<'_> {
         addresses.dedup();
         let (calls, started, mut present) = (self.listeners.calls(self.options), Instant::now(), vec![own]);
         tracing::info!("looking for the other members for {SEARCH:?} before forcing a new cluster");
+        // A member that has its answer stays until the end, so that others with the flag find it.
+        let mut cause = None;
         while started.elapsed() < SEARCH {
             for (address, found) in service.survey(&calls, self.runtime.handle(), &addresses) {
+                let mut note = |why: String| cause = cause.take().or(Some(why));
                 match found {
-                    Found::Etcd => return Ok(Some(format!("the former peer {address} still runs etcd"))),
+                    Found::Etcd => note(format!("the former peer {address} still runs etcd")),
                     Found::Kvorum(peer) if peer.cluster_id == cluster_id && peer.has_leader => {
-                        return Ok(Some(format!("the former peer {} has a leader", peer.name)));
+                        note(format!("the former peer {} has a leader", peer.name));
+                    }
+                    Found::Kvorum(peer) if peer.cluster_id == cluster_id && peer.is_forcing => {
+                        note(format!(
+                            "the former peer {} was started with that flag, too",
+                            peer.name
+                        ));
                     }
                     Found::Kvorum(peer) if peer.cluster_id == cluster_id => present.push(peer.member_id),
                     // Older versions tell only their name.
@@ -226,10 +236,10 @@ impl Search<'_> {
                 }
             }
             if present.len() > 1 && configuration.has_quorum(|id| present.contains(&id)) {
-                return Ok(Some("a majority of the members is running".to_owned()));
+                cause.get_or_insert("a majority of the members is running".to_owned());
             }
             std::thread::sleep(PAUSE);
         }
-        Ok(None)
+        Ok(cause)
     }
 }

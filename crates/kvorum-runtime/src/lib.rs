@@ -20,6 +20,7 @@ mod dial;
 mod directory;
 mod drain;
 mod ending;
+mod following;
 mod force;
 mod handshake;
 pub(crate) mod identity;
@@ -58,10 +59,11 @@ pub use directory::{has_data, is_initialized};
 pub use ending::{End, ServeError, StartError};
 pub use force::force_new_cluster;
 pub use kvorum_api::etcd_options::ETCD_VERSION;
+pub use kvorum_follow::FollowOptions;
 pub use member::MakeRoutes;
 pub use placement::choose_data_dir;
 pub use restore::{
     Progress, Rescued, RestoreError, RestoreOptions, RestoreReport, Restored, SnapshotFormat, SnapshotStatus,
     SnapshotSummary, Source, inspect, inspect_from, restore, restore_from, restore_member, save_directory,
 };
-pub use serve::{run, run_and_report};
+pub use serve::{run, run_and_report, run_following};

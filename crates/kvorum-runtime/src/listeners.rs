@@ -38,6 +38,11 @@ pub(crate) struct ClientListener {
     pub(crate) is_shared: bool,
 }
 
+/// The name of a flag in the command that has started this member.
+fn flag(options: &ServeOptions, own: &'static str, of_etcd: &'static str) -> &'static str {
+    options.etcd.identity.as_ref().map_or(own, |_| of_etcd)
+}
+
 impl Listeners {
     /// Binds all addresses in the options.
     ///
@@ -52,7 +57,8 @@ impl Listeners {
         let own = (!options.shares_peer_port()).then_some(&options.listen_peer);
         let peers = own.into_iter().chain(&options.etcd.listen_peer_also);
         let peers = peers.map(|address| {
-            let listener = http::listen("listen-peer", address).map_err(ServeError::Listen)?;
+            let listener = http::listen(flag(options, "listen-peer", "listen-peer-urls"), address)
+                .map_err(ServeError::Listen)?;
             Ok(Socket::on(listener, tls.as_ref()))
         });
         Ok(Listeners {
@@ -137,7 +143,8 @@ impl Listeners {
         };
         let mut clients = Vec::new();
         for address in &options.listen_client {
-            let listener = http::listen("listen-client", address).map_err(ServeError::Listen)?;
+            let listener = http::listen(flag(options, "listen-client", "listen-client-urls"), address)
+                .map_err(ServeError::Listen)?;
             clients.push(ClientListener {
                 socket: Socket::on(listener, tls_at(address, Serves::All)?.as_ref()),
                 serves: Serves::All,
@@ -148,8 +155,7 @@ impl Listeners {
             let option = match listener.serves {
                 Serves::All | Serves::Grpc => "listen-client-urls",
                 Serves::Http => "listen-client-http-urls",
-                Serves::Metrics if options.etcd.identity.is_none() => "listen-metrics",
-                Serves::Metrics => "listen-metrics-urls",
+                Serves::Metrics => flag(options, "listen-metrics", "listen-metrics-urls"),
             };
             let socket = match &listener.at {
                 Endpoint::Tcp(address) if has_both_schemes(options, address, listener.serves) => continue,

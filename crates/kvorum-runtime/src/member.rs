@@ -484,14 +484,19 @@ impl Member {
     /// Waits until this member is a voter. Returns `false` if `stopped` becomes true or [`Self::ended`] returns first.
     pub(super) async fn wait_for_vote(&self, stopped: &watch::Receiver<bool>) -> bool {
         tracing::info!("waiting to become a voter before serving clients");
+        self.wait_until(|| self.is_voter(), stopped).await
+    }
+
+    /// Waits until `holds`. Returns `false` as [`Self::wait_for_vote`] does.
+    pub(super) async fn wait_until(&self, holds: impl Fn() -> bool, stopped: &watch::Receiver<bool>) -> bool {
         let mut stopped = stopped.clone();
-        let votes = async {
-            while !self.is_voter() {
+        let reached = async {
+            while !holds() {
                 tokio::time::sleep(VOTE_POLL).await;
             }
         };
         tokio::select! {
-            () = votes => true,
+            () = reached => true,
             _ = stopped.wait_for(|stopped| *stopped) => false,
             _ = self.ended() => false,
         }

@@ -338,6 +338,7 @@ impl Peer for PeerService {
         let (own, cluster) = (self.handle.identity(), self.handle.state().cluster());
         let caller = cluster.members.get(&request.get_ref().member_id);
         Ok(Response::new(IntroduceResponse {
+            is_forcing: false,
             name: own.name.clone(),
             cluster_id: own.cluster_id,
             member_id: own.member_id,

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::audit::Audit;
 use kvorum_api::jwt::Jwt;
 use kvorum_api::options::{AuthToken, ServeOptions};
+use kvorum_follow::FollowOptions;
 use tokio::sync::watch;
 
 use crate::adoption;
@@ -17,6 +18,7 @@ use crate::directory::Directory;
 use crate::drain;
 use crate::ending::End;
 use crate::ending::{ServeError, StartError};
+use crate::following;
 use crate::listeners::Listeners;
 use crate::member::{MakeRoutes, Member};
 use crate::name_discovery;
@@ -40,7 +42,7 @@ pub fn run(
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     served: Box<dyn FnOnce() + '_>,
 ) -> Result<(), ServeError> {
-    run_with(options, make_routes, stop, served, None)
+    run_with(options, None, make_routes, stop, served, None)
 }
 
 /// Like [`run`], but calls `report` at least every few seconds while the member serves clients.
@@ -53,11 +55,33 @@ pub fn run_and_report(
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     report: &mut dyn FnMut(&Availability),
 ) -> Result<(), ServeError> {
-    run_with(options, make_routes, stop, Box::new(|| {}), Some(report))
+    run_with(options, None, make_routes, stop, Box::new(|| {}), Some(report))
+}
+
+/// Like [`run_and_report`], for a member that follows a running etcd. An empty directory is filled from etcd's snapshot.
+///
+/// # Errors
+/// See [`run`].
+pub fn run_following(
+    options: ServeOptions,
+    source: FollowOptions,
+    make_routes: MakeRoutes,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    report: &mut dyn FnMut(&Availability),
+) -> Result<(), ServeError> {
+    run_with(
+        options,
+        Some(source),
+        make_routes,
+        stop,
+        Box::new(|| {}),
+        Some(report),
+    )
 }
 
 fn run_with(
     mut options: ServeOptions,
+    source: Option<FollowOptions>,
     make_routes: MakeRoutes,
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     served: Box<dyn FnOnce() + '_>,
@@ -85,9 +109,15 @@ fn run_with(
     if runtime.block_on(delay(options.start_delay, &stopped))? {
         return Ok(());
     }
-    match adoption::run(&options, &mut listeners, &runtime, &stopped) {
+    let has_adopted = match adoption::run(&options, &mut listeners, &runtime, &stopped) {
         Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
         adopted => adopted?,
+    };
+    if let Some(source) = &source {
+        match following::begin(&options, source, &mut listeners, &runtime, &stopped) {
+            Err(StartError::Stopped) => return Ok(()),
+            begun => begun?,
+        }
     }
     if name_discovery::is_needed(&options)? {
         match runtime.block_on(name_discovery::learn_names(&options, &listeners, &stopped)) {
@@ -116,6 +146,7 @@ fn run_with(
         Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
         member => member?,
     };
+    adoption::serve_when_ready(&options, has_adopted, &member, &mut listeners, &runtime, &stopped)?;
     if options.serve_when_voter && !member.is_voter() {
         // Closes the client sockets until this member is a voter, so that connection attempts fail at once instead of
         // hanging.
@@ -149,6 +180,7 @@ fn run_with(
             end = reporting => end,
             _ = stopped.wait_for(|stopped| *stopped) => End::Stopped,
             end = member.ended() => end,
+            why = following::run(&options, source, member.handle.clone()) => End::Stranger(why),
         }
     });
     let result = match end {

@@ -57,6 +57,11 @@ impl Starting {
         (own.cluster_id, own.member_id, own.adoption) = (cluster_id, member_id, adoption);
     }
 
+    /// Tells callers that this member wants to force a new cluster.
+    pub(crate) fn announce_force(&self) {
+        self.introduction().is_forcing = true;
+    }
+
     /// Asks all addresses at once who runs there. Blocks.
     pub(crate) fn survey(
         &self,

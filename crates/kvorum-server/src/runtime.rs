@@ -4,9 +4,9 @@ use std::future::Future;
 
 use kvorum_api::options::ServeOptions;
 pub use kvorum_runtime::{
-    Availability, ETCD_VERSION, End, Rescued, RestoreError, Restored, ServeError, SnapshotSummary,
-    StartError, choose_data_dir, force_new_cluster, has_data, inspect, is_initialized, restore,
-    restore_member,
+    Availability, ETCD_VERSION, End, FollowOptions, Rescued, RestoreError, Restored, ServeError,
+    SnapshotSummary, StartError, choose_data_dir, force_new_cluster, has_data, inspect, is_initialized,
+    restore, restore_member,
 };
 
 use crate::api::routes_of;
@@ -45,6 +45,19 @@ pub fn serve_and_report(
     mut report: impl FnMut(&Availability),
 ) -> Result<(), ServeError> {
     kvorum_runtime::run_and_report(options, routes_of, Box::pin(stop), &mut report)
+}
+
+/// Like [`serve_and_report`], for a member that follows a running etcd.
+///
+/// # Errors
+/// See [`serve`].
+pub fn serve_following(
+    options: ServeOptions,
+    source: FollowOptions,
+    stop: impl Future<Output = ()> + Send + 'static,
+    mut report: impl FnMut(&Availability),
+) -> Result<(), ServeError> {
+    kvorum_runtime::run_following(options, source, routes_of, Box::pin(stop), &mut report)
 }
 
 /// The former name of [`serve_and_notify`].

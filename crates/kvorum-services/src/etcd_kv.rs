@@ -78,6 +78,7 @@ impl EtcdKv {
             .map_err(|error| status_of(&error))?;
         if !is_local {
             self.0.barrier(&context).await?;
+            self.0.source_barrier(&context).await?;
         }
         self.0.metrics.ranges.add_one();
         Ok((context, request))
@@ -121,6 +122,9 @@ impl EtcdKv {
         let not_applied = |rejected: Rejected| Outcome::NotApplied.mark(rejected.into());
         let txn = model::TxnRequest::try_from(request).map_err(not_applied)?;
         if !txn.is_read_only() {
+            if self.0.handle.state().is_following() {
+                Box::pin(self.0.handle.refuse_as_follower(context.deadline)).await?;
+            }
             return self
                 .0
                 .write_and_answer(&context, Command::Txn(txn), in_parts)
@@ -130,6 +134,7 @@ impl EtcdKv {
             .map_err(|error| status_of(&error))?;
         if !is_local {
             self.0.barrier(&context).await?;
+            self.0.source_barrier(&context).await?;
         }
         self.0.metrics.txns.add_one();
         match in_parts {

@@ -446,6 +446,7 @@ impl KvorumService {
             .map_err(|error| status_of(&error))?;
         if !request.serializable {
             self.0.barrier(&context).await?;
+            self.0.source_barrier(&context).await?;
         }
         let list = self.0.read(&context, read).await?;
         let revision = if revision == 0 { list.revision() } else { revision };

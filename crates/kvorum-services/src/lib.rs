@@ -14,6 +14,7 @@ mod election;
 mod etcd_kv;
 mod etcd_lease;
 mod etcd_watch;
+mod follow;
 mod health;
 mod kvorum_v1;
 mod lock;

@@ -12,6 +12,7 @@ use kvorum_proto::kvorum::v1::kvorum_server::Kvorum;
 use kvorum_proto::v3electionpb::election_server::Election;
 use kvorum_proto::v3lockpb::lock_server::Lock;
 
+use crate::follow::FollowService;
 use crate::upgrade::UpgradeService;
 use crate::{
     AuthService, ClusterService, ElectionService, EtcdKv, EtcdLease, EtcdWatch, HealthService, KvorumService,
@@ -37,6 +38,7 @@ pub fn add(builder: RoutesBuilder, core: &Core, watch: &WatchHandle) -> RoutesBu
         .service(cluster(ClusterService::new(core())).message_bytes_max(bytes_max))
         .service(auth(AuthService::new(core())).message_bytes_max(bytes_max))
         .service(upgrade(UpgradeService(core())).message_bytes_max(bytes_max))
+        .service(follow(FollowService(core())).message_bytes_max(bytes_max))
         .service(health(HealthService::new(core())).message_bytes_max(bytes_max))
 }
 
@@ -84,6 +86,12 @@ fn upgrade(upgrade: UpgradeService) -> Service<UpgradeService> {
         .unary("Status", |upgrade, request| Box::pin(upgrade.status(request)))
         .unary("Hold", |upgrade, request| Box::pin(upgrade.hold(request)))
         .unary("Finish", |upgrade, request| Box::pin(upgrade.finish(request)))
+}
+
+fn follow(follow: FollowService) -> Service<FollowService> {
+    Service::new("kvorum.v1.Follow", follow)
+        .unary("Status", |follow, request| Box::pin(follow.status(request)))
+        .unary("Promote", |follow, request| Box::pin(follow.promote(request)))
 }
 
 fn maintenance(maintenance: MaintenanceService) -> Service<MaintenanceService> {

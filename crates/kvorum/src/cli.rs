@@ -42,6 +42,8 @@ pub enum Command {
     Bench(kvorum_bench::BenchArgs),
     /// Show, hold or finish the upgrade of a cluster
     Upgrade(kvorum_commands::upgrade::UpgradeArgs),
+    /// Let a cluster that follows etcd take over from it
+    Promote(kvorum_commands::follow::PromoteArgs),
     /// Print the version
     Version,
     #[command(flatten)]
@@ -65,11 +67,11 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "user", "role", "cert", "bench", "send",
         ],
     ),
-    ("Replace etcd", &["etcd", "etcdctl", "etcdutl"]),
+    ("Replace etcd", &["etcd", "etcdctl", "etcdutl", "promote"]),
 ];
 
 /// Examples for the help of commands.
-const EXAMPLES: [(&str, &str); 29] = [
+const EXAMPLES: [(&str, &str); 30] = [
     (
         "cert",
         "kvorum cert member a --host 10.0.0.1\n  kvorum cert client alice",
@@ -116,6 +118,7 @@ const EXAMPLES: [(&str, &str); 29] = [
     ("send", "kvorum send 1000"),
     ("etcdctl", "kvorum etcdctl endpoint health"),
     ("etcdutl", "kvorum etcdutl snapshot status backup.db"),
+    ("promote", "kvorum promote --endpoints 10.0.0.4:2379"),
     ("lease", "kvorum lease grant 60"),
     (
         "member",
@@ -252,6 +255,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Bench(args) => kvorum_bench::run(args),
         Command::Demo(args) => in_background(demo::run(args)),
         Command::Upgrade(args) => kvorum_commands::upgrade::run(args),
+        Command::Promote(args) => kvorum_commands::follow::promote(args),
         Command::Version => {
             println!("kvorum {}", version());
             Ok(())

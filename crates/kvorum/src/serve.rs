@@ -3,6 +3,7 @@
 //! The first SIGTERM or SIGINT stops the member gracefully; a second one ends the process at once.
 
 mod allocator;
+mod follow;
 mod log;
 mod notify;
 mod process;
@@ -16,7 +17,8 @@ use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
 use kvorum_server::runtime::{
-    ServeError, choose_data_dir, force_new_cluster, has_data, serve, serve_and_report,
+    FollowOptions, ServeError, choose_data_dir, force_new_cluster, has_data, serve, serve_and_report,
+    serve_following,
 };
 use kvorum_settings::config::{Config, Flags, GivenNames, Settings, Sources, memory};
 use kvorum_settings::etcd::read_file;
@@ -38,6 +40,8 @@ pub struct ServeArgs {
     former_data_dir: Option<PathBuf>,
     #[command(flatten)]
     source: SourceArgs,
+    #[command(flatten)]
+    follow: follow::FollowArgs,
 }
 
 /// Arguments of `config`: those of `serve`, and the output format.
@@ -159,6 +163,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         notes,
         until_stdin_closes: args.until_stdin_closes,
         forces_new_cluster: None,
+        follows: args.follow.options()?,
     })
 }
 
@@ -175,6 +180,8 @@ pub struct Run {
     pub until_stdin_closes: bool,
     /// The value of `--force-new-cluster`, for a member with etcd's flags.
     pub forces_new_cluster: Option<bool>,
+    /// The etcd that the member follows.
+    pub follows: Option<FollowOptions>,
 }
 
 /// Runs a member until it is stopped by a signal or by the end of standard input.
@@ -212,9 +219,16 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
     if run.until_stdin_closes {
         stop.on_stdin_closed(options.stop_delay + options.drain_timeout);
     }
-    let stopped = match notify::Supervisor::find() {
-        Some(mut supervisor) => serve_and_report(options, stop.requested(), |now| supervisor.report(now)),
-        None => serve(options, stop.requested()),
+    let stopped = match (run.follows, notify::Supervisor::find()) {
+        (Some(source), mut supervisor) => serve_following(options, source, stop.requested(), |now| {
+            supervisor
+                .iter_mut()
+                .for_each(|supervisor| supervisor.report(now));
+        }),
+        (None, Some(mut supervisor)) => {
+            serve_and_report(options, stop.requested(), |now| supervisor.report(now))
+        }
+        (None, None) => serve(options, stop.requested()),
     };
     stopped.map_err(failed)
 }

@@ -33,6 +33,8 @@ pub struct MethodInfo {
     pub(crate) is_etcd: bool,
     /// Whether a learner accepts the method. The handlers of ranges also require a serializable request.
     pub(crate) on_learners: bool,
+    /// Whether a cluster that follows etcd accepts the method. The handler of `Txn` also requires that it only reads.
+    pub(crate) on_followers: bool,
 }
 
 /// Whether the requests and responses of a method are streams.
@@ -98,6 +100,7 @@ const LOCK: &str = "v3lockpb.Lock";
 const ELECTION: &str = "v3electionpb.Election";
 const KVORUM: &str = "kvorum.v1.Kvorum";
 const UPGRADE: &str = "kvorum.v1.Upgrade";
+const FOLLOW: &str = "kvorum.v1.Follow";
 const KV_STORE: &str = "kv.KVStore";
 const RAFT_KV: &str = "kv_pb.KVService";
 const RAFT_INFO: &str = "raft_pb.RaftService";
@@ -110,15 +113,15 @@ pub static METHODS: &[MethodInfo] = &[
     read(KV, "RangeStream", Keys, M::RangeStream).shape(ServerStream).on_learners(),
     write(KV, "Put", Keys, M::Put).gateway(&["kv/put"]),
     write(KV, "DeleteRange", Keys, M::DeleteRange).gateway(&["kv/deleterange"]),
-    write(KV, "Txn", Keys, M::Txn).audited(ByContent).gateway(&["kv/txn"]),
+    write(KV, "Txn", Keys, M::Txn).audited(ByContent).on_followers(true).gateway(&["kv/txn"]),
     write(KV, "Compact", Admin, M::Compact).gateway(&["kv/compaction"]),
 
     read(WATCH, "Watch", Keys, M::Watch).shape(Bidirectional).start(Confirmed).gateway(&["watch"]),
 
     write(LEASE, "LeaseGrant", User, M::LeaseGrant).gateway(&["lease/grant"]),
     write(LEASE, "LeaseRevoke", User, M::LeaseRevoke).gateway(&["lease/revoke", "kv/lease/revoke"]),
-    read(LEASE, "LeaseKeepAlive", Keys, M::LeaseKeepAlive).shape(Bidirectional).gateway(&["lease/keepalive"]),
-    read(LEASE, "LeaseTimeToLive", User, M::LeaseTimeToLive).gateway(&["lease/timetolive", "kv/lease/timetolive"]),
+    read(LEASE, "LeaseKeepAlive", Keys, M::LeaseKeepAlive).shape(Bidirectional).on_followers(false).gateway(&["lease/keepalive"]),
+    read(LEASE, "LeaseTimeToLive", User, M::LeaseTimeToLive).on_followers(false).gateway(&["lease/timetolive", "kv/lease/timetolive"]),
     read(LEASE, "LeaseLeases", User, M::LeaseLeases).gateway(&["lease/leases", "kv/lease/leases"]),
 
     operate(CLUSTER, "MemberAdd", Admin, M::MemberAdd).gateway(&["cluster/member/add"]),
@@ -139,7 +142,7 @@ pub static METHODS: &[MethodInfo] = &[
     write(AUTH, "AuthEnable", Admin, M::AuthEnable).gateway(&["auth/enable"]),
     write(AUTH, "AuthDisable", Admin, M::AuthDisable).gateway(&["auth/disable"]),
     operate(AUTH, "AuthStatus", Anyone, M::AuthStatus).gateway(&["auth/status"]),
-    write(AUTH, "Authenticate", Anyone, M::Authenticate).gateway(&["auth/authenticate"]),
+    write(AUTH, "Authenticate", Anyone, M::Authenticate).on_followers(true).gateway(&["auth/authenticate"]),
     write(AUTH, "UserAdd", Admin, M::UserAdd).gateway(&["auth/user/add"]),
     operate(AUTH, "UserGet", Admin, M::UserGet).gateway(&["auth/user/get"]),
     operate(AUTH, "UserList", Admin, M::UserList).gateway(&["auth/user/list"]),
@@ -185,6 +188,9 @@ pub static METHODS: &[MethodInfo] = &[
     write(UPGRADE, "Hold", Admin, M::Kvorum),
     write(UPGRADE, "Finish", Admin, M::Kvorum),
 
+    read(FOLLOW, "Status", User, M::Kvorum),
+    write(FOLLOW, "Promote", Admin, M::Kvorum),
+
     write(KV_STORE, "Put", Keys, M::KvPut),
     read(KV_STORE, "Get", Keys, M::KvGet),
     write(KV_STORE, "Delete", Keys, M::KvDelete),
@@ -228,6 +234,8 @@ const fn read(service: &'static str, name: &'static str, permission: Permission,
 const fn write(service: &'static str, name: &'static str, permission: Permission, metric: M) -> MethodInfo {
     MethodInfo {
         is_write: true,
+        // The writes of the package kvorum change no keys, leases or users.
+        on_followers: matches!(service.as_bytes(), [b'k', b'v', b'o', b'r', b'u', b'm', ..]),
         ..operate(service, name, permission, metric)
     }
 }
@@ -251,6 +259,7 @@ const fn operate(service: &'static str, name: &'static str, permission: Permissi
         start: Start::Local,
         is_etcd,
         on_learners: !is_etcd,
+        on_followers: true,
     }
 }
 
@@ -280,6 +289,10 @@ impl MethodInfo {
     const fn on_learners(mut self) -> Self {
         self.on_learners = true;
         self
+    }
+
+    const fn on_followers(self, on_followers: bool) -> Self {
+        MethodInfo { on_followers, ..self }
     }
 
     const fn gateway(self, gateway: &'static [&'static str]) -> Self {

@@ -207,7 +207,9 @@ impl Services {
             Start::Confirmed => Readiness::Ready,
         };
         let replica = self.0.replica.as_ref();
-        let behind = replica.filter(|replica| !replica.is_ready_for(wanted));
+        let on_followers = method.on_followers;
+        let may_refuse = move |replica: &ReplicaHandle| !on_followers && replica.state().is_following();
+        let behind = replica.filter(|replica| !replica.is_ready_for(wanted) || may_refuse(replica));
         let Some(replica) = behind.cloned() else {
             return entry.service.call(request);
         };
@@ -218,6 +220,11 @@ impl Services {
         Box::pin(async move {
             let deadline = replica.deadline(timeout_of(request.headers()));
             if let Err(refused) = replica.ready_for(wanted, deadline).await {
+                return Ok(refused.into_http());
+            }
+            if may_refuse(&replica)
+                && let Err(refused) = replica.refuse_as_follower(deadline).await
+            {
                 return Ok(refused.into_http());
             }
             let entry = services.find(name).expect("it was found before");

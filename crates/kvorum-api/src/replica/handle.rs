@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Caller, Command, CommandLimits, Origin, SessionRef, SizedCommand};
+use kvorum_model::{Caller, Command, CommandLimits, Envelope, Origin, SessionRef, SizedCommand};
 use kvorum_mvcc::{Applied, AuthChange, Unread};
 use kvorum_node::{AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, Readiness};
 use kvorum_proto::Outcome;
@@ -23,6 +23,7 @@ use crate::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
 use crate::options::AuthOptions;
 use crate::passwords::Passwords;
 use crate::pending::{Answer, Kind, Pending};
+use crate::shared::following::AskSource;
 use crate::tokens::Tokens;
 
 /// Limit for the records in the answer to [`ReplicaHandle::write`], in bytes. Writes of clients have a budget instead.
@@ -91,6 +92,7 @@ struct Shared {
     state: Arc<dyn LocalState>,
     tokens: Tokens,
     passwords: Passwords,
+    source: OnceLock<AskSource>,
     // Copies of the fields of `node` that every request needs, readable without a lock.
     term: AtomicU64,
     leader: AtomicU64,
@@ -138,6 +140,7 @@ pub fn replica_handle<X: Send + 'static>(
         damage: RwLock::default(),
         tokens: Tokens::new(options.auth.token_ttl),
         passwords: Passwords::new(options.auth.bcrypt_cost),
+        source: OnceLock::new(),
         state,
         answered: <(AtomicU64, AtomicU64)>::default(),
     });
@@ -493,6 +496,43 @@ impl ReplicaHandle {
             Answer::Unread(answer) => Ok(unread.insert(answer).outline().clone()),
             _ => unreachable!("the answer to a write has another type"),
         }
+    }
+
+    /// Proposes a part of a follower's step ([`kvorum_mvcc::follow::Step::parts`]), and waits until this member has applied it.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    pub async fn follow(&self, part: &[u8], deadline: Instant) -> Result<Applied, WriteError> {
+        let Shared {
+            pending,
+            identity,
+            submit,
+            ..
+        } = &*self.0;
+        let wait = pending.register(Kind::Write, deadline, WriteError::Overloaded, WriteError::Stopped)?;
+        let (member, boot, seq) = (identity.member_id, identity.boot, wait.id());
+        let command = Envelope::encode_follow(Origin { member, boot, seq }, part);
+        let deadline = earlier(deadline);
+        submit
+            .write(Write {
+                seq,
+                command,
+                deadline,
+            })
+            .map_err(|Full| WriteError::Overloaded)?;
+        match wait.await {
+            Answer::Write(result) => result,
+            _ => unreachable!("a step has no records in its answer"),
+        }
+    }
+
+    /// Lets linearizable reads ask the source of a follower. Only the first call counts.
+    pub fn set_source(&self, ask: AskSource) {
+        self.0.source.get_or_init(|| ask);
+    }
+
+    pub(crate) fn source(&self) -> Option<&AskSource> {
+        self.0.source.get()
     }
 
     /// Waits until [`Self::state`] contains every write that any member acknowledged before this call.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_model::{Alarm, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse};
 use kvorum_mvcc::exchange::Contents;
+use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::{
     AuthState, ClusterState, KeyspaceHash, LeaseRecord, Listing, Measure, Page, ReadError, ReadView, Reader,
     Reserve, SnapshotReader, Store, StoreError, Unread, View,
@@ -203,6 +204,16 @@ pub trait LocalState: Send + Sync {
     fn contents(&self) -> Option<Box<dyn Contents>> {
         None
     }
+
+    /// Whether the cluster follows etcd, and is not promoted; cheap.
+    fn is_following(&self) -> bool {
+        false
+    }
+
+    /// The state of a cluster that follows etcd, or has done so; cheap.
+    fn following(&self) -> Option<Arc<Following>> {
+        None
+    }
 }
 
 /// Runs `ask` on a new read view of the store. Retries up to twice with a fresh view on `ViewExpired`, which means that
@@ -364,6 +375,14 @@ impl<S: Store> LocalState for Reader<S> {
 
     fn contents(&self) -> Option<Box<dyn Contents>> {
         Some(Box::new(self.view()))
+    }
+
+    fn is_following(&self) -> bool {
+        Reader::is_following(self)
+    }
+
+    fn following(&self) -> Option<Arc<Following>> {
+        self.view().following()
     }
 }
 

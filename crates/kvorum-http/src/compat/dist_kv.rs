@@ -236,6 +236,7 @@ pub(crate) async fn get(core: &Core, request: &Request<Incoming>, id: &str) -> A
     if !context.local {
         let confirmed = core.barrier(&context).await;
         confirmed.map_err(|error| read_status(core, error))?;
+        core.source_barrier(&context).await?;
     }
     core.metrics.ranges.add_one();
     let found = core.range(&context, read).await?.seen.answer.kvs.pop();

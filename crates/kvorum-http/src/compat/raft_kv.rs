@@ -47,6 +47,7 @@ async fn get(core: &Core, context: &Context, key: String) -> Result<String, Stat
     if !context.local {
         let confirmed = core.barrier(context).await;
         confirmed.map_err(|error| read_status(core, error))?;
+        core.source_barrier(context).await?;
     }
     core.metrics.ranges.add_one();
     let found = core.range(context, read).await?.seen.answer.kvs.pop();

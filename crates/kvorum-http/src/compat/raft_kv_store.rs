@@ -89,6 +89,7 @@ impl RaftKvStore {
             .map_err(|error| status_of(&error))?;
         if !context.local {
             self.0.barrier(&context).await?;
+            self.0.source_barrier(&context).await?;
         }
         self.0.metrics.ranges.add_one();
         let found = self.0.range(&context, read).await?.seen.answer.kvs.pop();

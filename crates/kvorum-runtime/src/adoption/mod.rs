@@ -22,11 +22,13 @@ use crate::directory::{incarnation, lock};
 use crate::ending::{ServeError, StartError};
 use crate::identity::Identity;
 use crate::listeners::Listeners;
+use crate::member::Member;
 
 /// The directory to which etcd's files are moved. etcd can start on it.
 pub(crate) const BACKUP: &str = "etcd-backup";
 
 /// Returns when the data directory holds no data of etcd, at once for most members. Waits for other members without a time limit.
+/// The result says whether it has waited; then the client ports are closed until [`serve_when_ready`].
 ///
 /// # Errors
 /// The directory cannot be taken over, or the member is asked to stop.
@@ -35,18 +37,47 @@ pub(crate) fn run(
     listeners: &mut Listeners,
     runtime: &tokio::runtime::Runtime,
     stopped: &watch::Receiver<bool>,
-) -> Result<(), ServeError> {
+) -> Result<bool, ServeError> {
     if let Some(mut adopter) = open(options)? {
         // With open ports, clients would hang, and probes that only connect would succeed.
         listeners.clients.retain(|client| client.is_shared);
         adopter.agree(listeners, runtime, stopped)?;
         finish(options)?;
-        if !options.shares_peer_port() {
-            listeners.clients = Listeners::open_clients(options)?;
-        }
+        return Ok(true);
+    }
+    finish(options)?;
+    Ok(false)
+}
+
+/// Opens the client ports of a member that has taken over etcd's directory only when it can serve. Before, it would answer as a
+/// learner or as a member without a leader, and etcd's clients would cancel their watches.
+pub(crate) fn serve_when_ready(
+    options: &ServeOptions,
+    is_new: bool,
+    member: &Member,
+    listeners: &mut Listeners,
+    runtime: &tokio::runtime::Runtime,
+    stopped: &watch::Receiver<bool>,
+) -> Result<(), ServeError> {
+    let handle = &member.handle;
+    let has_data = || {
+        handle
+            .status()
+            .configuration
+            .contains(handle.identity().member_id)
+    };
+    if options.shares_peer_port() || !is_new && (has_data() || outcome(options).is_none()) {
         return Ok(());
     }
-    Ok(finish(options)?)
+    listeners.clients.clear();
+    tracing::info!("waiting for a leader and its data before serving clients");
+    if runtime.block_on(member.wait_until(
+        || has_data() && handle.is_ready() && handle.leader() != 0,
+        stopped,
+    )) {
+        listeners.clients = Listeners::open_clients(options)?;
+    }
+    Ok(())
 }
 
 /// Opens etcd's files, if this member has to take them over and knows no founder yet.

@@ -22,11 +22,11 @@ impl Calls {
     /// Whether etcd answers at the address. Call this after a call to kvorum has failed there: a port that kvorum shares with its
     /// clients answers in the same way.
     pub(crate) async fn is_etcd_at(&self, address: &str) -> bool {
-        let asked = tokio::time::timeout(TIMEOUT, self.version(address)).await;
-        matches!(asked, Ok(Ok(answer)) if answer.contains(r#"{"etcdserver":"#))
+        let asked = tokio::time::timeout(TIMEOUT, self.tells_etcds_version(address)).await;
+        matches!(asked, Ok(Ok(true)))
     }
 
-    async fn version(&self, address: &str) -> io::Result<String> {
+    async fn tells_etcds_version(&self, address: &str) -> io::Result<bool> {
         let Address { host, port } = address.parse().map_err(io::Error::other)?;
         let mut stream: Box<dyn Stream> = match &self.tls {
             Some(tls) if !self.plaintext_peers.permits(address) => {
@@ -39,9 +39,14 @@ impl Calls {
         };
         let request = format!("GET /version HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        // The answer counts even if the connection does not end cleanly.
-        let _ = stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await;
-        Ok(String::from_utf8_lossy(&answer).into_owned())
+        stream.flush().await?;
+        // etcd 3.4 does not always close the connection after its answer.
+        let (mut stream, mut answer) = (stream.take(ANSWER_BYTES_MAX), Vec::new());
+        while stream.read_buf(&mut answer).await? > 0 {
+            if String::from_utf8_lossy(&answer).contains(r#"{"etcdserver":"#) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }

@@ -24,6 +24,7 @@ use sha2::{Digest, Sha256};
 
 use self::saved::{HASH_BYTES, Saved};
 use self::state::State;
+pub(crate) use self::target::discard_partial;
 pub use self::tools::{SnapshotFormat, SnapshotStatus, inspect, inspect_from, save_directory};
 use crate::directory;
 use crate::ending::StartError;
@@ -126,6 +127,8 @@ pub struct RestoreOptions {
     pub skip_hash_check: bool,
     /// Added to the revision. Unless it is 0, the whole history is compacted, so that watchers start over.
     pub bump_revision: u64,
+    /// The ID of the etcd cluster that the new one follows.
+    pub(crate) follows: Option<u64>,
 }
 
 /// The result of [`restore_from`].
@@ -196,6 +199,7 @@ pub fn restore_from(
             Source::Path(dir) if dir.is_dir() => State::of_directory(options, dir, store, partial, progress)?,
             source => State::of_snapshot(Saved::open(source, partial)?, store, how, progress)?,
         };
+        state.follows = how.follows;
         let members = initial_members_by_id(options)
             .into_iter()
             .map(|(id, member)| MemberRecord {

@@ -5,6 +5,7 @@ use std::path::Path;
 use kvorum_api::options::ServeOptions;
 use kvorum_etcd::{Converted, Database, Replay};
 use kvorum_model::{MemberRecord, Revision, limits};
+use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::lsm::{self, InstallRecord, Installer};
 use kvorum_mvcc::{Founding, LsmStore, SnapshotSink, StateMachine, StoreError};
 use kvorum_raft::Configuration;
@@ -18,6 +19,10 @@ pub(crate) struct State {
     pub(super) machine: StateMachine<LsmStore>,
     /// The length of the longest key, if the state comes from etcd. Such a state keeps its alarms, as in etcd.
     etcd_key_bytes: Option<usize>,
+    /// See [`Converted::bump`].
+    bump: Revision,
+    /// See [`RestoreOptions::follows`].
+    pub(super) follows: Option<u64>,
     pub(super) in_doubt: u64,
     notes: Vec<String>,
 }
@@ -150,6 +155,8 @@ impl State {
         State {
             machine: converted.machine,
             etcd_key_bytes: Some(converted.key_bytes),
+            bump: converted.bump,
+            follows: None,
             in_doubt,
             notes: converted.notes,
         }
@@ -159,6 +166,8 @@ impl State {
         Ok(State {
             machine: sink.finish(kvorum_mvcc::Options::default())?,
             etcd_key_bytes: None,
+            bump: 0,
+            follows: None,
             in_doubt,
             notes: Vec::new(),
         })
@@ -176,7 +185,8 @@ impl State {
         configuration.encode(&mut encoded);
         (founding.configuration, founding.members) = (encoded.into(), members);
         founding.revision_bump = revision_bump;
-        founding.keeps_alarms = self.etcd_key_bytes.is_some();
+        founding.keeps_alarms = self.etcd_key_bytes.is_some() && self.follows.is_none();
+        founding.following = self.follows.map(|source| Following::new(source, self.bump));
         if let Some(longest) = self.etcd_key_bytes.filter(|bytes| *bytes > options.key_bytes_max) {
             let limit = longest.next_power_of_two().min(limits::KEY_BYTES_CEILING);
             founding.key_bytes_min = limit as u64;

@@ -4,7 +4,7 @@
 //! from an interrupted restore. If the target is an existing empty directory, such as a mounted volume, the temporary
 //! directory is created inside the target. The files are then moved up one level, `identity` last.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kvorum_api::options::ServeOptions;
 use kvorum_wal::Wal;
@@ -46,13 +46,7 @@ pub(super) fn make<T>(
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    let partial = if exists {
-        place.join(".restoring")
-    } else {
-        let mut name = place.file_name().unwrap_or_default().to_owned();
-        name.push(".restoring");
-        parent.join(name)
-    };
+    let partial = partial(place);
     let made = std::fs::create_dir(&partial).and_then(|()| private(&partial));
     made.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => directory_error(format!(
@@ -76,6 +70,21 @@ pub(super) fn make<T>(
         let _ = std::fs::remove_dir_all(&partial);
     }
     result
+}
+
+/// The temporary directory for the data directory `place`.
+fn partial(place: &Path) -> PathBuf {
+    if place.exists() {
+        return place.join(".restoring");
+    }
+    let mut name = place.file_name().unwrap_or_default().to_owned();
+    name.push(".restoring");
+    place.with_file_name(name)
+}
+
+/// Removes what an interrupted restore into `place` has left. If that fails, the next restore says so.
+pub(crate) fn discard_partial(place: &Path) {
+    let _ = std::fs::remove_dir_all(partial(place));
 }
 
 /// Whether a directory is empty, apart from entries that hold no data.

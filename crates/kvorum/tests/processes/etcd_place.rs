@@ -329,9 +329,7 @@ async fn etcds_own_data_is_not_touched() {
     let refused = ran(dir.path(), &arguments).await;
     assert_eq!(refused.code, Some(1), "{refused:?}");
     assert!(
-        refused
-            .stderr
-            .contains("the data of an etcd, which kvorum does not read"),
+        refused.stderr.contains("the data of an etcd; to take it over"),
         "{refused:?}"
     );
     assert_eq!(std::fs::read_dir(&data).unwrap().count(), 2);

@@ -152,6 +152,14 @@ async fn a_cluster_that_is_killed_under_writes_is_adopted_with_every_acknowledge
             .await
             .unwrap();
         start(&mut cluster, late, Kvorum, &[]);
+        // The first answer is not that of a learner, after which etcd's clients cancel their watches.
+        let address = &cluster.members[late].client;
+        eventually("the port opens", PATIENCE, async || {
+            tokio::net::TcpStream::connect(address).await.ok()
+        })
+        .await;
+        let first = server.call(late, Request::Put(PutRequest::default()), None).await;
+        assert!(!format!("{first:?}").contains("learner"), "{first:?}");
 
         let (key, range_end) = prefix_range(b"");
         let all = RangeRequest {
@@ -231,6 +239,11 @@ async fn kvorum_changes_nothing_beside_etcd_or_in_a_minority_until_it_is_forced(
     cluster.members[0].kill().await;
     assert_eq!(files(&cluster.members[0].data_dir), original);
 
+    // With the flag on several members, the one with the oldest data must not win.
+    let forced = |at| Ran::of(member_command(&cluster, at, Kvorum, &["--force-new-cluster"]));
+    for ran in <[Ran; 3]>::from(tokio::join!(forced(0), forced(1), forced(2))) {
+        ran.failed(1, &["--force-new-cluster is refused"]);
+    }
     start(&mut cluster, 0, Kvorum, &["--force-new-cluster"]);
     assert_eq!(
         ids(&cluster.members[0], None).await,

@@ -1,8 +1,9 @@
-//! Data moves from etcd to kvorum and back: as a snapshot, and by starting kvorum on etcd's directories.
+//! Data moves from etcd to kvorum and back: as a snapshot, by starting kvorum on etcd's directories, and by following.
 //!
 //! `KVORUM_MOVE_ROUNDS` repeats the random tests with other seeds. `tools/etcd-move/run` does that, also with other versions of etcd.
 
 mod adoption;
+mod following;
 mod snapshots;
 
 use std::path::Path;

@@ -9,7 +9,13 @@ use crate::program::Ran;
 use crate::reference::tool;
 
 /// Sends random requests, then writes values of several sizes.
-async fn write_history(member: &Member, draw: &mut Draw, server: &Server, user: Option<&str>) {
+pub(super) async fn write_history(
+    member: &Member,
+    draw: &mut Draw,
+    server: &Server,
+    user: Option<&str>,
+    compacts: bool,
+) {
     let token = match user {
         Some(user) => server.log_in(0, user, user).await,
         None => None,
@@ -20,9 +26,11 @@ async fn write_history(member: &Member, draw: &mut Draw, server: &Server, user: 
         };
         match &mut request {
             // etcd's hash depends on whether it has finished.
-            Request::Compact(compaction) => compaction.physical = true,
+            Request::Compact(compaction) if compacts => compaction.physical = true,
             // etcd 3.4 forgets leases with a negative ID when it starts.
             Request::LeaseGrant(grant) if grant.id < 0 => continue,
+            // An unknown sort target makes it panic.
+            Request::Txn(txn) if kvorum_model::TxnRequest::try_from(txn.clone()).is_err() => continue,
             Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => {}
             Request::LeaseGrant(_) | Request::LeaseRevoke(_) => {}
             _ => continue,
@@ -86,7 +94,7 @@ async fn random_histories_go_from_etcd_to_kvorum_and_back() {
         client_as(&cluster.members[0], None).await;
         // Connections are opened again by themselves, and answers are not compared.
         let server = Server::connect("either", &[&cluster.members[0].client]).await;
-        write_history(&cluster.members[0], &mut draw, &server, None).await;
+        write_history(&cluster.members[0], &mut draw, &server, None, true).await;
         add_users(&cluster.members[0]).await;
         for next in [Kvorum, Etcd] {
             let before = summary(&cluster.members[0]).await;
@@ -96,7 +104,7 @@ async fn random_histories_go_from_etcd_to_kvorum_and_back() {
             restore(&cluster, 0, next, &file).await;
             start(&mut cluster, 0, next, &[]);
             assert_eq!(summary(&cluster.members[0]).await, before, "seed {seed}");
-            write_history(&cluster.members[0], &mut draw, &server, Some("root")).await;
+            write_history(&cluster.members[0], &mut draw, &server, Some("root"), true).await;
         }
         // etcd must be able to rebalance the tree that kvorum has written.
         let root = client_as(&cluster.members[0], Some("root")).await;

@@ -107,6 +107,7 @@ const WITHOUT_KEYS: &[(&str, &str, &str)] = &[
         "kvorum.v1.Upgrade",
         "Status Hold Finish",
     ),
+    ("administers the cluster", "kvorum.v1.Follow", "Status Promote"),
     (
         "returns only the ID of a session",
         "kvorum.v1.Kvorum",

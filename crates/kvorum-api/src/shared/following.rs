@@ -1,0 +1,77 @@
+//! What is different for requests while the cluster follows etcd: writes are refused, and linearizable reads ask the source.
+
+use std::pin::Pin;
+use std::time::{Duration, Instant};
+
+use kvorum_model::Revision;
+use kvorum_mvcc::follow::{Following, Phase};
+use kvorum_proto::Outcome;
+use tonic::Status;
+
+use crate::context::Context;
+use crate::handle::ReplicaHandle;
+use crate::shared::Core;
+
+/// How often a read looks whether the follower has reached the source's revision.
+const POLL: Duration = Duration::from_millis(1);
+/// The time that an error gets to reach the caller before its deadline.
+const MARGIN: Duration = Duration::from_millis(200);
+
+/// The source's current revision, or why it is unknown.
+pub type SourceRevision = Pin<Box<dyn Future<Output = Result<Revision, String>> + Send>>;
+/// Reads the revision of a follower's source linearizably. It gets the follower's state and revision.
+pub type AskSource = Box<dyn Fn(&Following, Revision) -> SourceRevision + Send + Sync>;
+
+impl ReplicaHandle {
+    /// Fails if the cluster follows etcd. Call this only if [`crate::local::LocalState::is_following`].
+    pub async fn refuse_as_follower(&self, deadline: Instant) -> Result<(), Status> {
+        // The promotion may be committed, and not yet applied here.
+        let refusal = match self.read_barrier(deadline).await {
+            Ok(()) if !self.state().is_following() => return Ok(()),
+            Ok(()) => Status::failed_precondition(
+                "kvorum: this cluster follows etcd and serves only reads and watches; send the request to etcd, or run \
+                 `kvorum promote`",
+            ),
+            Err(error) => error.into(),
+        };
+        Err(Outcome::NotApplied.mark(refusal))
+    }
+}
+
+impl Core {
+    /// Waits until this member has all changes that the source has acknowledged. A linearizable read of keys calls this after
+    /// [`Core::barrier`]. Returns at once unless the cluster follows etcd.
+    pub async fn source_barrier(&self, context: &Context) -> Result<(), Status> {
+        match self.handle.state().is_following() {
+            // Boxed, so that the future of a read stays small.
+            true => Box::pin(self.wait_for_source(context.deadline)).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn wait_for_source(&self, deadline: Instant) -> Result<(), Status> {
+        let state = self.handle.state();
+        let reach = async {
+            let Some(following) = state.following().filter(|following| following.is_active()) else {
+                return Ok(());
+            };
+            if following.phase == Phase::Stopped {
+                return Err(following.why.clone());
+            }
+            let ask = self.handle.source().ok_or("this member runs without --follow")?;
+            let revision = ask(&following, state.facts().revision).await?;
+            while state.facts().revision < revision {
+                tokio::time::sleep(POLL).await;
+            }
+            Ok(())
+        };
+        let patience = deadline.saturating_duration_since(Instant::now());
+        let reached = tokio::time::timeout(patience - MARGIN.min(patience / 10), reach).await;
+        let reached = reached.unwrap_or_else(|_| Err("etcd did not answer, or is too far ahead".to_owned()));
+        reached.map_err(|why| {
+            Status::unavailable(format!(
+                "kvorum: this cluster follows etcd, and may lack its newest writes: {why}; a serializable read still works"
+            ))
+        })
+    }
+}

@@ -1,0 +1,123 @@
+//! `promote`, and the words for the state of a cluster that follows etcd.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::units::format_duration;
+use kvorum_client::proto::v1::{FollowPhase, FollowResponse};
+use serde_json::{Value, json};
+
+use crate::{ClientArgs, Output, TIMEOUT};
+
+const POLL: Duration = Duration::from_millis(20);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// A leader reports each second. After so long without a report, it does not work on the promotion.
+const SILENCE_MS: u64 = 15_000;
+
+/// Arguments of `promote`.
+#[derive(Args)]
+#[command(
+    after_help = "Stops etcd's writes with an alarm, copies the last changes, and compares HashKV. If that fails, etcd takes \
+                  writes again. The promotion goes on if this command is interrupted."
+)]
+pub struct PromoteArgs {
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// Promotes a follower, and waits for the result.
+///
+/// # Errors
+/// The promotion is refused or cancelled, or its result is unknown.
+pub fn promote(PromoteArgs { client: args }: PromoteArgs) -> Result<(), Failure> {
+    crate::command::client(args.clone(), async {
+        let client = args.client(TIMEOUT)?;
+        let unknown = |why: &dyn std::fmt::Display| {
+            let text = format!(
+                "{why}; etcd may refuse writes until this cluster works again; `kvorum status` then shows the result"
+            );
+            Failure::new(Code::Unknown, text)
+        };
+        let mut state = client.follow_promote().await?;
+        let (attempt, mut reported) = (state.promotions, Instant::now());
+        // Another member may answer that has not applied the beginning yet.
+        while state.phase() == FollowPhase::Promoting || state.promotions < attempt {
+            if state.contact_age_ms > SILENCE_MS {
+                return Err(unknown(&"no leader carries out the promotion"));
+            }
+            if reported.elapsed() >= REPORT_INTERVAL {
+                reported = Instant::now();
+                eprintln!("still copying and comparing, at revision {}", state.revision);
+            }
+            tokio::time::sleep(POLL).await;
+            state = client.follow_status().await.map_err(|error| unknown(&error))?;
+        }
+        if state.phase() != FollowPhase::Promoted {
+            return Err(Failure::error(format!(
+                "the promotion was cancelled: {}; this cluster lets etcd take writes again as soon as it reaches it",
+                state.why
+            )));
+        }
+        let mut out = Output::start();
+        match args.json() {
+            true => out.json(&to_json(&state))?,
+            false => out.line(describe(&state).as_bytes())?,
+        }
+        out.end()
+    })
+}
+
+/// The state in a few sentences.
+pub(crate) fn describe(state: &FollowResponse) -> String {
+    let age = |ms: u64| format_duration(Duration::from_secs(ms / 1000));
+    let proof = match state.proof_revision {
+        0 => "HashKV was not compared yet.".to_owned(),
+        revision => format!(
+            "HashKV was equal at revision {revision}, {} ago.",
+            age(state.proof_age_ms)
+        ),
+    };
+    let source = format!("etcd's cluster {:x}", state.source_cluster_id);
+    let lag = format!(
+        "The lag was {} ms at revision {}, {} ago.",
+        state.lag_ms,
+        state.source_revision,
+        age(state.contact_age_ms)
+    );
+    match state.phase() {
+        FollowPhase::Promoted => format!(
+            "Promoted at revision {}, with the same HashKV as {source}.\nThis cluster takes writes. Move the clients, and stop \
+             etcd: it still serves old data.",
+            state.proof_revision
+        ),
+        FollowPhase::Stopped => format!(
+            "Stopped following {source} at revision {}: {}.\nFollow anew with an empty data directory.",
+            state.revision, state.why
+        ),
+        FollowPhase::Promoting => format!("Being promoted; {source} may refuse writes. {lag}"),
+        _ if !state.trouble.is_empty() => format!(
+            "Cannot follow {source} at the moment: {}.\n{lag} {proof}",
+            state.trouble
+        ),
+        _ if state.source_revision == 0 => format!("Follows {source}, and has had no contact yet."),
+        _ => format!("Follows {source}. {lag} {proof}"),
+    }
+}
+
+pub(crate) fn to_json(state: &FollowResponse) -> Value {
+    let phase = state.phase().as_str_name().trim_start_matches("FOLLOW_PHASE_");
+    json!({
+        "phase": phase.to_lowercase(),
+        "source_cluster_id": format!("{:x}", state.source_cluster_id),
+        "revision": state.revision,
+        "source_revision": state.source_revision,
+        "contact_age_ms": state.contact_age_ms,
+        "lag_ms": state.lag_ms,
+        "trouble": state.trouble,
+        "proof_revision": state.proof_revision,
+        "proof_hash": state.proof_hash,
+        "proof_age_ms": state.proof_age_ms,
+        "why": state.why,
+    })
+}

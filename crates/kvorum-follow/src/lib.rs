@@ -1,0 +1,123 @@
+//! Follows a running etcd, the *source*, as a client of its public API. `docs/design/following.md` explains the protocol.
+//!
+//! The leader runs one [`session`] after the other. A session turns what it learns from the source into steps
+//! ([`kvorum_mvcc::follow`]) in the log, so all members apply the same, and any of them can lead next.
+
+// This crate talks to the network, and measures time.
+#![allow(clippy::disallowed_methods)]
+
+mod log;
+mod promotion;
+mod session;
+mod source;
+
+use std::path::Path;
+use std::time::Duration;
+
+use kvorum_api::handle::ReplicaHandle;
+use kvorum_mvcc::follow::Phase;
+
+use self::log::Log;
+use self::session::Session;
+use self::source::Etcd;
+pub use self::source::FollowOptions;
+
+/// How often a member looks whether it leads.
+const LEADER_POLL: Duration = Duration::from_millis(50);
+/// Between two sessions of a leader.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// Why a session ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Failure {
+    /// The next session may succeed. A promotion is cancelled.
+    Trouble(String),
+    /// No session can ever succeed.
+    Lost(String),
+    /// A step may not have been applied, so the session no longer knows the state.
+    Outdated,
+}
+
+/// Lets a member follow. Returns `Ok` once the cluster is promoted. Temporary files go to `scratch`.
+///
+/// # Errors
+/// The options are invalid, or the cluster has never followed.
+pub async fn run(handle: ReplicaHandle, options: &FollowOptions, scratch: &Path) -> Result<(), String> {
+    let for_reads = Etcd::new(options, 0)?;
+    handle.set_source(Box::new(move |following, revision| {
+        let (etcd, cluster) = (for_reads.clone(), following.source);
+        Box::pin(async move { etcd.revision(cluster, revision).await })
+    }));
+    while handle.read_barrier(handle.deadline(None)).await.is_err() {
+        tokio::time::sleep(PAUSE).await;
+    }
+    let leads = || handle.leader() == handle.identity().member_id;
+    let (mut sessions, mut told) = (0, Told::default());
+    loop {
+        let following = handle.state().following().ok_or(
+            "its cluster has data of its own, so it cannot follow etcd; remove --follow, or choose an empty --data-dir",
+        )?;
+        if following.phase == Phase::Promoted {
+            tracing::info!("this cluster is promoted and takes writes; stop etcd, and remove --follow");
+            return Ok(());
+        }
+        if following.phase == Phase::Stopped {
+            told.tell(format!(
+                "stopped following etcd: {}; follow anew with an empty data directory",
+                following.why
+            ));
+        }
+        if !leads() {
+            tokio::time::sleep(LEADER_POLL).await;
+            continue;
+        }
+        if let Some(log) = Log::open(&handle).await {
+            // Each session begins at another member of the source, and reads the certificates again.
+            let session = async {
+                Session::new(
+                    &log,
+                    Etcd::new(options, sessions).map_err(Failure::Trouble)?,
+                    scratch,
+                )
+                .run()
+                .await
+            };
+            let deposed = async {
+                while leads() {
+                    tokio::time::sleep(LEADER_POLL).await;
+                }
+            };
+            let ended = tokio::select! {
+                ended = session => ended,
+                () = deposed => Err(Failure::Outdated),
+            };
+            if let Err(failure) = ended {
+                if let Failure::Trouble(why) = &failure {
+                    told.tell(format!("cannot follow etcd at the moment: {why}"));
+                }
+                // If this is lost, the next session meets the same failure.
+                let _ = promotion::record(&log, failure).await;
+            }
+            sessions += 1;
+        }
+        if handle.state().is_following() {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// The last warning, which is not repeated within a minute.
+#[derive(Default)]
+struct Told(Option<(String, std::time::Instant)>);
+
+impl Told {
+    fn tell(&mut self, warning: String) {
+        let is_known = |(last, at): &(String, std::time::Instant)| {
+            *last == warning && at.elapsed() < Duration::from_secs(60)
+        };
+        if !self.0.as_ref().is_some_and(is_known) {
+            tracing::warn!("{warning}");
+            self.0 = Some((warning, std::time::Instant::now()));
+        }
+    }
+}

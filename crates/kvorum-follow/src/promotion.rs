@@ -1,0 +1,105 @@
+//! The promotion of a follower. There are never two writable stores, whichever call is lost or late, and whoever dies.
+//!
+//! A *fence* is an alarm CORRUPT in the source, which stops its writes. In place of a member, the alarm names the follower and
+//! the attempt. The rules:
+//!
+//! - The follower takes writes only after it has seen its fence as the only one, and then the same data in the source.
+//! - A fence is removed only after the follower has committed that its attempt is cancelled. A late removal cannot hit the
+//!   fence of a later attempt.
+//!
+//! This module does no IO and reads no clock, so that the tests can run it in any interleaving.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use kvorum_model::Revision;
+use kvorum_mvcc::follow::{Following, Phase, Step};
+
+use crate::Failure;
+
+/// The replicated state of the follower.
+pub(crate) trait Follower {
+    /// The state as this member has applied it.
+    fn state(&self) -> Arc<Following>;
+    /// Differs from that of any other follower of the source.
+    fn id(&self) -> u32;
+    /// Commits a step, unless another session has committed one since this one began.
+    async fn apply(&self, step: Step) -> Result<(), Failure>;
+}
+
+/// The source. A call that fails may still take effect, also much later.
+pub(crate) trait Source {
+    /// Its alarms CORRUPT, read linearizably.
+    async fn fences(&self) -> Result<Vec<u64>, Failure>;
+    /// Raises or disarms one.
+    async fn set_fence(&self, fence: u64, is_up: bool) -> Result<(), Failure>;
+    /// Copies all that the fenced source has, and commits the proof for its revision.
+    async fn equalize(&self) -> Result<Revision, Failure>;
+}
+
+fn fence(follower: &impl Follower, attempt: u32) -> u64 {
+    u64::from(follower.id()) << 32 | u64::from(attempt)
+}
+
+/// Begins a session. Cancels a promotion that an earlier one has left, because nobody knows for how long.
+pub(crate) async fn recover(follower: &impl Follower, source: &impl Source) -> Result<(), Failure> {
+    if follower.state().phase == Phase::Promoting {
+        let why = "the promotion was interrupted by a restart or a change of leader";
+        follower.apply(Step::Trouble(why.to_owned())).await?;
+    }
+    release(follower, source).await
+}
+
+/// Removes the fences of cancelled attempts. Call it again and again: a fence may arrive after its attempt was cancelled.
+pub(crate) async fn release(follower: &impl Follower, source: &impl Source) -> Result<(), Failure> {
+    if follower.state().attempts == 0 {
+        return Ok(());
+    }
+    for found in source.fences().await? {
+        let attempt = found as u32;
+        if found == fence(follower, attempt) && follower.state().has_cancelled(attempt) {
+            source.set_fence(found, false).await?;
+            tracing::info!("etcd takes writes again, because the promotion was cancelled");
+        }
+    }
+    Ok(())
+}
+
+/// Carries out the promotion that has begun. After a failure, call [`record`].
+pub(crate) async fn promote(follower: &impl Follower, source: &impl Source) -> Result<(), Failure> {
+    let attempt = follower.state().attempts;
+    let own = fence(follower, attempt);
+    source.set_fence(own, true).await?;
+    let is_older = |found: u64| found < own && found >= fence(follower, 0);
+    if let Some(other) = source
+        .fences()
+        .await?
+        .into_iter()
+        .find(|found| *found != own && !is_older(*found))
+    {
+        return Err(Failure::Trouble(format!(
+            "etcd has the alarm CORRUPT for member {other:x}: it is damaged, or another follower has fenced it"
+        )));
+    }
+    let revision = source.equalize().await?;
+    if !source.fences().await?.contains(&own) {
+        return Err(Failure::Trouble(
+            "somebody has disarmed the alarm that stops etcd's writes".to_owned(),
+        ));
+    }
+    follower.apply(Step::Promote(attempt, revision)).await
+}
+
+/// Commits the end of a session, which cancels its promotion.
+pub(crate) async fn record(follower: &impl Follower, failure: Failure) -> Result<(), Failure> {
+    let state = follower.state();
+    match failure {
+        _ if state.phase == Phase::Stopped => Ok(()),
+        Failure::Trouble(why) if state.phase == Phase::Following && why == state.contact.trouble => Ok(()),
+        Failure::Trouble(why) => follower.apply(Step::Trouble(why)).await,
+        Failure::Lost(why) => follower.apply(Step::Stop(why)).await,
+        Failure::Outdated => Ok(()),
+    }
+}

@@ -1,0 +1,82 @@
+//! The steps of a cluster that follows etcd, as the state machine reads and applies them.
+
+use kvorum_model::{Envelope, Event, EventKind, KeyValue, Origin, Secret};
+use kvorum_mvcc::exchange::{Account, Accounts};
+use kvorum_mvcc::follow::{Following, Step};
+use kvorum_mvcc::{Founding, MemStore, Options, StateMachine, Store};
+
+use crate::Target;
+use crate::stored::apply;
+
+pub(crate) const TARGETS: &[Target] = &[Target {
+    name: "follow-step",
+    examples,
+    check,
+    rounds: 3000,
+}];
+
+fn event(kind: EventKind, mod_revision: i64) -> Event {
+    let kv = KeyValue {
+        key: "key".into(),
+        create_revision: mod_revision,
+        mod_revision,
+        version: 1,
+        value: "value".into(),
+        lease: 7,
+    };
+    let prev_kv = None;
+    Event { kind, kv, prev_kv }
+}
+
+fn examples() -> Vec<Vec<u8>> {
+    let mut accounts = Accounts::default();
+    accounts.roles.push(("role".to_owned(), Vec::new()));
+    let password = Some(Secret("hash".into()));
+    accounts
+        .users
+        .push(Account::new("user".to_owned(), password, vec!["role".to_owned()]));
+    let events = vec![
+        event(EventKind::Put, 2),
+        event(EventKind::Delete, 3),
+        event(EventKind::Put, 4),
+    ];
+    let steps = [
+        Step::Changes {
+            leases: vec![(7, 60)],
+            events,
+        },
+        Step::Leases {
+            granted: vec![(7, 60)],
+            ended: vec![7, 8],
+        },
+        Step::Compact(1),
+        Step::Accounts(accounts),
+        Step::Contact {
+            revision: 1,
+            lag_ms: 2,
+        },
+        Step::Trouble("why".to_owned()),
+        Step::Begin(1),
+    ];
+    steps
+        .iter()
+        .map(|step| step.parts(0, usize::MAX)[0].to_vec())
+        .collect()
+}
+
+/// Whatever a step does, the store opens again with the same state.
+fn check(input: &[u8]) -> bool {
+    let mut machine = StateMachine::open(MemStore::new(), Options::default()).unwrap();
+    let mut founding = Founding::default();
+    founding.following = Some(Following::new(1, 0));
+    machine.found(&founding).unwrap();
+    let results = apply(&mut machine, &Envelope::encode_follow(Origin::default(), input));
+    machine.store().flush().unwrap();
+    let opened = StateMachine::open(machine.store().crash(), Options::default()).unwrap();
+    let (view, opened) = (machine.reader().view(), opened.reader().view());
+    assert_eq!(
+        (view.following(), view.auth()),
+        (opened.following(), opened.auth())
+    );
+    results[0].is_ok()
+}

@@ -1,0 +1,99 @@
+//! The service `kvorum.v1.Follow`: shows the state of a follower of etcd, and begins its promotion.
+
+use kvorum_api::audit::Subject;
+use kvorum_api::metrics::Method;
+use kvorum_api::shared::Core;
+use kvorum_mvcc::follow::{Phase, Step};
+use kvorum_proto::Outcome;
+use kvorum_proto::kvorum::v1::{FollowPhase, FollowRequest, FollowResponse};
+use tonic::{Request, Response, Status};
+
+use crate::Context;
+
+/// A promotion begins only if the lag and the age of its measurement are below this. The source's writers wait for the lag.
+const BEHIND_MS_MAX: u64 = 5000;
+
+#[derive(Clone, Debug)]
+pub(crate) struct FollowService(pub Core);
+
+impl FollowService {
+    pub async fn status(&self, request: Request<FollowRequest>) -> Result<Response<FollowResponse>, Status> {
+        let call = async {
+            let context = Context::of(&request, &self.0.handle)?;
+            self.0.require_token(&context, Subject::Nothing)?;
+            self.0.require_user(&context).await?;
+            Ok(self.response())
+        };
+        self.0.counted(Method::Kvorum, call).await
+    }
+
+    pub async fn promote(&self, request: Request<FollowRequest>) -> Result<Response<FollowResponse>, Status> {
+        let call = async {
+            let context = Context::of(&request, &self.0.handle)?;
+            let begin = self.begin(&context).await;
+            if let Some(begin) = begin.map_err(|status| Outcome::NotApplied.mark(status))? {
+                for part in begin.parts(0, usize::MAX) {
+                    // It does not count if another caller was faster, who wants the same.
+                    self.0.handle.follow(&part, context.deadline).await?;
+                }
+            }
+            Ok(self.response())
+        };
+        self.0.counted(Method::Kvorum, call).await
+    }
+
+    /// The step that begins the promotion; `None` if it has begun.
+    async fn begin(&self, context: &Context) -> Result<Option<Step>, Status> {
+        self.0.require_token(context, Subject::Nothing)?;
+        self.0.require_admin(context, Subject::Nothing).await?;
+        self.0.barrier(context).await?;
+        let state = self.response();
+        let why = match state.phase() {
+            FollowPhase::Promoting | FollowPhase::Promoted => return Ok(None),
+            FollowPhase::None => {
+                "this cluster does not follow etcd; for a learner, use `kvorum member promote`".to_owned()
+            }
+            FollowPhase::Stopped => format!("this cluster has stopped following: {}", state.why),
+            _ if !state.trouble.is_empty() => state.trouble,
+            _ if state.proof_revision == 0 => {
+                "the first comparison of hashes is not done; try again when `kvorum status` shows it"
+                    .to_owned()
+            }
+            _ if state.lag_ms.max(state.contact_age_ms) > BEHIND_MS_MAX => {
+                "this cluster is behind etcd; try again when `kvorum status` shows no lag".to_owned()
+            }
+            _ => return Ok(Some(Step::Begin(state.promotions + 1))),
+        };
+        Err(Status::failed_precondition(format!(
+            "kvorum: cannot promote: {why}"
+        )))
+    }
+
+    fn response(&self) -> FollowResponse {
+        let state = self.0.handle.state();
+        let Some(following) = state.following() else {
+            return FollowResponse::default();
+        };
+        let phase = match following.phase {
+            Phase::Following => FollowPhase::Following,
+            Phase::Promoting => FollowPhase::Promoting,
+            Phase::Promoted => FollowPhase::Promoted,
+            _ => FollowPhase::Stopped,
+        };
+        let now_ms = self.0.handle.status().time_ms;
+        FollowResponse {
+            phase: phase.into(),
+            source_cluster_id: following.source,
+            revision: state.facts().revision,
+            source_revision: following.contact.revision,
+            contact_age_ms: now_ms.saturating_sub(following.contact.time_ms),
+            lag_ms: following.contact.lag_ms,
+            trouble: following.contact.trouble.clone(),
+            proof_revision: following.proof.revision,
+            proof_hash: following.proof.hash,
+            proof_age_ms: now_ms.saturating_sub(following.proof.time_ms),
+            promotions: following.attempts,
+            why: following.why.clone(),
+        }
+    }
+}
