@@ -80,7 +80,7 @@ impl Sorter {
     /// Visits all items in order, each with its payload.
     pub(crate) fn each(
         &mut self,
-        visit: &mut dyn FnMut(Item, &[u8]) -> Result<(), Error>,
+        visit: &mut impl FnMut(Item, &[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         if !self.items.is_empty() {
             self.end_run()?;

@@ -22,7 +22,7 @@ mod text;
 #[path = "../../kvorum-port/src/authority.rs"]
 mod authority;
 #[allow(dead_code)]
-#[path = "../../kvorum-runtime/src/handshake.rs"]
+#[path = "../../kvorum-runtime/src/peers/handshake.rs"]
 mod handshake;
 #[allow(dead_code)]
 #[path = "../../kvorum-bench/src/hpack.rs"]
@@ -31,17 +31,22 @@ mod hpack;
 #[path = "../../kvorum-bench/src/http2.rs"]
 mod http2;
 #[allow(dead_code)]
-#[path = "../../kvorum-runtime/src/identity.rs"]
-mod identity;
+#[path = "../../kvorum-runtime/src/directory/identity.rs"]
+pub(crate) mod identity;
 #[allow(dead_code)]
 #[path = "../../kvorum-bench/src/message.rs"]
 mod message;
 #[allow(dead_code)]
-#[path = "../../kvorum-runtime/src/refusals.rs"]
+#[path = "../../kvorum-runtime/src/peers/refusals.rs"]
 mod refusals;
 #[allow(dead_code, deprecated)]
 #[path = "../../kvorum-server/tests/services/replica.rs"]
 mod replica;
+
+/// Where the included files look for each other.
+mod directory {
+    pub(crate) use crate::identity;
+}
 
 /// A parser under test.
 pub struct Target {

@@ -13,6 +13,13 @@
 //! Options that start or join a cluster are used only until the log has been created. If the identity says that a log
 //! was created and the log is missing, the member has lost its data and does not start.
 
+pub(crate) mod force;
+pub(crate) mod identity;
+pub(crate) mod log_disk;
+pub(crate) mod ownership;
+pub(crate) mod placement;
+pub(crate) mod space;
+
 use std::path::{Path, PathBuf};
 
 use kvorum_api::options::ServeOptions;
@@ -24,17 +31,16 @@ use kvorum_wal::{Disk, Recovered, Wal, WalError};
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::dial::Calls;
+use self::identity::{Identity, IdentityError, configured_member_id, configured_token_hash};
+use self::log_disk::LogDisk;
+use self::placement::{refuse_strange_content, replace_it};
+use self::space::Need;
 use crate::ending::StartError;
-use crate::handshake::own_hello;
-use crate::identity::{Identity, IdentityError, configured_member_id, configured_token_hash};
-use crate::log_disk::LogDisk;
-use crate::ownership;
-use crate::placement::{self, refuse_strange_content, replace_it};
-use crate::rebuild::describe;
-use crate::refusals::forbids;
-use crate::self_join::{self, JoinEndpoint};
-use crate::space::Need;
+use crate::peers::dial::Calls;
+use crate::peers::handshake::own_hello;
+use crate::peers::refusals::forbids;
+use crate::peers::self_join::{self, JoinEndpoint};
+use crate::threads::rebuild::describe;
 
 /// Whether a directory contains the data of a member. If it does, options that start or join a cluster are ignored.
 pub fn is_initialized(dir: &Path) -> bool {
@@ -63,7 +69,7 @@ pub(crate) struct Directory {
 impl Directory {
     /// Opens or creates the data directory.
     ///
-    /// `callers` holds the addresses of any peers that connected during startup (see [`crate::running_cluster`]). A
+    /// `callers` holds the addresses of any peers that connected during startup (see [`crate::peers::running_cluster`]). A
     /// member that has lost its data rejoins its cluster through these peers.
     pub(crate) fn open(
         options: &ServeOptions,

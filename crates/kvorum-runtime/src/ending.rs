@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::space::mebibytes;
+use crate::directory::space::mebibytes;
 
 /// The reason why a member failed to start. Each message is one line.
 #[derive(Debug, thiserror::Error)]

@@ -14,8 +14,8 @@ use kvorum_api::options::{Address, ServeOptions};
 use kvorum_port::sockets::Socket;
 use kvorum_tls::{PeerTls, ServerTls};
 
-use crate::dial::{Calls, PlaintextPeers};
 use crate::ending::ServeError;
+use crate::peers::dial::{Calls, PlaintextPeers};
 use kvorum_port::http;
 
 /// The bound sockets.

@@ -13,6 +13,20 @@
 //! - There is no connection. The report lists the forwarded writes that were dropped.
 //! - A connection broke. The report names the last forwarded write that may have been sent.
 
+pub(crate) mod dial;
+pub(crate) mod handshake;
+pub(crate) mod lanes;
+pub(crate) mod membership_check;
+pub(crate) mod name_discovery;
+pub(crate) mod outage_log;
+pub(crate) mod refusals;
+pub(crate) mod roster;
+pub(crate) mod running_cluster;
+pub(crate) mod self_join;
+pub(crate) mod service;
+pub(crate) mod snapshots;
+pub(crate) mod starting;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
@@ -35,15 +49,15 @@ use tokio::task::{JoinHandle, JoinSet};
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::clock;
-use crate::dial::Calls;
-pub(crate) use crate::dial::WINDOW_BYTES;
+use self::dial::Calls;
+use self::handshake::encode;
+use self::lanes::{Answers, Outbox, ResponseTimeout, run_lane};
+use self::refusals::refusal;
 use crate::ending::OnEnd;
-use crate::handshake::encode;
-use crate::inbox::InputSender;
-use crate::lanes::{Answers, Outbox, ResponseTimeout, run_lane};
-use crate::log_metrics::note_message;
-use crate::refusals::refusal;
+pub(crate) use crate::peers::dial::WINDOW_BYTES;
+use crate::threads::clock;
+use crate::threads::inbox::InputSender;
+use crate::threads::log_metrics::note_message;
 
 /// Maximum number of messages that are queued for one stream to a peer.
 const LANE_MESSAGES_MAX: usize = 8192;

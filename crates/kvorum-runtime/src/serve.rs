@@ -12,18 +12,18 @@ use kvorum_follow::FollowOptions;
 use tokio::sync::watch;
 
 use crate::adoption;
-use crate::availability::{self, Availability};
-use crate::compactor;
 use crate::directory::Directory;
-use crate::drain;
 use crate::ending::End;
 use crate::ending::{ServeError, StartError};
 use crate::following;
 use crate::listeners::Listeners;
+use crate::member::availability::{self, Availability};
+use crate::member::drain;
+use crate::member::node_options::drawn;
 use crate::member::{MakeRoutes, Member};
-use crate::name_discovery;
-use crate::node_options::drawn;
-use crate::running_cluster;
+use crate::peers::name_discovery;
+use crate::peers::running_cluster;
+use crate::threads::compactor;
 
 /// How long a stopping leader waits for another member to take over leadership.
 const HANDOVER: Duration = Duration::from_secs(2);

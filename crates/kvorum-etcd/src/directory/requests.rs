@@ -71,7 +71,7 @@ enum Change {
     #[prost(message, tag = "1101")]
     DeleteUser(pb::AuthUserDeleteRequest),
     #[prost(message, tag = "1103")]
-    ChangePassword(pb::AuthUserChangePasswordRequest),
+    SetPassword(pb::AuthUserChangePasswordRequest),
     #[prost(message, tag = "1104")]
     GrantRole(pb::AuthUserGrantRoleRequest),
     #[prost(message, tag = "1105")]
@@ -178,7 +178,7 @@ fn command(change: Change, replay: &Replay) -> Result<Option<Command>, Error> {
             name: user.name,
         }),
         Change::DeleteUser(user) => auth(AuthCommand::UserDelete { name: user.name }),
-        Change::ChangePassword(user) => auth(AuthCommand::UserChangePassword {
+        Change::SetPassword(user) => auth(AuthCommand::UserChangePassword {
             password: hash(&user.password, &user.hashed_password, replay)?,
             name: user.name,
         }),

@@ -22,7 +22,7 @@ use kvorum_wal::{Disk, RealDisk};
 use prost::Message;
 
 use super::BACKUP;
-use crate::identity::Identity;
+use crate::directory::identity::Identity;
 
 const FENCE: &str = "ffffffffffffffff-ffffffffffffffff.wal";
 const CHOICE: &str = "choice";

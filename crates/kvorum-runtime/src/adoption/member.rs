@@ -14,8 +14,8 @@ use super::{message, unusable};
 use crate::directory::others;
 use crate::ending::StartError;
 use crate::listeners::Listeners;
+use crate::peers::starting::{Found, Starting};
 use crate::restore::state::{State, new_store};
-use crate::starting::{Found, Starting};
 
 /// Between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(100);

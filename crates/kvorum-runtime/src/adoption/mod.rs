@@ -18,9 +18,9 @@ use tokio::sync::watch;
 
 use self::files::Files;
 pub(crate) use self::member::Adopter;
+use crate::directory::identity::Identity;
 use crate::directory::{incarnation, lock};
 use crate::ending::{ServeError, StartError};
-use crate::identity::Identity;
 use crate::listeners::Listeners;
 use crate::member::Member;
 

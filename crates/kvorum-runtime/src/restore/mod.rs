@@ -27,8 +27,8 @@ use self::state::State;
 pub(crate) use self::target::discard_partial;
 pub use self::tools::{SnapshotFormat, SnapshotStatus, inspect, inspect_from, save_directory};
 use crate::directory;
+use crate::directory::identity::{IdentityError, initial_members_by_id};
 use crate::ending::StartError;
-use crate::identity::{IdentityError, initial_members_by_id};
 
 /// The largest bump of the revision. It leaves room for any number of writes and further restores.
 const BUMP_MAX: u64 = 1 << 60;

@@ -14,10 +14,10 @@ use kvorum_node::shell::word;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Wal};
 
-use crate::clock;
-use crate::identity::Identity;
-use crate::log_disk::LogDisk;
-use crate::node_options::node_options;
+use crate::directory::identity::Identity;
+use crate::directory::log_disk::LogDisk;
+use crate::member::node_options::node_options;
+use crate::threads::clock;
 
 /// Approximate size of the entries that are applied as one batch, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
@@ -51,13 +51,12 @@ impl Survivor {
     pub(super) fn open(from: &Path, work: &Path, skip: &[SkipEntry]) -> Result<Survivor, String> {
         let disk = RealDisk;
         let identity = Identity::load(&disk, from).map_err(|error| error.to_string())?;
-        let identity =
-            identity.filter(|identity| identity.started).ok_or_else(
-                || match crate::placement::member_below(from) {
-                    Some(below) => format!("it contains no data of a member; {} does", below.display()),
-                    None => "it contains no data of a member".to_owned(),
-                },
-            )?;
+        let identity = identity.filter(|identity| identity.started).ok_or_else(|| {
+            match crate::directory::placement::member_below(from) {
+                Some(below) => format!("it contains no data of a member; {} does", below.display()),
+                None => "it contains no data of a member".to_owned(),
+            }
+        })?;
         let lock = disk.lock(&from.join("lock")).map_err(|error| match error {
             LockError::Held { pid } => format!("process {pid} uses it; stop that member first"),
             LockError::Io(error) => format!("it cannot be locked: {error}"),

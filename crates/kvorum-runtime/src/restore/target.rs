@@ -11,9 +11,9 @@ use kvorum_wal::Wal;
 use kvorum_wal::disk::RealDisk;
 
 use super::RestoreError;
+use crate::directory::identity::Identity;
 use crate::directory::log_options;
-use crate::identity::Identity;
-use crate::placement;
+use crate::directory::placement;
 
 /// Creates `options.data_dir`: fills a temporary directory first, and moves it into place when it is complete.
 pub(super) fn make<T>(

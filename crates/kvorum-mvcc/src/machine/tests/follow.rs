@@ -121,7 +121,8 @@ fn a_step_in_parts_survives_restarts_and_is_seen_whole() {
 #[test]
 fn a_revision_that_does_not_fit_stops_the_follower_and_changes_nothing() {
     let good = events(&mut open(MemStore::new()), vec![put("a", "1")]).remove(0);
-    let spoiled: [(fn(&mut Event), &str); 6] = [
+    type Spoil = fn(&mut Event);
+    let spoiled: [(Spoil, &str); 6] = [
         (|event| event.kv.key = "a".into(), "changes the key `a` twice"),
         (
             |event| event.kv.key = vec![b'k'; 32_001].into(),

@@ -11,10 +11,10 @@ use crate::ending::StartError;
 
 /// Reports why the member ends. Only the first report counts.
 #[derive(Clone)]
-pub(super) struct Ending(pub(super) Arc<watch::Sender<Option<End>>>);
+pub(crate) struct Ending(pub(crate) Arc<watch::Sender<Option<End>>>);
 
 impl Ending {
-    pub(super) fn report(&self, end: End) {
+    pub(crate) fn report(&self, end: End) {
         self.0.send_if_modified(|reported| {
             let first = reported.is_none();
             if first {
@@ -26,7 +26,7 @@ impl Ending {
 }
 
 /// Starts a thread. The member stops if `run` returns `Some` or panics.
-pub(super) fn thread(
+pub(crate) fn thread(
     name: &str,
     ending: &Ending,
     run: impl FnOnce() -> Option<End> + Send + 'static,
@@ -45,7 +45,7 @@ pub(super) fn thread(
 }
 
 /// Starts a task. When `run` returns or panics, the member stops and the returned channel disconnects.
-pub(super) fn task(
+pub(crate) fn task(
     name: &'static str,
     ending: &Ending,
     runtime: &Handle,

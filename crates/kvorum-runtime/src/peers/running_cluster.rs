@@ -3,7 +3,7 @@
 //! A member that is configured to bootstrap has an empty data directory both at its first start and after data loss. It
 //! cannot always ask a peer whether a cluster exists, because its options need not list any peer. However, the members
 //! of an existing cluster keep trying to connect to it. The member therefore first listens on its peer port for a
-//! while. If a peer connects, the member rejoins that peer's cluster ([`crate::self_join`]).
+//! while. If a peer connects, the member rejoins that peer's cluster ([`crate::peers::self_join`]).
 //!
 //! Limit: the old cluster is found only if one of its members is running, has this member's current address, and can
 //! reach that address.
@@ -15,11 +15,11 @@ use kvorum_proto::kvorum::v1::Hello;
 use kvorum_wal::RealDisk;
 use tokio::sync::{mpsc, watch};
 
+use crate::directory::identity::Identity;
 use crate::ending::ServeError;
 use crate::ending::StartError;
-use crate::identity::Identity;
 use crate::listeners::Listeners;
-use crate::starting::Starting;
+use crate::peers::starting::Starting;
 
 /// Whether this member is about to start a new cluster and must first [`listen`] for members of an existing one.
 pub(crate) fn are_awaited(options: &ServeOptions) -> Result<bool, StartError> {

@@ -1,5 +1,5 @@
 //! Joins a running cluster without an administrator. The new member sends a join request to the client port of a
-//! running member, or to a peer port that [`crate::running_cluster`] found.
+//! running member, or to a peer port that [`crate::peers::running_cluster`] found.
 //!
 //! The request carries the incarnation, the random ID of the new data directory. A member with a new name is added as a
 //! learner and promoted once it has caught up. If an unreachable member has the same name, the new member replaces it.
@@ -23,10 +23,10 @@ use tokio::sync::watch;
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
-use crate::dial::{Calls, speaks_tls};
+use crate::directory::identity::Identity;
 use crate::ending::StartError;
-use crate::handshake::encode;
-use crate::identity::Identity;
+use crate::peers::dial::{Calls, speaks_tls};
+use crate::peers::handshake::encode;
 
 /// First and longest pause between two attempts. The pause doubles each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -48,7 +48,7 @@ pub(crate) enum JoinEndpoint {
 
 impl JoinEndpoint {
     /// The endpoints to try: first the client ports in `options.join_through`, then the peer addresses in `callers`
-    /// (found by [`crate::running_cluster`]).
+    /// (found by [`crate::peers::running_cluster`]).
     pub(crate) fn all(options: &ServeOptions, callers: Vec<String>) -> Vec<JoinEndpoint> {
         let configured = options.join_through.iter().cloned().map(JoinEndpoint::Client);
         configured

@@ -8,11 +8,11 @@ use kvorum_node::peers::{Hello, PROTOCOL};
 use kvorum_proto::kvorum::v1 as wire;
 use tonic::Status;
 
-use crate::identity::Identity;
+use crate::directory::identity::Identity;
 
 /// Builds this member's Hello, with the addresses from `record`. `boot` is the random ID of this process; peers use it
 /// to detect two processes that run as the same member. Pass 0 if the connection will carry no Raft messages.
-pub(super) fn own_hello(identity: &Identity, boot: u64, record: &MemberRecord) -> Hello {
+pub(crate) fn own_hello(identity: &Identity, boot: u64, record: &MemberRecord) -> Hello {
     Hello {
         version: PROTOCOL,
         cluster_uuid: identity.cluster_uuid,
@@ -28,7 +28,7 @@ pub(super) fn own_hello(identity: &Identity, boot: u64, record: &MemberRecord) -
     }
 }
 
-pub(super) fn encode(hello: Hello) -> wire::Hello {
+pub(crate) fn encode(hello: Hello) -> wire::Hello {
     wire::Hello {
         version: hello.version,
         cluster_uuid: bytes_of(hello.cluster_uuid),
@@ -53,7 +53,7 @@ fn whereabouts((member_id, peer_addresses): (u64, Vec<String>)) -> wire::Whereab
 
 /// # Errors
 /// `InvalidArgument` if the Hello is missing or malformed.
-pub(super) fn decode(hello: Option<wire::Hello>) -> Result<Hello, Status> {
+pub(crate) fn decode(hello: Option<wire::Hello>) -> Result<Hello, Status> {
     let hello = hello.ok_or_else(|| Status::invalid_argument("the request does not start with a Hello"))?;
     Ok(Hello {
         version: hello.version,

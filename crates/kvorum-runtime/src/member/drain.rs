@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::pending::Pending;
 use kvorum_node::Input;
 
-use crate::inbox::InputSender;
+use crate::threads::inbox::InputSender;
 
 /// Upper limit of [`margin`].
 const MARGIN_MAX: Duration = Duration::from_millis(500);

@@ -6,15 +6,15 @@ use std::time::Duration;
 use kvorum_api::options::ServeOptions;
 use kvorum_model::MemberRecord;
 
+use crate::directory::identity::Identity;
 use crate::ending::StartError;
-use crate::identity::Identity;
 
 /// Interval between checkpoints of a lease's remaining TTL, in µs (etcd's default). A lease that expires within one
 /// interval gets no checkpoint.
 const LEASE_CHECKPOINT_INTERVAL: u64 = 300_000_000;
 const MIB: usize = 1024 * 1024;
 
-pub(super) fn node_options(
+pub(crate) fn node_options(
     options: &ServeOptions,
     identity: &Identity,
     boot: u64,
@@ -66,12 +66,12 @@ pub(super) fn node_options(
 }
 
 /// A random duration from `at_least` up to, but not including, `2 * at_least`.
-pub(super) fn drawn(at_least: Duration) -> Result<Duration, StartError> {
+pub(crate) fn drawn(at_least: Duration) -> Result<Duration, StartError> {
     let micros = at_least.as_micros().max(1);
     Ok(at_least + Duration::from_micros((random()? % micros) as u64))
 }
 
-pub(super) fn random() -> Result<u128, StartError> {
+pub(crate) fn random() -> Result<u128, StartError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)
         .map_err(|error| StartError::Other(format!("cannot get random bytes from the system: {error}")))?;

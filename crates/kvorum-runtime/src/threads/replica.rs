@@ -16,12 +16,12 @@ use kvorum_mvcc::ClusterState;
 use kvorum_node::{Effect, Health, Input, LeaseCall, Node, NodeStatus, Proposal, ReadRequest};
 use kvorum_raft::{Message, Micros};
 
-use crate::apply_thread::ApplyWork;
-use crate::clock;
 use crate::ending::End;
-use crate::inbox::Notice;
-use crate::log_thread::{FetchWork, LogWork};
 use crate::peers::PeerNet;
+use crate::threads::apply::ApplyWork;
+use crate::threads::clock;
+use crate::threads::inbox::Notice;
+use crate::threads::log::{FetchWork, LogWork};
 
 /// How often the replica's status is published, in µs. Changes such as a new leader or term are published at once.
 const STATUS_INTERVAL: Micros = 50_000;

@@ -9,10 +9,10 @@ use kvorum_node::peers::{Conclusion, Inquiry, Responder, Verdict};
 use kvorum_node::{Input, PeerMessage};
 use tokio::task::JoinSet;
 
-use crate::clock;
 use crate::ending::End;
+use crate::peers::refusals::parse_refusal;
 use crate::peers::{PeerNet, Shared};
-use crate::refusals::parse_refusal;
+use crate::threads::clock;
 
 impl PeerNet {
     /// Handles a peer's notice that this member was removed. The notice would stop the Raft core, so it is delivered
@@ -83,7 +83,7 @@ impl PeerNet {
 impl Shared {
     /// Stops this member if it was removed or belongs to another cluster. The evidence must come from its own log or
     /// from a majority of the voters.
-    pub(super) fn end_if_concluded(&self) {
+    pub(crate) fn end_if_concluded(&self) {
         let status = self.replica.status();
         let links = self.links();
         let end = match links.conclusion(clock::now(), &status.configuration) {

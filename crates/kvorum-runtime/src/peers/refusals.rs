@@ -15,7 +15,7 @@ const CLUSTER_UUID: &str = "kvorum-cluster-uuid-bin";
 const MEMBER_ID: &str = "kvorum-member-id-bin";
 
 /// Encodes a rejection as a gRPC status. `own` is this member's ID.
-pub(super) fn refusal(rejection: &Rejection, own: u64) -> Status {
+pub(crate) fn refusal(rejection: &Rejection, own: u64) -> Status {
     let text = rejection.to_string();
     let mut refusal = match rejection {
         Rejection::Removed(_) => Status::permission_denied(text),
@@ -44,7 +44,7 @@ fn responder(refusal: &Status, address: &str) -> Responder {
 
 /// Parses a rejection from `address`. Returns the sender and its verdict if the rejection states that this member
 /// (ID `own`) was removed, belongs to another cluster, or has a conflicting log. Otherwise returns `None`.
-pub(super) fn parse_refusal(refusal: &Status, address: &str, own: u64) -> Option<(Responder, Verdict)> {
+pub(crate) fn parse_refusal(refusal: &Status, address: &str, own: u64) -> Option<(Responder, Verdict)> {
     Some((responder(refusal, address), verdict(refusal, own)?))
 }
 
@@ -63,7 +63,7 @@ fn verdict(refusal: &Status, own: u64) -> Option<Verdict> {
 
 /// Records a rejection from `address`. Returns `true` if the rejections so far forbid this member (ID `own`) to
 /// bootstrap a cluster.
-pub(super) fn forbids(beginning: &mut BootstrapRefusals, refusal: &Status, address: &str, own: u64) -> bool {
+pub(crate) fn forbids(beginning: &mut BootstrapRefusals, refusal: &Status, address: &str, own: u64) -> bool {
     if !matches!(refusal.code(), Code::FailedPrecondition | Code::PermissionDenied) {
         return false;
     }

@@ -11,12 +11,12 @@ use kvorum_wal::RealDisk;
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::dial::Calls;
+use crate::directory::identity::Identity;
 use crate::ending::ServeError;
 use crate::ending::StartError;
-use crate::identity::Identity;
 use crate::listeners::Listeners;
-use crate::starting::{Starting, introduce};
+use crate::peers::dial::Calls;
+use crate::peers::starting::{Starting, introduce};
 
 /// First and longest pause between two attempts. The pause doubles each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));

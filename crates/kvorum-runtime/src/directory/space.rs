@@ -9,7 +9,7 @@ use std::time::Duration;
 use kvorum_api::handle::ReplicaHandle;
 use kvorum_node::Input;
 
-use crate::inbox::{InputSender, Notice, NoticeSender};
+use crate::threads::inbox::{InputSender, Notice, NoticeSender};
 
 /// How often the replica is told the free space.
 const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);

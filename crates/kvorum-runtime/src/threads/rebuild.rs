@@ -13,9 +13,9 @@ use kvorum_node::Rebuild;
 use tokio::task::AbortHandle;
 use tonic::Code;
 
-use crate::condition::SharedHealth;
-use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
+use crate::threads::condition::SharedHealth;
+use crate::threads::inbox::{Notice, NoticeSender};
 
 /// The pause before each round of requests to the peers. Before the first one, a damaged leader hands over.
 const PAUSE: Duration = Duration::from_secs(1);

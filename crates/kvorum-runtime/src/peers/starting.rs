@@ -15,10 +15,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::dial::Calls;
 use crate::ending::StartError;
 use crate::listeners::Listeners;
-use crate::peer_service::{self, FrameStream};
+use crate::peers::dial::Calls;
+use crate::peers::service::{self as peer_service, FrameStream};
 
 /// How long to wait for the response of one member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -107,7 +107,9 @@ impl Starting {
             let of_a_cluster =
                 |hello: &Hello| !hello.cluster_uuid.is_empty() && !hello.peer_addresses.is_empty();
             // Ignore a failed send: the receiver needs only the first Hello.
-            let _ = hello.filter(of_a_cluster).map(|hello| callers.send(hello));
+            let _ = hello
+                .filter(of_a_cluster)
+                .map(|hello| callers.send(hello).is_ok());
         }
         self.not_yet()
     }

@@ -15,23 +15,23 @@ use kvorum_raft::{MessageBody, Token};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use crate::dial::{CONNECT_TIMEOUT, greet};
-use crate::inbox::InputSender;
+use crate::peers::dial::{CONNECT_TIMEOUT, greet};
 use crate::peers::{Shared, note_unsent};
+use crate::threads::inbox::InputSender;
 
 /// Maximum number of frames that are passed to a connection but not written yet.
 const FRAMES_MAX: usize = 256;
 
 /// The messages to send on a lane. When the peer is unreachable, the replica is told which forwarded writes were never
 /// sent, and which may have arrived.
-pub(super) struct Outbox {
-    pub(super) peer: u64,
-    pub(super) messages: mpsc::Receiver<PeerMessage>,
+pub(crate) struct Outbox {
+    pub(crate) peer: u64,
+    pub(crate) messages: mpsc::Receiver<PeerMessage>,
     /// The ID of the last forwarded write that was passed to the current connection, or 0.
-    pub(super) handed: Token,
-    pub(super) inbox: InputSender,
-    pub(super) peer_metrics: Arc<PeerMetrics>,
-    pub(super) metrics: Arc<Metrics>,
+    pub(crate) handed: Token,
+    pub(crate) inbox: InputSender,
+    pub(crate) peer_metrics: Arc<PeerMetrics>,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 impl Outbox {
@@ -74,7 +74,7 @@ impl Drop for Outbox {
 }
 
 /// Runs one lane until the peer is removed or its address changes.
-pub(super) async fn run_lane(
+pub(crate) async fn run_lane(
     shared: Arc<Shared>,
     mut dialer: Dialer,
     lane: Lane,
@@ -147,7 +147,7 @@ async fn open(shared: &Shared, id: u64, address: &str, lane: Lane) -> Result<Ope
 
 /// The peer's responses to appends.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(crate) struct Answers {
     /// The number of responses.
     count: AtomicU64,
     /// Raft's `prevLogIndex` of the last append that the peer responded to.
@@ -155,7 +155,7 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    pub(super) fn note(&self, prev: u64) {
+    pub(crate) fn note(&self, prev: u64) {
         self.prev.store(prev, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Relaxed);
     }
@@ -177,10 +177,10 @@ struct Ask {
 }
 
 /// Limits how long a peer may take to respond to log entries.
-pub(super) struct ResponseTimeout {
+pub(crate) struct ResponseTimeout {
     /// The time limit for each response; zero means no limit.
-    pub(super) at_most: Duration,
-    pub(super) answers: Arc<Answers>,
+    pub(crate) at_most: Duration,
+    pub(crate) answers: Arc<Answers>,
 }
 
 impl ResponseTimeout {

@@ -13,9 +13,9 @@ use kvorum_node::{Input, LogDriver, LogReader};
 use kvorum_raft::{Persist, SnapshotMeta};
 use kvorum_wal::{Disk, Space, WalError};
 
-use crate::inbox::InputSender;
-use crate::log_metrics::LogMetrics;
-use crate::space::{Part, SpaceWatch};
+use crate::directory::space::{Part, SpaceWatch};
+use crate::threads::inbox::InputSender;
+use crate::threads::log_metrics::LogMetrics;
 
 /// Pause between two attempts to write to a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(250);

@@ -15,11 +15,11 @@ use kvorum_node::{ApplyDriver, Input, Staged};
 use kvorum_raft::{Entry, LogId, SnapshotMeta};
 use tokio::sync::oneshot;
 
-use crate::clock;
-use crate::inbox::InputSender;
-use crate::rebuild::Rebuilder;
-use crate::snapshots::{Built, Stage};
-use crate::space::{Part, SpaceWatch};
+use crate::directory::space::{Part, SpaceWatch};
+use crate::peers::snapshots::{Built, Stage};
+use crate::threads::clock;
+use crate::threads::inbox::InputSender;
+use crate::threads::rebuild::Rebuilder;
 
 /// Interval at which the store is maintained while there are no entries to apply.
 const IDLE: Duration = Duration::from_millis(50);

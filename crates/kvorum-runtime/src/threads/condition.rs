@@ -14,7 +14,7 @@ use kvorum_metrics::Exposition;
 use kvorum_node::{Health, NodeStatus, Setback};
 use kvorum_raft::Micros;
 
-use crate::space::mebibytes;
+use crate::directory::space::mebibytes;
 
 /// A smaller lag is no problem.
 const LAG_NORMAL: Micros = 200_000;

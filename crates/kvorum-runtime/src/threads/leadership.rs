@@ -19,7 +19,7 @@ use kvorum_api::names::member_label;
 use kvorum_node::{NodeStatus, Readiness};
 
 use crate::restore::survivor::rescue_command;
-use crate::upgrade_log::UpgradeLog;
+use crate::threads::upgrade_log::UpgradeLog;
 
 /// Tracks which leader and readiness changes are already logged. Used only by the replica thread.
 #[derive(Debug, Default)]

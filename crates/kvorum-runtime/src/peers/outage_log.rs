@@ -9,10 +9,10 @@ use kvorum_node::peers::{Failure, Hello, Leaderless};
 use kvorum_node::shell::word;
 use tonic::{Code, Status};
 
-use crate::clock;
+use crate::peers::refusals::parse_refusal;
 use crate::peers::{PeerNet, Shared};
-use crate::refusals::parse_refusal;
 use crate::restore::survivor::rescue_command;
+use crate::threads::clock;
 
 /// How often the member checks whether it has a leader.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,14 +85,14 @@ fn search(shared: &Arc<Shared>) {
 
 impl PeerNet {
     /// Starts the task that logs when this member has no leader, and why.
-    pub(super) fn watch_leader(&self, data_dir: &Path) {
+    pub(crate) fn watch_leader(&self, data_dir: &Path) {
         let watch = watch_leader(Arc::downgrade(&self.shared), rescue_command(data_dir));
         self.shared.runtime.spawn(watch);
     }
 
     /// Disconnects from a peer whose committed entries conflict with this member's. Replication between the two is no
     /// longer possible.
-    pub(super) fn mark_diverged(&self, peer: u64, why: &str) {
+    pub(crate) fn mark_diverged(&self, peer: u64, why: &str) {
         let shared = &self.shared;
         shared.links().mark_diverged(peer);
         tracing::error!(
@@ -102,14 +102,14 @@ impl PeerNet {
     }
 
     /// A readable list of all peers with their addresses and last errors.
-    pub(super) fn describe_peers(&self) -> String {
+    pub(crate) fn describe_peers(&self) -> String {
         self.shared.describe_peers()
     }
 }
 
 impl Shared {
     /// A peer's name and ID.
-    pub(super) fn label(&self, peer: u64) -> String {
+    pub(crate) fn label(&self, peer: u64) -> String {
         let initial_members = &self.replica.identity().founders;
         member_label(&self.replica.status(), initial_members, peer)
     }
@@ -118,7 +118,7 @@ impl Shared {
     ///
     /// # Errors
     /// `FailedPrecondition` if `answer` does not come from `peer`.
-    pub(super) fn note_opened(&self, peer: u64, address: &str, answer: &Hello) -> Result<(), Status> {
+    pub(crate) fn note_opened(&self, peer: u64, address: &str, answer: &Hello) -> Result<(), Status> {
         let opened = self.links().opened(peer, address, answer);
         let was_reported = opened.map_err(Status::failed_precondition)?;
         if self.calls.is_etcd {
@@ -136,7 +136,7 @@ impl Shared {
     }
 
     /// Records a failed attempt to connect to `peer` at `address`.
-    pub(super) fn note_failure(&self, peer: u64, address: &str, status: &Status) {
+    pub(crate) fn note_failure(&self, peer: u64, address: &str, status: &Status) {
         let failure = Failure {
             address: address.to_owned(),
             why: status.message().to_owned(),

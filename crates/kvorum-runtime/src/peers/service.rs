@@ -27,18 +27,18 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::dial::FRAME_BYTES_MAX;
-use crate::handshake::{decode, encode};
-use crate::inbox::InputSender;
-use crate::log_metrics::note_message;
 use crate::peers::PeerNet;
-use crate::snapshots::{SnapshotReceiver, SnapshotSender};
+use crate::peers::dial::FRAME_BYTES_MAX;
+use crate::peers::handshake::{decode, encode};
+use crate::peers::snapshots::{SnapshotReceiver, SnapshotSender};
+use crate::threads::inbox::InputSender;
+use crate::threads::log_metrics::note_message;
 
 /// How often a draining member checks whether requests are still pending.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 
 /// Routes each gRPC method of `kvorum.v1.Peer` to its handler in `service`.
-pub(super) fn methods<S: Peer>(service: S) -> Service<S> {
+pub(crate) fn methods<S: Peer>(service: S) -> Service<S> {
     Service::new("kvorum.v1.Peer", service)
         .message_bytes_max(FRAME_BYTES_MAX)
         .bidirectional("Votes", |peer, request| peer.votes(request))

@@ -50,3 +50,26 @@ impl Calls {
         Ok(false)
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn etcd_is_recognized_although_it_keeps_the_connection_open() {
+        for (body, is_etcd) in [(r#"{"etcdserver":"3.4.23"}"#, true), ("another server", false)] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let (address, calls) = (listener.local_addr().unwrap().to_string(), Calls::default());
+            let answer = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                stream
+                    .write_all(format!("HTTP/1.1 200 OK\r\n\r\n{body}").as_bytes())
+                    .await
+                    .unwrap();
+                is_etcd.then_some(stream)
+            };
+            assert_eq!(tokio::join!(calls.is_etcd_at(&address), answer).0, is_etcd);
+        }
+    }
+}

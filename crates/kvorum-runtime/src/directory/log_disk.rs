@@ -12,7 +12,7 @@ use std::time::Duration;
 use kvorum_wal::disk::{ListedFile, LockError, RealFile, RealLock, is_no_space};
 use kvorum_wal::{Disk, DiskFile, RealDisk};
 
-use crate::space::{Part, SpaceWatch};
+use crate::directory::space::{Part, SpaceWatch};
 
 /// Pause between two attempts on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -145,7 +145,7 @@ mod tests {
     use kvorum_node::Input;
 
     use super::*;
-    use crate::space::Need;
+    use crate::directory::space::Need;
 
     fn full() -> io::Error {
         io::ErrorKind::StorageFull.into()

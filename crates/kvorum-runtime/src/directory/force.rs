@@ -19,10 +19,10 @@ use crate::adoption;
 use crate::directory::{Directory, is_initialized, others};
 use crate::ending::{ServeError, StartError};
 use crate::listeners::Listeners;
+use crate::member::node_options::node_options;
 use crate::member::recover;
-use crate::node_options::node_options;
+use crate::peers::starting::{Found, Starting};
 use crate::restore::survivor::{apply_log, copy};
-use crate::starting::{Found, Starting};
 
 /// While this file exists, the flag has no effect. A start without the flag removes it.
 const USED: &str = ".force-new-cluster-used";

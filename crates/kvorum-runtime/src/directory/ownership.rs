@@ -13,7 +13,7 @@ const DEPTH_MAX: usize = 4;
 ///
 /// # Errors
 /// Access to a file or directory is denied. The message names the path and a remedy.
-pub(super) fn check(path: &Path) -> Result<(), String> {
+pub(crate) fn check(path: &Path) -> Result<(), String> {
     check_below(path, DEPTH_MAX, &|path, wanted| {
         accessat(CWD, path, wanted, AtFlags::EACCESS)
     })

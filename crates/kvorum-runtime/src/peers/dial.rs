@@ -22,10 +22,10 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
 pub(crate) use self::plaintext_peers::PlaintextPeers;
-use crate::handshake::{decode, encode};
+use crate::peers::handshake::{decode, encode};
 
 /// How long to wait for a connection, and for the peer's Hello.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_micros(PATIENCE);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_micros(PATIENCE);
 /// Maximum size of a gRPC message between members. Only an append with one very large entry approaches this limit.
 pub(crate) const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Size of the flow-control windows of an HTTP/2 connection between members, in bytes.
@@ -220,7 +220,7 @@ fn cause(error: &(dyn Error + 'static)) -> String {
 }
 
 /// Sends a Hello and waits for the peer's Hello.
-pub(super) async fn greet(
+pub(crate) async fn greet(
     client: &mut PeerClient<Channel>,
     hello: Hello,
     lane: Lane,
@@ -251,7 +251,7 @@ pub(super) async fn greet(
 }
 
 /// Whether a call in plaintext failed because the port speaks TLS.
-pub(super) fn speaks_tls(status: &Status) -> bool {
+pub(crate) fn speaks_tls(status: &Status) -> bool {
     status
         .source()
         .is_some_and(|error| cause(error).contains(kvorum_port::REFUSAL))

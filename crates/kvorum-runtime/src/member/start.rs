@@ -1,0 +1,576 @@
+//! Starts a member in four steps: recover the replica, wire it to the services, connect it to its peers, and run its threads.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use kvorum_api::etcd_options::WATCH_PROGRESS_MIN;
+use kvorum_api::handle::{
+    HandleOptions, Identity as Shown, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
+};
+use kvorum_api::mailbox::Mailbox;
+use kvorum_api::metrics::{Detail, Metrics};
+use kvorum_api::options::ServeOptions;
+use kvorum_api::routes::RoutesBuilder;
+use kvorum_api::service::Service;
+use kvorum_api::watching::watch_hub;
+use kvorum_api::write_budget::WriteBudget;
+use kvorum_model::MemberRecord;
+use kvorum_mvcc::watch::HubOptions;
+use kvorum_mvcc::{LsmStore, OpenError, StateMachine, StoreError, lsm};
+use kvorum_node::peers::Links;
+use kvorum_node::recovery::{Replica, assemble, assemble_damaged};
+use kvorum_port::Share;
+use kvorum_port::http::{HttpLimits, HttpServer, Phase};
+use kvorum_port::sockets::Socket;
+use kvorum_wal::VoteCopy;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, watch};
+
+use super::Member;
+
+use crate::adoption;
+use crate::directory::identity::initial_member_names;
+use crate::directory::log_disk::LogDisk;
+use crate::directory::space::{SpaceWatch, report_free_space};
+use crate::directory::{Directory, store_error};
+use crate::ending::End;
+use crate::ending::ServeError;
+use crate::ending::StartError;
+use crate::listeners::expiry;
+use crate::member::node_options::{node_options, random};
+use crate::member::shutdown::{Ending, task, thread};
+use crate::peers::dial::Calls;
+use crate::peers::handshake::own_hello;
+use crate::peers::roster::{cluster_watcher, initial_members, warn_if_apart};
+use crate::peers::service::{self as peer_service, DrainSignal, PeerService};
+use crate::peers::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
+use crate::peers::{PeerNet, WINDOW_BYTES};
+use crate::threads::apply::Applier;
+use crate::threads::clock;
+use crate::threads::condition::Condition;
+use crate::threads::inbox::{InputSender, Notice, NoticeSender};
+use crate::threads::leadership::Leadership;
+use crate::threads::log::{run_reader, run_writer};
+use crate::threads::log_metrics::LogMetrics;
+use crate::threads::rebuild::Rebuilder;
+use crate::threads::replica::{self as replica_thread, Outlets};
+
+impl Member {
+    pub(crate) fn start(
+        options: &ServeOptions,
+        calls: Calls,
+        runtime: &tokio::runtime::Runtime,
+        peer_listeners: Vec<Socket>,
+        directory: Directory,
+    ) -> Result<Member, ServeError> {
+        let recovered = Recovered::open(options, directory)?;
+        let wiring = Wiring::new(options, &recovered, runtime.handle());
+        let network = Network::open(options, &recovered, &wiring, calls, peer_listeners)?;
+        run_threads(options, recovered, wiring, network)
+    }
+}
+
+/// The replica as its files have it.
+struct Recovered {
+    directory: Directory,
+    replica: Replica<LogDisk, LsmStore>,
+    /// Why the store is damaged.
+    damage: Option<String>,
+    boot: u64,
+    record: MemberRecord,
+    store_options: lsm::Options,
+    machine_options: kvorum_mvcc::Options,
+    /// The memory of one call of the applier.
+    piece_bytes: usize,
+}
+
+impl Recovered {
+    fn open(options: &ServeOptions, mut directory: Directory) -> Result<Recovered, ServeError> {
+        let store_options = lsm::Options {
+            memtable_bytes: options.memtable_bytes as u64,
+            stagger: Some(directory.identity.member),
+            cache_bytes: options.cache_bytes as u64,
+            ..lsm::Options::default()
+        };
+        let memory = options.memory_parts();
+        let machine_options = kvorum_mvcc::Options {
+            cache_bytes: memory.records,
+            hint_bytes: memory.places,
+            key_index_bytes: memory.key_index,
+            removals_per_second: options.etcd.removals_per_second,
+            skip: options.skip_entries.iter().copied().collect(),
+            ..kvorum_mvcc::Options::default()
+        };
+        let (identity, boot) = (directory.identity.clone(), random()? as u64);
+        let node_options = node_options(options, &identity, boot)?;
+        let record = node_options.record.clone();
+        let (mut replica, damage) = recover(
+            &mut directory,
+            node_options,
+            &store_options,
+            machine_options.clone(),
+        )?;
+        warn_if_apart(options, &identity, replica.node.raft().latest_configuration());
+        let piece_bytes = options.memtable_bytes / 4;
+        let limit = kvorum_mvcc::MemoryLimit::new(identity.member, boot, piece_bytes);
+        replica.apply.machine_mut().limit_memory(limit);
+        Ok(Recovered {
+            directory,
+            replica,
+            damage,
+            boot,
+            record,
+            store_options,
+            machine_options,
+            piece_bytes,
+        })
+    }
+}
+
+/// The ways to the replica and back.
+struct Wiring {
+    runtime: Handle,
+    mailbox: Arc<Mailbox<Notice>>,
+    writes: WriteBudget,
+    handle: ReplicaHandle,
+    port: ReplicaPort,
+    inbox: InputSender,
+    notices: NoticeSender,
+    ending: Ending,
+    ended: watch::Receiver<Option<End>>,
+    metrics: Arc<Metrics>,
+}
+
+impl Wiring {
+    fn new(options: &ServeOptions, recovered: &Recovered, runtime: &Handle) -> Wiring {
+        let Recovered {
+            directory,
+            replica,
+            boot,
+            ..
+        } = recovered;
+        let (identity, Replica { node, apply, .. }) = (&directory.identity, replica);
+        let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
+        let writes = WriteBudget::new(options.write_limit());
+        let mailbox: Arc<Mailbox<Notice>> = Arc::new(Mailbox::new(options.requests_max, writes.clone()));
+        let shown = Shown {
+            cluster_id: identity.cluster_id(),
+            member_id: identity.member,
+            boot: *boot,
+            name: identity.name.clone(),
+            founders: initial_member_names(options),
+        };
+        let handle_options = HandleOptions {
+            shards: workers,
+            requests_max: options.requests_max,
+            request_bytes_max: options.request_bytes_max,
+            txn_ops_max: options.etcd.txn_ops_max,
+            request_timeout: options.request_limit(),
+            auth: options.auth,
+        };
+        let (handle, port) = replica_handle(
+            shown,
+            handle_options,
+            mailbox.clone(),
+            node.status(),
+            StoreMetrics::default(),
+            Arc::new(apply.machine().reader()),
+        );
+        let inbox: InputSender = {
+            let mailbox = mailbox.clone();
+            Arc::new(move |input| mailbox.send(Notice::Input(input)))
+        };
+        let notices: NoticeSender = {
+            let mailbox = mailbox.clone();
+            Arc::new(move |notice| mailbox.send(notice))
+        };
+        let (ending, ended) = watch::channel(None);
+        let ending = Ending(Arc::new(ending));
+
+        let metrics = Arc::new(Metrics::new(Detail {
+            rpc_durations: options.etcd.rpc_durations,
+            slow_request: options.etcd.slow_request,
+            quota_bytes: options.quota.bytes as u64,
+        }));
+        metrics.source({
+            let writes = writes.clone();
+            move |page| writes.render(page)
+        });
+        expiry::watch(options, &metrics, runtime);
+        metrics
+            .committed_before
+            .store(handle.status().commit, Ordering::Relaxed);
+        let runtime = runtime.clone();
+        Wiring {
+            runtime,
+            mailbox,
+            writes,
+            handle,
+            port,
+            inbox,
+            notices,
+            ending,
+            ended,
+            metrics,
+        }
+    }
+}
+
+/// The connections to peers, and what travels over them beside Raft's messages.
+struct Network {
+    net: PeerNet,
+    built: Built,
+    stage: Stage,
+    condition: Condition,
+    rebuilder: Rebuilder,
+    sender: SnapshotSender,
+    phase: watch::Sender<Phase>,
+    peer_service: Service<PeerService>,
+    peer_port: Option<HttpServer>,
+}
+
+impl Network {
+    fn open(
+        options: &ServeOptions,
+        recovered: &Recovered,
+        wiring: &Wiring,
+        calls: Calls,
+        peer_listeners: Vec<Socket>,
+    ) -> Result<Network, ServeError> {
+        let Recovered {
+            directory,
+            damage,
+            boot,
+            record,
+            store_options,
+            machine_options,
+            ..
+        } = recovered;
+        let Wiring {
+            runtime,
+            writes,
+            handle,
+            port,
+            inbox,
+            notices,
+            metrics,
+            ..
+        } = wiring;
+        let (identity, apply, ending) = (
+            &directory.identity,
+            &recovered.replica.apply,
+            wiring.ending.clone(),
+        );
+        let links = Links::new(
+            own_hello(identity, *boot, record),
+            initial_members(options, identity),
+        );
+        let cluster = apply.machine().cluster();
+        let net = PeerNet::new(
+            calls,
+            links,
+            handle.clone(),
+            inbox.clone(),
+            Arc::new(move |end| ending.report(end)),
+            metrics.clone(),
+            runtime.clone(),
+        );
+        net.watch_leader(&options.data_dir);
+        let _ = net.learn(&cluster);
+        let (built, stage) = (Built::default(), Stage::default());
+        let condition = Condition::new(port.clone(), metrics, initial_member_names(options));
+        let rebuilder = Rebuilder::new(
+            directory.store_dir(),
+            net.clone(),
+            port.clone(),
+            notices.clone(),
+            condition.health.clone(),
+        );
+        if let Some(why) = damage {
+            rebuilder.begin(why.clone());
+        }
+        let sender = SnapshotSender {
+            net: net.clone(),
+            built: built.clone(),
+            notices: notices.clone(),
+            runtime: runtime.clone(),
+            state: apply.machine().reader(),
+            rebuilds: Arc::new(Semaphore::new(1)),
+        };
+        let receiver = SnapshotReceiver::new(
+            directory.store_dir(),
+            store_options.clone(),
+            machine_options.clone(),
+            stage.clone(),
+            notices.clone(),
+            rebuilder.clone(),
+        );
+        let (phase, phases) = watch::channel(Phase::Serving);
+        let drain = options.shares_peer_port().then(|| DrainSignal {
+            phase: phases,
+            pending: port.pending().clone(),
+        });
+        let peer_service = peer_service::methods(
+            PeerService::new(
+                inbox.clone(),
+                net.clone(),
+                receiver,
+                sender.clone(),
+                metrics.clone(),
+                handle.clone(),
+                drain,
+            )
+            .open_to_joiners(options.surfaces.open_join)
+            .with_write_budget(writes.clone())
+            .with_adoption(adoption::outcome(options)),
+        );
+        let peer_port = (!peer_listeners.is_empty())
+            .then(|| open_peer_port(runtime.clone(), peer_listeners, peer_service.clone()))
+            .transpose()?;
+
+        Ok(Network {
+            net,
+            built,
+            stage,
+            condition,
+            rebuilder,
+            sender,
+            phase,
+            peer_service,
+            peer_port,
+        })
+    }
+}
+
+fn run_threads(
+    options: &ServeOptions,
+    recovered: Recovered,
+    wiring: Wiring,
+    network: Network,
+) -> Result<Member, ServeError> {
+    let Recovered {
+        directory,
+        replica,
+        piece_bytes,
+        ..
+    } = recovered;
+    let Replica { node, log, apply } = replica;
+    let Wiring {
+        runtime,
+        mailbox,
+        writes,
+        handle,
+        port,
+        inbox,
+        notices,
+        ending,
+        ended,
+        metrics,
+    } = wiring;
+    let Network {
+        net,
+        built,
+        stage,
+        mut condition,
+        rebuilder,
+        sender,
+        phase,
+        peer_service,
+        peer_port,
+    } = network;
+    let (log_need, store_need) = directory.needs(options);
+    let log_disk = directory.log_disk.clone();
+    let (log_work, log_queue) = mpsc::channel();
+    let (fetch_work, fetch_queue) = mpsc::channel();
+    let (apply_work, apply_queue) = mpsc::channel();
+    let log_metrics = LogMetrics::on(&metrics);
+    let reader = apply.machine().reader();
+    metrics.source(move |page| {
+            page.gauge(
+                "kvorum_key_index_bytes",
+                "Memory used by the index of live keys, in bytes. 0 while there is no index; ranges are then read from the store.",
+            )
+            .sample(&[], reader.key_index_bytes().unwrap_or(0) as u64);
+        });
+    let hub_options = HubOptions {
+        ring_bytes: options.watch_ring_bytes,
+        stream_bytes_max: options.watch_stream_bytes_max,
+        ..HubOptions::default()
+    };
+    let (watch, watch_driver) = watch_hub(
+        apply.machine().reader(),
+        hub_options,
+        options.etcd.watch_progress.max(WATCH_PROGRESS_MIN),
+        metrics.clone(),
+    );
+    let outlets = Outlets {
+        pending: port.pending().clone(),
+        log: log_work.clone(),
+        fetch: fetch_work,
+        apply: apply_work.clone(),
+        peers: net.clone(),
+        send_snapshot: Box::new(move |message| sender.send(message)),
+        cluster_changed: cluster_watcher(
+            options.clone(),
+            directory,
+            net.clone(),
+            &rebuilder,
+            ending.clone(),
+        ),
+        publish: {
+            let (port, leadership) = (
+                port.clone(),
+                Leadership::new(
+                    &options.etcd.version,
+                    &options.data_dir,
+                    initial_member_names(options),
+                ),
+            );
+            Box::new(move |status, health| {
+                leadership.note(&status, health.rebuild.is_some());
+                condition.note(clock::now(), &status, health);
+                port.publish_node(status);
+            })
+        },
+    };
+    runtime.spawn(report_free_space(
+        log_need.dir.clone(),
+        handle.clone(),
+        notices.clone(),
+    ));
+    let space = Arc::new(SpaceWatch::new(log_need, store_need, inbox.clone()));
+    log_disk.report_to(space.clone());
+    let applier = Applier {
+        driver: apply,
+        inbox: inbox.clone(),
+        port: port.clone(),
+        metrics: metrics.clone(),
+        watch: watch.clone(),
+        built,
+        stage,
+        wanted: Vec::new(),
+        metrics_at: 0,
+        flushed_told: 0,
+        full: false,
+        since_full: 0,
+        piece_bytes,
+        space: space.clone(),
+        defragmenting: Vec::new(),
+        rebuilder,
+    };
+    let stop = Arc::new(AtomicBool::new(false));
+    let log_reader = log.reader();
+    let threads = vec![
+        thread("log", &ending, {
+            let inbox = inbox.clone();
+            move || {
+                run_writer(log, &log_queue, &inbox, &space, &log_metrics)
+                    .err()
+                    .map(|error| End::Fatal(error.to_string()))
+            }
+        })?,
+        thread("log-reader", &ending, {
+            let inbox = inbox.clone();
+            move || {
+                run_reader(&log_reader, &fetch_queue, &inbox);
+                None
+            }
+        })?,
+        thread("apply", &ending, move || {
+            applier.run(&apply_queue).err().map(End::Fatal)
+        })?,
+        thread("watch", &ending, move || {
+            watch_driver
+                .run()
+                .err()
+                .map(|error| End::Fatal(error.to_string()))
+        })?,
+    ];
+    let replica_ended = task("replica", &ending, &runtime, {
+        let stop = stop.clone();
+        async move { replica_thread::run(node, &mailbox, outlets, &stop).await }
+    });
+    Ok(Member {
+        handle,
+        port,
+        net,
+        watch,
+        metrics,
+        writes,
+        ended,
+        inbox,
+        stop,
+        log_work,
+        apply_work,
+        replica_ended,
+        threads,
+        phase,
+        peer_service,
+        _peer_port: peer_port,
+    })
+}
+
+/// Opens the log and the store, and assembles the replica. If the store is too damaged to open, the replica starts without
+/// it, and the reason is returned, too.
+pub(crate) fn recover(
+    directory: &mut Directory,
+    node_options: kvorum_node::Options,
+    store_options: &lsm::Options,
+    machine_options: kvorum_mvcc::Options,
+) -> Result<(Replica<LogDisk, LsmStore>, Option<String>), StartError> {
+    let (wal, recovered) = directory.open_log()?;
+    if recovered.report.torn_tail.is_some() {
+        tracing::info!("truncated an incomplete, unacknowledged write at the end of the log");
+    }
+    if matches!(recovered.report.vote_copy, VoteCopy::Missing | VoteCopy::Bad) {
+        tracing::warn!("restored the missing or damaged copy of the vote from the log");
+    }
+    let opened = directory.open_store(&recovered, store_options)?;
+    let why = match opened.map(|store| StateMachine::open(store, machine_options.clone())) {
+        Err(why) | Ok(Err(OpenError::Store(StoreError::Corrupt(why)))) => why,
+        Ok(Err(error)) => return Err(StartError::other(error)),
+        Ok(Ok(machine)) => {
+            let install = machine.store().install_record().map_err(StartError::other)?;
+            let installed = install.map(|record| (record.index, record.term));
+            let replica = assemble(node_options, wal, recovered, machine, installed, clock::now());
+            let replica = replica.map_err(StartError::other)?;
+            if let Some(record) = install {
+                let store = replica.apply.machine().store();
+                store.clear_install_record(record).map_err(StartError::other)?;
+            }
+            return Ok((replica, None));
+        }
+    };
+    let dir = directory.store_dir();
+    let placeholder = LsmStore::placeholder(&dir).map_err(|error| store_error(&dir, error))?;
+    let placeholder = StateMachine::open(placeholder, machine_options).map_err(StartError::other)?;
+    let replica = assemble_damaged(node_options, wal, recovered, placeholder, clock::now());
+    let replica = replica.map_err(StartError::other)?;
+    if replica.node.raft().latest_configuration().members().len() == 1 {
+        return Err(directory.damaged_alone(&why));
+    }
+    Ok((replica, Some(why)))
+}
+
+fn open_peer_port(
+    runtime: tokio::runtime::Handle,
+    listeners: Vec<Socket>,
+    service: Service<PeerService>,
+) -> Result<HttpServer, ServeError> {
+    let routes = RoutesBuilder::default()
+        .service(service)
+        .purpose("this is a member's peer port; clients use its client port (--listen-client)")
+        .build();
+    let limits = HttpLimits {
+        share: Share::Peers,
+        ping_interval: Duration::from_secs(5),
+        ping_timeout: Duration::from_secs(5),
+        stream_window_bytes: WINDOW_BYTES,
+        connection_window_bytes: WINDOW_BYTES,
+        ..HttpLimits::default()
+    };
+    let listeners = listeners.into_iter().map(|listener| (listener, routes.clone()));
+    HttpServer::start_on(runtime, listeners.collect(), limits)
+        .map_err(|error| ServeError::Listen(format!("cannot start the peer port's threads: {error}")))
+}

@@ -1,0 +1,13 @@
+//! The threads of a member that run its replica, log and applier, and the tasks that look after them.
+
+pub(crate) mod apply;
+pub(crate) mod clock;
+pub(crate) mod compactor;
+pub(crate) mod condition;
+pub(crate) mod inbox;
+pub(crate) mod leadership;
+pub(crate) mod log;
+pub(crate) mod log_metrics;
+pub(crate) mod rebuild;
+pub(crate) mod replica;
+pub(crate) mod upgrade_log;
