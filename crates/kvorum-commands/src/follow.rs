@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::units::format_duration;
+use kvorum_client::Error;
 use kvorum_client::proto::v1::{FollowPhase, FollowResponse};
 use serde_json::{Value, json};
 
@@ -39,7 +40,15 @@ pub fn promote(PromoteArgs { client: args }: PromoteArgs) -> Result<(), Failure>
             );
             Failure::new(Code::Unknown, text)
         };
-        let mut state = client.follow_promote().await?;
+        let mut state = client.follow_promote().await.map_err(|error| match error {
+            Error::Rejected {
+                code: kvorum_client::Code::Unimplemented,
+                ..
+            } => Failure::usage(
+                "this server is no follower; point --endpoints at the kvorum that runs with --follow",
+            ),
+            error => error.into(),
+        })?;
         let (attempt, mut reported) = (state.promotions, Instant::now());
         // Another member may answer that has not applied the beginning yet.
         while state.phase() == FollowPhase::Promoting || state.promotions < attempt {
@@ -70,7 +79,10 @@ pub fn promote(PromoteArgs { client: args }: PromoteArgs) -> Result<(), Failure>
 
 /// The state in a few sentences.
 pub(crate) fn describe(state: &FollowResponse) -> String {
-    let age = |ms: u64| format_duration(Duration::from_secs(ms / 1000));
+    let age = |ms: u64| match ms / 1000 {
+        0 => "0s".to_owned(),
+        seconds => format_duration(Duration::from_secs(seconds)),
+    };
     let proof = match state.proof_revision {
         0 => "HashKV was not compared yet.".to_owned(),
         revision => format!(
@@ -100,7 +112,9 @@ pub(crate) fn describe(state: &FollowResponse) -> String {
             "Cannot follow {source} at the moment: {}.\n{lag} {proof}",
             state.trouble
         ),
-        _ if state.source_revision == 0 => format!("Follows {source}, and has had no contact yet."),
+        _ if state.source_revision == 0 => {
+            format!("Follows {source}, and compares the hashes for the first time.")
+        }
         _ => format!("Follows {source}. {lag} {proof}"),
     }
 }

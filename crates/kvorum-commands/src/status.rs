@@ -29,7 +29,9 @@ type Commits = BTreeMap<bytes::Bytes, u64>;
 
 /// Arguments of `status`.
 #[derive(Args)]
-#[command(after_help = "Exit code 5 if a member does not answer, or is cut off from the majority.")]
+#[command(
+    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, or has stopped following etcd."
+)]
 pub struct StatusArgs {
     /// Show the given endpoints only, not all members
     #[arg(long)]
@@ -233,7 +235,8 @@ pub async fn run(args: StatusArgs) -> Result<(), Failure> {
             .as_ref()
             .is_ok_and(|status| !status.majority_contact)
     };
-    match answers.iter().any(is_cut_off) {
+    let has_stopped = following.is_some_and(|(_, state)| state.phase() == v1::FollowPhase::Stopped);
+    match has_stopped || answers.iter().any(is_cut_off) {
         true => Err(Failure::new(Code::Unavailable, "")),
         false => Ok(()),
     }

@@ -43,10 +43,17 @@ enum Failure {
 /// # Errors
 /// The options are invalid, or the cluster has never followed.
 pub async fn run(handle: ReplicaHandle, options: &FollowOptions, scratch: &Path) -> Result<(), String> {
-    let for_reads = Etcd::new(options, 0)?;
+    let for_reads = Etcd::new(options, &options.endpoints)?;
     handle.set_source(Box::new(move |following, revision| {
         let (etcd, cluster) = (for_reads.clone(), following.source);
-        Box::pin(async move { etcd.revision(cluster, revision).await })
+        Box::pin(async move {
+            etcd.revision(cluster, revision)
+                .await
+                .map_err(|failure| match failure {
+                    Failure::Trouble(why) | Failure::Lost(why) => why,
+                    Failure::Outdated => unreachable!("a read applies no step"),
+                })
+        })
     }));
     while handle.read_barrier(handle.deadline(None)).await.is_err() {
         tokio::time::sleep(PAUSE).await;
@@ -72,11 +79,12 @@ pub async fn run(handle: ReplicaHandle, options: &FollowOptions, scratch: &Path)
             continue;
         }
         if let Some(log) = Log::open(&handle).await {
-            // Each session begins at another member of the source, and reads the certificates again.
+            // Each session talks to the next member of the source, so it ends if that one hangs. It reads the certificates again.
+            let endpoint = &options.endpoints[sessions % options.endpoints.len()..][..1];
             let session = async {
                 Session::new(
                     &log,
-                    Etcd::new(options, sessions).map_err(Failure::Trouble)?,
+                    Etcd::new(options, endpoint).map_err(Failure::Trouble)?,
                     scratch,
                 )
                 .run()
@@ -93,7 +101,7 @@ pub async fn run(handle: ReplicaHandle, options: &FollowOptions, scratch: &Path)
             };
             if let Err(failure) = ended {
                 if let Failure::Trouble(why) = &failure {
-                    told.tell(format!("cannot follow etcd at the moment: {why}"));
+                    told.tell(format!("cannot follow {} at the moment: {why}", endpoint[0]));
                 }
                 // If this is lost, the next session meets the same failure.
                 let _ = promotion::record(&log, failure).await;

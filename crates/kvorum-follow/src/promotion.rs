@@ -61,7 +61,7 @@ pub(crate) async fn release(follower: &impl Follower, source: &impl Source) -> R
         let attempt = found as u32;
         if found == fence(follower, attempt) && follower.state().has_cancelled(attempt) {
             source.set_fence(found, false).await?;
-            tracing::info!("etcd takes writes again, because the promotion was cancelled");
+            tracing::info!("disarmed the alarm of a cancelled promotion in etcd");
         }
     }
     Ok(())

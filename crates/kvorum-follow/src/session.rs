@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use crate::Failure;
 use crate::log::{Log, PART_BYTES};
 use crate::promotion::{self, Follower, Source};
-use crate::source::{Etcd, Hash, LONG_TIMEOUT};
+use crate::source::{Etcd, Hash, REFUSED};
 
 /// How often the lag is measured, and the least pause of other recurring work.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ const PAUSE_FACTOR: u32 = 20;
 /// How often a wait looks at the local state.
 const POLL: Duration = Duration::from_millis(2);
 /// A watch that delivers nothing for so long while the source is ahead is broken.
-const STALL: Duration = Duration::from_secs(10);
+const STALL: Duration = Duration::from_secs(60);
 /// A promotion is cancelled after this time, plus five times that of the last proof.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// The hashes must differ so many times in a row. During a compaction, etcd's hash of an empty keyspace changes.
@@ -46,7 +46,10 @@ pub(crate) struct Session<'a> {
     scratch: &'a Path,
     /// The TTLs of the leases that events have named.
     ttls: RefCell<BTreeMap<i64, i64>>,
-    proof_took: Cell<Duration>,
+    /// Whether events are on their way into the log. A large revision takes long.
+    is_applying: Cell<bool>,
+    /// The duration of this session's last proof.
+    proof_took: Cell<Option<Duration>>,
 }
 
 impl<'a> Session<'a> {
@@ -56,13 +59,27 @@ impl<'a> Session<'a> {
             etcd,
             scratch,
             ttls: RefCell::default(),
-            proof_took: Cell::new(LONG_TIMEOUT),
+            is_applying: Cell::default(),
+            proof_took: Cell::default(),
         }
     }
 
     /// Returns `Ok` if there is nothing left to follow.
     pub async fn run(self) -> Result<(), Failure> {
-        promotion::recover(self.log, &self).await?;
+        let ended = self.work().await;
+        if matches!(&ended, Err(Failure::Trouble(why)) if why == REFUSED) && !self.local().auth().is_enabled()
+        {
+            // The source no longer shows its data to everybody. Its copy must not either.
+            let extras = self.read(|state| Ok(state.contents().and_then(|contents| contents.extras().ok())));
+            let mut accounts = extras.await?.map(|extras| extras.accounts).unwrap_or_default();
+            accounts.is_enabled = true;
+            self.log.apply(Step::Accounts(accounts)).await?;
+        }
+        ended
+    }
+
+    async fn work(&self) -> Result<(), Failure> {
+        promotion::recover(self.log, self).await?;
         if self.log.state().phase == Phase::Stopped {
             sleep(INTERVAL).await;
             return Ok(());
@@ -109,10 +126,17 @@ impl<'a> Session<'a> {
             Err(failure) = repeat(async || self.prove(0).await.map(drop)) => return Err(failure),
             () = asked => {}
         }
+        if self.etcd.is_kvorum().await {
+            let why = "the source is kvorum, which cannot be compared while it is fenced; add members to it, or restore its snapshot";
+            return Err(Failure::Trouble(why.to_owned()));
+        }
         // What takes long is done while the source still takes writes.
         self.copy_accounts(true).await?;
         self.reach(self.source_revision().await?).await?;
-        let (started, limit) = (Instant::now(), PROMOTION_TIMEOUT + 5 * self.proof_took.get());
+        let (started, limit) = (
+            Instant::now(),
+            PROMOTION_TIMEOUT + 5 * self.proof_took.get().unwrap_or_default(),
+        );
         tracing::info!("promoting: stopping etcd's writes");
         let promoted = tokio::time::timeout(limit, promotion::promote(self.log, self)).await;
         promoted.map_err(|_| Failure::Trouble(format!("the promotion took more than {limit:.0?}")))??;
@@ -144,8 +168,7 @@ impl<'a> Session<'a> {
     }
 
     async fn source_revision(&self) -> Result<Revision, Failure> {
-        let revision = self.etcd.revision(self.log.state().source, self.revision());
-        revision.await.map_err(Failure::Trouble)
+        self.etcd.revision(self.log.state().source, self.revision()).await
     }
 
     /// Waits until the changes up to a revision are applied.
@@ -154,7 +177,7 @@ impl<'a> Session<'a> {
         let mut last = (progress(), Instant::now());
         while last.0 < revision {
             sleep(POLL).await;
-            if progress() != last.0 {
+            if progress() != last.0 || self.is_applying.get() {
                 last = (progress(), Instant::now());
             } else if last.1.elapsed() > STALL {
                 return Err(Failure::Trouble(format!(
@@ -176,8 +199,14 @@ impl<'a> Session<'a> {
             }
             awaited = awaited.filter(|_| self.revision() < target);
             let lag_ms = since.elapsed().as_millis() as u64;
-            self.log.apply(Step::Contact { revision, lag_ms }).await?;
-            sleep(INTERVAL.saturating_sub(now.elapsed())).await;
+            // A contact lets linearizable reads go on.
+            if self.proof_took.get().is_some() {
+                self.log.apply(Step::Contact { revision, lag_ms }).await?;
+            }
+            let is_proved = self.proof_took.get().is_some();
+            while now.elapsed() < INTERVAL && self.proof_took.get().is_some() == is_proved {
+                sleep(5 * POLL).await;
+            }
         }
     }
 
@@ -227,7 +256,10 @@ impl<'a> Session<'a> {
         let learned = self.etcd.ttls(unknown).await?;
         self.ttls.borrow_mut().extend(learned.iter().copied());
         leases.extend(learned);
-        self.log.apply(Step::Changes { leases, events }).await
+        self.is_applying.set(true);
+        self.log.apply(Step::Changes { leases, events }).await?;
+        self.is_applying.set(false);
+        Ok(())
     }
 
     /// With `is_exact`, asks for the TTL of known leases too, because an ID may have been granted again.
@@ -266,7 +298,9 @@ impl<'a> Session<'a> {
             Some(status) => status != (own.is_enabled(), own.revision()),
             None => {
                 may_guess
-                    && (own.users().chain(own.roles()).next().is_some() || self.etcd.has_accounts().await?)
+                    && (own.is_enabled()
+                        || own.users().chain(own.roles()).next().is_some()
+                        || self.etcd.has_accounts().await?)
             }
         };
         if differs {
@@ -316,7 +350,7 @@ impl<'a> Session<'a> {
             };
             let Some(own) = own else { return Ok(None) };
             if own.hash == hash {
-                self.proof_took.set(started.elapsed());
+                self.proof_took.set(Some(started.elapsed()));
                 self.log.apply(Step::Proof { revision, hash }).await?;
                 return Ok(Some(revision));
             }

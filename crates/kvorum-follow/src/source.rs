@@ -38,18 +38,21 @@ pub struct FollowOptions {
 impl FollowOptions {
     /// Checks the form of the endpoints, and reads the certificates.
     pub fn validate(&self) -> Result<(), String> {
-        Etcd::new(self, 0).map(drop)
+        Etcd::new(self, &self.endpoints).map(drop)
     }
 
     /// The source's cluster ID.
     pub async fn cluster_id(&self) -> Result<u64, String> {
-        let header = Etcd::new(self, 0)?.header().await;
+        let header = Etcd::new(self, &self.endpoints)?.header().await;
         Ok(header.map_err(|error| describe(&error))?.cluster_id)
     }
 
     /// Writes a snapshot of the source to `out`.
     pub async fn snapshot(&self, out: &mut impl Write) -> Result<(), String> {
-        let saved = Etcd::new(self, 0)?.patient.default_snapshot(out).await;
+        let saved = Etcd::new(self, &self.endpoints)?
+            .patient
+            .default_snapshot(out)
+            .await;
         saved.map(drop).map_err(|error| describe(&error))
     }
 }
@@ -68,15 +71,17 @@ pub(crate) struct Etcd {
     patient: Client,
 }
 
+/// The trouble with a source that refuses the follower.
+pub(crate) const REFUSED: &str = "etcd has authentication on, and refuses this follower; give a user with the role root and its \
+                                  password in --follow-user, or its certificate in --follow-cert";
+
 fn describe(error: &Error) -> String {
-    let text = error.to_string();
-    match ["permission denied", "user name is empty", "authentication failed"]
-        .iter()
-        .any(|words| text.contains(words))
-    {
-        true => format!(
-            "{text}; give a user with the role root in --follow-user, or its certificate in --follow-cert"
-        ),
+    let (text, refusals) = (
+        error.to_string(),
+        ["permission denied", "user name is empty", "authentication failed"],
+    );
+    match matches!(error, Error::Rejected { .. }) && refusals.iter().any(|words| text.contains(words)) {
+        true => REFUSED.to_owned(),
         false => text,
     }
 }
@@ -97,13 +102,11 @@ fn is_compacted(error: &Error) -> bool {
 }
 
 impl Etcd {
-    /// A client that tries the endpoint with the number `first` first.
-    pub fn new(options: &FollowOptions, first: usize) -> Result<Etcd, String> {
-        let mut endpoints = options.endpoints.clone();
-        endpoints.rotate_left(first % options.endpoints.len().max(1));
+    /// A client for some of the endpoints in `options`.
+    pub fn new(options: &FollowOptions, endpoints: &[String]) -> Result<Etcd, String> {
         let client = |timeout, attempt_timeout| {
             let with = Options {
-                endpoints: endpoints.clone(),
+                endpoints: endpoints.to_vec(),
                 timeout,
                 attempt_timeout,
                 sessions: false,
@@ -134,21 +137,26 @@ impl Etcd {
     }
 
     /// The newest revision. Fails unless this is the cluster `cluster`, and it has the revision `known`.
-    pub async fn revision(&self, cluster: u64, known: Revision) -> Result<Revision, String> {
-        let header = self.header().await.map_err(|error| describe(&error))?;
+    pub async fn revision(&self, cluster: u64, known: Revision) -> Result<Revision, Failure> {
+        let header = self.header().await?;
         if header.cluster_id != cluster {
-            return Err(format!(
+            return Err(Failure::Trouble(format!(
                 "--follow names etcd's cluster {:x}, but the data is from {cluster:x}; if etcd was restored, follow anew with an \
                  empty data directory",
                 header.cluster_id
-            ));
+            )));
         }
         match header.revision < known {
-            true => Err(format!(
-                "etcd no longer has revision {known}, so it was restored; follow anew with an empty data directory"
-            )),
+            true => Err(Failure::Lost(format!(
+                "etcd no longer has revision {known}, so it was restored"
+            ))),
             false => Ok(header.revision),
         }
+    }
+
+    /// Whether the source is a kvorum, which serves no reads during an alarm CORRUPT.
+    pub async fn is_kvorum(&self) -> bool {
+        self.client.status().await.is_ok()
     }
 
     /// Watches all keys.
@@ -191,16 +199,18 @@ impl Etcd {
         }))
     }
 
-    /// The IDs of all leases, read linearizably.
+    /// The IDs of all leases, read linearizably. The client must have one endpoint.
     pub async fn leases(&self) -> Result<Vec<i64>, Error> {
         // A member lists what it has. After a linearizable read, that is all.
-        let current = self.header().await?.member_id;
-        let answer = self.client.leases().await?;
-        if answer.header.is_none_or(|header| header.member_id != current) {
-            let message = "a member of etcd stopped answering".to_owned();
-            return Err(Error::Unavailable { message });
-        }
-        Ok(answer.leases.iter().map(|lease| lease.id).collect())
+        self.header().await?;
+        Ok(self
+            .client
+            .leases()
+            .await?
+            .leases
+            .iter()
+            .map(|lease| lease.id)
+            .collect())
     }
 
     /// The granted TTL of each lease; 0 if it has ended.

@@ -15,6 +15,7 @@ use crate::listeners::Listeners;
 use crate::restore::{RestoreOptions, Source, discard_partial, restore_from};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+const READY_POLL: Duration = Duration::from_millis(100);
 
 /// Creates the data directory from a snapshot of the source, unless the member has data or joins a cluster.
 pub(crate) fn begin(
@@ -97,10 +98,16 @@ pub(crate) async fn run(
     handle: ReplicaHandle,
 ) -> String {
     let Some(source) = source else {
-        if handle.state().is_following() {
-            tracing::warn!(
-                "this cluster follows etcd, but not while this member leads; start it with --follow"
-            );
+        // As the leader, this member would neither follow nor remove a fence. It knows that only when it has caught up.
+        while !handle.is_ready() || handle.state().is_following() {
+            let state = handle.state();
+            if state.is_following()
+                && handle.read_barrier(handle.deadline(None)).await.is_ok()
+                && state.is_following()
+            {
+                return "its cluster follows etcd and is not promoted; start it with --follow".to_owned();
+            }
+            tokio::time::sleep(READY_POLL).await;
         }
         return std::future::pending().await;
     };

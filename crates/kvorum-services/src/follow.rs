@@ -48,6 +48,11 @@ impl FollowService {
         self.0.require_admin(context, Subject::Nothing).await?;
         self.0.barrier(context).await?;
         let state = self.response();
+        let handle = &self.0.handle;
+        let is_compared = handle
+            .state()
+            .following()
+            .is_some_and(|following| following.contact.term == handle.term());
         let why = match state.phase() {
             FollowPhase::Promoting | FollowPhase::Promoted => return Ok(None),
             FollowPhase::None => {
@@ -55,8 +60,8 @@ impl FollowService {
             }
             FollowPhase::Stopped => format!("this cluster has stopped following: {}", state.why),
             _ if !state.trouble.is_empty() => state.trouble,
-            _ if state.proof_revision == 0 => {
-                "the first comparison of hashes is not done; try again when `kvorum status` shows it"
+            _ if !is_compared => {
+                "the leader has not compared the hashes yet; try again when `kvorum status` shows a new proof"
                     .to_owned()
             }
             _ if state.lag_ms.max(state.contact_age_ms) > BEHIND_MS_MAX => {

@@ -52,22 +52,30 @@ impl Core {
     async fn wait_for_source(&self, deadline: Instant) -> Result<(), Status> {
         let state = self.handle.state();
         let reach = async {
-            let Some(following) = state.following().filter(|following| following.is_active()) else {
-                return Ok(());
-            };
-            if following.phase == Phase::Stopped {
-                return Err(following.why.clone());
-            }
-            let ask = self.handle.source().ok_or("this member runs without --follow")?;
-            let revision = ask(&following, state.facts().revision).await?;
-            while state.facts().revision < revision {
-                tokio::time::sleep(POLL).await;
+            let mut wanted = None;
+            while let Some(following) = state.following().filter(|following| following.is_active()) {
+                if following.phase == Phase::Stopped {
+                    return Err(following.why.clone());
+                }
+                // Equal revisions mean equal data only while the leader knows that the source was not restored.
+                let is_verified =
+                    following.contact.trouble.is_empty() && following.contact.term == self.handle.term();
+                match (wanted, self.handle.source()) {
+                    (Some(revision), _) if is_verified && state.facts().revision >= revision => break,
+                    (None, Some(ask)) => wanted = Some(ask(&following, state.facts().revision).await?),
+                    _ => tokio::time::sleep(POLL).await,
+                }
             }
             Ok(())
         };
         let patience = deadline.saturating_duration_since(Instant::now());
         let reached = tokio::time::timeout(patience - MARGIN.min(patience / 10), reach).await;
-        let reached = reached.unwrap_or_else(|_| Err("etcd did not answer, or is too far ahead".to_owned()));
+        let reached = reached.unwrap_or_else(|_| {
+            Err(match state.following() {
+                Some(following) if !following.contact.trouble.is_empty() => following.contact.trouble.clone(),
+                _ => "etcd did not answer, is too far ahead, or is being compared".to_owned(),
+            })
+        });
         reached.map_err(|why| {
             Status::unavailable(format!(
                 "kvorum: this cluster follows etcd, and may lack its newest writes: {why}; a serializable read still works"

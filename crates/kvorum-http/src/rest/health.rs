@@ -8,6 +8,7 @@ use kvorum_api::names::{alarm_name, leader_name, member_label, state_name};
 use kvorum_api::shared::Core;
 use kvorum_api::time::rfc_3339;
 use kvorum_model::{Alarm, Error, KeyRange, RangeRequest};
+use kvorum_mvcc::follow;
 use kvorum_node::Readiness;
 use kvorum_port::http::Phase;
 use kvorum_port::plain;
@@ -167,7 +168,13 @@ impl Probe {
 async fn linearizable_read(core: &Core) -> Result<(), String> {
     let deadline = core.handle.deadline(Some(PROBE_TIMEOUT));
     let confirmed = core.handle.read_barrier(deadline).await;
-    confirmed.map_err(|error| error.to_string())
+    confirmed.map_err(|error| error.to_string())?;
+    match core.handle.state().following() {
+        Some(following) if following.phase == follow::Phase::Stopped => {
+            Err(format!("stopped following etcd: {}", following.why))
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn perform(core: &Core, check: &str) -> Result<(), String> {

@@ -159,6 +159,7 @@ impl Following {
         out.put_u64_le(self.sequence);
         put_bytes(&mut out, self.why.as_bytes());
         out.put_u64_le(self.contact.time_ms);
+        out.put_u64_le(self.contact.term);
         out.put_i64_le(self.contact.revision);
         out.put_u64_le(self.contact.lag_ms);
         put_bytes(&mut out, self.contact.trouble.as_bytes());
@@ -180,6 +181,7 @@ impl Following {
             why: fields.text()?,
             contact: Contact {
                 time_ms: fields.u64()?,
+                term: fields.u64()?,
                 revision: fields.i64()?,
                 lag_ms: fields.u64()?,
                 trouble: fields.text()?,

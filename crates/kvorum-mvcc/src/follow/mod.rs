@@ -43,6 +43,8 @@ pub enum Phase {
 pub struct Contact {
     /// The cluster time of the look, in ms.
     pub time_ms: u64,
+    /// Raft's term at that time. A leader reports no contact before it has compared the hashes.
+    pub term: u64,
     /// The newest revision that the source has reported.
     pub revision: Revision,
     /// How long the follower took to reach a revision of the source, or has been taking, in ms.

@@ -125,6 +125,7 @@ impl<V: View> Core<V> {
                 let trouble = String::new();
                 following.contact = Contact {
                     time_ms,
+                    term: self.state.term,
                     revision,
                     lag_ms,
                     trouble,

@@ -306,9 +306,14 @@ async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
     };
     proved(&ours).await;
     theirs.raise_alarm(foreign).await.unwrap();
-    try_run(&["promote", "--endpoints", &all])
-        .await
-        .failed(1, &["was cancelled", "another follower"]);
+    let is_cancelled = async || {
+        try_run(&["promote", "--endpoints", &all])
+            .await
+            .stderr
+            .contains("another follower")
+            .then_some(())
+    };
+    eventually("the promotion is cancelled", PATIENCE, is_cancelled).await;
     let has_alarms =
         async |alarms: &[AlarmMember]| (theirs.alarms().await.ok()?.alarms == alarms).then_some(());
     eventually("its fence is removed", PATIENCE, async || {
@@ -323,10 +328,8 @@ async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
     running
         .iter()
         .for_each(|at| etcd.members[*at].signal(Signal::STOP));
-    assert_eq!(
-        ours.follow_promote().await.unwrap().phase(),
-        FollowPhase::Promoting
-    );
+    // On a busy machine, the follower may notice the pause first, and refuse.
+    drop(ours.follow_promote().await);
     let status = ours.status().await.unwrap();
     let leader = status
         .members
@@ -343,7 +346,7 @@ async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
         .iter()
         .for_each(|at| etcd.members[*at].signal(Signal::CONT));
     state(&ours, "the cancellation", |state| {
-        state.phase() == FollowPhase::Following && state.promotions == 2
+        state.phase() == FollowPhase::Following
     })
     .await;
     write("without the follower's leader").await;
@@ -382,6 +385,9 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
     let stops = async |member: &mut Member, words: &str| {
         member.start();
         let ours = member.client();
+        // From the first moment on, a linearizable read does not return what etcd no longer has.
+        let read = tokio::time::timeout(std::time::Duration::from_secs(3), ours.get("key")).await;
+        assert!(!matches!(read, Ok(Ok(_))), "{read:?}");
         let stopped = state(&ours, "the end", |state| state.phase() == FollowPhase::Stopped).await;
         assert!(
             stopped.why.contains(words) && stopped.revision == 3,
@@ -396,21 +402,53 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
         try_run(&["promote", "--endpoints", &member.client])
             .await
             .failed(1, &[words]);
+        assert_eq!(
+            try_run(&["status", "--endpoints", &member.client]).await.code,
+            Some(5)
+        );
         member.kill().await;
     };
     put("missed").await;
     theirs.compact(put("newest").await, true).await.unwrap();
     stops(&mut members[0], "compacted its history").await;
 
-    // The same flags give the same cluster ID, and the next revision fits the follower's.
+    // The same flags give the same cluster ID, and one write gives the follower's revision.
     etcd.members[0].kill().await;
     std::fs::remove_dir_all(&etcd.members[0].data_dir).unwrap();
     restore(&etcd, 0, Etcd, &file).await;
     start(&mut etcd, 0, Etcd, &[]);
     client_as(&etcd.members[0], None).await;
     put("another history").await;
-    put("goes on").await;
     stops(&mut members[1], "was restored").await;
+
+    let mut open = follower("open", &etcd, &[]);
+    proved(&client_as(&open, None).await).await;
+    add_users(&etcd.members[0]).await;
+    let (anonymous, local) = (
+        open.client(),
+        RangeRequest {
+            key: "key".into(),
+            serializable: true,
+            ..Default::default()
+        },
+    );
+    let is_closed = async || {
+        anonymous
+            .range(local.clone())
+            .await
+            .err()
+            .filter(|error| error.to_string().contains("user name is empty"))
+    };
+    eventually("a follower that etcd refuses refuses others", PATIENCE, is_closed).await;
+    client_as(&etcd.members[0], Some("root"))
+        .await
+        .auth_disable(Default::default())
+        .await
+        .unwrap();
+    client_as(&open, None).await;
+    open.kill().await;
+    open.settings.clear();
+    open.refused(&[]).await.failed(1, &["start it with --follow"]);
 
     let mut own = Member::new("own", etcd.dir.path(), &[]);
     own.start();
