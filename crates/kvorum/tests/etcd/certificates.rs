@@ -49,9 +49,10 @@ async fn certificates_are_served_and_refused_as_by_etcd() {
     let compared = sets.iter().enumerate().map(|(at, &(set, is_for_peers))| {
         let dir = top.path().join(at.to_string());
         async move {
-            compare(set, is_for_peers, &dir)
-                .await
-                .map_err(|why| format!("{}: {why}", set.0))
+            let compared = compare(set, is_for_peers, &dir).await;
+            // The members preallocate their logs: all sets together would take tens of gigabytes.
+            let _ = fs::remove_dir_all(&dir);
+            compared.map_err(|why| format!("{}: {why}", set.0))
         }
     });
     let results: Vec<_> = futures_util::stream::iter(compared)

@@ -217,6 +217,7 @@ impl Side {
         let text = text
             .replace(&self.endpoint, "ENDPOINT")
             .replace(&self.file, "FILE");
+        let text = voters_first(text);
         let shaped = || text.lines().map(|line| shape(line) + "\n");
         match how {
             Text | Lines(_) | AsMessage(_) | Naming(_) => text,
@@ -237,6 +238,19 @@ impl Side {
             },
         }
     }
+}
+
+/// Reorders a list of members in JSON. Servers order it by IDs, which are hashes of ports and times.
+fn voters_first(text: String) -> String {
+    let Some((head, rest)) = text.split_once(r#""members":[{"#) else {
+        return text;
+    };
+    let Some((list, tail)) = rest.split_once("}]") else {
+        return text;
+    };
+    let mut members: Vec<&str> = list.split("},{").collect();
+    members.sort_by_key(|member| member.contains("isLearner"));
+    format!(r#"{head}"members":[{{{}}}]{tail}"#, members.join("},{"))
 }
 
 /// A command that has started.
