@@ -258,11 +258,15 @@ impl AuthService {
     }
 
     /// Checks that the caller is an administrator. Call this before hashing a password, so that unauthorized callers
-    /// cannot make this member compute expensive hashes.
+    /// cannot make this member compute expensive hashes. Waits for a read barrier first: like any write, the request
+    /// must see all earlier changes of roles, also during an election.
     async fn check_first<T>(&self, request: &Request<T>, subject: Subject<'_>) -> Result<(), Status> {
         let context = Context::of(request, &self.0.handle)?;
-        let permitted = self.0.require_admin(&context, subject).await;
-        permitted.map_err(|status| Outcome::NotApplied.mark(status))
+        let permitted = async {
+            self.0.barrier(&context).await?;
+            self.0.require_admin(&context, subject).await
+        };
+        permitted.await.map_err(|status| Outcome::NotApplied.mark(status))
     }
 
     async fn grant_permission(

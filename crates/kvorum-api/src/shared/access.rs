@@ -166,7 +166,13 @@ impl Core {
     }
 
     /// Refuses callers that are not administrators. `subject` is recorded in the audit log.
+    ///
+    /// This member may not have applied a newly granted role yet, so it catches up before it refuses. Without a leader
+    /// it refuses at once, because many of these requests are for use during an outage.
     pub async fn require_admin(&self, context: &Context, subject: Subject<'_>) -> Result<(), Status> {
+        if self.check(context, AuthState::check_admin).await.is_err() && self.handle.leader() != 0 {
+            let _ = self.barrier(context).await;
+        }
         self.require_admin_or(context, subject, |_, _| false).await
     }
 
@@ -493,8 +499,8 @@ impl Core {
     /// Checks whether a command may be proposed, and returns the caller to store with the command. Permissions on a
     /// lease's keys are checked only at apply time.
     ///
-    /// This member may not have applied a newly granted permission yet. Before denying permission, it therefore waits
-    /// for a read barrier and checks again.
+    /// This member may not have applied a newly granted permission yet, or the end of authentication. Before denying
+    /// permission, it therefore waits for a read barrier and checks again.
     ///
     /// # Errors
     /// Only while authentication is on: the command is invalid, the user lacks a permission, or the credentials are
@@ -515,11 +521,9 @@ impl Core {
             auth.check_command(caller, command, |_| Ok::<_, Error>(Vec::new()))
         };
         match self.check(context, check).await {
-            Err(Error::PermissionDenied | Error::UserNotFound | Error::OldAuthRevision)
-                if self.barrier(context).await.is_ok() =>
-            {
-                self.check(context, check).await
-            }
+            Err(
+                Error::PermissionDenied | Error::UserEmpty | Error::UserNotFound | Error::OldAuthRevision,
+            ) if self.barrier(context).await.is_ok() => self.check(context, check).await,
             permitted => permitted,
         }
         .map(|Passed(caller)| caller)

@@ -9,6 +9,7 @@ use kvorum_model::{AuthCommand, Caller, Command, Envelope, Origin};
 use kvorum_proto::Outcome;
 use kvorum_proto::authpb::permission::Type;
 use kvorum_proto::etcdserverpb::auth_client::AuthClient;
+use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient, lease_client::LeaseClient};
 use kvorum_proto::kvorum::v1::{JoinTokenCreateRequest, RegisterSessionRequest, kvorum_client::KvorumClient};
 use kvorum_server::operations::Operations;
@@ -541,6 +542,46 @@ async fn a_write_that_its_users_loss_overtook_is_refused() {
     );
     let after = guarded.put("root", put("own/a")).await.unwrap().header.unwrap();
     assert_eq!(after.revision, before.revision + 1, "nothing was applied");
+}
+
+/// Another member has acknowledged that `user` is an administrator, and this one has not applied it yet.
+#[tokio::test]
+async fn a_member_that_lags_knows_a_new_administrator() {
+    let lagging = async || {
+        let guarded = Guarded::start().await;
+        let grant = by_root(AuthCommand::UserGrantRole {
+            name: "user".to_owned(),
+            role: "root".to_owned(),
+        });
+        guarded
+            .server
+            .set(|behaviour| behaviour.ahead_of_reads = [vec![grant]].into());
+        guarded
+    };
+    let guarded = lagging().await;
+    guarded.server.publish(|status| status.leader = 0);
+    let change = pb::AuthUserChangePasswordRequest {
+        name: "idle".to_owned(),
+        password: "new".to_owned(),
+        ..Default::default()
+    };
+    let change = guarded.request("user", change);
+    guarded.auth().await.user_change_password(change).await.unwrap();
+
+    let guarded = lagging().await;
+    let mut maintenance = MaintenanceClient::new(guarded.server.channel().await);
+    let hash = guarded.request("user", pb::HashKvRequest::default());
+    maintenance.hash_kv(hash).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_member_that_lags_takes_a_write_after_the_end_of_authentication() {
+    let guarded = Guarded::start().await;
+    let disable = by_root(AuthCommand::Disable);
+    guarded
+        .server
+        .set(|behaviour| behaviour.ahead_of_reads = [vec![disable]].into());
+    guarded.put("nobody", put("a")).await.unwrap();
 }
 
 /// A user was deleted elsewhere before this member heard of it: its token ended with it, and that is what it is told,

@@ -269,6 +269,13 @@ impl Pair {
         )
     }
 
+    /// Returns when this member of ours has applied all that was acknowledged.
+    async fn catch_up(&self, member: usize) {
+        let status = Request::AuthStatus(etcd::AuthStatusRequest {});
+        let answer = self.ours.call(member, status, None).await;
+        assert!(matches!(answer, Answer::AuthStatus(_)), "{answer:?}");
+    }
+
     /// New tokens, if both servers give one; whether they agree.
     async fn log_in(&mut self, member: usize, user: &'static str) -> bool {
         let password = password_of(user);
@@ -329,24 +336,6 @@ fn is_intended(request: &Request, ours: &Answer, theirs: &Answer) -> bool {
     }
 }
 
-/// Whether a member answers it without asking the others.
-fn is_local(request: &Request) -> bool {
-    let is_serializable = |op: &RequestOp| match &op.request {
-        Some(Op::RequestRange(range)) => range.serializable,
-        _ => false,
-    };
-    match request {
-        Request::Range(range) => range.serializable,
-        Request::Txn(txn) => txn.success.iter().chain(&txn.failure).all(is_serializable),
-        Request::LeaseLeases(_)
-        | Request::LeaseTimeToLive(_)
-        | Request::LeaseKeepAlive(_)
-        | Request::Status(_)
-        | Request::Defragment(_) => true,
-        _ => false,
-    }
-}
-
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| {
         text.parse()
@@ -362,14 +351,14 @@ async fn users_get_the_same_answers() {
     println!("KVORUM_DIFF_SEED={seed} KVORUM_DIFF_AUTH_STEPS={steps}");
     let (mut pair, _cluster, _reference) = Pair::start().await;
     let mut draw = Draw(Rng::with_seed(seed));
-    let (mut refused, mut differences, mut home) = (0, Vec::new(), 0);
+    let (mut refused, mut differences) = (0, Vec::new());
     let mut recent = std::collections::VecDeque::new();
     for step in 1..=steps {
         if step == 1 || draw.percent(1) {
             // Whatever became of it: without authentication nothing is refused.
             pair.enable().await;
         }
-        let mut member = draw.0.usize(..3);
+        let member = draw.0.usize(..3);
         if draw.percent(6) {
             let user = draw.of(&USERS);
             if !pair.log_in(member, user).await {
@@ -391,12 +380,9 @@ async fn users_get_the_same_answers() {
                 (draw.use_of_it(), user)
             }
         };
-        // What a member answers from its own state is asked where the last change was made.
-        if is_local(&request) {
-            member = home;
-        } else {
-            home = member;
-        }
+        // The reference is one member, so it never lags. A member that lags may answer some requests from its own
+        // state, and may name another of two reasons for a refusal.
+        pair.catch_up(member).await;
         let (ours, theirs) = pair.call(member, user, &request).await;
         refused += u64::from(matches!(ours, Answer::Refused(..)) && ours == theirs);
         let line = format!("step {step}, {user} at member {member}: {request:?}");
