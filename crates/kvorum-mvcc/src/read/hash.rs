@@ -20,7 +20,8 @@ use kvorum_model::{Error, EventKind, KeyRange, KeyValue, Revision};
 
 use super::{Found, ReadError, ReadView, scan_at};
 use crate::layout::{
-    DATA, HISTORY, corrupt, data_key, history_key, read_change, read_record, record_sub, split_data_key,
+    Change, DATA, HISTORY, corrupt, data_key, history_key, read_change, read_record, record_sub,
+    split_data_key,
 };
 use crate::state::REMOVAL_KEY;
 use crate::store::{Store, StoreError, View};
@@ -31,6 +32,8 @@ const TOMBSTONE: u8 = b't';
 const NEVER: Revision = -1;
 /// Checksums of records that are kept at one time: 24 MiB, twice that while they are gathered.
 const PIECES_MAX: usize = 1 << 20;
+/// Memory for the changes whose records are read together.
+const BATCH_BYTES: usize = 256 * 1024;
 /// After the last record of a keyspace.
 const LAST: Place = (Revision::MAX, u32::MAX);
 
@@ -72,7 +75,7 @@ impl<S: Store> ReadView<S> {
         let bump = self.following().map_or(0, |following| following.bump);
         let crc = hash_kept(view, (bump, compacted), revision, crc, pieces_max)?;
         Ok(KeyspaceHash {
-            hash: hash_changes(view, compacted, revision, crc)?,
+            hash: hash_changes(view, compacted, revision, crc, pieces_max)?,
             compacted: if compacted == 0 { NEVER } else { compacted },
             revision,
         })
@@ -194,23 +197,48 @@ fn hash_changes(
     compacted: Revision,
     revision: Revision,
     mut crc: u32,
+    pieces_max: usize,
 ) -> Result<u32, StoreError> {
     // A revision that is negative, as etcd takes it, has no changes: the interval is empty.
     let from = Bound::Included(history_key(compacted + 1, 0));
     let to = Bound::Excluded(history_key(revision.max(0) + 1, 0));
+    let (mut batch, mut bytes) = (Vec::new(), 0);
     for item in view.range(from, to) {
         let (stored, record) = item?;
         let change = read_change(&stored, &record)?;
-        let place = (change.main, change.sub);
+        bytes += size_of::<Change>() + change.key.len();
+        batch.push(change);
+        if bytes >= BATCH_BYTES || batch.len() == pieces_max {
+            crc = hash_batch(view, &batch, crc)?;
+            batch.clear();
+            bytes = 0;
+        }
+    }
+    hash_batch(view, &batch, crc)
+}
+
+/// The records of puts lie all over the store, so several are read at the same time.
+fn hash_batch(view: &impl View, changes: &[Change], mut crc: u32) -> Result<u32, StoreError> {
+    let puts = changes.iter().filter(|change| change.kind == EventKind::Put);
+    let keys: Vec<Bytes> = puts.map(|put| data_key(&put.key, put.main)).collect();
+    let checksums = view.read_each(&keys, |at| {
+        let record = view.get(at)?;
+        let record = record.ok_or_else(|| corrupt("a put in the history has no record"))?;
+        let kv = read_record(at, &record)?;
+        let kv = kv.ok_or_else(|| corrupt("a put in the history is a deletion in the keyspace"))?;
+        let place = (kv.mod_revision, record_sub(&record)?);
+        Ok(Marshalled::put(place, &kv).append_to(0, &kv.value))
+    })?;
+    let mut checksums = checksums.into_iter();
+    for change in changes {
         crc = match change.kind {
-            EventKind::Delete => Marshalled::deletion(place, &change.key).append_to(crc, &[]).0,
+            EventKind::Delete => {
+                let deletion = Marshalled::deletion((change.main, change.sub), &change.key);
+                deletion.append_to(crc, &[]).0
+            }
             EventKind::Put => {
-                let at = data_key(&change.key, change.main);
-                let record = view.get(&at)?;
-                let record = record.ok_or_else(|| corrupt("a put in the history has no record"))?;
-                let kv = read_record(&at, &record)?;
-                let kv = kv.ok_or_else(|| corrupt("a put in the history is a deletion in the keyspace"))?;
-                Marshalled::put(place, &kv).append_to(crc, &kv.value).0
+                let (checksum, bytes) = checksums.next().expect("one for each put");
+                combine(crc, checksum, bytes)
             }
         };
     }
