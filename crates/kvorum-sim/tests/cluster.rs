@@ -89,12 +89,24 @@ fn b_forty_worlds_heal_and_every_mark_is_reached() {
     println!("operations answered, not applied, unknown: {total:?}; {marks:?}");
 }
 
+/// The world at which the search for a bug begins, to save time. Any number is right; the test prints the best one.
+fn likely_world(bug: Bug) -> u64 {
+    match bug {
+        Bug::CommitMarkTooHigh | Bug::OneAnswerEnds => 3,
+        Bug::FullDiskNotTold | Bug::CopyTaken | Bug::LearnerForgotten => 9,
+        Bug::Silent => 18,
+        Bug::MembersNotTold => 23,
+        _ => 1,
+    }
+}
+
 /// Each planted bug is found by one of the first worlds.
 #[test]
 fn c_planted_bugs_are_found() {
     require_determinism();
     for bug in Bug::ALL {
-        let found = (1..=BUG_WORLDS).find_map(|seed| {
+        let first = likely_world(bug);
+        let found = (first..=BUG_WORLDS).chain(1..first).find_map(|seed| {
             let report = run(&Plan {
                 bug: Some(bug),
                 disaster: bug.needs_disaster(),

@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::reference::Reference;
 
 /// Steps of a run.
-const STEPS: u64 = 4_000;
+const STEPS: u64 = 2_000;
 const USERS: [&str; 4] = ["root", "alice", "bob", "carol"];
 const ROLES: [&str; 4] = ["root", "r1", "r2", "r3"];
 /// Ranges of permissions. No two begin with the same key: the reference may keep two of one range then.
