@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
@@ -18,6 +18,7 @@ const FILES: [&str; 12] = [
     "kvorum/v1/kvorum.proto",
     "kvorum/v1/upgrade.proto",
     "kvorum/v1/follow.proto",
+    "kvorum/v1/inspect.proto",
     "grpc/health/v1/health.proto",
 ];
 
