@@ -3738,3 +3738,2217 @@ pub mod follow_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// One version of a key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Version {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The first `value_bytes_max` bytes of the request.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    /// The size of the whole value.
+    #[prost(uint64, tag = "3")]
+    pub value_bytes: u64,
+    /// The revision that wrote it, and its time.
+    #[prost(int64, tag = "4")]
+    pub revision: i64,
+    #[prost(uint64, tag = "5")]
+    pub time_ms: u64,
+    #[prost(int64, tag = "6")]
+    pub create_revision: i64,
+    #[prost(int64, tag = "7")]
+    pub version: i64,
+    #[prost(int64, tag = "8")]
+    pub lease: i64,
+    /// The version is a deletion. Only key, revision and time are set.
+    #[prost(bool, tag = "9")]
+    pub deleted: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// 0: the newest.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub start: ::prost::bytes::Bytes,
+    /// 0: 1,000. At most 10,000.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// In key order.
+    #[prost(message, repeated, tag = "2")]
+    pub children: ::prost::alloc::vec::Vec<Child>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: ::prost::bytes::Bytes,
+    /// The keys below the prefix. Only set if `start` was empty.
+    #[prost(uint64, tag = "4")]
+    pub keys: u64,
+    /// The caller may read only a part of the prefix.
+    #[prost(bool, tag = "5")]
+    pub is_restricted: bool,
+    /// The member has no index of keys for this revision, and stopped counting: counts are lower bounds.
+    #[prost(bool, tag = "6")]
+    pub is_partial: bool,
+}
+/// A key or a folder.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Child {
+    /// The whole key, or the whole prefix of the folder. A key that equals the prefix of the request is a key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub path: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub is_folder: bool,
+    /// The keys in the folder at all depths; 1 for a key.
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    /// Of a key only.
+    #[prost(uint64, tag = "4")]
+    pub value_bytes: u64,
+    #[prost(int64, tag = "5")]
+    pub mod_revision: i64,
+    #[prost(int64, tag = "6")]
+    pub lease: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SearchRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Not empty, at most 1,024 bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub text: ::prost::bytes::Bytes,
+    /// If neither is set, both are searched.
+    #[prost(bool, tag = "3")]
+    pub in_keys: bool,
+    #[prost(bool, tag = "4")]
+    pub in_values: bool,
+    /// For ASCII letters.
+    #[prost(bool, tag = "5")]
+    pub ignore_case: bool,
+    /// 0: the newest.
+    #[prost(int64, tag = "6")]
+    pub revision: i64,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub start: ::prost::bytes::Bytes,
+    /// 0: 100. At most 10,000.
+    #[prost(uint32, tag = "8")]
+    pub limit: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// In key order.
+    #[prost(message, repeated, tag = "2")]
+    pub matches: ::prost::alloc::vec::Vec<Match>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: ::prost::bytes::Bytes,
+    /// The keys that this call looked at.
+    #[prost(uint64, tag = "4")]
+    pub searched: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Match {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub in_key: bool,
+    #[prost(bool, tag = "3")]
+    pub in_value: bool,
+    /// The first match in the value, with up to 40 bytes on each side, and where that begins in the value.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub excerpt: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "5")]
+    pub excerpt_offset: u64,
+    #[prost(uint64, tag = "6")]
+    pub value_bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Of children, and of largest keys. 0: 20. At most 1,000.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// The whole prefix.
+    #[prost(message, optional, tag = "2")]
+    pub total: ::core::option::Option<Size>,
+    /// The largest by live and history bytes together, in descending order. A child may have only history.
+    #[prost(message, repeated, tag = "3")]
+    pub children: ::prost::alloc::vec::Vec<Size>,
+    /// The largest keys at any depth, in descending order of live bytes. Without history.
+    #[prost(message, repeated, tag = "4")]
+    pub largest: ::prost::alloc::vec::Vec<Size>,
+    /// History bytes come from a sample, because the prefix has too many versions to count them.
+    #[prost(bool, tag = "5")]
+    pub is_history_estimated: bool,
+    /// After its start a member completes that sample during these calls. Repeat the call until this is not set.
+    #[prost(bool, tag = "6")]
+    pub is_history_partial: bool,
+    /// The member has no index of keys, and stopped counting: keys and live bytes are lower bounds.
+    #[prost(bool, tag = "7")]
+    pub is_partial: bool,
+    #[prost(bool, tag = "8")]
+    pub is_restricted: bool,
+}
+/// Bytes are those of keys and values, before compression.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Size {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub path: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub is_folder: bool,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    #[prost(uint64, tag = "4")]
+    pub live_bytes: u64,
+    /// Of replaced and deleted versions, which the next compaction can free.
+    #[prost(uint64, tag = "5")]
+    pub history_bytes: u64,
+}
+/// With nothing set: the newest revision.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MomentRequest {
+    #[prost(oneof = "moment_request::Moment", tags = "1, 2, 3")]
+    pub moment: ::core::option::Option<moment_request::Moment>,
+}
+/// Nested message and enum types in `MomentRequest`.
+pub mod moment_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Moment {
+        #[prost(int64, tag = "1")]
+        Revision(i64),
+        #[prost(uint64, tag = "2")]
+        TimeMs(u64),
+        /// Before the member's present time.
+        #[prost(uint64, tag = "3")]
+        AgoMs(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MomentResponse {
+    /// The revision that was asked for, or the newest one at that time; and when it was written.
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    /// The oldest revision that can be read.
+    #[prost(int64, tag = "3")]
+    pub oldest_revision: i64,
+    #[prost(uint64, tag = "4")]
+    pub oldest_time_ms: u64,
+    #[prost(int64, tag = "5")]
+    pub newest_revision: i64,
+    /// The member's clock.
+    #[prost(uint64, tag = "6")]
+    pub now_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VersionsRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Versions up to this revision; 0: the newest.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// 0: 100. At most 10,000.
+    #[prost(uint32, tag = "3")]
+    pub limit: u32,
+    /// 0: no values.
+    #[prost(uint32, tag = "4")]
+    pub value_bytes_max: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VersionsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<Version>,
+    /// The `revision` of the next request; 0 if no older version is kept.
+    #[prost(int64, tag = "2")]
+    pub next_revision: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangesRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Changes after this revision; 0: all that are kept.
+    #[prost(int64, tag = "2")]
+    pub after: i64,
+    /// Changes up to this revision; 0: the newest.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub start: ::prost::bytes::Bytes,
+    /// 0: 1,000. At most 10,000.
+    #[prost(uint32, tag = "5")]
+    pub limit: u32,
+    /// 0: no values.
+    #[prost(uint32, tag = "6")]
+    pub value_bytes_max: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangesResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(message, repeated, tag = "2")]
+    pub changes: ::prost::alloc::vec::Vec<Version>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "4")]
+    pub is_restricted: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiffRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The earlier revision, at least 1.
+    #[prost(int64, tag = "2")]
+    pub from: i64,
+    /// The later revision; 0: the newest.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub start: ::prost::bytes::Bytes,
+    /// 0: 1,000. At most 10,000.
+    #[prost(uint32, tag = "5")]
+    pub limit: u32,
+    /// 0: no values.
+    #[prost(uint32, tag = "6")]
+    pub value_bytes_max: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DiffResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// In key order.
+    #[prost(message, repeated, tag = "2")]
+    pub differences: ::prost::alloc::vec::Vec<Difference>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "4")]
+    pub is_restricted: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Difference {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Missing if the key did not exist. `before` and `after` have an empty key.
+    #[prost(message, optional, tag = "2")]
+    pub before: ::core::option::Option<Version>,
+    /// Missing or `deleted` if the key does not exist.
+    #[prost(message, optional, tag = "3")]
+    pub after: ::core::option::Option<Version>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndoRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The last good revision, at least 1.
+    #[prost(int64, tag = "2")]
+    pub to: i64,
+    /// The last revision of the mistake. A key that changed after it is a conflict. 0: a key that changed more than once
+    /// after `to` is a conflict.
+    #[prost(int64, tag = "3")]
+    pub until: i64,
+    /// The revision of the plan; 0: the newest. Later changes are never overwritten.
+    #[prost(int64, tag = "4")]
+    pub revision: i64,
+    /// Also revert the conflicts of the plan.
+    #[prost(bool, tag = "5")]
+    pub force: bool,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub start: ::prost::bytes::Bytes,
+    /// 0: 1,000. At most 10,000.
+    #[prost(uint32, tag = "7")]
+    pub limit: u32,
+    /// 0: no values.
+    #[prost(uint32, tag = "8")]
+    pub value_bytes_max: u32,
+    /// `prefix` is one key.
+    #[prost(bool, tag = "9")]
+    pub is_key: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UndoResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// In key order. Keys that have the wanted value and lease already are left out.
+    #[prost(message, repeated, tag = "2")]
+    pub steps: ::prost::alloc::vec::Vec<UndoStep>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "4")]
+    pub is_restricted: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndoStep {
+    /// From revision `to` to the revision of the plan.
+    #[prost(message, optional, tag = "1")]
+    pub difference: ::core::option::Option<Difference>,
+    #[prost(enumeration = "undo_step::Verdict", tag = "2")]
+    pub verdict: i32,
+}
+/// Nested message and enum types in `UndoStep`.
+pub mod undo_step {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Verdict {
+        Unspecified = 0,
+        /// The key gets, or got, the state `before`: it is created, overwritten or deleted.
+        Revert = 1,
+        /// Conflicts, which `force` turns into REVERT.
+        ChangedMoreThanOnce = 2,
+        ChangedAfterUntil = 3,
+        /// The key changed after the revision of the plan.
+        ChangedMeanwhile = 4,
+        /// The lease of the version `before` has ended.
+        LeaseEnded = 5,
+        /// The caller may not write the key.
+        NotPermitted = 6,
+    }
+    impl Verdict {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "VERDICT_UNSPECIFIED",
+                Self::Revert => "REVERT",
+                Self::ChangedMoreThanOnce => "CHANGED_MORE_THAN_ONCE",
+                Self::ChangedAfterUntil => "CHANGED_AFTER_UNTIL",
+                Self::ChangedMeanwhile => "CHANGED_MEANWHILE",
+                Self::LeaseEnded => "LEASE_ENDED",
+                Self::NotPermitted => "NOT_PERMITTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "VERDICT_UNSPECIFIED" => Some(Self::Unspecified),
+                "REVERT" => Some(Self::Revert),
+                "CHANGED_MORE_THAN_ONCE" => Some(Self::ChangedMoreThanOnce),
+                "CHANGED_AFTER_UNTIL" => Some(Self::ChangedAfterUntil),
+                "CHANGED_MEANWHILE" => Some(Self::ChangedMeanwhile),
+                "LEASE_ENDED" => Some(Self::LeaseEnded),
+                "NOT_PERMITTED" => Some(Self::NotPermitted),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PermitsRequest {
+    /// Empty: the caller.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// Empty: only the user is described.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PermitsResponse {
+    /// Without authentication everybody may do everything. The other fields then tell what would hold with it, unless
+    /// `user` is empty.
+    #[prost(bool, tag = "1")]
+    pub is_auth_enabled: bool,
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_admin: bool,
+    /// The user's roles that permit it; empty if it is not permitted.
+    #[prost(string, repeated, tag = "4")]
+    pub read_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub write_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopRequest {
+    /// Each table has this many of the busiest by calls, and as many by bytes. 0: 10. At most 100.
+    #[prost(uint32, tag = "1")]
+    pub limit: u32,
+}
+/// The tables are in descending order of calls. Under heavy load they count a sample.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopResponse {
+    /// The time that the tables cover: about the last minute.
+    #[prost(uint64, tag = "1")]
+    pub window_ms: u64,
+    #[prost(message, optional, tag = "2")]
+    pub total: ::core::option::Option<Load>,
+    /// By host and user agent: `10.0.0.7 grpc-go/1.71.0`.
+    #[prost(message, repeated, tag = "3")]
+    pub clients: ::prost::alloc::vec::Vec<Load>,
+    /// By `host:port`.
+    #[prost(message, repeated, tag = "4")]
+    pub connections: ::prost::alloc::vec::Vec<Load>,
+    #[prost(message, repeated, tag = "5")]
+    pub users: ::prost::alloc::vec::Vec<Load>,
+    /// The first two folders of a key.
+    #[prost(message, repeated, tag = "6")]
+    pub prefixes: ::prost::alloc::vec::Vec<Load>,
+    /// The first 256 bytes of a key, or of the start of a range. A transaction counts for its first key.
+    #[prost(message, repeated, tag = "7")]
+    pub keys: ::prost::alloc::vec::Vec<Load>,
+    #[prost(message, repeated, tag = "8")]
+    pub slow_watchers: ::prost::alloc::vec::Vec<SlowWatcher>,
+    /// The newest first.
+    #[prost(message, repeated, tag = "9")]
+    pub slow_requests: ::prost::alloc::vec::Vec<SlowRequest>,
+    /// The members that are not counted, because they did not answer or run an older version.
+    #[prost(string, repeated, tag = "10")]
+    pub missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Load {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    /// Writes included.
+    #[prost(uint64, tag = "2")]
+    pub calls: u64,
+    #[prost(uint64, tag = "3")]
+    pub writes: u64,
+    /// Of writes and of responses, watch events included.
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+}
+/// A watch stream whose client does not read its events.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlowWatcher {
+    #[prost(string, tag = "1")]
+    pub member: ::prost::alloc::string::String,
+    /// `host:port`.
+    #[prost(string, tag = "2")]
+    pub client: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+    /// The key of the watcher that is furthest behind.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "5")]
+    pub revisions_behind: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlowRequest {
+    #[prost(string, tag = "1")]
+    pub member: ::prost::alloc::string::String,
+    /// When it ended.
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub took_ms: u64,
+    /// Such as `Put` or `GET /kv/{key}`.
+    #[prost(string, tag = "4")]
+    pub method: ::prost::alloc::string::String,
+    /// `host:port`.
+    #[prost(string, tag = "5")]
+    pub client: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "8")]
+    pub bytes: u64,
+    /// What took most of the time: `election`, `replication`, `disk`, `apply`, `read index`, `read` or `other`.
+    #[prost(string, tag = "9")]
+    pub stage: ::prost::alloc::string::String,
+    /// The client gave up before the answer.
+    #[prost(bool, tag = "10")]
+    pub is_abandoned: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckupRequest {
+    /// Include the samples after this time; 1 for the whole hour, 0 for none.
+    #[prost(uint64, tag = "1")]
+    pub samples_after_ms: u64,
+    #[prost(bool, tag = "2")]
+    pub with_events: bool,
+    #[prost(bool, tag = "3")]
+    pub with_log: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckupResponse {
+    /// The member that answers, and its clock.
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub now_ms: u64,
+    /// By name.
+    #[prost(message, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<MemberReport>,
+    /// The most severe first. Empty for a healthy cluster.
+    #[prost(message, repeated, tag = "4")]
+    pub findings: ::prost::alloc::vec::Vec<Finding>,
+    #[prost(bool, tag = "5")]
+    pub is_auth_enabled: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemberReport {
+    /// As the answering member knows it.
+    #[prost(message, optional, tag = "1")]
+    pub member: ::core::option::Option<Member>,
+    #[prost(enumeration = "member_report::Reach", tag = "2")]
+    pub reach: i32,
+    /// From the answering member; 0 for itself.
+    #[prost(uint64, tag = "3")]
+    pub round_trip_us: u64,
+    /// How far its clock is ahead of the answering member's, at least.
+    #[prost(int64, tag = "4")]
+    pub clock_ahead_ms: i64,
+    /// The rest is set if it ANSWERED.
+    #[prost(message, optional, tag = "5")]
+    pub status: ::core::option::Option<StatusResponse>,
+    /// Over the last minute; 0 without writes.
+    #[prost(uint64, tag = "6")]
+    pub fsync_p50_us: u64,
+    #[prost(uint64, tag = "7")]
+    pub fsync_p99_us: u64,
+    #[prost(uint64, tag = "8")]
+    pub disk_free_bytes: u64,
+    /// 0: none.
+    #[prost(uint64, tag = "9")]
+    pub quota_bytes: u64,
+    /// Of the store, over the last ten minutes or more; 0 if that is not known yet.
+    #[prost(int64, tag = "10")]
+    pub growth_bytes_per_hour: i64,
+    #[prost(uint64, tag = "11")]
+    pub slow_watchers: u64,
+    #[prost(message, repeated, tag = "12")]
+    pub certificates: ::prost::alloc::vec::Vec<Certificate>,
+    /// Clients reach it from other hosts.
+    #[prost(bool, tag = "13")]
+    pub is_exposed: bool,
+    /// It compacts the history by itself.
+    #[prost(bool, tag = "14")]
+    pub compacts: bool,
+    /// The oldest first.
+    #[prost(message, repeated, tag = "15")]
+    pub samples: ::prost::alloc::vec::Vec<Sample>,
+    /// The last 200 since its start, the oldest first.
+    #[prost(message, repeated, tag = "16")]
+    pub events: ::prost::alloc::vec::Vec<Event>,
+    /// The last 32 entries that it appended since its start, the oldest first.
+    #[prost(message, repeated, tag = "17")]
+    pub log: ::prost::alloc::vec::Vec<LogEntry>,
+}
+/// Nested message and enum types in `MemberReport`.
+pub mod member_report {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reach {
+        Unspecified = 0,
+        Answered = 1,
+        Unreachable = 2,
+        /// It answered, but runs a version without reports.
+        OlderVersion = 3,
+    }
+    impl Reach {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "REACH_UNSPECIFIED",
+                Self::Answered => "ANSWERED",
+                Self::Unreachable => "UNREACHABLE",
+                Self::OlderVersion => "OLDER_VERSION",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REACH_UNSPECIFIED" => Some(Self::Unspecified),
+                "ANSWERED" => Some(Self::Answered),
+                "UNREACHABLE" => Some(Self::Unreachable),
+                "OLDER_VERSION" => Some(Self::OlderVersion),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Certificate {
+    /// What it is for, and its file.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub expires_ms: u64,
+}
+/// Ten seconds of one member.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sample {
+    /// The end: a multiple of 10,000.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    /// Requests of this member's clients.
+    #[prost(uint64, tag = "2")]
+    pub reads: u64,
+    #[prost(uint64, tag = "3")]
+    pub writes: u64,
+    #[prost(uint64, tag = "4")]
+    pub read_p50_us: u64,
+    #[prost(uint64, tag = "5")]
+    pub read_p99_us: u64,
+    #[prost(uint64, tag = "6")]
+    pub write_p50_us: u64,
+    #[prost(uint64, tag = "7")]
+    pub write_p99_us: u64,
+    #[prost(uint64, tag = "8")]
+    pub fsync_p99_us: u64,
+    #[prost(uint64, tag = "9")]
+    pub db_bytes: u64,
+    #[prost(uint64, tag = "10")]
+    pub keys: u64,
+}
+/// What happened on one member.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Event {
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    #[prost(enumeration = "event::Kind", tag = "2")]
+    pub kind: i32,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    #[prost(uint64, tag = "4")]
+    pub member_id: u64,
+    #[prost(string, tag = "5")]
+    pub detail: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `Event`.
+pub mod event {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unspecified = 0,
+        Started = 1,
+        /// It voted for `member_id` in `term`. A candidate votes for itself.
+        Voted = 2,
+        /// It learned that `member_id` leads in `term`.
+        LeaderElected = 3,
+        LeaderLost = 4,
+        /// `detail` is the alarm.
+        AlarmRaised = 5,
+        AlarmCleared = 6,
+        /// As the leader, it lost or regained contact with `member_id`.
+        ContactLost = 7,
+        ContactRegained = 8,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Started => "STARTED",
+                Self::Voted => "VOTED",
+                Self::LeaderElected => "LEADER_ELECTED",
+                Self::LeaderLost => "LEADER_LOST",
+                Self::AlarmRaised => "ALARM_RAISED",
+                Self::AlarmCleared => "ALARM_CLEARED",
+                Self::ContactLost => "CONTACT_LOST",
+                Self::ContactRegained => "CONTACT_REGAINED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "STARTED" => Some(Self::Started),
+                "VOTED" => Some(Self::Voted),
+                "LEADER_ELECTED" => Some(Self::LeaderElected),
+                "LEADER_LOST" => Some(Self::LeaderLost),
+                "ALARM_RAISED" => Some(Self::AlarmRaised),
+                "ALARM_CLEARED" => Some(Self::AlarmCleared),
+                "CONTACT_LOST" => Some(Self::ContactLost),
+                "CONTACT_REGAINED" => Some(Self::ContactRegained),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogEntry {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// Such as `put`, `delete`, `transaction`, `lease`, `new leader`, `membership`, `clock` or `housekeeping`.
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Finding {
+    /// A stable name, such as `slow-disk`.
+    #[prost(string, tag = "1")]
+    pub code: ::prost::alloc::string::String,
+    #[prost(enumeration = "finding::Severity", tag = "2")]
+    pub severity: i32,
+    /// Empty if it is about the cluster.
+    #[prost(string, tag = "3")]
+    pub member: ::prost::alloc::string::String,
+    /// Sentences: what is wrong, why, and what to do.
+    #[prost(string, tag = "4")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub advice: ::prost::alloc::string::String,
+    /// The next command.
+    #[prost(string, tag = "7")]
+    pub command: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `Finding`.
+pub mod finding {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Severity {
+        Unspecified = 0,
+        Warning = 1,
+        Critical = 2,
+    }
+    impl Severity {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "SEVERITY_UNSPECIFIED",
+                Self::Warning => "WARNING",
+                Self::Critical => "CRITICAL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SEVERITY_UNSPECIFIED" => Some(Self::Unspecified),
+                "WARNING" => Some(Self::Warning),
+                "CRITICAL" => Some(Self::Critical),
+                _ => None,
+            }
+        }
+    }
+}
+/// With neither request it only measures the round trip and the clock.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PeerReportRequest {
+    #[prost(message, optional, tag = "1")]
+    pub hello: ::core::option::Option<Hello>,
+    #[prost(message, optional, tag = "2")]
+    pub checkup: ::core::option::Option<CheckupRequest>,
+    #[prost(message, optional, tag = "3")]
+    pub top: ::core::option::Option<TopRequest>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PeerReportResponse {
+    #[prost(uint64, tag = "1")]
+    pub now_ms: u64,
+    #[prost(message, optional, tag = "2")]
+    pub report: ::core::option::Option<MemberReport>,
+    #[prost(message, optional, tag = "3")]
+    pub top: ::core::option::Option<TopResponse>,
+}
+/// Generated client implementations.
+pub mod inspect_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The calls behind the console and behind `ls`, `search`, `du`, `history`, `diff`, `undo`, `top` and `doctor`.
+    ///
+    /// Calls about keys see only the keys that the caller may read. They fail with PermissionDenied if the caller may read no
+    /// part of the prefix. They are linearizable unless the metadata `kvorum-consistency` is `local`.
+    ///
+    /// The work of a call is bounded. A response with a `next` that is not empty is incomplete, and may have no items: repeat
+    /// the request with `start` set to it, and with the revision of the first response. Times are Unix times in ms; 0 is unknown.
+    #[derive(Debug, Clone)]
+    pub struct InspectClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> InspectClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InspectClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            InspectClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The children of a prefix. A folder ends with the first `/` behind the prefix.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRequest>,
+        ) -> std::result::Result<tonic::Response<super::ListResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/kvorum.v1.Inspect/List");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The keys whose name or value contains a text.
+        pub async fn search(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/kvorum.v1.Inspect/Search");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Search"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The bytes below a prefix, by child, and the largest keys.
+        pub async fn usage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UsageRequest>,
+        ) -> std::result::Result<tonic::Response<super::UsageResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/kvorum.v1.Inspect/Usage");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Usage"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The revision at a time, or the time of a revision. Fails with OutOfRange, and says how far the history reaches, if
+        /// it is not kept.
+        pub async fn moment(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MomentRequest>,
+        ) -> std::result::Result<tonic::Response<super::MomentResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/kvorum.v1.Inspect/Moment");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Moment"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The kept versions of one key, the newest first.
+        pub async fn versions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::VersionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VersionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kvorum.v1.Inspect/Versions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("kvorum.v1.Inspect", "Versions"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The changes below a prefix, the oldest first.
+        pub async fn changes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kvorum.v1.Inspect/Changes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Changes"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The keys whose value or lease differs between two revisions.
+        pub async fn diff(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiffRequest>,
+        ) -> std::result::Result<tonic::Response<super::DiffResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/kvorum.v1.Inspect/Diff");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Diff"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// What Undo would do. Writes nothing.
+        pub async fn plan_undo(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UndoRequest>,
+        ) -> std::result::Result<tonic::Response<super::UndoResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kvorum.v1.Inspect/PlanUndo",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("kvorum.v1.Inspect", "PlanUndo"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives keys the value and lease of an earlier revision, each by compare-and-swap. May be repeated after any failure.
+        pub async fn undo(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UndoRequest>,
+        ) -> std::result::Result<tonic::Response<super::UndoResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/kvorum.v1.Inspect/Undo");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Undo"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Whether a user may read and write a key. For administrators, and for the user itself.
+        pub async fn permits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PermitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PermitsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kvorum.v1.Inspect/Permits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Permits"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The busiest clients and keys of the whole cluster, slow watchers and slow requests. For administrators.
+        pub async fn top(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/kvorum.v1.Inspect/Top");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Top"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// A report of each member, and what is wrong. Needs no leader, and waits at most 2 s for other members.
+        pub async fn checkup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kvorum.v1.Inspect/Checkup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Checkup"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod inspect_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with InspectServer.
+    #[async_trait]
+    pub trait Inspect: std::marker::Send + std::marker::Sync + 'static {
+        /// The children of a prefix. A folder ends with the first `/` behind the prefix.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListRequest>,
+        ) -> std::result::Result<tonic::Response<super::ListResponse>, tonic::Status>;
+        /// The keys whose name or value contains a text.
+        async fn search(
+            &self,
+            request: tonic::Request<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status>;
+        /// The bytes below a prefix, by child, and the largest keys.
+        async fn usage(
+            &self,
+            request: tonic::Request<super::UsageRequest>,
+        ) -> std::result::Result<tonic::Response<super::UsageResponse>, tonic::Status>;
+        /// The revision at a time, or the time of a revision. Fails with OutOfRange, and says how far the history reaches, if
+        /// it is not kept.
+        async fn moment(
+            &self,
+            request: tonic::Request<super::MomentRequest>,
+        ) -> std::result::Result<tonic::Response<super::MomentResponse>, tonic::Status>;
+        /// The kept versions of one key, the newest first.
+        async fn versions(
+            &self,
+            request: tonic::Request<super::VersionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VersionsResponse>,
+            tonic::Status,
+        >;
+        /// The changes below a prefix, the oldest first.
+        async fn changes(
+            &self,
+            request: tonic::Request<super::ChangesRequest>,
+        ) -> std::result::Result<tonic::Response<super::ChangesResponse>, tonic::Status>;
+        /// The keys whose value or lease differs between two revisions.
+        async fn diff(
+            &self,
+            request: tonic::Request<super::DiffRequest>,
+        ) -> std::result::Result<tonic::Response<super::DiffResponse>, tonic::Status>;
+        /// What Undo would do. Writes nothing.
+        async fn plan_undo(
+            &self,
+            request: tonic::Request<super::UndoRequest>,
+        ) -> std::result::Result<tonic::Response<super::UndoResponse>, tonic::Status>;
+        /// Gives keys the value and lease of an earlier revision, each by compare-and-swap. May be repeated after any failure.
+        async fn undo(
+            &self,
+            request: tonic::Request<super::UndoRequest>,
+        ) -> std::result::Result<tonic::Response<super::UndoResponse>, tonic::Status>;
+        /// Whether a user may read and write a key. For administrators, and for the user itself.
+        async fn permits(
+            &self,
+            request: tonic::Request<super::PermitsRequest>,
+        ) -> std::result::Result<tonic::Response<super::PermitsResponse>, tonic::Status>;
+        /// The busiest clients and keys of the whole cluster, slow watchers and slow requests. For administrators.
+        async fn top(
+            &self,
+            request: tonic::Request<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status>;
+        /// A report of each member, and what is wrong. Needs no leader, and waits at most 2 s for other members.
+        async fn checkup(
+            &self,
+            request: tonic::Request<super::CheckupRequest>,
+        ) -> std::result::Result<tonic::Response<super::CheckupResponse>, tonic::Status>;
+    }
+    /// The calls behind the console and behind `ls`, `search`, `du`, `history`, `diff`, `undo`, `top` and `doctor`.
+    ///
+    /// Calls about keys see only the keys that the caller may read. They fail with PermissionDenied if the caller may read no
+    /// part of the prefix. They are linearizable unless the metadata `kvorum-consistency` is `local`.
+    ///
+    /// The work of a call is bounded. A response with a `next` that is not empty is incomplete, and may have no items: repeat
+    /// the request with `start` set to it, and with the revision of the first response. Times are Unix times in ms; 0 is unknown.
+    #[derive(Debug)]
+    pub struct InspectServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> InspectServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for InspectServer<T>
+    where
+        T: Inspect,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/kvorum.v1.Inspect/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::ListRequest>
+                    for ListSvc<T> {
+                        type Response = super::ListResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Search" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::SearchRequest>
+                    for SearchSvc<T> {
+                        type Response = super::SearchResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SearchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::search(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Usage" => {
+                    #[allow(non_camel_case_types)]
+                    struct UsageSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::UsageRequest>
+                    for UsageSvc<T> {
+                        type Response = super::UsageResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UsageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::usage(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UsageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Moment" => {
+                    #[allow(non_camel_case_types)]
+                    struct MomentSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::MomentRequest>
+                    for MomentSvc<T> {
+                        type Response = super::MomentResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MomentRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::moment(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MomentSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Versions" => {
+                    #[allow(non_camel_case_types)]
+                    struct VersionsSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::VersionsRequest>
+                    for VersionsSvc<T> {
+                        type Response = super::VersionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VersionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::versions(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VersionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Changes" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangesSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::ChangesRequest>
+                    for ChangesSvc<T> {
+                        type Response = super::ChangesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::changes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Diff" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiffSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::DiffRequest>
+                    for DiffSvc<T> {
+                        type Response = super::DiffResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiffRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::diff(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiffSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/PlanUndo" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanUndoSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::UndoRequest>
+                    for PlanUndoSvc<T> {
+                        type Response = super::UndoResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UndoRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::plan_undo(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanUndoSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Undo" => {
+                    #[allow(non_camel_case_types)]
+                    struct UndoSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::UndoRequest>
+                    for UndoSvc<T> {
+                        type Response = super::UndoResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UndoRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::undo(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UndoSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Permits" => {
+                    #[allow(non_camel_case_types)]
+                    struct PermitsSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::PermitsRequest>
+                    for PermitsSvc<T> {
+                        type Response = super::PermitsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PermitsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::permits(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PermitsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Top" => {
+                    #[allow(non_camel_case_types)]
+                    struct TopSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::TopRequest>
+                    for TopSvc<T> {
+                        type Response = super::TopResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TopRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::top(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TopSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Checkup" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckupSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::CheckupRequest>
+                    for CheckupSvc<T> {
+                        type Response = super::CheckupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::checkup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for InspectServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "kvorum.v1.Inspect";
+    impl<T> tonic::server::NamedService for InspectServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod peer_inspect_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Between members.
+    #[derive(Debug, Clone)]
+    pub struct PeerInspectClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> PeerInspectClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PeerInspectClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            PeerInspectClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// This member's part of Checkup or Top.
+        pub async fn report(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PeerReportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PeerReportResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/kvorum.v1.PeerInspect/Report",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("kvorum.v1.PeerInspect", "Report"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod peer_inspect_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with PeerInspectServer.
+    #[async_trait]
+    pub trait PeerInspect: std::marker::Send + std::marker::Sync + 'static {
+        /// This member's part of Checkup or Top.
+        async fn report(
+            &self,
+            request: tonic::Request<super::PeerReportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PeerReportResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Between members.
+    #[derive(Debug)]
+    pub struct PeerInspectServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> PeerInspectServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for PeerInspectServer<T>
+    where
+        T: PeerInspect,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/kvorum.v1.PeerInspect/Report" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportSvc<T: PeerInspect>(pub Arc<T>);
+                    impl<
+                        T: PeerInspect,
+                    > tonic::server::UnaryService<super::PeerReportRequest>
+                    for ReportSvc<T> {
+                        type Response = super::PeerReportResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PeerReportRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as PeerInspect>::report(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for PeerInspectServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "kvorum.v1.PeerInspect";
+    impl<T> tonic::server::NamedService for PeerInspectServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
