@@ -29,6 +29,9 @@ pub struct UiArgs {
     /// Show the given endpoints only, not all members
     #[arg(long)]
     only: bool,
+    /// Refuse every request that changes the cluster
+    #[arg(long)]
+    read_only: bool,
     #[command(flatten)]
     tls: TlsArgs,
     /// Allow unencrypted connections from other machines, which can then write to the cluster
@@ -40,8 +43,9 @@ pub struct UiArgs {
 pub async fn run(args: UiArgs) -> Result<(), Failure> {
     let listen: Address = address("--listen", &args.listen)?;
     if !args.allow_plaintext && !listen.is_loopback() {
+        let access = if args.read_only { "read from" } else { "write to" };
         return Err(Failure::usage(format!(
-            "--listen {listen} would let other machines write to the cluster without encryption; \
+            "--listen {listen} would let other machines {access} the cluster without encryption; \
              listen on 127.0.0.1, or add --allow-plaintext if the network is trusted"
         )));
     }
@@ -70,6 +74,7 @@ pub async fn run(args: UiArgs) -> Result<(), Failure> {
         true => Ui::over_tls(endpoints, !args.only, &tls).map_err(Failure::usage)?,
         false => Ui::new(endpoints, !args.only),
     };
+    let ui = if args.read_only { ui.read_only() } else { ui };
     let server = ui
         .start(listener)
         .map_err(|error| Failure::error(format!("cannot start: {}", failure::os(&error))))?;

@@ -2,6 +2,7 @@
 //!
 //! A member serves the console under [`PATH`] on its client port. [`ui`] is a separate server for the same files.
 
+mod files;
 pub mod ui;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,8 @@ use kvorum_port::plain;
 use serde::{Deserialize, Serialize};
 use tonic::body::Body;
 
+use self::files::{FILES, content_type};
+
 /// The path of the console on a member's client port.
 pub const PATH: &str = "/console/";
 /// The path of the member list, relative to the console.
@@ -27,29 +30,6 @@ pub const CONFIG: &str = "config.json";
 /// The content security policy. The page loads only embedded files, but may call members at any address.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src *; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-
-const HTML: &str = "text/html; charset=utf-8";
-const SCRIPT: &str = "text/javascript; charset=utf-8";
-const PLAIN: &str = "text/plain; charset=utf-8";
-
-macro_rules! files {
-    ($($path:literal as $kind:expr,)*) => {
-        &[$(($path, $kind, include_bytes!(concat!("../../../../console/", $path)).as_slice()),)*]
-    };
-}
-
-/// The embedded files, as (path relative to the console, content type, content).
-const FILES: &[(&str, &str, &[u8])] = files![
-    "index.html" as HTML,
-    "app.js" as SCRIPT,
-    "member.js" as SCRIPT,
-    "style.css" as "text/css; charset=utf-8",
-    "icon.svg" as "image/svg+xml",
-    "vendor/preact.mjs" as SCRIPT,
-    "vendor/htm.mjs" as SCRIPT,
-    "vendor/LICENSE-preact" as PLAIN,
-    "vendor/LICENSE-htm" as PLAIN,
-];
 
 /// A member in the list that the console shows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,10 +47,10 @@ pub struct Shown {
 /// Returns an embedded file by its path. The empty path means `index.html`. `None` if there is no such file.
 pub fn file(path: &str) -> Option<Response<Body>> {
     let path = if path.is_empty() { "index.html" } else { path };
-    let (_, kind, content) = FILES.iter().find(|(name, ..)| *name == path)?;
+    let (_, content) = FILES.iter().find(|(name, _)| *name == path)?;
     let mut response = Response::new(Body::new(Full::new(Bytes::from_static(content))));
     let headers: [(HeaderName, &'static str); 5] = [
-        (CONTENT_TYPE, kind),
+        (CONTENT_TYPE, content_type(path)),
         // Make the browser revalidate each file, so that it does not mix old and new files after an upgrade.
         (CACHE_CONTROL, "no-cache"),
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -87,8 +67,13 @@ pub fn file(path: &str) -> Option<Response<Body>> {
 
 /// The response to a request for [`CONFIG`]: the member list.
 pub fn config(members: &[Shown]) -> Response<Body> {
-    let body = serde_json::json!({ "members": members }).to_string();
-    let mut response = Response::new(Body::new(Full::new(Bytes::from(body))));
+    uncached(StatusCode::OK, &serde_json::json!({ "members": members }))
+}
+
+/// A JSON response that the browser does not store.
+fn uncached(status: StatusCode, body: &serde_json::Value) -> Response<Body> {
+    let mut response = Response::new(Body::new(Full::new(Bytes::from(body.to_string()))));
+    *response.status_mut() = status;
     for (name, value) in [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")] {
         response
             .headers_mut()
@@ -168,28 +153,6 @@ fn members(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, host: &
 mod tests {
     use super::*;
 
-    /// Without this test, a missing file would only be noticed in a browser.
-    #[test]
-    fn every_file_of_the_console_is_embedded() {
-        let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../../console");
-        let mut found = Vec::new();
-        for directory in ["", "vendor/"] {
-            for entry in std::fs::read_dir(format!("{root}/{directory}")).unwrap() {
-                let entry = entry.unwrap();
-                let name = format!("{directory}{}", entry.file_name().into_string().unwrap());
-                // The type declarations in vendor/ are for tools/lint/run, not for browsers.
-                let is_served = name != "README.md" && !name.ends_with(".d.mts");
-                if entry.file_type().unwrap().is_file() && is_served {
-                    found.push(name);
-                }
-            }
-        }
-        found.sort();
-        let mut embedded: Vec<_> = FILES.iter().map(|(name, ..)| (*name).to_owned()).collect();
-        embedded.sort();
-        assert_eq!(embedded, found);
-    }
-
     /// The page sends a token with each request. A cookie would be unsafe, because browsers also attach cookies to
     /// requests from foreign pages.
     #[test]
@@ -222,8 +185,9 @@ mod tests {
 
     #[test]
     fn files_by_path() {
-        assert_eq!(file("").unwrap().headers()[CONTENT_TYPE], HTML);
-        assert_eq!(file("vendor/htm.mjs").unwrap().headers()[CONTENT_TYPE], SCRIPT);
+        let kind = |path| file(path).unwrap().headers()[CONTENT_TYPE].clone();
+        assert_eq!(kind(""), "text/html; charset=utf-8");
+        assert_eq!(kind("vendor/htm.mjs"), "text/javascript; charset=utf-8");
         for absent in ["/", "..", "vendor/", "vendor/../index.html", "README.md"] {
             assert!(file(absent).is_none(), "{absent}");
         }

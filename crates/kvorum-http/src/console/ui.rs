@@ -4,48 +4,57 @@
 //! Requests are forwarded only to the configured endpoints and to the members discovered through them. Cross-origin
 //! requests are rejected, so other websites in the user's browser cannot read or write through this server.
 
+mod calls;
+mod paths;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, ORIGIN};
-use http::{HeaderMap, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
+use http::header::{CONTENT_TYPE, HOST, ORIGIN};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use kvorum_api::routes::{Answering, Rest, RoutesBuilder};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::plain;
+use kvorum_proto::{OUTCOME, Outcome};
 use kvorum_tls::{ClientOptions, HTTP_1};
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use serde::Deserialize;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio_rustls::TlsConnector;
+use tonic::Code;
 use tonic::body::Body;
 
-use super::{CONFIG, PATH, Shown, config, file};
+use self::calls::{Calls, exchange};
+use self::paths::Effect;
+use super::{CONFIG, Shown, file, uncached};
+use crate::bodies::discard_body;
 use crate::hosts::{host_name, is_of_this_machine};
 
-/// How long to wait until a member returns its name or the member list.
-const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the response to a forwarded request. Longer than the console's own timeout, so the browser
 /// gives up first.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum size of the body of a request or response, in bytes. This is enough for a large value in JSON.
+/// Maximum size of the body of a request, in bytes. This is enough for a large value in JSON.
 const BODY_MAX: usize = 4 << 20;
 /// The path prefix of forwarded requests.
 const VIA: &str = "/via/";
-/// The path that the console calls to exchange a user name and password for a token.
-const LOGIN: &str = "/v3/auth/authenticate";
+/// The request headers that are forwarded.
+const HEADERS: [&str; 6] = [
+    "content-type",
+    "authorization",
+    "user-agent",
+    "grpc-timeout",
+    "kvorum-consistency",
+    "kvorum-session",
+];
 
 /// The server of `kvorum ui`. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Ui(Arc<Shared>);
+pub struct Ui {
+    shared: Arc<Shared>,
+    is_read_only: bool,
+}
 
 #[derive(Debug)]
 struct Shared {
@@ -60,25 +69,11 @@ struct Shared {
     calls: Calls,
 }
 
-/// The client for requests to members.
-#[derive(Clone, Debug, Default)]
-struct Calls {
-    /// The TLS configuration; `None` for plaintext.
-    tls: Option<Arc<ClientConfig>>,
-}
-
 impl Ui {
     /// Creates a server for the members at `endpoints` (`host:port`). With `discover`, the server fetches the member
     /// list from an endpoint and shows those members, too.
     pub fn new(endpoints: Vec<String>, discover: bool) -> Self {
-        let known = Mutex::new(endpoints.iter().cloned().collect());
-        Ui(Arc::new(Shared {
-            endpoints,
-            known,
-            names: Mutex::default(),
-            discover,
-            calls: Calls::default(),
-        }))
+        Ui::with_calls(endpoints, discover, Calls::default())
     }
 
     /// Like [`Ui::new`], for members that use TLS.
@@ -86,16 +81,33 @@ impl Ui {
     /// # Errors
     /// Returns a one-line message if a certificate or key file in `tls` is unreadable or invalid.
     pub fn over_tls(endpoints: Vec<String>, discover: bool, tls: &ClientOptions) -> Result<Self, String> {
-        let Ui(shared) = Ui::new(endpoints, discover);
-        let shared = Arc::into_inner(shared).expect("nobody else has it yet");
         let calls = Calls {
             tls: Some(tls.config(HTTP_1)?),
         };
-        Ok(Ui(Arc::new(Shared { calls, ..shared })))
+        Ok(Ui::with_calls(endpoints, discover, calls))
     }
-}
 
-impl Ui {
+    fn with_calls(endpoints: Vec<String>, discover: bool, calls: Calls) -> Self {
+        let shared = Shared {
+            known: Mutex::new(endpoints.iter().cloned().collect()),
+            endpoints,
+            names: Mutex::default(),
+            discover,
+            calls,
+        };
+        Ui {
+            shared: Arc::new(shared),
+            is_read_only: false,
+        }
+    }
+
+    /// Refuses every request that changes the cluster. Users can still log in.
+    #[must_use]
+    pub fn read_only(mut self) -> Self {
+        self.is_read_only = true;
+        self
+    }
+
     /// Serves on a socket (see [`http::listen`](kvorum_port::http::listen)) until the returned server is dropped.
     ///
     /// # Errors
@@ -115,29 +127,69 @@ impl Ui {
 
 impl Rest for Ui {
     fn call(&self, request: Request<Incoming>) -> Answering {
-        let shared = self.0.clone();
-        Box::pin(async move { shared.answer(request).await })
+        let ui = self.clone();
+        Box::pin(async move { ui.answer(request).await })
     }
 }
 
-impl Shared {
+impl Ui {
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         if let Err(why) = is_own_page(request.headers()) {
             return plain(403, why);
         }
         let path = request.uri().path().to_owned();
         if let Some(rest) = path.strip_prefix(VIA) {
-            return self.forward(rest, request).await;
+            let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            if let Some(refusal) = self.refusal(address, request.method(), path) {
+                discard_body(request).await;
+                return refusal;
+            }
+            return self.shared.forward(address, path, request).await;
         }
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return plain(405, "only GET is allowed here\n");
         }
         match path.strip_prefix('/').unwrap_or_default() {
-            CONFIG => config(&self.members().await),
+            CONFIG => self.config().await,
             path => file(path).unwrap_or_else(|| plain(404, "no such file in the console\n")),
         }
     }
 
+    async fn config(&self) -> Response<Body> {
+        let mut config = json!({ "members": self.shared.members().await });
+        if self.is_read_only {
+            config["read_only"] = true.into();
+        }
+        uncached(StatusCode::OK, &config)
+    }
+
+    /// The response to a request for a member, if this server does not forward the request.
+    fn refusal(&self, address: &str, method: &Method, path: &str) -> Option<Response<Body>> {
+        let known = self.shared.known.lock().expect("no panic while held");
+        if !known.contains(address) {
+            let text =
+                format!("{address} is not a known member; add it to --endpoints and restart `kvorum ui`\n");
+            return Some(plain(403, text));
+        }
+        match paths::effect(method, path) {
+            None => Some(plain(
+                404,
+                "`kvorum ui` forwards only the paths that the console uses\n",
+            )),
+            Some(Effect::Changes) if self.is_read_only => {
+                let text = "this console is read-only; start `kvorum ui` without --read-only to make changes";
+                Some(not_applied(error(
+                    StatusCode::FORBIDDEN,
+                    Code::PermissionDenied,
+                    text,
+                )))
+            }
+            Some(_) => None,
+        }
+    }
+}
+
+impl Shared {
     /// The members to show. These are the endpoints, plus the cluster's member list if `discover` is set. The list
     /// comes from the first endpoint that responds.
     async fn members(&self) -> Vec<Shown> {
@@ -186,53 +238,61 @@ impl Shared {
         }
     }
 
-    /// Forwards a request to a member. `rest` is `host:port/path`.
-    async fn forward(&self, rest: &str, request: Request<Incoming>) -> Response<Body> {
-        let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let is_known = self.known.lock().expect("no panic while held").contains(address);
-        if !is_known {
-            return plain(
-                403,
-                format!("{address} is not a known member; add it to --endpoints and restart `kvorum ui`\n"),
-            );
-        }
-        let is_called = matches!(path, "/raft/info" | "/status" | "/kv" | LOGIN) || path.starts_with("/kv/");
-        if !is_called {
-            return plain(404, "`kvorum ui` forwards only the paths that the console uses\n");
-        }
+    async fn forward(&self, address: &str, path: &str, request: Request<Incoming>) -> Response<Body> {
         let (parts, body) = request.into_parts();
         let Ok(body) = Limited::new(body, BODY_MAX).collect().await else {
-            return plain(
-                413,
-                format!("the body is larger than {BODY_MAX} bytes, or incomplete\n"),
-            );
+            let text = format!("the body is larger than {BODY_MAX} bytes, or incomplete\n");
+            return not_applied(plain(413, text));
         };
         let mut call = Request::builder().method(parts.method).uri(path);
-        for name in [CONTENT_TYPE, AUTHORIZATION] {
-            if let Some(value) = parts.headers.get(&name) {
+        for name in HEADERS {
+            if let Some(value) = parts.headers.get(name) {
                 call = call.header(name, value);
             }
         }
-        let called = tokio::time::timeout(CALL_TIMEOUT, self.calls.ask(address, call, body.to_bytes())).await;
-        match called {
-            Ok(Ok((status, headers, body))) => {
-                let mut response = Response::new(Body::new(Full::new(body)));
-                *response.status_mut() = status;
-                *response.headers_mut() = headers;
-                response
-            }
-            Ok(Err(why)) => unreachable_member(&why),
-            Err(_) => unreachable_member("the member did not answer in time"),
-        }
+        let called = async {
+            let stream = match self.calls.connect(address).await {
+                Ok(stream) => stream,
+                // The console can safely repeat a write on another member.
+                Err(why) => return not_applied(unreachable_member(&why)),
+            };
+            let answer = exchange(stream, address, call, body.to_bytes()).await;
+            answer.map_or_else(|why| unreachable_member(&why), passed_on)
+        };
+        let called = tokio::time::timeout(CALL_TIMEOUT, called).await;
+        called.unwrap_or_else(|_| unreachable_member("the member did not answer in time"))
     }
 }
 
-fn unreachable_member(why: &str) -> Response<Body> {
-    let body = serde_json::json!({ "code": 14, "message": why, "details": [] }).to_string();
-    let mut response = plain(502, body);
+/// A member's response for the browser. The body is sent while it arrives, so that its size needs no limit.
+fn passed_on(answer: Response<Incoming>) -> Response<Body> {
+    let (parts, body) = answer.into_parts();
+    let mut response = Response::new(Body::new(body));
+    *response.status_mut() = parts.status;
+    for name in [CONTENT_TYPE, http::HeaderName::from_static(OUTCOME)] {
+        if let Some(value) = parts.headers.get(&name) {
+            response.headers_mut().insert(name, value.clone());
+        }
+    }
     response
-        .headers_mut()
-        .insert(CONTENT_TYPE, http::HeaderValue::from_static("application/json"));
+}
+
+fn unreachable_member(why: &str) -> Response<Body> {
+    error(StatusCode::BAD_GATEWAY, Code::Unavailable, why)
+}
+
+/// An error in the format of the JSON gateway.
+fn error(status: StatusCode, code: Code, message: &str) -> Response<Body> {
+    uncached(
+        status,
+        &json!({ "code": code as i32, "message": message, "details": [] }),
+    )
+}
+
+/// Marks the response to a request that has not reached a member.
+fn not_applied(mut response: Response<Body>) -> Response<Body> {
+    let outcome = HeaderValue::from_static(Outcome::NotApplied.as_str());
+    response.headers_mut().insert(OUTCOME, outcome);
     response
 }
 
@@ -271,103 +331,6 @@ fn merge(members: &mut Vec<Shown>, endpoints: &[String], names: &BTreeMap<String
                 base: String::new(),
             });
         }
-    }
-}
-
-impl Calls {
-    /// Requests the name of the member at this endpoint.
-    async fn name_of(&self, endpoint: &str) -> Result<String, String> {
-        #[derive(Deserialize)]
-        struct Status {
-            node_id: String,
-        }
-        let asked = tokio::time::timeout(
-            LIST_TIMEOUT,
-            self.ask(endpoint, Request::get("/status"), Bytes::new()),
-        );
-        let (_, _, body) = asked.await.map_err(|_| "no answer in time".to_owned())??;
-        let status: Status = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-        Ok(status.node_id)
-    }
-
-    /// Requests the member list from the member at this endpoint.
-    async fn list(&self, endpoint: &str) -> Result<Vec<Shown>, String> {
-        #[derive(Deserialize)]
-        struct Listed {
-            members: Vec<Shown>,
-        }
-        let call = Request::get(format!("{PATH}{CONFIG}"));
-        let asked = tokio::time::timeout(LIST_TIMEOUT, self.ask(endpoint, call, Bytes::new()));
-        let (status, _, body) = asked.await.map_err(|_| "no answer in time".to_owned())??;
-        if status != StatusCode::OK {
-            return Err(format!("the member answered {status}"));
-        }
-        let listed: Listed = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-        Ok(listed.members)
-    }
-
-    /// Sends one request to a member over a new connection.
-    async fn ask(&self, address: &str, call: http::request::Builder, body: Bytes) -> Result<Answer, String> {
-        let stream = TcpStream::connect(address)
-            .await
-            .map_err(|error| error.kind().to_string())?;
-        let Some(tls) = &self.tls else {
-            return exchange(stream, address, call, body).await;
-        };
-        let name = ServerName::try_from(host_name(address).trim_matches(['[', ']']).to_owned());
-        let name = name.map_err(|_| format!("{address} has no valid host name"))?;
-        let secured = TlsConnector::from(tls.clone()).connect(name, stream).await;
-        let secured = secured.map_err(|error| kvorum_tls::client::explain(&error))?;
-        exchange(secured, address, call, body).await
-    }
-}
-
-type Answer = (StatusCode, HeaderMap, Bytes);
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    address: &str,
-    call: http::request::Builder,
-    body: Bytes,
-) -> Result<Answer, String> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| error.to_string())?;
-    let request = call
-        .header(HOST, address)
-        .body(Full::new(body))
-        .map_err(|error| error.to_string())?;
-    // The connection is used for this request only. It closes when the function returns.
-    let exchange = async {
-        let response = sender
-            .send_request(request)
-            .await
-            .map_err(|error| error.to_string())?;
-        let (parts, body) = response.into_parts();
-        let body = Limited::new(body, BODY_MAX)
-            .collect()
-            .await
-            .map_err(|error| error.to_string())?;
-        let mut headers = HeaderMap::new();
-        for name in [
-            CONTENT_TYPE,
-            kvorum_proto::OUTCOME.parse().expect("a header's name"),
-        ] {
-            if let Some(value) = parts.headers.get(&name) {
-                headers.insert(name, value.clone());
-            }
-        }
-        Ok((parts.status, headers, body.to_bytes()))
-    };
-    tokio::pin!(exchange);
-    tokio::pin!(connection);
-    tokio::select! {
-        answer = &mut exchange => answer,
-        ended = &mut connection => match ended {
-            // The member may close the connection right after responding, which is fine if the response is complete.
-            Ok(()) => exchange.await,
-            Err(error) => Err(error.to_string()),
-        },
     }
 }
 
