@@ -4,7 +4,11 @@
 //! the members gracefully. Their standard input is a pipe: if the demo is killed, the pipe closes and the members stop. The
 //! demo deletes the data directory only if it created it.
 
+mod command;
+mod console;
 mod member;
+mod network;
+mod sample;
 mod screen;
 
 use std::ffi::OsStr;
@@ -19,11 +23,16 @@ use clap::Args;
 use kvorum_cli::args::Identity;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_client::proto::v1::{Role, StatusResponse};
+use kvorum_http::console::demo::{Action, Reply, State};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
+use self::command::{Change, Command, HELP};
+use self::console::Console;
 use self::member::Member;
+use self::network::Network;
 use self::screen::{Line, Screen};
 use kvorum_commands::signals::Signals;
 use kvorum_commands::{cert, status};
@@ -45,7 +54,7 @@ pub struct DemoArgs {
     /// Number of members
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     members: u16,
-    /// Base port: client ports are PORT+1, PORT+2, ..., peer ports PORT+101, PORT+102, ...
+    /// Base port: the console's port; client ports are PORT+1, PORT+2, ..., peer ports PORT+101, PORT+102, ...
     #[arg(long, value_name = "PORT", default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65000))]
     base_port: u16,
     /// Directory for the members' data; kept at exit [default: a temporary directory, deleted at exit]
@@ -54,6 +63,9 @@ pub struct DemoArgs {
     /// Encrypt all connections, with certificates that are created in the data directory
     #[arg(long)]
     tls: bool,
+    /// Load sample data, and keep reading and writing a little
+    #[arg(long)]
+    sample: bool,
     /// Run without a prompt until interrupted
     #[arg(long)]
     no_prompt: bool,
@@ -77,8 +89,14 @@ pub async fn run(args: DemoArgs) -> Result<(), Failure> {
             false => member,
         }
     });
+    let members: Vec<Member> = members.collect();
     let mut demo = Demo {
-        members: members.collect(),
+        network: Network::start(members.iter().map(|member| member.peer_port)).await?,
+        console: Console::start(args.base_port, &members, &identity.tls)?,
+        loading: JoinSet::new(),
+        awaiting_sample: Vec::new(),
+        traffic: None,
+        members,
         identity,
         leader: None,
         revision: None,
@@ -94,15 +112,17 @@ pub async fn run(args: DemoArgs) -> Result<(), Failure> {
 fn check_ports(args: &DemoArgs) -> Result<(), Failure> {
     for n in 1..=args.members {
         for port in [args.base_port + n, args.base_port + 100 + n] {
-            if let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-                let what = failure::os(&error);
-                return Err(Failure::error(format!(
-                    "cannot use port {port}: {what}; stop the process that uses it, or choose another --base-port"
-                )));
-            }
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| port_failure(port, &error))?;
         }
     }
     Ok(())
+}
+
+fn port_failure(port: u16, error: &std::io::Error) -> Failure {
+    let what = failure::os(error);
+    Failure::error(format!(
+        "cannot use port {port}: {what}; stop the process that uses it, or choose another --base-port"
+    ))
 }
 
 /// The directory of the members' data.
@@ -155,50 +175,16 @@ impl Directory {
     }
 }
 
-/// A command typed at the prompt.
-#[derive(Debug, PartialEq, Eq)]
-enum Command {
-    Status,
-    Kill(u16),
-    Restart(u16),
-    Quit,
-    Help,
-    Nothing,
-}
-
-impl Command {
-    fn parse(line: &str, members: u16) -> Result<Command, String> {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let number = |word: &str| match word.strip_prefix("node-").unwrap_or(word).parse::<u16>() {
-            Ok(n) if (1..=members).contains(&n) => Ok(n),
-            _ => Err(format!(
-                "there is no member {word}; write a number from 1 to {members}"
-            )),
-        };
-        match words.as_slice() {
-            [] => Ok(Command::Nothing),
-            ["status" | "s"] => Ok(Command::Status),
-            ["kill", n] => Ok(Command::Kill(number(n)?)),
-            ["restart", n] => Ok(Command::Restart(number(n)?)),
-            ["quit" | "exit" | "q"] => Ok(Command::Quit),
-            ["help" | "?"] => Ok(Command::Help),
-            ["kill" | "restart"] => Err(format!(
-                "{}: write the number of a member, 1 to {members}",
-                words[0]
-            )),
-            _ => Err(format!(
-                "unknown command `{}`; write status, kill N, restart N or quit",
-                words.join(" ")
-            )),
-        }
-    }
-}
-
-const HELP: &str = "status       show the state of the members\nkill N       kill member N (SIGKILL)\nrestart N  \
-                      restart member N\nquit         stop all members and exit";
-
 struct Demo {
     members: Vec<Member>,
+    network: Network,
+    console: Console,
+    /// The task that loads the sample data, while it runs.
+    loading: JoinSet<Result<(), kvorum_client::Error>>,
+    /// The requests of the console that wait for that task.
+    awaiting_sample: Vec<Reply>,
+    /// The tasks that read and write the sample data, once it is loaded.
+    traffic: Option<JoinSet<()>>,
     /// Credentials and certificates for status requests.
     identity: Identity,
     /// Name and term of the leader that was last reported.
@@ -223,6 +209,9 @@ impl Demo {
             () = signals.next() => return Ok(()),
         }
         self.introduce(args, directory);
+        if args.sample {
+            self.load_sample();
+        }
         let mut typed = match args.no_prompt {
             true => None,
             false => Some(read_lines()?),
@@ -240,6 +229,10 @@ impl Demo {
             tokio::select! {
                 () = signals.next() => return Ok(()),
                 _ = ticks.tick() => self.refresh().await,
+                Some((action, reply)) = self.console.actions.recv() => self.act(&action, reply).await,
+                Some(loaded) = self.loading.join_next() => {
+                    self.finish_sample(loaded.expect("loading neither panics nor is cancelled"));
+                }
                 line = line => {
                     self.screen.entered(line.as_deref().unwrap_or_default());
                     let Some(line) = line else {
@@ -264,29 +257,126 @@ impl Demo {
             Ok(Command::Help) => self.screen.say(HELP),
             Ok(Command::Quit) => return Ok(false),
             Ok(Command::Status) => {
-                let endpoints = self.members.iter().map(|member| member.client.clone()).collect();
-                let answers = status::ask(endpoints, &self.identity, STATUS_TIMEOUT).await?;
+                let answers = status::ask(self.endpoints(), &self.identity, STATUS_TIMEOUT).await?;
                 self.screen.say(status::table(&answers).trim_end());
             }
-            Ok(Command::Kill(n)) => {
-                let member = &mut self.members[usize::from(n - 1)];
-                let text = match member.kill().await {
-                    true => format!("{} killed; restart it with `restart {n}`", member.name),
-                    false => format!("{} is not running", member.name),
-                };
+            Ok(Command::Member(change, n)) => {
+                let (Ok(text) | Err(text)) = self.change(change, n).await;
                 self.screen.say(&text);
             }
-            Ok(Command::Restart(n)) => {
-                let member = &mut self.members[usize::from(n - 1)];
-                member.stop(STOP_TIMEOUT).await;
-                let text = match member.start() {
-                    Ok(()) => format!("{} started", member.name),
-                    Err(failure) => failure.to_string(),
-                };
-                self.screen.say(&text);
-            }
+            Ok(Command::Sample) => self.load_sample(),
         }
         Ok(true)
+    }
+
+    /// Runs an action of the console.
+    async fn act(&mut self, action: &Action, reply: Reply) {
+        // The browser gave up while an earlier action ran.
+        if reply.is_closed() {
+            return;
+        }
+        let result = match Command::of_action(action, self.members.len() as u16) {
+            Ok(Command::Member(change, n)) => self.change(change, n).await,
+            Ok(_) => {
+                self.awaiting_sample.push(reply);
+                return self.load_sample();
+            }
+            Err(complaint) => Err(complaint),
+        };
+        // The browser may have given up since.
+        let _ = reply.send(result.map(|text| self.screen.event(&text)));
+    }
+
+    /// Changes member `n`. Both the result and the error are a line for the user.
+    async fn change(&mut self, change: Change, n: u16) -> Result<String, String> {
+        let has_peers = self.members.len() > 1;
+        let member = &mut self.members[usize::from(n - 1)];
+        let (name, port) = (member.name.clone(), member.peer_port);
+        let result = match (change, member.pid()) {
+            (Change::Restart, _) => {
+                member.stop(STOP_TIMEOUT).await;
+                self.network.reconnect(port);
+                let started = member.start().map_err(|failure| failure.to_string());
+                started.map(|()| format!("{name} started"))
+            }
+            (_, None) => Err(format!("{name} is not running")),
+            (Change::Kill, _) => {
+                member.kill().await;
+                self.network.reconnect(port);
+                Ok(format!("{name} killed; restart it with `restart {n}`"))
+            }
+            (Change::Pause, _) => {
+                member.set_paused(true);
+                Ok(format!("{name} paused; let it continue with `resume {n}`"))
+            }
+            (Change::Resume, _) => {
+                member.set_paused(false);
+                Ok(format!("{name} resumed"))
+            }
+            (Change::CutOff, _) if !has_peers => {
+                Err(format!("{name} has no peers; start the demo with --members 3"))
+            }
+            (Change::CutOff, Some(pid)) => {
+                let cut = self.network.cut_off(port, pid);
+                cut.map(|()| format!("{name} cut off from its peers; connect it with `reconnect {n}`"))
+            }
+            (Change::Reconnect, _) => {
+                self.network.reconnect(port);
+                Ok(format!("{name} reconnected"))
+            }
+        };
+        self.show_states();
+        result
+    }
+
+    fn state(&self, member: &Member) -> State {
+        if !member.is_running() {
+            State::Killed
+        } else if member.is_paused() {
+            State::Paused
+        } else if self.network.is_cut_off(member.peer_port) {
+            State::CutOff
+        } else {
+            State::Running
+        }
+    }
+
+    fn show_states(&self) {
+        let states = self
+            .members
+            .iter()
+            .map(|member| (member.name.clone(), self.state(member)));
+        self.console.show(states.collect());
+    }
+
+    fn endpoints(&self) -> Vec<String> {
+        self.members.iter().map(|member| member.client.clone()).collect()
+    }
+
+    /// Starts to load the sample data, unless that is under way. The demo takes other commands meanwhile.
+    fn load_sample(&mut self) {
+        if self.loading.is_empty() {
+            // The client tries the endpoints in order, and would wait for a paused member.
+            let mut members: Vec<&Member> = self.members.iter().collect();
+            members.sort_by_key(|member| self.state(member) != State::Running);
+            let endpoints = members.iter().map(|member| member.client.clone()).collect();
+            self.loading.spawn(sample::load(endpoints, self.identity.clone()));
+        }
+    }
+
+    /// Reports the result of loading, and starts the traffic.
+    fn finish_sample(&mut self, mut loaded: Result<(), kvorum_client::Error>) {
+        if loaded.is_ok() && self.traffic.is_none() {
+            let traffic = sample::traffic(self.endpoints(), &self.identity);
+            loaded = traffic.map(|traffic| self.traffic = Some(traffic));
+        }
+        let loaded = loaded.map_err(|error| format!("cannot load the sample data: {error}"));
+        self.screen
+            .event(&loaded.clone().err().unwrap_or_else(sample::loaded));
+        for reply in self.awaiting_sample.drain(..) {
+            // The browser may have given up.
+            let _ = reply.send(loaded.clone());
+        }
     }
 
     async fn wait_for_leader(&mut self) -> Result<(), Failure> {
@@ -327,8 +417,8 @@ impl Demo {
             None => ("http", String::new()),
         };
         let mut text = format!(
-            "Console: {scheme}://{}/console/\n\n{} members, data in {} ({fate})\n\n",
-            self.members[0].client,
+            "Console: http://{}/\n\n{} members, data in {} ({fate})\n\n",
+            self.console.address,
             self.members.len(),
             directory.path.display()
         );
@@ -352,14 +442,15 @@ impl Demo {
         ));
         text.push_str(match args.no_prompt {
             true => "\nPress Ctrl-C to stop.\n",
-            false => "\nCommands here: status, kill 2, restart 2, quit (or Ctrl-C).\n",
+            false => "\nCommands here: status, kill 2, restart 2, sample, help, quit (or Ctrl-C).\n",
         });
         self.screen.say(&text);
     }
 
-    /// Requests the status of all members whose process runs. `None` for the others, and for those that do not respond.
+    /// Requests the status of all members whose process runs and is not paused. `None` for the others, and for those that do not respond.
     async fn ask(&self) -> Vec<Option<StatusResponse>> {
-        let running = self.members.iter().filter(|member| member.is_running());
+        let is_asked = |member: &Member| member.is_running() && !member.is_paused();
+        let running = self.members.iter().filter(|member| is_asked(member));
         let endpoints = running.map(|member| member.client.clone()).collect();
         let answers = status::ask(endpoints, &self.identity, STATUS_TIMEOUT)
             .await
@@ -367,7 +458,7 @@ impl Demo {
         let mut answers = answers.into_iter();
         self.members
             .iter()
-            .map(|member| match member.is_running() {
+            .map(|member| match is_asked(member) {
                 true => answers.next()?.status.ok(),
                 false => None,
             })
@@ -378,6 +469,7 @@ impl Demo {
     async fn refresh(&mut self) {
         for (position, member) in self.members.iter_mut().enumerate() {
             if let Some(end) = member.ended() {
+                self.network.reconnect(member.peer_port);
                 let number = position + 1;
                 self.screen.event(&format!(
                     "{} {end}; restart it with `restart {number}`",
@@ -385,12 +477,15 @@ impl Demo {
                 ));
             }
         }
+        self.show_states();
         let statuses = self.ask().await;
-        let running = self.members.iter().filter(|member| member.is_running()).count();
+        let states: Vec<State> = self.members.iter().map(|member| self.state(member)).collect();
+        let running = states.iter().filter(|state| **state == State::Running).count();
         let majority = 2 * running > self.members.len();
-        let newest = statuses
-            .iter()
-            .flatten()
+        // A leader that is cut off does not notice it at once.
+        let newest = (statuses.iter().zip(&states))
+            .filter(|(_, state)| **state == State::Running)
+            .filter_map(|(status, _)| status.as_ref())
             .max_by_key(|s| (s.term, s.role() == Role::Leader));
         let leader = newest
             .filter(|s| s.role() == Role::Leader && majority)
@@ -399,6 +494,9 @@ impl Demo {
             match &leader {
                 Some((name, term)) => self.screen.event(&format!("{name} leads (term {term})")),
                 None if majority => self.screen.event("no leader"),
+                None if states.contains(&State::CutOff) => self
+                    .screen
+                    .event("no leader: fewer than a majority of the members are connected"),
                 None => self
                     .screen
                     .event("no leader: fewer than a majority of the members run"),
@@ -415,8 +513,8 @@ impl Demo {
         };
         self.revision = revision.map(|revision| (revision, now));
         let mut line = Line::default();
-        for (member, status) in self.members.iter().zip(&statuses) {
-            line.member(&member.name, member.is_running(), majority, status.as_ref());
+        for ((member, status), state) in self.members.iter().zip(&statuses).zip(states) {
+            line.member(&member.name, state, majority, status.as_ref());
         }
         if let Some(newest) = newest {
             line.cluster(newest.term, revision.unwrap_or(0), rate);
@@ -427,10 +525,12 @@ impl Demo {
     /// Stops all members. A signal during that time kills them.
     async fn stop(&mut self, signals: &mut Signals) {
         self.screen.end();
+        self.loading.abort_all();
+        self.traffic = None;
         if self.members.iter().any(Member::is_running) {
             eprintln!("stopping the members");
         }
-        for member in &self.members {
+        for member in &mut self.members {
             member.terminate();
         }
         let deadline = Instant::now() + STOP_TIMEOUT;
@@ -534,23 +634,6 @@ mod tests {
         check(&other, &[&other, &bin], &absolute);
         let spaced = typed(Path::new("/a b/it's/kvorum"), &other, OsStr::new(""));
         assert_eq!(spaced, r"'/a b/it'\''s/kvorum'");
-    }
-
-    #[test]
-    fn commands_parse() {
-        assert_eq!(Command::parse(" kill 2 ", 3), Ok(Command::Kill(2)));
-        assert_eq!(Command::parse("restart node-3", 3), Ok(Command::Restart(3)));
-        assert_eq!(Command::parse("", 3), Ok(Command::Nothing));
-        assert_eq!(Command::parse("quit", 3), Ok(Command::Quit));
-        for (bad, expected) in [
-            ("kill 4", "1 to 3"),
-            ("kill 0", "1 to 3"),
-            ("kill", "the number of a member"),
-            ("x", "unknown"),
-        ] {
-            let error = Command::parse(bad, 3).unwrap_err();
-            assert!(error.contains(expected), "{error}");
-        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! A member serves the console under [`PATH`] on its client port. [`ui`] is a separate server for the same files.
 
+pub mod demo;
 mod files;
 pub mod ui;
 

@@ -28,6 +28,7 @@ use tonic::body::Body;
 
 use self::calls::{Calls, exchange};
 use self::paths::Effect;
+use super::demo::{self, Controls};
 use super::{CONFIG, Shown, file, uncached};
 use crate::bodies::discard_body;
 use crate::hosts::{host_name, is_of_this_machine};
@@ -54,6 +55,7 @@ const HEADERS: [&str; 6] = [
 pub struct Ui {
     shared: Arc<Shared>,
     is_read_only: bool,
+    demo: Option<Controls>,
 }
 
 #[derive(Debug)]
@@ -98,6 +100,7 @@ impl Ui {
         Ui {
             shared: Arc::new(shared),
             is_read_only: false,
+            demo: None,
         }
     }
 
@@ -105,6 +108,19 @@ impl Ui {
     #[must_use]
     pub fn read_only(mut self) -> Self {
         self.is_read_only = true;
+        self
+    }
+
+    /// Adds the routes that control the members of `kvorum demo`, and shows the endpoints under the members' names.
+    #[must_use]
+    pub fn with_demo(mut self, controls: Controls) -> Self {
+        let names = self.shared.endpoints.iter().cloned().zip(controls.names());
+        self.shared
+            .names
+            .lock()
+            .expect("no panic while held")
+            .extend(names);
+        self.demo = Some(controls);
         self
     }
 
@@ -146,6 +162,9 @@ impl Ui {
             }
             return self.shared.forward(address, path, request).await;
         }
+        if let Some((controls, path)) = self.demo.as_ref().zip(path.strip_prefix(demo::PREFIX)) {
+            return controls.answer(path, request).await;
+        }
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return plain(405, "only GET is allowed here\n");
         }
@@ -159,6 +178,9 @@ impl Ui {
         let mut config = json!({ "members": self.shared.members().await });
         if self.is_read_only {
             config["read_only"] = true.into();
+        }
+        if self.demo.is_some() {
+            config["demo"] = true.into();
         }
         uncached(StatusCode::OK, &config)
     }

@@ -11,6 +11,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
+use super::network::listen_address;
+
 /// Size of the end of a log that is searched for its last line.
 const LOG_TAIL_BYTES: u64 = 4096;
 
@@ -22,10 +24,12 @@ pub struct Member {
     pub client: String,
     /// Address for peers.
     pub peer: String,
+    pub peer_port: u16,
     /// File with the member's log, as text.
     pub log: PathBuf,
     arguments: Vec<String>,
     process: Option<Child>,
+    is_paused: bool,
 }
 
 impl Member {
@@ -33,6 +37,7 @@ impl Member {
     pub fn new(n: u16, count: u16, base_port: u16, directory: &Path) -> Self {
         let name = |n: u16| format!("node-{n}");
         let peer = |n: u16| format!("127.0.0.1:{}", base_port + 100 + n);
+        let peer_port = base_port + 100 + n;
         let client = format!("127.0.0.1:{}", base_port + n);
         let cluster: Vec<String> = (1..=count).map(|n| format!("{}={}", name(n), peer(n))).collect();
         let arguments = [
@@ -50,6 +55,8 @@ impl Member {
             "--listen-client",
             &client,
             "--listen-peer",
+            &listen_address(peer_port).to_string(),
+            "--advertise-peer",
             &peer(n),
         ]
         .map(str::to_owned)
@@ -59,9 +66,11 @@ impl Member {
             name: name(n),
             client,
             peer: peer(n),
+            peer_port,
             log,
             arguments,
             process: None,
+            is_paused: false,
         }
     }
 
@@ -105,6 +114,7 @@ impl Member {
                 command.env_remove(name);
             }
         }
+        self.is_paused = false;
         self.process = Some(
             command
                 .spawn()
@@ -116,6 +126,21 @@ impl Member {
     /// True if the process was started and is not known to have ended.
     pub fn is_running(&self) -> bool {
         self.process.is_some()
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.is_running() && self.is_paused
+    }
+
+    /// The ID of the process, if it runs.
+    pub fn pid(&self) -> Option<u32> {
+        self.process.as_ref()?.id()
+    }
+
+    /// Stops the process with SIGSTOP, or lets it continue.
+    pub fn set_paused(&mut self, is_paused: bool) {
+        self.signal(if is_paused { Signal::STOP } else { Signal::CONT });
+        self.is_paused = is_paused;
     }
 
     /// If the process ended by itself since the last call: the reason, as the rest of a sentence.
@@ -135,16 +160,16 @@ impl Member {
         true
     }
 
-    /// Sends SIGTERM to the process.
-    pub fn terminate(&self) {
-        let pid = self
-            .process
-            .as_ref()
-            .and_then(Child::id)
-            .and_then(|pid| Pid::from_raw(pid as i32));
-        if let Some(pid) = pid {
+    /// Sends SIGTERM to the process. A paused process continues, so that it can stop.
+    pub fn terminate(&mut self) {
+        self.signal(Signal::TERM);
+        self.set_paused(false);
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid as i32)) {
             // Ignore the error: if the process has ended, the caller notices when it waits.
-            let _ = kill_process(pid, Signal::TERM);
+            let _ = kill_process(pid, signal);
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kvorum_cli::output::{self, Stream};
 use kvorum_client::proto::v1::StatusResponse;
+use kvorum_http::console::demo::State;
 use tokio::time::Instant;
 
 use super::is_screen;
@@ -28,11 +29,11 @@ pub struct Line {
 }
 
 impl Line {
-    /// Adds a member. `majority` is true if the processes of a majority run.
-    pub fn member(&mut self, name: &str, running: bool, majority: bool, status: Option<&StatusResponse>) {
+    /// Adds a member. `majority` is true if a majority of the members runs and is connected.
+    pub fn member(&mut self, name: &str, state: State, majority: bool, status: Option<&StatusResponse>) {
         let (colour, word, applied) = match status {
             // A member detects the loss of the majority a little later than the demo.
-            Some(status) if !majority || !status.majority_contact => {
+            Some(status) if state == State::CutOff || !majority || !status.majority_contact => {
                 (RED, "cut off", Some(status.applied_index))
             }
             Some(status) => {
@@ -45,8 +46,9 @@ impl Line {
                 };
                 (colour, word, Some(status.applied_index))
             }
-            None if running => (RED, "no answer", None),
-            None => (RED, "down", None),
+            None if state == State::Killed => (RED, "down", None),
+            None if state == State::Paused => (RED, "paused", None),
+            None => (RED, "no answer", None),
         };
         self.shape.push_str(&format!("{name}={word} "));
         let applied = applied.map_or(String::new(), |index| format!(" {index}"));
@@ -237,10 +239,10 @@ mod tests {
         status.set_role(Role::Leader);
         status.set_suffrage(Suffrage::Voter);
         let mut line = Line::default();
-        line.member("node-1", true, true, Some(&status));
-        line.member("node-2", false, true, None);
+        line.member("node-1", State::Running, true, Some(&status));
+        line.member("node-2", State::Killed, true, None);
         status.majority_contact = false;
-        line.member("node-3", true, true, Some(&status));
+        line.member("node-3", State::Running, true, Some(&status));
         line.cluster(2, 40, 12.4);
         let full = "node-1 leader 7  node-2 down  node-3 cut off 7  term 2  revision 40  12/s";
         assert_eq!(line.render(200, false), full);
@@ -254,7 +256,12 @@ mod tests {
         // A leader does not notice at once that its followers were killed.
         status.majority_contact = true;
         let mut line = Line::default();
-        line.member("node-1", true, false, Some(&status));
+        line.member("node-1", State::Running, false, Some(&status));
         assert_eq!(line.render(200, false), "node-1 cut off 7");
+
+        let mut line = Line::default();
+        line.member("node-1", State::CutOff, true, Some(&status));
+        line.member("node-2", State::Paused, true, None);
+        assert_eq!(line.render(200, false), "node-1 cut off 7  node-2 paused");
     }
 }

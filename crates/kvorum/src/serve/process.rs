@@ -98,6 +98,10 @@ impl Stop {
 
     /// Requests a stop when standard input ends. After `stop_timeout` and [`STOP_MARGIN`] the process exits in any case.
     pub fn on_stdin_closed(&self, stop_timeout: Duration) {
+        // A member that the demo has paused must continue when the demo is killed, or it would never read the end of its
+        // input. If the call fails, only that case is affected.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT));
         let sender = self.0.clone();
         let watch = move || {
             let mut buffer = [0; 256];

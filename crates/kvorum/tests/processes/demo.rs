@@ -1,18 +1,21 @@
-//! The demo: three members by one command, gone without a trace, whatever ends it.
+//! The demo: three members by one command, gone without a trace, whatever ends it; its console, and `kvorum ui`.
 
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 use tokio::time::timeout;
 
 use crate::cluster::{PATIENCE, turn};
-use crate::http::request;
-use crate::program::{command, eventually, free_base_port, run, try_run};
+use crate::http::{request, request_with};
+use crate::program::{command, eventually, free_base_port, free_port, run, try_run};
 
 /// Longest that the demo's members may take to go after it.
 const GONE: Duration = Duration::from_secs(20);
@@ -20,6 +23,8 @@ const GONE: Duration = Duration::from_secs(20);
 struct Demo {
     process: Child,
     base_port: u16,
+    /// The address of its console.
+    console: String,
     /// Where its temporary directory is made.
     _tmp: TempDir,
     data: PathBuf,
@@ -62,7 +67,9 @@ impl Demo {
         let mut made = std::fs::read_dir(tmp.path()).unwrap();
         let data = made.next().expect("it made a directory").unwrap().path();
         assert!(told.contains(data.to_str().unwrap()), "{told}");
+        let console = told.strip_prefix("Console: http://").expect(&told);
         Demo {
+            console: console.split('/').next().unwrap().to_owned(),
             process,
             base_port,
             _tmp: tmp,
@@ -72,6 +79,68 @@ impl Demo {
 
     fn member(&self, n: u16) -> String {
         format!("127.0.0.1:{}", self.base_port + n)
+    }
+
+    /// Presses a button of the console.
+    async fn act(&self, action: &str, n: u16) {
+        let action = json!({ "action": action, "member": format!("node-{n}") });
+        assert_eq!(
+            post(&self.console, "/demo/action", &action).await,
+            (200, json!({}))
+        );
+    }
+
+    async fn state(&self, n: u16) -> Value {
+        let listed = get(&self.console, "/demo/members").await;
+        let member = &listed["members"][usize::from(n - 1)];
+        assert_eq!(member["name"], format!("node-{n}"));
+        member["state"].clone()
+    }
+
+    /// Calls the gateway of a member through the console.
+    async fn call(&self, n: u16, method: &str, body: &Value) -> (u16, Value) {
+        post(
+            &self.console,
+            &format!("/via/{}/v3/{method}", self.member(n)),
+            body,
+        )
+        .await
+    }
+
+    /// Waits until a member knows a leader other than `not`. Returns the leader's number.
+    async fn leader_by(&self, n: u16, not: Option<u16>) -> u16 {
+        eventually("a leader is elected", PATIENCE, async || {
+            let (_, status) = self.call(n, "maintenance/status", &json!({})).await;
+            let leader = status.get("leader")?;
+            let (_, listed) = self.call(n, "cluster/member/list", &json!({})).await;
+            let member = listed["members"]
+                .as_array()?
+                .iter()
+                .find(|member| member["ID"] == *leader)?;
+            let number = member["name"].as_str()?.strip_prefix("node-")?.parse().ok();
+            number.filter(|_| number != not)
+        })
+        .await
+    }
+
+    /// The value of a key in the store of one member.
+    async fn local(&self, n: u16, key: &str) -> Option<Value> {
+        let range = json!({ "key": encoded(key), "serializable": true });
+        let (_, found) = self.call(n, "kv/range", &range).await;
+        found["kvs"][0].get("value").cloned()
+    }
+
+    async fn put(&self, n: u16, key: &str) {
+        let put = json!({ "key": encoded(key), "value": encoded("1") });
+        let is_written = async || (self.call(n, "kv/put", &put).await.0 == 200).then_some(());
+        eventually("a write succeeds", PATIENCE, is_written).await;
+    }
+
+    async fn catches_up(&self, n: u16, key: &str) {
+        eventually("the member catches up", PATIENCE, async || {
+            self.local(n, key).await
+        })
+        .await;
     }
 
     fn signal(&self, signal: Signal) {
@@ -95,6 +164,242 @@ impl Demo {
     }
 }
 
+fn encoded(bytes: impl AsRef<[u8]>) -> String {
+    BASE64_STANDARD.encode(bytes)
+}
+
+async fn get(address: &str, path: &str) -> Value {
+    let (status, body) = request("GET", address, path, b"").await.unwrap();
+    assert_eq!(status, 200, "{body}");
+    serde_json::from_str(&body).unwrap()
+}
+
+async fn post(address: &str, path: &str, body: &Value) -> (u16, Value) {
+    let body = body.to_string();
+    let (status, body) = request("POST", address, path, body.as_bytes()).await.unwrap();
+    (status, serde_json::from_str(&body).unwrap_or(body.into()))
+}
+
+#[tokio::test]
+async fn the_console_controls_the_members() {
+    let _turn = turn().await;
+    let mut demo = Demo::start(&[]).await;
+    let config = get(&demo.console, "/config.json").await;
+    assert_eq!(
+        (&config["demo"], &config["members"][1]["name"]),
+        (&json!(true), &json!("node-2"))
+    );
+    only_the_demos_own_page_has_its_routes(&demo).await;
+    if cfg!(target_os = "linux") {
+        a_leader_that_is_cut_off_neither_sends_nor_receives(&demo).await;
+    }
+
+    let leader = demo.leader_by(1, None).await;
+    let follower = leader % 3 + 1;
+    demo.act("pause", follower).await;
+    assert_eq!(demo.state(follower).await, "paused");
+    demo.put(leader, "while paused").await;
+    let address = demo.member(follower);
+    let asked = request("GET", &address, "/livez", b"");
+    assert!(timeout(Duration::from_millis(200), asked).await.is_err());
+    demo.act("resume", follower).await;
+    demo.catches_up(follower, "while paused").await;
+
+    demo.act("kill", follower).await;
+    assert_eq!(demo.state(follower).await, "killed");
+    let path = format!("/via/{address}/v3/kv/put");
+    let (status, head, _) = request_with("POST", &demo.console, &path, "", b"{}")
+        .await
+        .unwrap();
+    assert!(
+        status == 502 && head.contains("kvorum-outcome: not-applied"),
+        "{head}"
+    );
+    let pause = json!({ "action": "pause", "member": format!("node-{follower}") });
+    let refused = json!({ "message": format!("node-{follower} is not running") });
+    assert_eq!(post(&demo.console, "/demo/action", &pause).await, (409, refused));
+    demo.put(leader, "while killed").await;
+    demo.act("restart", follower).await;
+    assert_eq!(demo.state(follower).await, "running");
+    demo.catches_up(follower, "while killed").await;
+
+    // A paused member stops gracefully, too.
+    demo.act("pause", follower).await;
+    demo.signal(Signal::INT);
+    assert!(
+        timeout(GONE, demo.process.wait())
+            .await
+            .unwrap()
+            .unwrap()
+            .success()
+    );
+    demo.members_are_gone().await;
+}
+
+async fn only_the_demos_own_page_has_its_routes(demo: &Demo) {
+    let kill = json!({ "action": "kill", "member": "node-1" });
+    for origin in [
+        "http://other.example",
+        "null",
+        &format!("http://{}", demo.member(1)),
+    ] {
+        let (header, body) = (format!("origin: {origin}\r\n"), kill.to_string());
+        let asked = request_with("POST", &demo.console, "/demo/action", &header, body.as_bytes());
+        assert_eq!(asked.await.unwrap().0, 403, "{origin}");
+    }
+    for (bad, expected) in [
+        (json!({ "action": "kill" }), 400),
+        (json!({ "action": "explode", "member": "node-1" }), 400),
+        (json!({ "action": "kill", "member": "node-4" }), 409),
+    ] {
+        let (status, answer) = post(&demo.console, "/demo/action", &bad).await;
+        assert!(
+            status == expected && answer["message"].is_string(),
+            "{bad}: {answer}"
+        );
+    }
+    assert_eq!(post(&demo.member(1), "/console/demo/action", &kill).await.0, 405);
+    assert_eq!(post(&demo.member(1), "/demo/action", &kill).await.0, 404);
+    assert_eq!(
+        get(&demo.member(1), "/console/config.json").await.get("demo"),
+        None
+    );
+    assert_eq!(demo.state(1).await, "running");
+}
+
+async fn a_leader_that_is_cut_off_neither_sends_nor_receives(demo: &Demo) {
+    let old = demo.leader_by(1, None).await;
+    let other = old % 3 + 1;
+    demo.act("cut-off", old).await;
+    assert_eq!(demo.state(old).await, "cut-off");
+    // The old leader would send this entry to the others if only the way to it were closed.
+    let lost = json!({ "key": encoded("lost"), "value": encoded("1") }).to_string();
+    let path = format!("/via/{}/v3/kv/put", demo.member(old));
+    let asked = request_with(
+        "POST",
+        &demo.console,
+        &path,
+        "grpc-timeout: 200m\r\n",
+        lost.as_bytes(),
+    );
+    let (status, head, _) = asked.await.unwrap();
+    assert!(status != 200 && head.contains("kvorum-outcome"), "{head}");
+    demo.leader_by(other, Some(old)).await;
+    demo.put(other, "while cut off").await;
+    assert_eq!(demo.call(old, "maintenance/status", &json!({})).await.0, 200);
+    assert_eq!(demo.local(old, "while cut off").await, None);
+    demo.act("reconnect", old).await;
+    assert_eq!(demo.state(old).await, "running");
+    demo.catches_up(old, "while cut off").await;
+    assert_eq!(demo.local(old, "lost").await, None);
+}
+
+#[tokio::test]
+async fn the_sample_has_keys_a_history_leases_and_traffic() {
+    let _turn = turn().await;
+    let demo = Demo::start(&["--sample"]).await;
+    demo.catches_up(2, "/stats/search/requests-3").await;
+    let coupon = |revision: i64| json!({ "key": encoded("/shop/coupons/SPRING-01"), "revision": revision });
+    let settings = json!({ "key": encoded("/config/checkout/settings.json") });
+    let (_, found) = demo.call(1, "kv/range", &settings).await;
+    assert_eq!(found["kvs"][0]["version"], "4");
+    let before = found["kvs"][0]["mod_revision"].as_str().unwrap().parse().unwrap();
+    assert_eq!(demo.call(1, "kv/range", &coupon(before)).await.1["count"], "1");
+    assert_eq!(demo.call(1, "kv/range", &coupon(0)).await.1.get("kvs"), None);
+    let (_, found) = demo
+        .call(
+            1,
+            "kv/range",
+            &json!({ "key": encoded("/services/search/instance-3") }),
+        )
+        .await;
+    assert!(found["kvs"][0]["lease"].is_string(), "{found}");
+    // The button works although the keys and users exist.
+    let sample = json!({ "action": "sample" });
+    assert_eq!(
+        post(&demo.console, "/demo/action", &sample).await,
+        (200, json!({}))
+    );
+    assert_eq!(
+        demo.call(1, "kv/range", &settings).await.1["kvs"][0]["version"],
+        "8"
+    );
+}
+
+/// The largest values pass `kvorum ui` in both directions.
+async fn large_values_are_forwarded(demo: &Demo) {
+    let value = encoded(vec![0xff; 1_500_000]);
+    for key in ["large/1", "large/2", "large/3"] {
+        let put = json!({ "key": encoded(key), "value": value });
+        assert_eq!(demo.call(1, "kv/put", &put).await.0, 200);
+    }
+    let range = json!({ "key": encoded("large/"), "range_end": encoded("large0") });
+    let (_, found) = demo.call(1, "kv/range", &range).await;
+    assert!(found["count"] == "3" && found["kvs"][2]["value"] == value);
+}
+
+async fn a_read_only_ui_refuses_writes(demo: &Demo) {
+    let (listen, member) = (format!("127.0.0.1:{}", free_port()), demo.member(1));
+    let mut ui = command(["ui", "--read-only", "--listen", &listen, "--endpoints", &member]);
+    let _ui = ui.stdout(Stdio::null()).spawn().unwrap();
+    eventually("it serves", PATIENCE, async || {
+        request("GET", &listen, "/", b"").await.ok()
+    })
+    .await;
+    let config = get(&listen, "/config.json").await;
+    assert_eq!((&config["read_only"], config.get("demo")), (&json!(true), None));
+    assert_eq!(
+        post(&listen, "/demo/action", &json!({ "action": "sample" }))
+            .await
+            .0,
+        405
+    );
+    let hello = json!({ "key": encoded("hello") });
+    for (method, path) in [
+        ("POST", "/v3/kv/put"),
+        ("POST", "/v3/kv/deleterange"),
+        ("POST", "/v3/maintenance/defragment"),
+        ("POST", "/kv"),
+        ("DELETE", "/kv/hello"),
+    ] {
+        let (path, body) = (format!("/via/{member}{path}"), hello.to_string());
+        let (status, answer) = request(method, &listen, &path, body.as_bytes()).await.unwrap();
+        assert!(status == 403 && answer.contains("read-only"), "{path}: {answer}");
+    }
+    let (_, found) = post(&listen, &format!("/via/{member}/v3/kv/range"), &hello).await;
+    assert_eq!(found["kvs"][0]["value"], encoded("world"));
+    let login = json!({ "name": "a", "password": "b" });
+    let (_, answer) = post(&listen, &format!("/via/{member}/v3/auth/authenticate"), &login).await;
+    assert_eq!(answer["message"], "etcdserver: authentication is not enabled");
+}
+
+async fn only_the_page_of_a_member_may_call_the_other_members(demo: &Demo) {
+    let page = format!("http://{}", demo.member(1));
+    let ask = async |method, origin: &str, more: &str| {
+        let headers = format!("origin: {origin}\r\n{more}");
+        let asked = request_with(method, &demo.member(2), "/v3/kv/put", &headers, b"").await;
+        asked.unwrap()
+    };
+    let preflight = "access-control-request-method: POST\r\n";
+    let (status, head, _) = ask("OPTIONS", &page, preflight).await;
+    assert_eq!(status, 204);
+    for allowed in [&page, "authorization", "grpc-timeout", "kvorum-consistency"] {
+        assert!(head.contains(allowed), "{allowed}: {head}");
+    }
+    // The put fails, because it has no key.
+    let (_, head, _) = ask("POST", &page, "").await;
+    for line in [
+        &format!("access-control-allow-origin: {page}"),
+        "access-control-expose-headers: kvorum-outcome",
+        "kvorum-outcome: not-applied",
+    ] {
+        assert!(head.lines().any(|found| found == line), "{line}: {head}");
+    }
+    let (_, head, _) = ask("OPTIONS", "http://other.example", preflight).await;
+    assert!(!head.contains("access-control"), "{head}");
+    assert_eq!(ask("POST", "http://other.example", "").await.0, 403);
+}
+
 #[tokio::test]
 async fn the_demo_serves_and_leaves_no_trace() {
     let _turn = turn().await;
@@ -104,6 +409,9 @@ async fn the_demo_serves_and_leaves_no_trace() {
     assert_eq!(status, 200, "{answer}");
     let (status, answer) = request("GET", &demo.member(2), "/kv/hello", b"").await.unwrap();
     assert_eq!((status, answer.contains("world")), (200, true), "{answer}");
+    large_values_are_forwarded(&demo).await;
+    a_read_only_ui_refuses_writes(&demo).await;
+    only_the_page_of_a_member_may_call_the_other_members(&demo).await;
     demo.signal(Signal::INT);
     let ended = timeout(GONE, demo.process.wait())
         .await
@@ -146,6 +454,7 @@ async fn the_demo_speaks_tls() {
     .await;
     let plain = try_run(&["put", "a", "2", "--endpoints", &demo.member(2)]).await;
     plain.failed(1, &["the server speaks TLS"]);
+    demo.catches_up(3, "a").await;
     demo.signal(Signal::INT);
     assert!(
         timeout(GONE, demo.process.wait())
@@ -160,6 +469,7 @@ async fn the_demo_speaks_tls() {
 async fn the_members_of_a_killed_demo_end() {
     let _turn = turn().await;
     let mut demo = Demo::start(&[]).await;
+    demo.act("pause", 2).await;
     demo.process.kill().await.unwrap();
     demo.members_are_gone().await;
     // Their directories are given back too: the last thing that a member does.

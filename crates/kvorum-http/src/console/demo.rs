@@ -1,0 +1,122 @@
+//! The routes with which the console controls the members of `kvorum demo`. Only the demo's own server has them.
+//!
+//! `GET demo/members` returns the state of each member. `POST demo/action` runs an [`Action`].
+
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::{mpsc, oneshot, watch};
+use tonic::body::Body;
+
+use super::uncached;
+use crate::bodies::discard_body;
+
+/// The path prefix of the routes.
+pub(super) const PREFIX: &str = "/demo/";
+/// Maximum size of an action, in bytes.
+const BODY_MAX: usize = 1024;
+
+/// What the demo has done to a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum State {
+    /// The process runs and can reach its peers.
+    Running,
+    /// There is no process.
+    Killed,
+    /// The process is stopped by SIGSTOP.
+    Paused,
+    /// The process runs, but has no connection to its peers.
+    CutOff,
+}
+
+/// A request to the demo. `member` is a name.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(tag = "action", rename_all = "kebab-case")]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the names say it")]
+pub enum Action {
+    Kill { member: String },
+    Pause { member: String },
+    Resume { member: String },
+    CutOff { member: String },
+    Reconnect { member: String },
+    Restart { member: String },
+    Sample,
+}
+
+/// Takes the result of an action. An error is a message for the user.
+pub type Reply = oneshot::Sender<Result<(), String>>;
+
+/// The server's connection to the demo.
+#[derive(Clone, Debug)]
+pub struct Controls {
+    members: watch::Receiver<Vec<(String, State)>>,
+    actions: mpsc::Sender<(Action, Reply)>,
+}
+
+impl Controls {
+    /// The demo publishes the name and state of each member in `members`, in the order of the server's endpoints. It
+    /// runs what it receives from `actions`.
+    pub fn new(
+        members: watch::Receiver<Vec<(String, State)>>,
+        actions: mpsc::Sender<(Action, Reply)>,
+    ) -> Self {
+        Controls { members, actions }
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.members
+            .borrow()
+            .iter()
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// Handles a request for `path` below [`PREFIX`]. The caller has checked its origin.
+    pub(super) async fn answer(&self, path: &str, request: Request<Incoming>) -> Response<Body> {
+        let response = match (request.method(), path) {
+            (&Method::POST, "action") => return self.act(request.into_body()).await,
+            (&Method::GET, "members") => self.members(),
+            (_, "action") => failure(StatusCode::METHOD_NOT_ALLOWED, "only POST is allowed here"),
+            (_, "members") => failure(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed here"),
+            _ => failure(StatusCode::NOT_FOUND, "the demo has no such route"),
+        };
+        discard_body(request).await;
+        response
+    }
+
+    fn members(&self) -> Response<Body> {
+        let members = self.members.borrow();
+        let members = members
+            .iter()
+            .map(|(name, state)| json!({ "name": name, "state": state }));
+        uncached(StatusCode::OK, &json!({ "members": members.collect::<Vec<_>>() }))
+    }
+
+    async fn act(&self, body: Incoming) -> Response<Body> {
+        let Ok(body) = Limited::new(body, BODY_MAX).collect().await else {
+            let text = format!("the body is larger than {BODY_MAX} bytes, or incomplete");
+            return failure(StatusCode::PAYLOAD_TOO_LARGE, &text);
+        };
+        let action = match serde_json::from_slice(&body.to_bytes()) {
+            Ok(action) => action,
+            Err(error) => return failure(StatusCode::BAD_REQUEST, &format!("invalid action: {error}")),
+        };
+        let (reply, result) = oneshot::channel();
+        // If the demo has ended, the reply is dropped, which the next line notices.
+        let _ = self.actions.send((action, reply)).await;
+        match result.await {
+            Ok(Ok(())) => uncached(StatusCode::OK, &json!({})),
+            Ok(Err(message)) => failure(StatusCode::CONFLICT, &message),
+            Err(_) => failure(StatusCode::SERVICE_UNAVAILABLE, "the demo is stopping"),
+        }
+    }
+}
+
+fn failure(status: StatusCode, message: &str) -> Response<Body> {
+    uncached(status, &json!({ "message": message }))
+}
