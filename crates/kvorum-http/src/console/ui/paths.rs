@@ -18,7 +18,7 @@ pub(super) fn effect(method: &Method, path: &str) -> Option<Effect> {
             let row = METHODS.iter().find(|row| row.gateway.contains(&path));
             only_reads(row.filter(|row| row.shape == Shape::Unary)?)
         }
-        None if matches!(path, "/raft/info" | "/status" | "/kv") || path.starts_with("/kv/") => {
+        None if matches!(path, "/raft/info" | "/status" | "/version" | "/kv") || path.starts_with("/kv/") => {
             matches!(*method, Method::GET | Method::HEAD)
         }
         None => return None,
@@ -60,7 +60,11 @@ mod tests {
             /v3/maintenance/alarm /v3/maintenance/defragment /v3/maintenance/transfer-leadership
             /v3/maintenance/downgrade";
         check(&Method::POST, changes, Some(Effect::Changes));
-        check(&Method::GET, "/kv/a /status /raft/info", Some(Effect::Reads));
+        check(
+            &Method::GET,
+            "/kv/a /status /version /raft/info",
+            Some(Effect::Reads),
+        );
         check(&Method::DELETE, "/kv/a", Some(Effect::Changes));
     }
 
