@@ -16,7 +16,7 @@
 use kvorum_model::{Command, Setting};
 
 /// The newest feature level that this version can run.
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = 6;
 /// The level of an empty state, and of clusters that were founded before there was another one.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 
@@ -48,6 +48,10 @@ pub(crate) const REVISIONS_IN_PARTS: u32 = 5;
 
 /// From this level on, `Maintenance.Snapshot` sends etcd's format by default. Earlier versions cannot restore it.
 pub(crate) const ETCD_SNAPSHOTS: u32 = 5;
+
+/// From this level on, leaders write their wall clock into the log, and revisions have times. Earlier versions cannot read
+/// that entry.
+pub(crate) const REVISION_TIMES: u32 = 6;
 
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {

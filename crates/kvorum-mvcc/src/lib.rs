@@ -9,6 +9,7 @@
 //! - [`SnapshotReader`] and [`SnapshotSink`] carry the state to another member, or to a file and back.
 //! - [`exchange`] carries it to and from other systems.
 //! - [`follow`] keeps it equal to a running etcd.
+//! - [`inspect`] answers the questions of people: folders, sizes, changes.
 //! - [`watch::Hub`] turns events into the answers of watch streams.
 //! - [`Store`] is what an engine must do for all of them.
 
@@ -18,6 +19,7 @@ mod events;
 pub mod exchange;
 mod features;
 pub mod follow;
+pub mod inspect;
 mod join_tokens;
 mod key_map;
 mod keys;
@@ -34,6 +36,7 @@ mod snapshot;
 mod state;
 pub mod store;
 mod terms;
+mod timeline;
 pub mod watch;
 
 pub use auth::{AuthChange, AuthState};

@@ -10,6 +10,7 @@
 //! m j | id → a join token
 //! m f, m p → the state of a follower of etcd
 //! m h → samples of time and revision
+//! m w, m r → the wall times of revisions (see `timeline`)
 //! m t → runs of terms of the applied entries
 //! m g → how far background removal has come (this member's own, never digested)
 //! ```
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kvorum_model::{Alarm, Command, MemberRecord, Revision, limits};
 
-use crate::features::{ETCD_SNAPSHOTS, FIRST_LEVEL, JOIN_TOKENS, LAG_REPORTS};
+use crate::features::{ETCD_SNAPSHOTS, FIRST_LEVEL, JOIN_TOKENS, LAG_REPORTS, REVISION_TIMES};
 use crate::join_tokens::JoinTokens;
 use crate::layout::{META, corrupt};
 use crate::records::{Fields, Write, id_key, prefixed};
@@ -306,6 +307,11 @@ impl ClusterState {
     /// Whether every version that a member may still go back to restores snapshots in etcd's format.
     pub fn has_etcd_snapshots(&self) -> bool {
         self.has(ETCD_SNAPSHOTS)
+    }
+
+    /// Whether all members can read an entry with the leader's wall clock.
+    pub fn has_revision_times(&self) -> bool {
+        self.has(REVISION_TIMES)
     }
 
     /// Whether an alarm of this kind stands, whoever it is about.

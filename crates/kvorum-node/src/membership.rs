@@ -478,13 +478,18 @@ impl Node {
         self.propose(context, proposals);
     }
 
-    /// An envelope of this member's own, for which nobody waits.
-    pub(crate) fn internal_envelope(&mut self, context: &Context<'_>, command: Command) -> bytes::Bytes {
-        let origin = Origin {
+    /// The origin of this member's own entries, for which nobody waits.
+    pub(crate) fn internal_origin(&self) -> Origin {
+        Origin {
             member: self.id(),
             boot: self.options.raft.boot,
             seq: Node::INTERNAL,
-        };
+        }
+    }
+
+    /// An envelope of this member's own.
+    pub(crate) fn internal_envelope(&mut self, context: &Context<'_>, command: Command) -> bytes::Bytes {
+        let origin = self.internal_origin();
         Envelope {
             time_ms: self.clock.time_ms(context.now),
             origin,

@@ -6,7 +6,7 @@ use kvorum_model::Revision;
 use kvorum_mvcc::{ClusterState, Terms};
 use kvorum_raft::{Index, LogId, MemberId, MessageBody, Micros, Raft, Role, Seq, Token};
 
-use crate::clock::ClusterClock;
+use crate::clock::{ClusterClock, WallClock};
 use crate::damage::Damage;
 use crate::housekeeping::Keeping;
 use crate::installs::Installs;
@@ -70,6 +70,7 @@ pub struct Node {
     pub(crate) options: Options,
     pub(crate) raft: Raft,
     pub(crate) clock: ClusterClock,
+    pub(crate) wall_clock: WallClock,
     pub(crate) writes: Writes,
     pub(crate) pacing: Pacing,
     pub(crate) slowness: Slowness,
@@ -146,6 +147,7 @@ impl Node {
             options,
             raft,
             clock: ClusterClock::new(time_ms, now),
+            wall_clock: WallClock::default(),
             writes: Writes::default(),
             pacing: Pacing::default(),
             slowness: Slowness::default(),

@@ -137,6 +137,7 @@ impl Node {
                 return self.scatter(context);
             }
             let time_ms = self.clock.time_ms(context.now);
+            self.gather_wall_clock(time_ms, context.now);
             let (mut sources, mut commands, mut bytes) = (Vec::new(), Vec::new(), 0);
             while let Some(next) = self.writes.gathered.front() {
                 bytes += next.bytes();
@@ -163,6 +164,20 @@ impl Node {
             let token = self.next_token();
             self.writes.proposed.insert(token, sources);
             self.step_raft(context, kvorum_raft::Input::Propose { token, commands });
+        }
+    }
+
+    /// Puts the wall clock before the gathered writes, unless the log has it.
+    fn gather_wall_clock(&mut self, time_ms: u64, now: Micros) {
+        if self.cluster.has_revision_times()
+            && let Some(wall_ms) = self.wall_clock.due(self.raft.term(), time_ms, now)
+        {
+            let proposal = Proposal {
+                seq: Node::INTERNAL | self.next_token(),
+                command: Envelope::encode_clock(self.internal_origin(), wall_ms),
+                deadline: now,
+            };
+            self.writes.gathered.push_front(Gathered::Local(vec![proposal]));
         }
     }
 
@@ -273,6 +288,7 @@ impl Node {
         let Some(sources) = self.writes.proposed.remove(&token) else {
             return self.change_refused(context, token, why);
         };
+        self.wall_clock.refused();
         let refusal = match why {
             RefuseReason::Overloaded => Refusal::Overloaded,
             RefuseReason::TooLarge => Refusal::TooLarge,

@@ -223,6 +223,29 @@ impl Envelope {
         let at = body_at(encoded).ok()?;
         (encoded.get(at) == Some(&request::FOLLOW)).then(|| encoded.slice(at + 1..))
     }
+
+    /// The bytes of an entry that has no [`Command`], but the leader's wall clock at the entry's time, in Unix ms.
+    pub fn encode_clock(origin: Origin, wall_ms: u64) -> Bytes {
+        let mut out = Vec::with_capacity(HEADER_BYTES + 9);
+        put_header(&mut out, 0, origin, None, None);
+        out.u8(request::CLOCK);
+        out.put(&wall_ms.to_le_bytes());
+        out.into()
+    }
+
+    /// The time in an entry of [`Envelope::encode_clock`]; `None` for other entries.
+    pub fn peek_clock(encoded: &[u8]) -> Option<u64> {
+        let wall_ms = Envelope::peek_command(encoded)
+            .ok()?
+            .strip_prefix(&[request::CLOCK])?;
+        Some(u64::from_le_bytes(wall_ms.try_into().ok()?))
+    }
+
+    /// What an encoded entry does, in a word or two for people.
+    pub fn peek_kind(encoded: &[u8]) -> &'static str {
+        let tag = Envelope::peek_command(encoded).ok().and_then(<[u8]>::first);
+        tag.map_or("unknown", |tag| request::kind(*tag))
+    }
 }
 
 /// The offset of the command, after the header was checked. On success the input holds everything before it.

@@ -33,6 +33,26 @@ const DELETE_JOIN_TOKEN: u8 = 23;
 const USE_JOIN_TOKEN: u8 = 24;
 /// In the place of a command: a part of a follower's step, which only the state machine reads.
 pub(super) const FOLLOW: u8 = 25;
+/// Not a command either: the leader's wall clock.
+pub(super) const CLOCK: u8 = 26;
+
+/// What the command with this tag does.
+pub(super) fn kind(tag: u8) -> &'static str {
+    match tag {
+        PUT => "put",
+        DELETE_RANGE => "delete",
+        TXN => "transaction",
+        COMPACT => "compaction",
+        REGISTER | EXPIRE_SESSIONS => "session",
+        LEASE_GRANT | LEASE_REVOKE | LEASE_CHECKPOINT => "lease",
+        PUBLISH_MEMBER | ADD_MEMBER | REMOVE_MEMBER | MOVE_MEMBER => "membership",
+        AUTH => "access",
+        SET_ALARM => "alarm",
+        FOLLOW => "copy from etcd",
+        CLOCK => "clock",
+        _ => "housekeeping",
+    }
+}
 
 pub(super) fn command(out: &mut impl Sink, command: &Command) {
     match command {

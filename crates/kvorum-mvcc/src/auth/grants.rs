@@ -25,6 +25,14 @@ impl Grants {
         }
     }
 
+    /// What may be read: ascending intervals of a first key and an end, if any.
+    pub fn readable(&self) -> impl Iterator<Item = (&Bytes, Option<&Bytes>)> + Clone {
+        self.read.0.iter().map(|(start, end)| match end {
+            End::Before(end) => (start, Some(end)),
+            End::Never => (start, None),
+        })
+    }
+
     /// Whether every key of a range lies in what is allowed.
     pub fn allow(&self, range: &KeyRange, access: Access) -> bool {
         match access {

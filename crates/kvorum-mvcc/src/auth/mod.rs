@@ -27,6 +27,7 @@ use kvorum_model::{
     ROOT_USER, Reply, RequestOp, Secret, TxnRequest,
 };
 
+use crate::inspect::Scope;
 use crate::layout::{AUTH, corrupt};
 use crate::records::{Fields, prefixed, put_bytes, put_count};
 use crate::store::{StoreError, View};
@@ -152,15 +153,36 @@ impl AuthState {
         if !self.enabled {
             return Ok(());
         }
-        let caller = named(caller)?;
-        if caller.auth_revision < self.revision {
-            return Err(Error::OldAuthRevision);
-        }
-        let user = self.users.get(&caller.user).ok_or(Error::PermissionDenied)?;
+        let user = self.current_user(caller)?;
         match user.is_root() || user.grants.allow(range, access) {
             true => Ok(()),
             false => Err(Error::PermissionDenied),
         }
+    }
+
+    /// The part of a scope that the caller may read. Fails if there is none.
+    pub fn readable(&self, caller: Option<&Caller>, scope: &Scope) -> Result<Scope, Error> {
+        if !self.enabled {
+            return Ok(scope.clone());
+        }
+        let user = self.current_user(caller)?;
+        if user.is_root() {
+            return Ok(scope.clone());
+        }
+        let readable = scope.within(user.grants.readable());
+        match readable.ranges().is_empty() {
+            true => Err(Error::PermissionDenied),
+            false => Ok(readable),
+        }
+    }
+
+    /// The caller's user, unless users or roles have changed since the caller was identified.
+    fn current_user(&self, caller: Option<&Caller>) -> Result<&User, Error> {
+        let caller = named(caller)?;
+        if caller.auth_revision < self.revision {
+            return Err(Error::OldAuthRevision);
+        }
+        Ok(self.users.get(&caller.user).ok_or(Error::PermissionDenied)?)
     }
 
     /// Whether the caller may do what only administrators may.

@@ -15,7 +15,7 @@
 mod latest;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
@@ -289,7 +289,7 @@ impl KeysAt<'_> {
         &self.keys.as_ref().expect("checked at the beginning").set
     }
 
-    /// How many there are.
+    /// How many there are in a part of the range.
     pub fn count(&self, range: &KeyRange) -> usize {
         let set = self.set();
         let end = match range.is_from_key() {
@@ -297,15 +297,24 @@ impl KeysAt<'_> {
             false => set.rank(&range.end),
         };
         let known = end.saturating_sub(set.rank(&range.key));
-        let created = self.corrections.values().filter(|lived| **lived).count();
-        known + created - (self.corrections.len() - created)
+        let corrections = self.corrections_in(range);
+        corrections.fold(
+            known,
+            |count, (_, lived)| if *lived { count + 1 } else { count - 1 },
+        )
+    }
+
+    fn corrections_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &bool)> {
+        let from = (Bound::Included(&*range.key), Bound::Unbounded);
+        let corrections = self.corrections.range::<[u8], _>(from);
+        corrections.take_while(|(key, _)| range.contains(key))
     }
 
     /// The first of them in order, at most `keys_max`.
     pub fn first(&self, range: &KeyRange, keys_max: usize) -> Packed {
         let mut keys = Packed::default();
         // Of the corrections, those that are in the set did not live, and the others did.
-        let mut corrections = self.corrections.keys().peekable();
+        let mut corrections = self.corrections_in(range).map(|(key, _)| key).peekable();
         self.set().each_from(self.set().rank(&range.key), |key, latest| {
             if !range.is_from_key() && *key >= *range.end {
                 return ControlFlow::Break(());

@@ -122,7 +122,9 @@ impl<S: Store> StateMachine<S> {
         let envelope = match bytes {
             Some(bytes) if !skip => match Envelope::decode(bytes.clone()) {
                 Ok(envelope) => Some(envelope),
-                Err(_) if Envelope::peek_follow(bytes).is_some() => None,
+                Err(_) if Envelope::peek_follow(bytes).is_some() || Envelope::peek_clock(bytes).is_some() => {
+                    None
+                }
                 Err(error) => return Err(decode(error)),
             },
             _ => None,
@@ -179,12 +181,17 @@ impl<S: Store> StateMachine<S> {
             }
             (Some(bytes), None) => {
                 let origin = Envelope::peek_origin(bytes).unwrap_or_default();
-                let result = match Envelope::peek_follow(bytes).filter(|_| !skip) {
-                    Some(part) => {
-                        core.note_time(Envelope::peek_time(bytes).map_err(decode)?);
-                        core.follow(&self.store, &part)?
+                if !skip {
+                    core.note_time(Envelope::peek_time(bytes).map_err(decode)?);
+                }
+                let result = match (Envelope::peek_follow(bytes), Envelope::peek_clock(bytes)) {
+                    (Some(part), _) if !skip => core.follow(&self.store, &part)?,
+                    (_, Some(wall_ms)) if !skip => {
+                        core.timeline
+                            .set_clock(wall_ms, core.state.time_ms, &mut core.writes);
+                        Ok(Reply::Done)
                     }
-                    None => Err(Error::Skipped),
+                    _ => Err(Error::Skipped),
                 };
                 (origin, core.ran(result))
             }
@@ -492,6 +499,7 @@ impl<V: View> Core<V> {
         }
         self.state.compacted = revision;
         self.writes.extend(self.samples.compacted(revision));
+        self.sampler.compacted(revision);
         Ok(Reply::Compact)
     }
 

@@ -63,9 +63,13 @@ impl<V: View> Core<V> {
     ) -> Result<Reply, ReadError> {
         if let Some(keys) = self.leases.ending(id, expiry, self.state.term)? {
             for key in keys {
-                let old = self.head_without_value(&key)?.into_live();
-                let old = old.filter(|kv| kv.lease == id);
-                self.delete_one_of_many(store, old.expect("a lease has exactly the keys that name it"))?;
+                let (old, old_bytes) = self.sized_head(&key, false)?;
+                let old = old.into_live().filter(|kv| kv.lease == id);
+                self.delete_one_of_many(
+                    store,
+                    old.expect("a lease has exactly the keys that name it"),
+                    old_bytes,
+                )?;
             }
             self.finish_revision();
             self.leases.remove(id, &mut self.writes);
@@ -77,10 +81,8 @@ impl<V: View> Core<V> {
     pub(super) fn put_key(&mut self, request: PutRequest) -> Result<PutResponse, ReadError> {
         let answers = request.prev_kv && self.answer.reads(true);
         let with_previous = self.wants_previous(EventKind::Put);
-        let old = match answers || with_previous || request.ignore_value {
-            true => self.head(&request.key)?,
-            false => self.head_without_value(&request.key)?,
-        };
+        let (old, old_bytes) =
+            self.sized_head(&request.key, answers || with_previous || request.ignore_value)?;
         let before = match &old {
             Head::Live(kv) => Some(kv),
             _ if request.ignore_value || request.ignore_lease => return Err(Error::KeyNotFound.into()),
@@ -104,6 +106,9 @@ impl<V: View> Core<V> {
         if request.ignore_value {
             self.take_room(kv.value.len());
         }
+        if before.is_some() {
+            self.sampler.note(kv.mod_revision, &kv.key, old_bytes);
+        }
         self.write(EventKind::Put, &kv, old, with_previous);
         Ok(PutResponse { prev_kv })
     }
@@ -123,48 +128,59 @@ impl<V: View> Core<V> {
             response.prev_kvs = self.answer_range(&all)?.kvs;
         }
         if rest.is_point() {
-            if let Head::Live(old) = self.head_without_value(&rest.key)? {
-                self.delete_key(old)?;
+            if let (Head::Live(old), old_bytes) = self.sized_head(&rest.key, false)? {
+                self.delete_key(old, old_bytes)?;
                 response.deleted = 1;
             }
             return Ok(response);
         }
         loop {
             let found = self.first_keys(&rest)?;
-            let last = found.get(DELETE_AT_ONCE - 1).map(|kv| kv.key.clone());
+            let last = found.get(DELETE_AT_ONCE - 1).map(|(kv, _)| kv.key.clone());
             response.deleted += found.len() as i64;
-            for old in found {
-                self.delete_one_of_many(store, old)?;
+            for (old, old_bytes) in found {
+                self.delete_one_of_many(store, old, old_bytes)?;
             }
             let Some(last) = last else { return Ok(response) };
             rest.key = [&last[..], &[0]].concat().into();
         }
     }
 
-    /// The first records of a range, without their values.
-    fn first_keys(&self, range: &KeyRange) -> Result<Vec<KeyValue>, StoreError> {
+    /// The first records of a range, with the sizes in place of their values.
+    fn first_keys(&self, range: &KeyRange) -> Result<Vec<(KeyValue, usize)>, StoreError> {
         let mut found = Vec::new();
         self.each_without_value(range, None, &mut |record| {
             let mut kv = record.into_kv()?;
+            let value_bytes = kv.value.len();
             drop_value(&mut kv);
-            found.push(kv);
+            found.push((kv, value_bytes));
             Ok(match found.len() < DELETE_AT_ONCE {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             })
         })?;
+        // A value is missing only if the index has its size.
+        for (kv, value_bytes) in found.iter_mut().filter(|(_, value_bytes)| *value_bytes == 0) {
+            *value_bytes = self.latest(&kv.key).map_or(0, |metadata| metadata.value_bytes);
+        }
         Ok(found)
     }
 
     /// Deletes a key that its entry does not name.
-    fn delete_one_of_many(&mut self, store: &impl Store<View = V>, old: KeyValue) -> Result<(), StoreError> {
+    fn delete_one_of_many(
+        &mut self,
+        store: &impl Store<View = V>,
+        old: KeyValue,
+        old_bytes: usize,
+    ) -> Result<(), StoreError> {
         self.take_room(DELETION_BYTES + 3 * old.key.len());
-        self.delete_key(old)?;
+        self.delete_key(old, old_bytes)?;
         self.write_part_if_due(store)
     }
 
-    /// Deletes a live key, of which `old` is the record. Its value may be missing.
-    fn delete_key(&mut self, old: KeyValue) -> Result<(), StoreError> {
+    /// Deletes a live key, of which `old` is the record. Its value, of `old_bytes`, may be missing.
+    fn delete_key(&mut self, old: KeyValue, old_bytes: usize) -> Result<(), StoreError> {
+        self.sampler.note(self.state.revision + 1, &old.key, old_bytes);
         let deleted = KeyValue {
             key: old.key.clone(),
             ..KeyValue::default()
@@ -270,6 +286,9 @@ impl<V: View> Core<V> {
             return;
         }
         self.state.revision += 1;
+        let state = &self.state;
+        self.timeline
+            .note(state.revision, state.time_ms, state.compacted, &mut self.writes);
         self.events.push(RevisionEvents {
             revision: self.state.revision,
             events: self.next.events.drain(..).collect(),

@@ -18,6 +18,7 @@ use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
 use crate::events::RevisionEvents;
 use crate::features::COMPACTION_FORGETS_DELETIONS;
 use crate::follow::{Following, Parts};
+use crate::inspect::replaced::Sampler;
 use crate::keys::{Gathering, Metadata, Waiting};
 use crate::layout::{read_record, split_data_key};
 use crate::leases::{LeaseRecord, Leases};
@@ -27,6 +28,7 @@ use crate::sessions::Sessions;
 use crate::state::{ClusterState, State};
 use crate::store::{Store, StoreError, View};
 use crate::terms::Terms;
+use crate::timeline::Timeline;
 
 /// What the applier works on. `pending` holds the newest state of each key whose writes are in `writes` and not yet
 /// in the store; the store's view stands at `view_revision`.
@@ -49,6 +51,8 @@ pub(super) struct Core<V> {
     pub cluster: Arc<ClusterState>,
     pub auth: Arc<AuthState>,
     pub samples: Samples,
+    pub timeline: Timeline,
+    pub sampler: Sampler,
     pub terms: Terms,
     pub sessions: Sessions,
     pub leases: Leases,
@@ -88,6 +92,8 @@ impl<V: View> Core<V> {
             cluster: Arc::default(),
             auth: Arc::default(),
             samples: Samples::default(),
+            timeline: Timeline::default(),
+            sampler: Sampler::new(published.state.revision),
             terms: Terms::default(),
             sessions: Sessions::default(),
             leases: Leases::default(),
@@ -139,10 +145,24 @@ impl<V: View> Core<V> {
 
     /// Like [`Core::head`], but the value may be empty. That saves a read of the store.
     pub fn head_without_value(&self, key: &Bytes) -> Result<Head, StoreError> {
-        match self.latest(key) {
-            Some(metadata) => Ok(Head::Live(metadata.without_value(key.clone()))),
-            None => self.head(key),
+        Ok(self.sized_head(key, false)?.0)
+    }
+
+    /// The newest state of a key, and the size of its value. Unless `with_value` is set, the value may be empty.
+    #[inline]
+    pub fn sized_head(&self, key: &Bytes, with_value: bool) -> Result<(Head, usize), StoreError> {
+        if !with_value && let Some(metadata) = self.latest(key) {
+            return Ok((
+                Head::Live(metadata.without_value(key.clone())),
+                metadata.value_bytes,
+            ));
         }
+        let head = self.head(key)?;
+        let value_bytes = match &head {
+            Head::Live(kv) => kv.value.len(),
+            _ => 0,
+        };
+        Ok((head, value_bytes))
     }
 
     /// Whether a put may name this lease; 0 names none.

@@ -40,6 +40,7 @@ use crate::cache::HeadCache;
 pub use crate::events::RevisionEvents;
 use crate::features::{FEATURE_LEVEL, FIRST_LEVEL};
 use crate::follow::{Following, Parts};
+use crate::inspect::replaced::Sampler;
 use crate::keys::LiveKeys;
 use crate::leases::{LeaseChange, LeaseRecord, Leases};
 use crate::read::{Published, Reader, Shared};
@@ -50,6 +51,7 @@ use crate::state::{
 };
 use crate::store::{Batch, Store, StoreError, View};
 use crate::terms::Terms;
+use crate::timeline::Timeline;
 pub use founding::Founding;
 use removal::Removal;
 pub use room::MemoryLimit;
@@ -306,6 +308,7 @@ impl<S: Store> StateMachine<S> {
         let leases = Leases::load(&view)?;
         let removal = Removal::load(&view)?;
         let (following, parts) = (Following::load(&view)?.map(Arc::new), Parts::load(&view)?);
+        let (timeline, sampler) = (Timeline::load(&view)?, Sampler::new(state.revision));
         let shared = Arc::new(Shared {
             published: Mutex::new(Arc::new(Published {
                 view: view.clone(),
@@ -317,6 +320,8 @@ impl<S: Store> StateMachine<S> {
                 removed: removal.removed(),
                 filter: None,
                 life_changes: Vec::new(),
+                times: Arc::clone(&timeline.times),
+                replaced: Arc::clone(&sampler.replaced),
             })),
             cache: HeadCache::new(options.cache_bytes),
             keys: LiveKeys::default(),
@@ -330,6 +335,8 @@ impl<S: Store> StateMachine<S> {
             cluster,
             auth,
             samples,
+            timeline,
+            sampler,
             terms,
             sessions,
             leases,
@@ -572,6 +579,8 @@ impl<S: Store> StateMachine<S> {
             removed: self.removal.removed(),
             filter: self.core.filter.clone(),
             life_changes: self.core.life_changes.clone(),
+            times: Arc::clone(&self.core.timeline.times),
+            replaced: Arc::clone(&self.core.sampler.replaced),
         });
     }
 }

@@ -19,11 +19,13 @@ use crate::auth::AuthState;
 use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
 use crate::events::event_bytes;
 use crate::follow::Following;
+use crate::inspect::replaced::Replaced;
 use crate::keys::{LiveKeys, Waiting};
 use crate::layout::{Change, data_key, history_key, read_change, read_record};
 use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
 use crate::state::{ClusterState, State};
 use crate::store::{Store, StoreError, View};
+use crate::timeline::Times;
 
 /// One published state: everything in it is of the same applied entry.
 pub(crate) struct Published<V> {
@@ -39,6 +41,9 @@ pub(crate) struct Published<V> {
     pub filter: Option<Arc<KeyFilter>>,
     /// Keys created and deleted up to this state that the index did not have when it was published.
     pub life_changes: Waiting,
+    /// These two go on to change after the state is published.
+    pub times: Arc<Times>,
+    pub replaced: Arc<Replaced>,
 }
 
 /// What the applier and the readers share.

@@ -241,6 +241,28 @@ impl Hub {
         )
     }
 
+    /// Whether a watcher of this stream lags.
+    pub fn is_lagging(&self, id: StreamId) -> bool {
+        let watcher = |watch| WatcherId { stream: id, watch };
+        self.lagging
+            .range(watcher(i64::MIN)..=watcher(i64::MAX))
+            .next()
+            .is_some()
+    }
+
+    /// The first key of the stream's watcher that is furthest behind, and the last revision that it was given if it lags.
+    pub fn furthest_behind(&self, id: StreamId) -> Option<(&[u8], Option<Revision>)> {
+        let watchers = self.streams.get(&id)?.watchers.values();
+        let watcher = watchers.min_by_key(|watcher| match watcher.is_synced {
+            false => (false, watcher.next),
+            true => (true, -watcher.given),
+        })?;
+        Some((
+            &watcher.range.key,
+            (!watcher.is_synced).then_some(watcher.next - 1),
+        ))
+    }
+
     /// Whether a watcher wants the previous record with each event.
     pub fn wants_previous(&self) -> bool {
         !self.with_previous.is_empty()

@@ -46,7 +46,7 @@ pub(super) struct Watcher {
     /// Synced: nothing before this is wanted. Else: the first revision that it has not been given.
     pub next: Revision,
     /// The newest revision of which events were queued.
-    given: Revision,
+    pub given: Revision,
     /// The round of the last message of events, and its number on the stream.
     open: (u64, u64),
 }
