@@ -4,6 +4,7 @@
 // Clippy's `disallowed_methods` forbids reading the clock, but this crate needs the clock for request deadlines.
 #![allow(clippy::disallowed_methods)]
 
+pub mod activity;
 mod admin;
 pub mod audit;
 mod auth;

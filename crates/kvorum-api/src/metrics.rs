@@ -26,6 +26,7 @@ use tonic::{Code, Status};
 pub use self::clients::ClientRequests;
 pub use self::peers::{PeerMetrics, Peers, Transfers};
 pub use self::watch_sends::{WatchSend, WatchSends};
+use crate::activity::Activity;
 use crate::handle::ReplicaHandle;
 use crate::methods::{METHODS, Shape};
 
@@ -245,7 +246,7 @@ type Source = Box<dyn Fn(&mut Exposition) + Send + Sync>;
 pub struct Detail {
     /// Report the durations of RPCs by method (etcd's `--metrics=extensive`).
     pub rpc_durations: bool,
-    /// Unary RPCs that take longer than this are logged; zero disables the logging.
+    /// Requests that take longer than this are logged; zero disables the logging.
     pub slow_request: Duration,
     /// The store's size at which writes are refused, in bytes; 0 for no limit.
     pub quota_bytes: u64,
@@ -266,6 +267,7 @@ impl Default for Detail {
 pub struct Metrics {
     detail: Detail,
     methods: PerMethod,
+    activity: Activity,
     /// Put requests that this member has applied. Puts in transactions are not counted.
     pub puts: Counter,
     /// Range requests that this member has answered.
@@ -334,6 +336,15 @@ impl Metrics {
         }
     }
 
+    /// What the member has been doing lately.
+    pub fn activity(&self) -> &Activity {
+        &self.activity
+    }
+
+    pub(crate) fn detail(&self) -> &Detail {
+        &self.detail
+    }
+
     /// Counts a call that starts now.
     #[allow(clippy::disallowed_methods)] // metrics may read the clock: no replicated state depends on them
     pub fn begin(&self, method: Method) -> Call<'_> {
@@ -352,16 +363,6 @@ impl Metrics {
         metrics.handled[code as usize].add_one();
         let took = started.elapsed();
         metrics.durations[usize::from(code == Code::Ok)].observe(took);
-        let (service, name, kind) = Method::labels()[method as usize];
-        let slow = self.detail.slow_request;
-        if !slow.is_zero() && took > slow && kind == "unary" {
-            tracing::warn!(
-                "time spent" = ?took,
-                "response type" = format!("/{service}/{name}"),
-                code = CODES[code as usize],
-                "request took longer than {slow:?}"
-            );
-        }
     }
 
     /// Executes a REST request and records its duration.
@@ -393,6 +394,7 @@ impl Metrics {
     /// Records the time taken to apply one batch of entries.
     pub fn note_apply(&self, took: Duration) {
         self.applies.observe(took);
+        self.activity.note_apply(took);
         if took > SLOW_APPLY {
             self.slow_applies.add_one();
         }

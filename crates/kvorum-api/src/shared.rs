@@ -18,6 +18,7 @@ use self::access::answers::Answer;
 use self::access::reads::Reads;
 use self::joining::ForwardJoin;
 use self::operations::Operations;
+use crate::activity::trace;
 pub use crate::admin::{joining, operations};
 use crate::audit::Audit;
 use crate::context::Context;
@@ -136,13 +137,15 @@ impl Core {
     ) -> Result<Applied, WriteError> {
         context.check_leader_for_write(&self.handle)?;
         let limits = context.limits(&self.handle);
+        let sized = SizedCommand::new(command);
+        trace::note_write(command, sized.encoded_len());
         let mut caller = self
             .permit_command(context, command)
             .await
             .map_err(WriteError::Refused)?;
-        let sized = SizedCommand::new(command);
         if command.needs_space() && !self.is_within_quota(sized.encoded_len() + RECORD_OVERHEAD_BYTES) {
             self.note_full();
+            self.log_largest_prefixes();
             return Err(WriteError::Refused(Error::NoSpace));
         }
         let _kept = self
@@ -261,7 +264,9 @@ impl Core {
             Ok(()) => self.handle.read_barrier(context.deadline).await,
             refused => refused,
         };
-        if started.elapsed() > SLOW_READ_INDEX {
+        let took = started.elapsed();
+        trace::note_barrier(took);
+        if took > SLOW_READ_INDEX {
             self.metrics.slow_read_indexes.add_one();
         }
         if result.is_err() {

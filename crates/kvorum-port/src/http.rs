@@ -86,7 +86,7 @@ pub struct HttpLimits {
     ///
     /// With the default, a client can fill one stream's window with 15-byte lease renewals without being disconnected.
     pub connection_window_bytes: u32,
-    /// Whether each request gets the [`ClientAddress`] as an extension.
+    /// Whether each request gets the [`ClientAddress`] as an extension. The first of a connection always does.
     pub names_clients: bool,
 }
 

@@ -1,5 +1,6 @@
 //! A running member with its threads, peer connections and ports, from its start to its stop.
 
+mod activity;
 pub(crate) mod availability;
 pub(crate) mod drain;
 pub(crate) mod node_options;
@@ -21,7 +22,6 @@ use kvorum_api::metrics::Metrics;
 use kvorum_api::operations::{MemberIds, Operations};
 use kvorum_api::options::ServeOptions;
 use kvorum_api::routes::{Routes, RoutesBuilder};
-use kvorum_api::service::Service;
 use kvorum_api::shared::Core;
 use kvorum_api::watching::WatchHandle;
 use kvorum_api::write_budget::WriteBudget;
@@ -37,7 +37,7 @@ use crate::ending::End;
 use crate::ending::ServeError;
 use crate::listeners::ClientListener;
 use crate::peers::PeerNet;
-use crate::peers::service::PeerService;
+use crate::peers::service::{self as peer_service, PeerService};
 use crate::threads::apply::ApplyWork;
 use crate::threads::inbox::InputSender;
 use crate::threads::log::LogWork;
@@ -69,7 +69,7 @@ pub(super) struct Member {
     /// The phase of the client ports: serving, leaving, draining or stopped.
     phase: watch::Sender<Phase>,
     /// The gRPC service for peers.
-    peer_service: Service<PeerService>,
+    peer_service: PeerService,
     /// The server of the peer port. `None` if peers share a port with clients.
     _peer_port: Option<HttpServer>,
 }
@@ -111,7 +111,7 @@ impl Member {
         workers: usize,
         make_routes: MakeRoutes,
     ) -> Result<HttpServer, ServeError> {
-        let with_peers = RoutesBuilder::default().service(self.peer_service.clone());
+        let with_peers = peer_service::routes(&self.peer_service);
         let shared = make_routes(with_peers, core, &self.watch, Serves::All);
         let tables =
             Serves::ALL.map(|serves| make_routes(RoutesBuilder::default(), core, &self.watch, serves));
@@ -262,6 +262,7 @@ impl Member {
 
     /// Stops the threads, and waits up to [`STOP_TIMEOUT`] for them.
     pub(super) fn stop(mut self) {
+        self.metrics.activity().set_surroundings(Default::default());
         self.port.pending().close();
         self.stop.store(true, Ordering::Release);
         (self.inbox)(Input::Tick);

@@ -20,6 +20,7 @@ pub(crate) mod membership_check;
 pub(crate) mod name_discovery;
 pub(crate) mod outage_log;
 pub(crate) mod refusals;
+pub(crate) mod reports;
 pub(crate) mod roster;
 pub(crate) mod running_cluster;
 pub(crate) mod self_join;
@@ -357,12 +358,16 @@ impl PeerNet {
         client.snapshot(tokio_stream::iter([request])).await.map(drop)
     }
 
-    /// Tries the addresses of `peer` in order, and returns the first connection that succeeds.
     async fn client(&self, peer: u64) -> Result<PeerClient<Channel>, Status> {
+        self.channel(peer).await.map(dial::client_on)
+    }
+
+    /// Tries the addresses of `peer` in order, and returns the first connection that succeeds.
+    async fn channel(&self, peer: u64) -> Result<Channel, Status> {
         let mut last = Status::unavailable("the member's address is not known yet");
         for address in self.addresses(peer) {
-            match self.shared.calls.connect(&address).await {
-                Ok(client) => return Ok(client),
+            match self.shared.calls.channel(&address).await {
+                Ok(channel) => return Ok(channel),
                 Err(status) => last = status,
             }
         }

@@ -1,6 +1,5 @@
 //! The service `kvorum.v1.Kvorum`: requests that etcd's API does not have.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream};
@@ -9,19 +8,18 @@ use kvorum_node::{AdminRequest, NodeStatus};
 use kvorum_proto::kvorum::v1::kvorum_server::Kvorum;
 use kvorum_proto::kvorum::v1::{self as pb, MemberSelector};
 use kvorum_proto::{Outcome, refused, status_of};
-use kvorum_raft::Role;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::etcd_kv::holding;
 use crate::relay::relayed;
 use crate::{Context, Streamed, requires_leader};
+use kvorum_api::activity::status_of_member;
 use kvorum_api::audit::Subject;
 use kvorum_api::budget::Held;
 use kvorum_api::list::List;
-use kvorum_api::member_list::{joined, members, suffrage};
+use kvorum_api::member_list::{joined, members};
 use kvorum_api::metrics::Method;
-use kvorum_api::names::member_label;
 use kvorum_api::operations;
 use kvorum_api::options::InitialMember;
 use kvorum_api::shared::Core;
@@ -60,63 +58,7 @@ impl KvorumService {
     }
 
     fn status_of_member(&self) -> pb::StatusResponse {
-        let core = &self.0;
-        let (status, facts, store_metrics) = (
-            core.handle.status(),
-            core.handle.state().facts(),
-            core.handle.store_metrics(),
-        );
-        let uuid = status.cluster.uuid;
-        pb::StatusResponse {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster_uuid: if uuid == 0 {
-                Vec::new()
-            } else {
-                uuid.to_be_bytes().to_vec()
-            }
-            .into(),
-            cluster_id: core.handle.identity().cluster_id,
-            member_id: status.id,
-            name: core.handle.identity().name.clone(),
-            role: match status.role {
-                Role::Follower => pb::Role::Follower,
-                Role::PreCandidate => pb::Role::PreCandidate,
-                Role::Candidate => pb::Role::Candidate,
-                Role::Leader => pb::Role::Leader,
-            }
-            .into(),
-            suffrage: suffrage(&status, status.id).into(),
-            term: status.term,
-            leader_id: status.leader,
-            majority_contact: status.connected,
-            first_index: status.first,
-            // `status` is refreshed only periodically. Use `max` so that the last index and the commit index are never
-            // reported below the applied index.
-            last_index: status.last.index.max(facts.applied),
-            last_term: status.last.term,
-            persisted_index: status.persisted,
-            commit_index: status.commit.max(facts.applied),
-            applied_index: facts.applied,
-            flushed_index: status.flushed,
-            revision: facts.revision,
-            compact_revision: facts.compacted,
-            keys: facts.keys,
-            db_bytes: store_metrics.disk_bytes,
-            db_bytes_in_use: store_metrics.disk_bytes,
-            digest: facts.digest.to_be_bytes().to_vec().into(),
-            sessions: store_metrics.sessions,
-            watchers: core.metrics.watchers.load(std::sync::atomic::Ordering::Relaxed),
-            pending_writes: status.writes_waiting as u64,
-            uptime_ms: core.started.elapsed().as_millis() as u64,
-            feature_level: status
-                .cluster
-                .members
-                .get(&status.id)
-                .map_or(0, |record| record.feature_level),
-            cluster_feature_level: status.cluster.feature_level,
-            errors: [errors(&status), core.handle.problems()].concat(),
-            members: members(&status),
-        }
+        status_of_member(&self.0.handle, &self.0.metrics, self.0.started)
     }
 
     /// Resolves `selector` to a member ID. Waits for a read barrier first, because the local member list can be
@@ -471,24 +413,6 @@ fn export(list: List, revision: i64) -> ExportStream {
             )))
         },
     ))
-}
-
-/// This member's current problems, for the `errors` field of the status response.
-fn errors(status: &NodeStatus) -> Vec<String> {
-    let mut errors = Vec::new();
-    if !status.connected {
-        errors.push("cut off from the majority: writes and linearizable reads wait".to_owned());
-    }
-    if status.space_exhausted {
-        errors.push("the disk is full: writes are refused until there is space".to_owned());
-    }
-    if let Some((index, member)) = status.divergence {
-        errors.push(format!(
-            "the digest at index {index} differs from that of member {}",
-            member_label(status, &BTreeMap::new(), member)
-        ));
-    }
-    errors
 }
 
 type ExportStream = BoxStream<'static, Result<pb::ExportResponse, Status>>;

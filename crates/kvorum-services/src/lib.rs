@@ -16,6 +16,7 @@ mod etcd_lease;
 mod etcd_watch;
 mod follow;
 mod health;
+mod inspect;
 mod kvorum_v1;
 mod lock;
 mod maintenance;

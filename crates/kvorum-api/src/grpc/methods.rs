@@ -101,6 +101,7 @@ const ELECTION: &str = "v3electionpb.Election";
 const KVORUM: &str = "kvorum.v1.Kvorum";
 const UPGRADE: &str = "kvorum.v1.Upgrade";
 const FOLLOW: &str = "kvorum.v1.Follow";
+const INSPECT: &str = "kvorum.v1.Inspect";
 const KV_STORE: &str = "kv.KVStore";
 const RAFT_KV: &str = "kv_pb.KVService";
 const RAFT_INFO: &str = "raft_pb.RaftService";
@@ -191,6 +192,19 @@ pub static METHODS: &[MethodInfo] = &[
     read(FOLLOW, "Status", User, M::Kvorum),
     write(FOLLOW, "Promote", Admin, M::Kvorum),
 
+    read(INSPECT, "List", Keys, M::Kvorum).gateway(&["kvorum/list"]),
+    read(INSPECT, "Search", Keys, M::Kvorum).gateway(&["kvorum/search"]),
+    read(INSPECT, "Usage", Keys, M::Kvorum).gateway(&["kvorum/usage"]),
+    read(INSPECT, "Moment", User, M::Kvorum).gateway(&["kvorum/moment"]),
+    read(INSPECT, "Versions", Keys, M::Kvorum).gateway(&["kvorum/versions"]),
+    read(INSPECT, "Changes", Keys, M::Kvorum).gateway(&["kvorum/changes"]),
+    read(INSPECT, "Diff", Keys, M::Kvorum).gateway(&["kvorum/diff"]),
+    read(INSPECT, "PlanUndo", Keys, M::Kvorum).gateway(&["kvorum/plan-undo"]),
+    write(INSPECT, "Undo", Keys, M::Kvorum).on_followers(false).gateway(&["kvorum/undo"]),
+    read(INSPECT, "Permits", User, M::Kvorum).gateway(&["kvorum/permits"]),
+    read(INSPECT, "Top", Admin, M::Kvorum).start(AtOnce).gateway(&["kvorum/top"]),
+    read(INSPECT, "Checkup", User, M::Kvorum).start(AtOnce).gateway(&["kvorum/checkup"]),
+
     write(KV_STORE, "Put", Keys, M::KvPut),
     read(KV_STORE, "Get", Keys, M::KvGet),
     write(KV_STORE, "Delete", Keys, M::KvDelete),
@@ -219,7 +233,7 @@ pub(crate) fn describe(service: &str, name: &str, is_write: bool) -> &'static Me
     let mut rows = METHODS.iter();
     match rows.find(|row| row.name == name && row.service == service) {
         Some(row) => row,
-        None if service == OF_PEERS.service => &OF_PEERS,
+        None if service == OF_PEERS.service || service == "kvorum.v1.PeerInspect" => &OF_PEERS,
         None if is_write => &UNLISTED_WRITE,
         None => &UNLISTED,
     }

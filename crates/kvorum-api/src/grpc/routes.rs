@@ -6,8 +6,8 @@
 //! error also says that the write was not applied.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock};
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Request, Response};
@@ -20,6 +20,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
 
+use crate::activity::trace::{self, Client, Trace};
 use crate::answering::normalize_error;
 pub use crate::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::audit::{self, Audit, RequestAudit};
@@ -272,6 +273,8 @@ pub struct Routes {
     listener: Arc<Listener>,
     /// The number of requests in progress.
     open: Arc<AtomicUsize>,
+    /// The client of the connection, from its first request on.
+    client: OnceLock<Arc<Client>>,
 }
 
 /// The port clones the routes for each connection, so each clone counts its own requests.
@@ -280,6 +283,7 @@ impl Clone for Routes {
         Routes {
             listener: self.listener.clone(),
             open: Arc::default(),
+            client: OnceLock::new(),
         }
     }
 }
@@ -292,6 +296,7 @@ struct Listener {
     purpose: Option<&'static str>,
     audit: Audit,
     memory: Option<ClientMemory>,
+    metrics: Option<Arc<Metrics>>,
 }
 
 /// Builds [`Routes`].
@@ -385,6 +390,7 @@ impl RoutesBuilder {
     pub fn build(self) -> Routes {
         let grpc = Services(Arc::new(self.grpc));
         let listener = Arc::new(Listener {
+            metrics: grpc.0.metrics.clone(),
             rest: self.rest.map(|make| make(grpc.clone())),
             grpc: if self.without_grpc {
                 Services::default()
@@ -398,6 +404,7 @@ impl RoutesBuilder {
         Routes {
             listener,
             open: Arc::default(),
+            client: OnceLock::new(),
         }
     }
 }
@@ -406,6 +413,16 @@ impl Routes {
     /// The names of the gRPC services.
     pub fn services(&self) -> impl Iterator<Item = &'static str> {
         self.listener.grpc.0.entries.iter().map(|entry| entry.name)
+    }
+
+    /// The method or route of a request; `None` for those that access no data, such as `/metrics`.
+    fn call_of(&self, request: &Request<Incoming>, row: Option<&MethodInfo>) -> Option<HttpCall> {
+        let call = match row {
+            Some(row) => HttpCall::Method(row.service, row.name),
+            None => (self.listener.rest.as_ref()?).asked(request.method().as_str(), request.uri().path())?,
+        };
+        // An open console must not fill the tables that it shows.
+        (!matches!(call, HttpCall::Method(_, "Checkup" | "Top"))).then_some(call)
     }
 
     /// Begins the audit record of a request; `None` if the request is not recorded.
@@ -448,6 +465,10 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
         let found = is_grpc.then(|| self.listener.grpc.find(service)).flatten();
         let found = found.map(|entry| (entry, entry.service.describe(method)));
         let row = found.map(|(_, row)| row);
+        let client = (self.listener.metrics.as_ref()).map(|metrics| {
+            self.client
+                .get_or_init(|| Arc::new(Client::of(&request, metrics.clone())))
+        });
         // Health checks and the calls of other members do not compete with clients for memory.
         let memory = self.listener.memory.as_ref();
         let Some(memory) = memory.filter(|_| row.is_none_or(|row| row.start != Start::Always)) else {
@@ -457,11 +478,16 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
         let Some(admitted) = memory.admit(&self.open, is_stream) else {
             return Routed::Done(Some(too_many_requests(is_grpc)));
         };
+        let trace = client.and_then(|client| Some(Trace::new(client.clone(), self.call_of(&request, row)?)));
         let (memory, routed) = (memory.clone(), self.audited(request, is_grpc, found));
-        Routed::Rest(Box::pin(async move {
+        let answering = async move {
             let Ok(response) = routed.await;
-            memory.send_admitted(response, admitted)
-        }))
+            memory.send_admitted(trace::answered(response), admitted)
+        };
+        Routed::Rest(match trace {
+            Some(trace) => Box::pin(trace.over(answering)),
+            None => Box::pin(answering),
+        })
     }
 }
 

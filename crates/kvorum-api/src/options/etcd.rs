@@ -40,7 +40,7 @@ pub struct EtcdOptions {
     pub ping_interval: Duration,
     /// A client connection is closed if the answer to a ping takes longer than this.
     pub ping_timeout: Duration,
-    /// Unary requests that take longer than this are logged; zero disables the logging.
+    /// Requests that take longer than this are logged; zero disables the logging.
     pub slow_request: Duration,
     /// Include the durations of RPCs, by method, in the metrics.
     pub rpc_durations: bool,
@@ -69,7 +69,7 @@ impl Default for EtcdOptions {
             streams_max: 4096,
             ping_interval: Duration::from_secs(20),
             ping_timeout: Duration::from_secs(20),
-            slow_request: Duration::ZERO,
+            slow_request: Duration::from_millis(300),
             rpc_durations: true,
             learners_max: 1,
             strict_reconfiguration: true,

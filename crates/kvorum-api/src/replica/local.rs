@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kvorum_model::{Alarm, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse};
 use kvorum_mvcc::exchange::Contents;
 use kvorum_mvcc::follow::Following;
+use kvorum_mvcc::inspect::Inspector;
 use kvorum_mvcc::{
     AuthState, ClusterState, KeyspaceHash, LeaseRecord, Listing, Measure, Page, ReadError, ReadView, Reader,
     Reserve, SnapshotReader, Store, StoreError, Unread, View,
@@ -205,6 +206,11 @@ pub trait LocalState: Send + Sync {
         None
     }
 
+    /// An inspector of the current state; `None` if this state cannot keep a view open.
+    fn inspector(&self) -> Option<Inspector> {
+        None
+    }
+
     /// Whether the cluster follows etcd, and is not promoted; cheap.
     fn is_following(&self) -> bool {
         false
@@ -375,6 +381,10 @@ impl<S: Store> LocalState for Reader<S> {
 
     fn contents(&self) -> Option<Box<dyn Contents>> {
         Some(Box::new(self.view()))
+    }
+
+    fn inspector(&self) -> Option<Inspector> {
+        Some(Inspector::new(self.view()))
     }
 
     fn is_following(&self) -> bool {

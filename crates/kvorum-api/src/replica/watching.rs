@@ -21,10 +21,13 @@ use kvorum_mvcc::watch::{
 use kvorum_mvcc::{ReadError, Reader, RevisionEvents, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc};
 
+use crate::activity::trace;
 use crate::budget::{Budget, Held};
 use crate::memory::PIECE_BYTES;
 use crate::metrics::Metrics;
 use crate::shared::access::MayWatch;
+use kvorum_proto::kvorum::v1::SlowWatcher;
+use tokio::sync::oneshot;
 
 /// Maximum total size of the events queued for the hub, in bytes.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -48,6 +51,9 @@ const SHARED_VALUE_BYTES: usize = 1024;
 /// Interval at which the hub's thread checks whether an overdrawn budget has room again.
 const BUDGET_POLL: Duration = Duration::from_millis(10);
 
+/// A stream is slow if its client has not kept up for this long.
+const SLOW_AFTER: Duration = Duration::from_secs(3);
+
 /// A stream that accepts large revisions reads those with more bytes of events itself.
 const LARGE_REVISION_BYTES: usize = 4 << 20;
 
@@ -57,8 +63,12 @@ type Batch = (Vec<WatchOutput>, Vec<Held>, Vec<LargeRevision>);
 /// A message from a watch stream to the hub's thread.
 #[derive(Debug)]
 enum Request {
-    /// The flag says whether the batches count in the budget.
-    Open(mpsc::Sender<Batch>, Arc<FlowControl>, bool),
+    /// The flag says whether the batches count in the budget. The text is the client's address.
+    Open(mpsc::Sender<Batch>, Arc<FlowControl>, bool, Arc<str>),
+    /// The stream belongs to this user.
+    User(String),
+    /// Asks for the slow streams. It belongs to no stream.
+    SlowStreams(oneshot::Sender<Vec<SlowWatcher>>),
     AcceptLarge,
     Create(WatchRequest),
     /// The caller may not watch the range. Contains the error text.
@@ -175,6 +185,14 @@ impl WatchHandle {
         self.0.signal(queue);
     }
 
+    /// The streams whose clients have not kept up for [`SLOW_AFTER`]. Empty if the hub does not answer in time.
+    pub(crate) async fn slow_streams(&self) -> Vec<SlowWatcher> {
+        let (answer, answered) = oneshot::channel();
+        self.0.request(u64::MAX, Request::SlowStreams(answer));
+        let answered = tokio::time::timeout(Duration::from_millis(500), answered).await;
+        answered.ok().and_then(Result::ok).unwrap_or_default()
+    }
+
     /// Ends [`WatchDriver::run`], and with it all streams.
     pub fn stop(&self) {
         let mut queue = self.0.lock();
@@ -202,8 +220,10 @@ impl WatchHandle {
             requests: Semaphore::new(STREAM_REQUESTS_MAX),
         };
         let flow_control = Arc::new(flow_control);
-        self.0
-            .request(id, Request::Open(sender, flow_control.clone(), is_counted));
+        self.0.request(
+            id,
+            Request::Open(sender, flow_control.clone(), is_counted, trace::client()),
+        );
         let requests = StreamRequests {
             id,
             shared: self.0.clone(),
@@ -242,7 +262,10 @@ pub struct StreamRequests {
 
 impl StreamRequests {
     /// Creates a watcher.
-    pub async fn create(&self, _: MayWatch, request: WatchRequest) {
+    pub async fn create(&self, may_watch: MayWatch, request: WatchRequest) {
+        if let Some(user) = may_watch.user {
+            self.shared.request(self.id, Request::User(user));
+        }
         self.send(Request::Create(request)).await;
     }
 
@@ -332,6 +355,10 @@ struct Outlet {
     flow_control: Arc<FlowControl>,
     /// When the watchers with `progress_notify` get their next progress notification.
     notify_at: Option<Instant>,
+    client: Arc<str>,
+    user: String,
+    /// Since when answers have waited for the client without a break, and the hub's revision then.
+    stuck: Option<(Instant, Revision)>,
 }
 
 /// Owns the watch hub and runs its event loop. Call [`WatchDriver::run`] on a dedicated thread.
@@ -479,7 +506,11 @@ impl<S: Store> WatchDriver<S> {
     }
 
     fn handle(&mut self, id: u64, request: Request) {
-        if let Request::Open(answers, flow_control, is_counted) = request {
+        if let Request::SlowStreams(answer) = request {
+            // The caller may have given up.
+            return drop(answer.send(self.slow_streams()));
+        }
+        if let Request::Open(answers, flow_control, is_counted, client) = request {
             let stream = self.hub.open();
             self.by_stream.insert(stream, id);
             self.outlets.insert(
@@ -490,11 +521,14 @@ impl<S: Store> WatchDriver<S> {
                     is_counted,
                     flow_control,
                     notify_at: None,
+                    client,
+                    user: String::new(),
+                    stuck: None,
                 },
             );
             return;
         }
-        let Some(outlet) = self.outlets.get(&id) else {
+        let Some(outlet) = self.outlets.get_mut(&id) else {
             return;
         };
         let stream = outlet.stream;
@@ -527,8 +561,31 @@ impl<S: Store> WatchDriver<S> {
             // `Ready` only wakes the thread. `run` then sends output to every stream whose channel has room.
             Request::Ready => {}
             Request::Close => self.close(id),
-            Request::Open(..) => unreachable!("handled above"),
+            Request::User(user) => outlet.user = user,
+            Request::Open(..) | Request::SlowStreams(_) => unreachable!("handled above"),
         }
+    }
+
+    fn slow_streams(&self) -> Vec<SlowWatcher> {
+        let slow = |outlet: &Outlet| {
+            let is_stuck = outlet.answers.capacity() == 0 || self.hub.is_lagging(outlet.stream);
+            let (_, stuck_at) = outlet
+                .stuck
+                .filter(|(since, _)| is_stuck && since.elapsed() >= SLOW_AFTER)?;
+            let (key, given) = self.hub.furthest_behind(outlet.stream)?;
+            // A watcher that reads from the store knows its place. The others have all that came since in their queue.
+            let behind = (self.hub.revision() - given.unwrap_or(stuck_at)).max(1);
+            Some(SlowWatcher {
+                member: String::new(),
+                client: outlet.client.to_string(),
+                user: outlet.user.clone(),
+                key: Bytes::copy_from_slice(&key[..key.len().min(256)]),
+                revisions_behind: behind as u64,
+            })
+        };
+        let mut streams: Vec<_> = self.outlets.values().filter_map(slow).collect();
+        streams.sort_by_key(|stream| std::cmp::Reverse(stream.revisions_behind));
+        streams
     }
 
     fn close_all(&mut self) {
@@ -550,7 +607,7 @@ impl<S: Store> WatchDriver<S> {
     /// Moves the answers that the hub has queued for a stream to the stream's channel, unless the channel is full.
     fn move_output(&mut self, stream: StreamId) {
         let id = self.by_stream[&stream];
-        let outlet = &self.outlets[&id];
+        let outlet = self.outlets.get_mut(&id).expect("the stream is open");
         // Set `wants_ready` before trying to send. If it were set after a failed send, `StreamAnswers::poll` could
         // empty the channel in between, miss the flag, and never wake this thread with `Ready`.
         outlet.flow_control.wants_ready.store(true, Ordering::Release);
@@ -563,8 +620,13 @@ impl<S: Store> WatchDriver<S> {
                 place.send((outputs, held.unwrap_or_default(), self.hub.take_large(stream)));
                 self.hub.set_behind(stream, true);
                 self.behind.insert(id);
+                outlet.stuck = outlet.stuck.filter(|_| self.hub.is_lagging(stream));
             }
-            Err(mpsc::error::TrySendError::Full(())) => {}
+            Err(mpsc::error::TrySendError::Full(())) => {
+                outlet
+                    .stuck
+                    .get_or_insert_with(|| (Instant::now(), self.hub.revision()));
+            }
             // The stream was dropped. Its `Close` request follows.
             Err(mpsc::error::TrySendError::Closed(())) => drop(self.hub.take(stream)),
         }

@@ -17,6 +17,7 @@
 //! Each function reports the accessed objects, and any denial, to the audit log ([`crate::audit`]).
 
 pub mod answers;
+pub mod inspection;
 pub mod list;
 pub mod reads;
 
@@ -32,6 +33,7 @@ use tonic::Status;
 
 use self::list::List;
 use self::reads::Answered;
+use crate::activity::trace;
 use crate::audit::{Proof, Subject};
 use crate::context::Context;
 use crate::jwt::Jwt;
@@ -45,12 +47,14 @@ struct Passed(Option<Caller>);
 
 /// Proof that the caller may watch a range; required to create a watcher.
 #[derive(Debug)]
-pub struct MayWatch(());
+pub struct MayWatch {
+    pub(crate) user: Option<String>,
+}
 
 #[cfg(test)]
 impl MayWatch {
     pub(crate) fn in_a_test() -> Self {
-        MayWatch(())
+        MayWatch { user: None }
     }
 }
 
@@ -127,6 +131,9 @@ impl Core {
         check: impl FnOnce(&AuthState, Option<&Caller>) -> Result<(), Error>,
     ) -> Result<Passed, Error> {
         let caller = self.caller(context).await?;
+        if let Some(caller) = &caller {
+            trace::note_user(&caller.user);
+        }
         check(&self.handle.state().auth(), caller.as_ref())?;
         Ok(Passed(caller))
     }
@@ -327,6 +334,7 @@ impl Core {
     }
 
     async fn may_read_txn(&self, context: &Context, txn: &TxnRequest) -> Result<Passed, Status> {
+        trace::note_txn(txn);
         // For a put, `check_txn` looks up the keys attached to the put's lease. This transaction has no puts, so a stub
         // is enough.
         let no_leases = |_| Ok::<_, Error>(Vec::new());
@@ -385,6 +393,7 @@ impl Core {
     }
 
     async fn may_read(&self, context: &Context, range: &KeyRange) -> Result<Passed, Status> {
+        trace::note_key(&range.key);
         let check = |auth: &AuthState, caller: Option<&Caller>| auth.check(caller, range, Access::Read);
         let passed = self.permit(context, Subject::Range(range), check).await;
         passed.map_err(|error| status_of(&error))
@@ -408,13 +417,15 @@ impl Core {
         }
         let check = |auth: &AuthState, caller: Option<&Caller>| auth.check(caller, &range, Access::Read);
         let passed = self.permit(context, Subject::Range(&range), check).await;
-        passed.map(|_| MayWatch(()))
+        passed.map(|Passed(caller)| MayWatch {
+            user: caller.map(|caller| caller.user),
+        })
     }
 
     /// Grants [`MayWatch`] without a permission check if the start revision is negative. This is safe, because the
     /// watch hub refuses every such watch. As in etcd, the client then gets `Compacted`, not a permission error.
     pub fn refused_anyway(&self, request: &WatchRequest) -> Option<MayWatch> {
-        (request.start_revision < 0).then_some(MayWatch(()))
+        (request.start_revision < 0).then_some(MayWatch { user: None })
     }
 }
 

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -56,9 +57,7 @@ pub(super) async fn serve_connection(
             .into_connection(limits.header_timeout, Some(activity))
             .await?;
         activity.note_handshake_end();
-        let client = limits
-            .names_clients
-            .then(|| ClientAddress(connection.client().into()));
+        let client = ClientAddress(connection.client().into());
         let secured = connection.secured();
         let (sniffed, is_http2) = SniffedStream::first_bytes(connection, limits.header_timeout).await?;
         io::Result::Ok((sniffed, is_http2, secured, client))
@@ -78,6 +77,8 @@ pub(super) async fn serve_connection(
         activity: activity.clone(),
         secured,
         client,
+        names_all: limits.names_clients,
+        is_first: AtomicBool::new(true),
     };
     // The two branches cannot share code, because hyper's builders for HTTP/1 and HTTP/2 have no common trait.
     if is_http2 {
@@ -192,7 +193,10 @@ struct Tracked {
     inner: AnyService,
     activity: Arc<Activity>,
     secured: Option<Secured>,
-    client: Option<ClientAddress>,
+    client: ClientAddress,
+    /// Whether each request gets the address. An extension costs two allocations.
+    names_all: bool,
+    is_first: AtomicBool,
 }
 
 impl Service<Request<Incoming>> for Tracked {
@@ -204,8 +208,8 @@ impl Service<Request<Incoming>> for Tracked {
         if let Some(secured) = &self.secured {
             request.extensions_mut().insert(secured.clone());
         }
-        if let Some(client) = &self.client {
-            request.extensions_mut().insert(client.clone());
+        if self.names_all || self.is_first.swap(false, Ordering::Relaxed) {
+            request.extensions_mut().insert(self.client.clone());
         }
         let busy = self.activity.begin();
         Tracking {

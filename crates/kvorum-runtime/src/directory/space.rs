@@ -3,10 +3,13 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::Mutex;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kvorum_api::handle::ReplicaHandle;
+use kvorum_api::metrics::Metrics;
 use kvorum_node::Input;
 
 use crate::threads::inbox::{InputSender, Notice, NoticeSender};
@@ -92,14 +95,24 @@ impl SpaceWatch {
 }
 
 /// Tells the replica the free space in `log_dir` and the size of the store, until the runtime stops.
-pub(crate) async fn report_free_space(log_dir: PathBuf, replica: ReplicaHandle, notices: NoticeSender) {
+pub(crate) async fn report_free_space(
+    log_dir: PathBuf,
+    replica: ReplicaHandle,
+    metrics: Arc<Metrics>,
+    notices: NoticeSender,
+) {
     loop {
         let dir = log_dir.clone();
         let found = tokio::task::spawn_blocking(move || rustix::fs::statvfs(&dir)).await;
         // If the free space is unknown, the log stays within its limit.
         let disk = found.ok().and_then(Result::ok);
+        let free_bytes = disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+        metrics
+            .activity()
+            .disk_free_bytes
+            .store(free_bytes, Ordering::Relaxed);
         notices(Notice::Space {
-            free_bytes: disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            free_bytes,
             store_bytes: replica.store_metrics().disk_bytes,
         });
         tokio::time::sleep(FREE_SPACE_INTERVAL).await;

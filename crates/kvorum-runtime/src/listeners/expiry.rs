@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use kvorum_api::activity;
 use kvorum_api::metrics::{Exposition, Metrics};
 use kvorum_api::options::ServeOptions;
 use kvorum_api::time::rfc_3339;
+use kvorum_proto::kvorum::v1::Certificate;
 use kvorum_tls::{PeerOptions, ServerOptions};
 
 /// The log warns this long before a certificate expires, in seconds. `deploy/alerts.yaml` has the same time.
@@ -27,10 +29,14 @@ struct Certificates {
     known: Mutex<(Ends, Option<Instant>)>,
 }
 
-/// Adds the metric, and starts the task that warns. Does nothing for a member without TLS.
-pub(crate) fn watch(options: &ServeOptions, metrics: &Metrics, runtime: &tokio::runtime::Handle) {
+/// Adds the metric, and starts the task that warns. Returns the list for reports; `None` for a member without TLS.
+pub(crate) fn watch(
+    options: &ServeOptions,
+    metrics: &Metrics,
+    runtime: &tokio::runtime::Handle,
+) -> Option<activity::Certificates> {
     if !options.tls.is_on() && !options.peer_tls.is_on() {
-        return;
+        return None;
     }
     let mut of_clients = options.tls.clone();
     if of_clients.auto && of_clients.cert_file.is_none() {
@@ -47,6 +53,7 @@ pub(crate) fn watch(options: &ServeOptions, metrics: &Metrics, runtime: &tokio::
         let certificates = certificates.clone();
         move |page| certificates.render(page)
     });
+    let listed = certificates.clone();
     runtime.spawn(async move {
         loop {
             let certificates = certificates.clone();
@@ -55,6 +62,7 @@ pub(crate) fn watch(options: &ServeOptions, metrics: &Metrics, runtime: &tokio::
             tokio::time::sleep(WARN_INTERVAL).await;
         }
     });
+    Some(Arc::new(move || listed.list()))
 }
 
 impl Certificates {
@@ -71,6 +79,14 @@ impl Certificates {
             *read_at = Some(Instant::now());
         }
         ends.clone()
+    }
+
+    fn list(&self) -> Vec<Certificate> {
+        let certificate = |(setting, (file, end)): (&str, (PathBuf, u64))| Certificate {
+            name: format!("{setting} = {}", file.display()),
+            expires_ms: end.saturating_mul(1000),
+        };
+        self.ends().into_iter().map(certificate).collect()
     }
 
     fn render(&self, page: &mut Exposition) {

@@ -11,8 +11,6 @@ use kvorum_api::handle::{
 use kvorum_api::mailbox::Mailbox;
 use kvorum_api::metrics::{Detail, Metrics};
 use kvorum_api::options::ServeOptions;
-use kvorum_api::routes::RoutesBuilder;
-use kvorum_api::service::Service;
 use kvorum_api::watching::watch_hub;
 use kvorum_api::write_budget::WriteBudget;
 use kvorum_model::MemberRecord;
@@ -29,6 +27,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::Member;
 
+use super::activity;
 use crate::adoption;
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
@@ -197,7 +196,6 @@ impl Wiring {
             let writes = writes.clone();
             move |page| writes.render(page)
         });
-        expiry::watch(options, &metrics, runtime);
         metrics
             .committed_before
             .store(handle.status().commit, Ordering::Relaxed);
@@ -226,7 +224,7 @@ struct Network {
     rebuilder: Rebuilder,
     sender: SnapshotSender,
     phase: watch::Sender<Phase>,
-    peer_service: Service<PeerService>,
+    peer_service: PeerService,
     peer_port: Option<HttpServer>,
 }
 
@@ -311,20 +309,18 @@ impl Network {
             phase: phases,
             pending: port.pending().clone(),
         });
-        let peer_service = peer_service::methods(
-            PeerService::new(
-                inbox.clone(),
-                net.clone(),
-                receiver,
-                sender.clone(),
-                metrics.clone(),
-                handle.clone(),
-                drain,
-            )
-            .open_to_joiners(options.surfaces.open_join)
-            .with_write_budget(writes.clone())
-            .with_adoption(adoption::outcome(options)),
-        );
+        let peer_service = PeerService::new(
+            inbox.clone(),
+            net.clone(),
+            receiver,
+            sender.clone(),
+            metrics.clone(),
+            handle.clone(),
+            drain,
+        )
+        .open_to_joiners(options.surfaces.open_join)
+        .with_write_budget(writes.clone())
+        .with_adoption(adoption::outcome(options));
         let peer_port = (!peer_listeners.is_empty())
             .then(|| open_peer_port(runtime.clone(), peer_listeners, peer_service.clone()))
             .transpose()?;
@@ -404,6 +400,10 @@ fn run_threads(
         options.etcd.watch_progress.max(WATCH_PROGRESS_MIN),
         metrics.clone(),
     );
+    let certificates = expiry::watch(options, &metrics, &runtime);
+    let surroundings = activity::surroundings(options, net.clone(), watch.clone(), certificates);
+    metrics.activity().set_surroundings(surroundings);
+    runtime.spawn(activity::take_samples(metrics.clone(), handle.clone()));
     let outlets = Outlets {
         pending: port.pending().clone(),
         log: log_work.clone(),
@@ -427,7 +427,9 @@ fn run_threads(
                     initial_member_names(options),
                 ),
             );
+            let metrics = metrics.clone();
             Box::new(move |status, health| {
+                metrics.activity().note_status(&status);
                 leadership.note(&status, health.rebuild.is_some());
                 condition.note(clock::now(), &status, health);
                 port.publish_node(status);
@@ -437,6 +439,7 @@ fn run_threads(
     runtime.spawn(report_free_space(
         log_need.dir.clone(),
         handle.clone(),
+        metrics.clone(),
         notices.clone(),
     ));
     let space = Arc::new(SpaceWatch::new(log_need, store_need, inbox.clone()));
@@ -556,10 +559,9 @@ pub(crate) fn recover(
 fn open_peer_port(
     runtime: tokio::runtime::Handle,
     listeners: Vec<Socket>,
-    service: Service<PeerService>,
+    service: PeerService,
 ) -> Result<HttpServer, ServeError> {
-    let routes = RoutesBuilder::default()
-        .service(service)
+    let routes = peer_service::routes(&service)
         .purpose("this is a member's peer port; clients use its client port (--listen-client)")
         .build();
     let limits = HttpLimits {

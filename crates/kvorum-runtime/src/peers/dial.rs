@@ -88,6 +88,10 @@ impl Calls {
 
     /// Connects to the peer at `host:port`.
     pub(crate) async fn connect(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
+        self.channel(address).await.map(client_on)
+    }
+
+    pub(super) async fn channel(&self, address: &str) -> Result<Channel, Status> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Status::invalid_argument(format!("peer address {address}: {error}")))?;
         let endpoint = endpoint
@@ -97,13 +101,9 @@ impl Calls {
             .keep_alive_timeout(Duration::from_secs(5))
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
-        let channel = self
-            .open(&endpoint, address)
+        self.open(&endpoint, address)
             .await
-            .map_err(|why| Status::unavailable(format!("cannot connect to peer {address}: {why}")))?;
-        Ok(PeerClient::new(channel)
-            .max_decoding_message_size(FRAME_BYTES_MAX)
-            .max_encoding_message_size(FRAME_BYTES_MAX))
+            .map_err(|why| Status::unavailable(format!("cannot connect to peer {address}: {why}")))
     }
 
     /// Opens a connection to another member. With allow-plaintext, falls back to plaintext if the TLS handshake fails.
@@ -200,6 +200,12 @@ impl Calls {
         let (hello, _) = greet(&mut client, hello, Lane::Control, &frames, receiver).await?;
         Ok(hello)
     }
+}
+
+pub(super) fn client_on(channel: Channel) -> PeerClient<Channel> {
+    PeerClient::new(channel)
+        .max_decoding_message_size(FRAME_BYTES_MAX)
+        .max_encoding_message_size(FRAME_BYTES_MAX)
 }
 
 /// The failed TLS handshake, if the error is one.

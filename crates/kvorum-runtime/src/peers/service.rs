@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_api::activity::answer_peer;
 use kvorum_api::delegation;
 use kvorum_api::handle::ReplicaHandle;
 use kvorum_api::joining;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::operations;
 use kvorum_api::pending::Pending;
+use kvorum_api::routes::RoutesBuilder;
 use kvorum_api::service::Service;
 use kvorum_api::write_budget::WriteBudget;
 use kvorum_node::peers::announcing;
@@ -19,7 +21,8 @@ use kvorum_port::http::Phase;
 use kvorum_proto::kvorum::v1::peer_server::Peer;
 use kvorum_proto::kvorum::v1::{
     self as wire, Frame, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest,
-    PeerChangeResponse, PeerJoinRequest, PeerWriteRequest, PeerWriteResponse, SnapshotChunk, SnapshotDone,
+    PeerChangeResponse, PeerJoinRequest, PeerReportRequest, PeerReportResponse, PeerWriteRequest,
+    PeerWriteResponse, SnapshotChunk, SnapshotDone,
 };
 use kvorum_raft::MessageBody;
 use tokio::sync::{mpsc, watch};
@@ -50,7 +53,17 @@ pub(crate) fn methods<S: Peer>(service: S) -> Service<S> {
         .unary("Write", |peer, request| peer.write(request))
 }
 
+/// Routes with all services for peers.
+pub(crate) fn routes(service: &PeerService) -> RoutesBuilder {
+    let inspection = Service::new("kvorum.v1.PeerInspect", service.clone())
+        .unary("Report", |peer, request| Box::pin(peer.report(request)));
+    RoutesBuilder::default()
+        .service(methods(service.clone()))
+        .service(inspection)
+}
+
 /// Serves the peers of one member.
+#[derive(Clone)]
 pub struct PeerService {
     inbox: InputSender,
     net: PeerNet,
@@ -100,6 +113,17 @@ impl PeerService {
             true => Ok(()),
             false => Err(Status::permission_denied("only members can forward requests")),
         }
+    }
+
+    async fn report(
+        &self,
+        request: Request<PeerReportRequest>,
+    ) -> Result<Response<PeerReportResponse>, Status> {
+        let mut request = request.into_inner();
+        self.judge_member(request.hello.take())?;
+        answer_peer(&self.handle, &self.metrics, request)
+            .await
+            .map(Response::new)
     }
 
     /// Creates a service that passes messages to `inbox`.

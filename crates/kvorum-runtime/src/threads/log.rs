@@ -141,11 +141,12 @@ fn write<D: Disk>(
     if persists.is_empty() {
         return Ok(());
     }
+    metrics.note_writes(persists.iter());
     let started = Instant::now();
     loop {
         match log.write(persists) {
             Ok(seq) => {
-                metrics.batches.observe(started.elapsed());
+                metrics.note_batch(started.elapsed());
                 inbox(Input::Persisted(seq));
                 return Ok(());
             }

@@ -1,25 +1,42 @@
 //! Metrics of the log writer and of the messages between members.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kvorum_api::metrics::{Exposition, Histogram, Metrics};
 use kvorum_metrics::Bounds;
 use kvorum_node::{PeerBody, PeerMessage};
-use kvorum_raft::MessageBody;
+use kvorum_raft::{MessageBody, Persist};
 use kvorum_wal::Stats;
 
 /// Metrics of the log writer.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct LogMetrics {
+    /// Weak, because the member's metrics own this.
+    member: Weak<Metrics>,
     /// How long it took to make each batch durable.
-    pub(crate) batches: Histogram,
+    batches: Histogram,
     bytes: AtomicU64,
     syncs: AtomicU64,
 }
 
 impl LogMetrics {
+    /// These writes form the next batch.
+    pub(crate) fn note_writes<'a>(&self, persists: impl Iterator<Item = &'a Persist>) {
+        if let Some(member) = self.member.upgrade() {
+            persists.for_each(|persist| member.activity().note_persist(persist));
+        }
+    }
+
+    /// A batch has become durable.
+    pub(crate) fn note_batch(&self, took: Duration) {
+        self.batches.observe(took);
+        if let Some(member) = self.member.upgrade() {
+            member.activity().note_fsync(took);
+        }
+    }
+
     pub(crate) fn note_stats(&self, stats: &Stats) {
         self.bytes.store(stats.bytes_written, Ordering::Relaxed);
         self.syncs
@@ -39,8 +56,11 @@ impl LogMetrics {
     }
 
     /// Creates the log writer's metrics and adds them to the member's metrics page.
-    pub(crate) fn on(metrics: &Metrics) -> Arc<LogMetrics> {
-        let log_metrics = Arc::new(LogMetrics::default());
+    pub(crate) fn on(metrics: &Arc<Metrics>) -> Arc<LogMetrics> {
+        let log_metrics = Arc::new(LogMetrics {
+            member: Arc::downgrade(metrics),
+            ..LogMetrics::default()
+        });
         let shown = log_metrics.clone();
         metrics.source(move |page| shown.show(page));
         log_metrics

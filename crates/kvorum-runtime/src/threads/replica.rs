@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use kvorum_api::activity::now_ms;
 use kvorum_api::mailbox::{Batch, Mailbox};
 use kvorum_api::pending::Pending;
 use kvorum_mvcc::ClusterState;
@@ -94,8 +95,17 @@ pub(crate) async fn run(
         );
         if now >= publish_at || noted != published {
             (publish_at, published) = (now + STATUS_INTERVAL, noted);
+            note_wall_clock(&mut node);
             (outlets.publish)(node.status(), node.health());
         }
+    }
+}
+
+/// A reading during which the thread was interrupted would look like a jump of the clock, and is dropped.
+fn note_wall_clock(node: &mut Node) {
+    let (before, wall_ms, after) = (clock::now(), now_ms(), clock::now());
+    if after - before < 1000 {
+        node.note_wall_clock(after, wall_ms);
     }
 }
 

@@ -1,0 +1,159 @@
+//! What a member has been doing lately, for `top`, `doctor` and the console: its busiest clients and keys, slow requests, the
+//! last hour as samples, and events.
+//!
+//! All of it is in memory, bounded whatever keys and clients come, and lost at a restart.
+
+mod durations;
+mod journal;
+mod report;
+mod slow;
+mod top;
+pub(crate) mod trace;
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use kvorum_node::NodeStatus;
+use kvorum_proto::kvorum::v1 as pb;
+use kvorum_raft::Persist;
+
+use self::journal::Journal;
+pub use self::report::{answer_peer, status_of_member};
+use self::slow::{Slow, Stall};
+use self::top::Top;
+pub use self::top::merge_top;
+use crate::handle::ReplicaHandle;
+use crate::operations::Answer;
+use crate::watching::WatchHandle;
+
+/// The time that one sample covers.
+pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The wall clock in Unix ms.
+pub fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.map_or(0, |since| since.as_millis() as u64)
+}
+
+/// Asks the member with this ID for its part of a report.
+pub type AskPeer = Arc<dyn Fn(u64, pb::PeerReportRequest) -> Answer<pb::PeerReportResponse> + Send + Sync>;
+/// Lists the certificates of a member. It may read files.
+pub type Certificates = Arc<dyn Fn() -> Vec<pb::Certificate> + Send + Sync>;
+
+/// What a report needs from the rest of the member. The default is for a member without peers and files.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Surroundings {
+    /// The way to other members.
+    pub ask_peer: Option<AskPeer>,
+    /// The member's certificates.
+    pub certificates: Option<Certificates>,
+    /// The watch hub.
+    pub watch: Option<WatchHandle>,
+    /// Whether other hosts can reach a client port that does not require certificates.
+    pub is_exposed: bool,
+    /// Whether the member's own options compact the history; `None` if the cluster's setting decides.
+    pub compacts: Option<bool>,
+}
+
+/// The recent activity of one member.
+pub struct Activity {
+    started: Instant,
+    top: Mutex<Top>,
+    slow: Mutex<Slow>,
+    journal: Mutex<Journal>,
+    surroundings: Mutex<Surroundings>,
+    /// When the log last named the largest prefixes.
+    quota_logged: Mutex<Option<Instant>>,
+    /// The free space of the log's disk, in bytes; 0 if it is not known.
+    pub disk_free_bytes: AtomicU64,
+}
+
+impl Default for Activity {
+    fn default() -> Self {
+        let started = Instant::now();
+        Activity {
+            started,
+            top: Mutex::new(Top::new(started)),
+            slow: Mutex::default(),
+            journal: Mutex::new(Journal::new(now_ms())),
+            surroundings: Mutex::default(),
+            quota_logged: Mutex::default(),
+            disk_free_bytes: AtomicU64::new(0),
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Activity {
+    /// Sets the surroundings. They refer to the member, so a member that stops must reset them.
+    pub fn set_surroundings(&self, surroundings: Surroundings) {
+        *lock(&self.surroundings) = surroundings;
+    }
+
+    /// The way to other members, if there is one.
+    pub fn ask_peer(&self) -> Option<AskPeer> {
+        lock(&self.surroundings).ask_peer.clone()
+    }
+
+    /// Notes the replica's status, each time that it is published.
+    pub fn note_status(&self, status: &NodeStatus) {
+        lock(&self.slow).note_leader(status.leader != 0, Instant::now());
+        lock(&self.journal).note_status(status, now_ms());
+    }
+
+    /// Notes a write to the log, before it is made.
+    pub fn note_persist(&self, persist: &Persist) {
+        lock(&self.journal).note_persist(persist);
+    }
+
+    /// A batch of the log has just become durable.
+    pub fn note_fsync(&self, took: Duration) {
+        lock(&self.journal).note_fsync(took);
+        self.note_stall(Stall::Disk, took);
+    }
+
+    /// A batch of entries has just been applied.
+    pub(crate) fn note_apply(&self, took: Duration) {
+        self.note_stall(Stall::Apply, took);
+    }
+
+    fn note_stall(&self, stall: Stall, took: Duration) {
+        if took >= slow::STALL_MIN {
+            lock(&self.slow).note_stall(stall, Instant::now(), took);
+        }
+    }
+
+    /// Whether the log should report a passed quota now: once a minute.
+    pub(crate) fn is_quota_due(&self) -> bool {
+        let mut logged = lock(&self.quota_logged);
+        let is_due = logged.is_none_or(|at| at.elapsed() >= Duration::from_secs(60));
+        if is_due {
+            *logged = Some(Instant::now());
+        }
+        is_due
+    }
+
+    /// Ends a sample. Call it at each multiple of [`SAMPLE_INTERVAL`] on the wall clock.
+    pub fn take_sample(&self, handle: &ReplicaHandle) {
+        let [reads, writes] = lock(&self.top).next_slot(Instant::now());
+        let interval_ms = SAMPLE_INTERVAL.as_millis() as u64;
+        let sample = pb::Sample {
+            time_ms: (now_ms() + interval_ms / 2) / interval_ms * interval_ms,
+            reads: reads.count(),
+            writes: writes.count(),
+            read_p50_us: reads.quantile_us(0.5),
+            read_p99_us: reads.quantile_us(0.99),
+            write_p50_us: writes.quantile_us(0.5),
+            write_p99_us: writes.quantile_us(0.99),
+            fsync_p99_us: 0,
+            db_bytes: handle.store_metrics().disk_bytes,
+            keys: handle.state().facts().keys,
+        };
+        lock(&self.journal).add_sample(sample);
+    }
+}

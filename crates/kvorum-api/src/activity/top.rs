@@ -1,0 +1,338 @@
+//! The busiest clients, users, prefixes and keys of the last minute.
+//!
+//! Time is divided into slots. A table that is full keeps its busiest rows and forgets the others, so a row can be too low,
+//! but only by what did not make it one of the busiest.
+
+use std::cell::Cell;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kvorum_proto::kvorum::v1 as pb;
+
+use super::durations::Durations;
+
+/// The closed slots that count beside the open one.
+const SLOTS: usize = 5;
+/// Rows of a table of the open slot, and those that stay by calls and by bytes when it is full or closes.
+const ROWS_MAX: usize = 1024;
+const ROWS_KEPT: usize = 128;
+/// Longer names are cut, in bytes.
+pub(super) const NAME_BYTES_MAX: usize = 256;
+/// A thread counts this many small requests in each second. Of further ones it counts one in [`ONE_IN`].
+const EXACT_PER_SECOND: u32 = 100;
+const ONE_IN: u64 = 128;
+/// A request of this size is always counted, in bytes.
+const LARGE_BYTES: u64 = 32 * 1024;
+
+/// How many requests this one stands for; 0 if it is not counted.
+#[inline]
+pub(super) fn weight(bytes: u64, now: Instant) -> u64 {
+    thread_local! {
+        /// The end of the present second, and how many more requests are counted in it.
+        static SECOND: Cell<(Option<Instant>, u32)> = const { Cell::new((None, 0)) };
+        static RANDOM: Cell<u64> = const { Cell::new(0) };
+    }
+    match SECOND.get() {
+        _ if bytes >= LARGE_BYTES => return 1,
+        (Some(end), 0) if now < end => {}
+        (Some(end), left) if now < end => {
+            SECOND.set((Some(end), left - 1));
+            return 1;
+        }
+        _ => {
+            SECOND.set((Some(now + Duration::from_secs(1)), EXACT_PER_SECOND - 1));
+            return 1;
+        }
+    }
+    // Knuth's linear congruential generator: a fixed stride could miss one of two clients that take turns.
+    RANDOM.set(
+        RANDOM
+            .get()
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407),
+    );
+    u64::from(RANDOM.get() < u64::MAX / ONE_IN) * ONE_IN
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Counts {
+    pub calls: u64,
+    pub writes: u64,
+    pub bytes: u64,
+}
+
+impl Counts {
+    fn add(&mut self, other: Counts) {
+        self.calls += other.calls;
+        self.writes += other.writes;
+        self.bytes += other.bytes;
+    }
+
+    fn of(load: &pb::Load) -> Counts {
+        Counts {
+            calls: load.calls,
+            writes: load.writes,
+            bytes: load.bytes,
+        }
+    }
+
+    fn named(self, name: &[u8]) -> pb::Load {
+        pb::Load {
+            name: Bytes::copy_from_slice(name),
+            calls: self.calls,
+            writes: self.writes,
+            bytes: self.bytes,
+        }
+    }
+}
+
+/// An ordered map, because clients choose the names, and could make hashes collide.
+#[derive(Debug, Default)]
+struct Table(BTreeMap<Box<[u8]>, Counts>);
+
+impl Table {
+    fn add(&mut self, name: &[u8], counts: Counts) {
+        match self.0.get_mut(name) {
+            Some(row) => row.add(counts),
+            None => drop(self.0.insert(name.into(), counts)),
+        }
+    }
+
+    /// Keeps so many of the busiest rows by calls, and as many by bytes.
+    fn keep(&mut self, rows: usize) {
+        if self.0.len() <= rows {
+            return;
+        }
+        let mut all: Vec<_> = std::mem::take(&mut self.0)
+            .into_iter()
+            .map(|row| (row, false))
+            .collect();
+        all.select_nth_unstable_by_key(rows, |((_, counts), _)| Reverse(counts.calls));
+        all[..rows].iter_mut().for_each(|(_, is_kept)| *is_kept = true);
+        all.select_nth_unstable_by_key(rows, |((_, counts), _)| Reverse(counts.bytes));
+        let all = all.into_iter().enumerate();
+        self.0 = all
+            .filter(|(at, (_, is_kept))| *at < rows || *is_kept)
+            .map(|(_, (row, _))| row)
+            .collect();
+    }
+
+    fn into_loads(mut self, rows: usize) -> Vec<pb::Load> {
+        self.keep(rows);
+        let mut loads: Vec<_> = self.0.iter().map(|(name, counts)| counts.named(name)).collect();
+        loads.sort_by_key(|load| Reverse((load.calls, load.bytes)));
+        loads
+    }
+}
+
+/// The tables of clients, connections, users, prefixes and keys.
+#[derive(Debug, Default)]
+struct Tables {
+    tables: [Table; 5],
+    total: Counts,
+}
+
+impl Tables {
+    fn into_response(self, rows: usize) -> pb::TopResponse {
+        let [clients, connections, users, prefixes, keys] = self.tables.map(|table| table.into_loads(rows));
+        pb::TopResponse {
+            total: Some(self.total.named(b"")),
+            clients,
+            connections,
+            users,
+            prefixes,
+            keys,
+            ..pb::TopResponse::default()
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Top {
+    /// Each with its start. The last one is open.
+    slots: VecDeque<(Instant, Tables)>,
+    /// Of the reads and of the writes in the open slot.
+    durations: [Durations; 2],
+}
+
+/// Who made a request, and for which key. Empty names are not counted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Names<'a> {
+    pub client: &'a str,
+    pub connection: &'a str,
+    pub user: &'a str,
+    pub key: &'a [u8],
+}
+
+impl Top {
+    pub fn new(now: Instant) -> Top {
+        Top {
+            slots: [(now, Tables::default())].into(),
+            durations: Default::default(),
+        }
+    }
+
+    pub fn add(&mut self, names: Names<'_>, counts: Counts) {
+        let (_, open) = self.slots.back_mut().expect("one slot is open");
+        open.total.add(counts);
+        let key = &names.key[..names.key.len().min(NAME_BYTES_MAX)];
+        let [client, connection, user] = [names.client, names.connection, names.user].map(str::as_bytes);
+        for (table, name) in open
+            .tables
+            .iter_mut()
+            .zip([client, connection, user, prefix_of(key), key])
+        {
+            if !name.is_empty() {
+                table.add(&name[..name.len().min(NAME_BYTES_MAX)], counts);
+            }
+            if table.0.len() > ROWS_MAX {
+                table.keep(ROWS_KEPT);
+            }
+        }
+    }
+
+    pub fn add_duration(&mut self, is_write: bool, took: Duration, weight: u64) {
+        self.durations[usize::from(is_write)].add(took, weight);
+    }
+
+    /// Closes the open slot, and returns the durations of its reads and writes.
+    pub fn next_slot(&mut self, now: Instant) -> [Durations; 2] {
+        let (_, open) = self.slots.back_mut().expect("one slot is open");
+        open.tables.iter_mut().for_each(|table| table.keep(ROWS_KEPT));
+        if self.slots.len() > SLOTS {
+            self.slots.pop_front();
+        }
+        self.slots.push_back((now, Tables::default()));
+        std::mem::take(&mut self.durations)
+    }
+
+    pub fn report(&self, now: Instant) -> pb::TopResponse {
+        let mut sum = Tables::default();
+        for (_, slot) in &self.slots {
+            sum.total.add(slot.total);
+            for (sum, table) in sum.tables.iter_mut().zip(&slot.tables) {
+                table.0.iter().for_each(|(name, counts)| sum.add(name, *counts));
+            }
+        }
+        pb::TopResponse {
+            window_ms: (now - self.slots[0].0).as_millis() as u64,
+            ..sum.into_response(ROWS_KEPT)
+        }
+    }
+}
+
+/// The first two folders of a key. A slash at its start ends no folder.
+fn prefix_of(key: &[u8]) -> &[u8] {
+    let slashes = key.iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');
+    slashes.take(2).last().map_or(&[], |(at, _)| &key[..=at])
+}
+
+/// Adds up the parts of several members. Each table gets `rows` rows by calls, and as many by bytes.
+pub fn merge_top(parts: Vec<pb::TopResponse>, rows: usize) -> pb::TopResponse {
+    let (mut sum, mut window_ms) = (Tables::default(), 0);
+    let (mut slow_watchers, mut slow_requests) = (Vec::new(), Vec::new());
+    for part in parts {
+        sum.total.add(Counts::of(&part.total.unwrap_or_default()));
+        let tables = [
+            part.clients,
+            part.connections,
+            part.users,
+            part.prefixes,
+            part.keys,
+        ];
+        for (sum, loads) in sum.tables.iter_mut().zip(tables) {
+            loads
+                .iter()
+                .for_each(|load| sum.add(&load.name, Counts::of(load)));
+        }
+        window_ms = part.window_ms.max(window_ms);
+        slow_watchers.extend(part.slow_watchers);
+        slow_requests.extend(part.slow_requests);
+    }
+    slow_watchers.sort_by_key(|watcher: &pb::SlowWatcher| Reverse(watcher.revisions_behind));
+    slow_requests.sort_by_key(|request: &pb::SlowRequest| Reverse(request.time_ms));
+    slow_watchers.truncate(rows);
+    slow_requests.truncate(rows);
+    pb::TopResponse {
+        window_ms,
+        slow_watchers,
+        slow_requests,
+        ..sum.into_response(rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(top: &mut Top, key: &str, calls: u64, bytes: u64) {
+        let (key, writes) = (key.as_bytes(), 0);
+        let names = Names {
+            key,
+            ..Names::default()
+        };
+        top.add(names, Counts { calls, writes, bytes });
+    }
+
+    #[test]
+    fn busy_keys_stand_out_among_any_number_of_others_in_bounded_memory() {
+        let now = Instant::now();
+        let mut top = Top::new(now);
+        for number in 0..30_000 {
+            add(&mut top, &format!("/cold/{number}/{}", "x".repeat(1000)), 1, 10);
+            if number % 100 == 0 {
+                add(&mut top, "/app/hot/key", 1, 1);
+            }
+            if number == 7 {
+                add(&mut top, "large", 1, 1 << 20);
+            }
+            let tables = top.slots.iter().flat_map(|(_, slot)| &slot.tables);
+            assert!(tables.map(|table| table.0.len()).all(|rows| rows <= ROWS_MAX));
+        }
+        let report = merge_top(vec![top.report(now), top.report(now)], 1);
+        let rows = |loads: &[pb::Load]| {
+            loads
+                .iter()
+                .map(|load| (load.name.clone(), load.calls))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            rows(&report.keys),
+            [("/app/hot/key".into(), 600), ("large".into(), 2)]
+        );
+        assert_eq!(rows(&report.prefixes)[0], ("/app/hot/".into(), 600));
+        assert!(
+            top.slots[0].1.tables[4]
+                .0
+                .keys()
+                .all(|key| key.len() <= NAME_BYTES_MAX)
+        );
+    }
+
+    #[test]
+    fn a_request_leaves_the_tables_after_a_minute() {
+        let now = Instant::now();
+        let mut top = Top::new(now);
+        add(&mut top, "key", 1, 1);
+        for _ in 0..SLOTS {
+            top.next_slot(now);
+        }
+        assert_eq!(top.report(now).keys.len(), 1);
+        top.next_slot(now);
+        assert_eq!(top.report(now).keys, []);
+    }
+
+    #[test]
+    fn the_sample_counts_few_requests_exactly_and_many_closely() {
+        let (now, mut sums) = (Instant::now(), [0u64; 2]);
+        assert!((0..EXACT_PER_SECOND).all(|_| weight(0, now) == 1));
+        (0..2_000_000).for_each(|number| sums[number % 2] += weight(0, now));
+        assert!(
+            sums.iter().all(|sum| sum.abs_diff(1_000_000) < 50_000),
+            "{sums:?}"
+        );
+        assert_eq!(weight(LARGE_BYTES, now), 1);
+    }
+}

@@ -1,0 +1,292 @@
+//! Follows one request of a client, whichever API it came through.
+//!
+//! The router runs each request with a [`Trace`] as a task-local value. The functions that check permissions add the user and
+//! the key, so no handler has to. When the trace is dropped, the request is counted, and logged if it was slow.
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::header::USER_AGENT;
+use http::{Request, Response};
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use kvorum_model::{Command, RequestOp, TxnRequest};
+use kvorum_port::ClientAddress;
+use kvorum_proto::kvorum::v1 as pb;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::top::{Counts, NAME_BYTES_MAX, Names, weight};
+use super::{lock, now_ms, slow};
+use crate::answering::HttpCall;
+use crate::metrics::Metrics;
+
+/// More of a user agent is not kept, in bytes.
+const AGENT_BYTES_MAX: usize = 80;
+
+tokio::task_local! {
+    static TRACE: RefCell<Trace>;
+}
+
+/// One connection of a client.
+pub(crate) struct Client {
+    metrics: Arc<Metrics>,
+    address: Arc<str>,
+    /// The host and the user agent.
+    name: String,
+}
+
+impl Client {
+    /// The client of a connection's first request.
+    pub fn of<B>(request: &Request<B>, metrics: Arc<Metrics>) -> Client {
+        let ClientAddress(address) = request.extensions().get().cloned().unwrap_or_default();
+        let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
+        let agent = request
+            .headers()
+            .get(USER_AGENT)
+            .and_then(|agent| agent.to_str().ok());
+        let agent = agent.map_or("", |agent| &agent[..agent.len().min(AGENT_BYTES_MAX)]);
+        let name = format!("{host} {agent}").trim().to_owned();
+        Client {
+            metrics,
+            address,
+            name,
+        }
+    }
+
+    fn count(&self, user: &str, key: &[u8], counts: Counts, took: Option<Duration>) {
+        let names = Names {
+            client: &self.name,
+            connection: &self.address,
+            user,
+            key,
+        };
+        let mut top = lock(&self.metrics.activity().top);
+        top.add(names, counts);
+        if let Some(took) = took {
+            top.add_duration(counts.writes > 0, took, counts.calls);
+        }
+    }
+}
+
+/// What is known of one request.
+pub(crate) struct Trace {
+    client: Arc<Client>,
+    call: HttpCall,
+    started: Instant,
+    user: String,
+    key: Bytes,
+    bytes: u64,
+    /// When the request was ready to be proposed, if it writes.
+    proposed: Option<Instant>,
+    barrier: Duration,
+    is_answered: bool,
+}
+
+impl Trace {
+    pub fn new(client: Arc<Client>, call: HttpCall) -> Trace {
+        Trace {
+            client,
+            call,
+            started: Instant::now(),
+            user: String::new(),
+            key: Bytes::new(),
+            bytes: 0,
+            proposed: None,
+            barrier: Duration::ZERO,
+            is_answered: false,
+        }
+    }
+
+    /// Runs `answering` with this trace. It must pass its response through [`answered`].
+    pub fn over<F: Future>(self, answering: F) -> impl Future<Output = F::Output> {
+        TRACE.scope(RefCell::new(self), answering)
+    }
+
+    /// Whether the time of the call is the client's choice.
+    fn waits(&self) -> bool {
+        matches!(self.call, HttpCall::Method(_, "Lock" | "Campaign"))
+    }
+
+    #[cold]
+    fn note_slow(&self, now: Instant, limit: Duration) {
+        let (took, mut slow) = (now - self.started, lock(&self.client.metrics.activity().slow));
+        let stage = match self.proposed {
+            _ if 2 * self.barrier > took => slow.stall_during(self.started, now).unwrap_or("read index"),
+            Some(at) if 2 * (now - at) > took => slow.stall_during(at, now).unwrap_or("replication"),
+            None if !self.key.is_empty() => "read",
+            _ => "other",
+        };
+        let request = pb::SlowRequest {
+            member: String::new(),
+            time_ms: now_ms(),
+            took_ms: took.as_millis() as u64,
+            method: match self.call {
+                HttpCall::Method(service, method) => format!("/{service}/{method}"),
+                HttpCall::Route(method, path) => format!("{method} {path}"),
+            },
+            client: self.client.address.to_string(),
+            user: self.user.clone(),
+            key: cut(&self.key),
+            bytes: self.bytes,
+            stage: stage.to_owned(),
+            is_abandoned: !self.is_answered,
+        };
+        let omitted = slow.add(request.clone(), now);
+        drop(slow);
+        if let Some(omitted) = omitted {
+            slow::log(&request, limit, omitted);
+        }
+    }
+}
+
+impl Drop for Trace {
+    fn drop(&mut self) {
+        let (now, limit) = (Instant::now(), self.client.metrics.detail().slow_request);
+        let took = now - self.started;
+        if let calls @ 1.. = weight(self.bytes, now) {
+            let counts = Counts {
+                calls,
+                writes: self.proposed.map_or(0, |_| calls),
+                bytes: calls * self.bytes,
+            };
+            let is_timed = !self.key.is_empty() && !self.waits();
+            self.client
+                .count(&self.user, &self.key, counts, is_timed.then_some(took));
+        }
+        if took > limit && !limit.is_zero() && !self.waits() {
+            self.note_slow(now, limit);
+        }
+    }
+}
+
+/// A copy of the start of a key, which keeps no request in memory.
+fn cut(key: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(&key[..key.len().min(NAME_BYTES_MAX)])
+}
+
+/// Changes the trace of the present request, if there is one.
+#[inline]
+fn with<T>(change: impl FnOnce(&mut Trace) -> T) -> Option<T> {
+    TRACE.try_with(|trace| change(&mut trace.borrow_mut())).ok()
+}
+
+/// The address of the present request's client; empty if it is not known.
+pub(crate) fn client() -> Arc<str> {
+    with(|trace| trace.client.address.clone()).unwrap_or_default()
+}
+
+pub(crate) fn note_user(user: &str) {
+    with(|trace| user.clone_into(&mut trace.user));
+}
+
+pub(crate) fn note_barrier(took: Duration) {
+    with(|trace| trace.barrier += took);
+}
+
+/// The request reads this key, or a range that begins with it. The first key counts.
+pub(crate) fn note_key(key: &Bytes) {
+    with(|trace| trace.key.is_empty().then(|| trace.key = key.clone()));
+}
+
+pub(crate) fn note_txn(txn: &TxnRequest) {
+    if let Some(key) = first_key(txn) {
+        note_key(key);
+    }
+}
+
+/// The request proposes a command of this size.
+pub(crate) fn note_write(command: &Command, bytes: usize) {
+    let key = match command {
+        Command::Put(put) => Some(&put.key),
+        Command::DeleteRange(delete) => Some(&delete.range.key),
+        Command::Txn(txn) => first_key(txn),
+        _ => None,
+    };
+    with(|trace| {
+        trace.bytes += bytes as u64;
+        trace.proposed.get_or_insert_with(Instant::now);
+        if let Some(key) = key.filter(|_| trace.key.is_empty()) {
+            trace.key = key.clone();
+        }
+    });
+}
+
+fn first_key(txn: &TxnRequest) -> Option<&Bytes> {
+    let of_operations = txn
+        .success
+        .iter()
+        .chain(&txn.failure)
+        .find_map(|operation| match operation {
+            RequestOp::Range(range) => Some(&range.range.key),
+            RequestOp::Put(put) => Some(&put.key),
+            RequestOp::DeleteRange(delete) => Some(&delete.range.key),
+            RequestOp::Txn(txn) => first_key(txn),
+        });
+    of_operations.or(txn.compare.first().map(|compare| &compare.range.key))
+}
+
+/// Counts the bytes of the response. Those of a stream are counted while it is sent.
+pub(crate) fn answered(response: Response<Body>) -> Response<Body> {
+    let bytes = response.body().size_hint().upper();
+    let stream = with(|trace| {
+        trace.is_answered = true;
+        trace.bytes += bytes.unwrap_or(0);
+        bytes
+            .is_none()
+            .then(|| (trace.client.clone(), trace.user.clone(), cut(&trace.key)))
+    });
+    match stream.flatten() {
+        Some((client, user, key)) => response.map(|body| {
+            Body::new(Counted {
+                body,
+                client,
+                user,
+                key,
+            })
+        }),
+        None => response,
+    }
+}
+
+/// A body of unknown length.
+struct Counted {
+    body: Body,
+    client: Arc<Client>,
+    user: String,
+    key: Bytes,
+}
+
+impl HttpBody for Counted {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        if let Some(Ok(frame)) = &frame
+            && let Some(bytes) = frame.data_ref().map(|data| data.len() as u64)
+            && let weight @ 1.. = weight(bytes, Instant::now())
+        {
+            let counts = Counts {
+                bytes: weight * bytes,
+                ..Counts::default()
+            };
+            self.client.count(&self.user, &self.key, counts, None);
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

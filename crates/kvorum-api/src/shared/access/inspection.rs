@@ -1,0 +1,162 @@
+//! Authorizes and runs the questions of [`Inspector`]. They see only the keys that the caller may read.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_model::{Access, Alarm, Caller, Error, KeyRange};
+use kvorum_mvcc::inspect::{Inspector, Scope, Size};
+use kvorum_mvcc::{AuthState, ReadError};
+use kvorum_proto::status_of;
+use tonic::Status;
+
+use super::reads::state_status;
+use crate::activity::trace;
+use crate::audit::Subject;
+use crate::context::Context;
+use crate::shared::Core;
+use crate::time::rfc_3339;
+
+/// One state of the store, and the part of it that a caller may see.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Inspection {
+    /// The state.
+    pub inspector: Inspector,
+    /// The keys of the request that the caller may read.
+    pub scope: Scope,
+    auth: Arc<AuthState>,
+    caller: Option<Caller>,
+}
+
+impl Inspection {
+    /// Whether the caller may write a key. The write itself is checked again.
+    pub fn may_write(&self, key: &Bytes) -> bool {
+        let key = KeyRange::point(key.clone());
+        self.auth.check(self.caller.as_ref(), &key, Access::Write).is_ok()
+    }
+}
+
+impl Core {
+    /// Runs `ask` on a blocking thread. Fails if the caller may read no key of `scope`. Waits for a read barrier first, unless the
+    /// caller accepts stale reads.
+    pub async fn inspect<T: Send + 'static>(
+        &self,
+        context: &Context,
+        scope: Scope,
+        ask: impl FnOnce(&Inspection) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, Status> {
+        let asked = &scope.ranges()[0];
+        trace::note_key(&asked.key);
+        self.require_token(context, Subject::Range(asked))?;
+        if !context.local {
+            self.barrier(context).await?;
+        }
+        let mut readable = None;
+        let check = |auth: &AuthState, caller: Option<&Caller>| {
+            readable = Some(auth.readable(caller, &scope)?);
+            Ok(())
+        };
+        let passed = self.permit(context, Subject::Range(asked), check).await;
+        let passed = passed.map_err(|error| status_of(&error))?;
+        let (core, caller) = (self.clone(), passed.0.clone());
+        let work = move || {
+            let inspection = Inspection {
+                inspector: core.inspector()?,
+                scope: readable.expect("the check has passed"),
+                auth: core.handle.state().auth(),
+                caller,
+            };
+            ask(&inspection).map_err(|error| match error {
+                ReadError::Request(Error::Compacted) => not_kept("the revision", &inspection.inspector),
+                error => state_status(error.into()),
+            })
+        };
+        let answer = self.reads.on_thread(work).await?;
+        self.confirm(context, passed).map_err(|error| status_of(&error))?;
+        answer
+    }
+
+    /// An inspector for questions that name no keys, such as the times of revisions. Any user may ask them.
+    pub async fn inspect_times<T>(
+        &self,
+        context: &Context,
+        ask: impl FnOnce(&Inspector) -> T,
+    ) -> Result<T, Status> {
+        self.require_token(context, Subject::Nothing)?;
+        self.require_user(context).await?;
+        if !context.local {
+            self.barrier(context).await?;
+        }
+        Ok(ask(&self.inspector()?))
+    }
+
+    fn inspector(&self) -> Result<Inspector, Status> {
+        let state = self.handle.state();
+        if state.cluster().has_alarm(Alarm::Corrupt) {
+            return Err(status_of(&Error::Corrupt));
+        }
+        let inspector = state.inspector();
+        inspector.ok_or_else(|| Status::unimplemented("kvorum: this store cannot be inspected"))
+    }
+
+    /// Tells the log what fills the store, after a write was refused for the quota. Clients get etcd's text.
+    pub(crate) fn log_largest_prefixes(&self) {
+        if !self.metrics.activity().is_quota_due() {
+            return;
+        }
+        let core = self.clone();
+        tokio::task::spawn_blocking(move || {
+            let largest = core
+                .inspector()
+                .ok()
+                .and_then(|inspector| largest_prefixes(&inspector).ok());
+            let described = |size: &Size| {
+                let path = String::from_utf8_lossy(&size.path[..size.path.len().min(100)]);
+                let (live, history) = (size.live_bytes >> 10, size.history_bytes >> 10);
+                format!("{} ({live} KiB, {history} KiB of history)", path.escape_debug())
+            };
+            let largest: Vec<String> = largest.iter().flatten().map(described).collect();
+            tracing::warn!(
+                quota_bytes = core.operations.quota.bytes,
+                largest = largest.join(", "),
+                "refusing writes because the store has reached its quota: see `kvorum du`, delete keys, and run `kvorum \
+                 compact` and `kvorum defrag`; or raise the quota"
+            );
+        });
+    }
+}
+
+/// The three largest children of the root. A folder that has most of the bytes is replaced by its own children.
+fn largest_prefixes(inspector: &Inspector) -> Result<Vec<Size>, ReadError> {
+    let bytes = |size: &Size| size.live_bytes + size.history_bytes;
+    let root = inspector.usage(&Scope::prefix(Bytes::new()), 3)?;
+    let mut largest = root.children;
+    for _ in 0..3 {
+        let Some(first) = largest
+            .first()
+            .filter(|first| first.is_folder && 2 * bytes(first) > bytes(&root.total))
+        else {
+            break;
+        };
+        let children = inspector.usage(&Scope::prefix(first.path.clone()), 3)?.children;
+        if !children.first().is_some_and(|child| child.is_folder) {
+            break;
+        }
+        largest.splice(..1, children);
+        largest.sort_by_key(|size| std::cmp::Reverse(bytes(size)));
+    }
+    largest.truncate(3);
+    Ok(largest)
+}
+
+/// The error for a moment that is older than the kept history. It says how far the history reaches.
+pub fn not_kept(what: &str, inspector: &Inspector) -> Status {
+    let oldest = inspector.oldest();
+    let time = inspector
+        .time_of(oldest)
+        .map(|ms| format!(" ({})", rfc_3339(ms.div_ceil(1000))));
+    Status::out_of_range(format!(
+        "kvorum: {what} has been compacted: the history reaches back to revision {oldest}{}",
+        time.unwrap_or_default()
+    ))
+}

@@ -1,0 +1,52 @@
+//! Connects the record of a member's activity with the rest of the member, and takes its samples.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_api::activity::{Certificates, SAMPLE_INTERVAL, Surroundings, now_ms};
+use kvorum_api::etcd_options::{Compaction, Endpoint, Listener, Serves};
+use kvorum_api::handle::ReplicaHandle;
+use kvorum_api::metrics::Metrics;
+use kvorum_api::options::ServeOptions;
+use kvorum_api::watching::WatchHandle;
+
+use crate::peers::{PeerNet, reports};
+
+pub(super) fn surroundings(
+    options: &ServeOptions,
+    net: PeerNet,
+    watch: WatchHandle,
+    certificates: Option<Certificates>,
+) -> Surroundings {
+    let mut surroundings = Surroundings::default();
+    surroundings.ask_peer = Some(reports::asker(net));
+    surroundings.certificates = certificates;
+    surroundings.watch = Some(watch);
+    surroundings.is_exposed = is_exposed(options);
+    surroundings.compacts = options.etcd.compaction.map(|policy| policy != Compaction::Off);
+    surroundings
+}
+
+/// Whether a client on another host is served without a certificate.
+fn is_exposed(options: &ServeOptions) -> bool {
+    let is_tls_open = options.tls.trusted_ca_file.is_none() || options.takes_plaintext();
+    let is_open = |listener: &Listener| match &listener.at {
+        _ if listener.serves == Serves::Metrics => false,
+        Endpoint::Tcp(address) => !address.is_loopback(),
+        Endpoint::Tls(address) => is_tls_open && !address.is_loopback(),
+        Endpoint::Unix(_) => false,
+    };
+    (is_tls_open && options.listen_client.iter().any(|address| !address.is_loopback()))
+        || options.etcd.listeners.iter().any(is_open)
+}
+
+/// Takes a sample at each multiple of the interval, so that the samples of all members line up.
+pub(super) async fn take_samples(metrics: Arc<Metrics>, handle: ReplicaHandle) {
+    let interval_ms = SAMPLE_INTERVAL.as_millis() as u64;
+    loop {
+        // A timer that is a little early must not take a sample twice.
+        let left_ms = interval_ms - (now_ms() + 100) % interval_ms + 100;
+        tokio::time::sleep(Duration::from_millis(left_ms)).await;
+        metrics.activity().take_sample(&handle);
+    }
+}

@@ -1,0 +1,172 @@
+//! The methods that ask all members: `Top` and `Checkup`. They need no leader.
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use kvorum_api::activity::{answer_peer, merge_top, now_ms};
+use kvorum_api::audit::Subject;
+use kvorum_api::member_list::members;
+use kvorum_api::names::member_name;
+use kvorum_api::shared::Core;
+use kvorum_node::{NodeStatus, Upgrade};
+use kvorum_proto::kvorum::v1 as pb;
+use kvorum_proto::kvorum::v1::member_report::Reach;
+use tonic::{Code, Status};
+
+use super::doctor::Cluster;
+use super::limit;
+use crate::Context;
+
+/// How long another member may take to answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Versions that run this feature level have reports.
+const REPORTS_LEVEL: u32 = 6;
+/// The fastest of so many round trips counts. The first may have to connect.
+const PINGS: usize = 3;
+
+pub(super) async fn top(
+    core: &Core,
+    context: &Context,
+    request: pb::TopRequest,
+) -> Result<pb::TopResponse, Status> {
+    core.require_token(context, Subject::Nothing)?;
+    core.require_admin_or(context, Subject::Nothing, |_, _| false)
+        .await?;
+    let question = pb::PeerReportRequest {
+        top: Some(request),
+        ..pb::PeerReportRequest::default()
+    };
+    let members = named_members(core, &core.handle.status());
+    let deadline = deadline(context);
+    let answers = join_all(
+        members
+            .iter()
+            .map(|member| ask(core, member.id, question.clone(), deadline)),
+    )
+    .await;
+    let (mut parts, mut missing) = (Vec::new(), Vec::new());
+    for (member, answer) in members.into_iter().zip(answers) {
+        match answer.ok().and_then(|answer| answer.top) {
+            Some(part) => parts.push(part),
+            None => missing.push(member.name),
+        }
+    }
+    Ok(pb::TopResponse {
+        missing,
+        ..merge_top(parts, limit(request.limit, 10, 100))
+    })
+}
+
+pub(super) async fn checkup(
+    core: &Core,
+    context: &Context,
+    request: pb::CheckupRequest,
+) -> Result<pb::CheckupResponse, Status> {
+    core.require_token(context, Subject::Nothing)?;
+    core.require_user(context).await?;
+    let (status, deadline) = (core.handle.status(), deadline(context));
+    let reports = named_members(core, &status).into_iter();
+    let reports = join_all(reports.map(|member| report(core, member, request, deadline))).await;
+    let records = status.cluster.members.values();
+    let cluster = Cluster {
+        reports: &reports,
+        own_id: status.id,
+        now_ms: now_ms(),
+        is_auth_enabled: core.handle.state().auth().is_enabled(),
+        is_following: core.handle.state().is_following(),
+        election_timeout_ms: status.cluster.election_timeout_ms,
+        joining: records
+            .filter(|record| record.promote_when_ready)
+            .map(|record| record.id)
+            .collect(),
+        alarms: status.cluster.alarms.iter().copied().collect(),
+        upgrade: Some(Upgrade::of(&status))
+            .filter(|upgrade| upgrade.target > upgrade.level)
+            .map(|upgrade| (upgrade.older, upgrade.is_held)),
+    };
+    Ok(pb::CheckupResponse {
+        member_id: status.id,
+        now_ms: cluster.now_ms,
+        findings: cluster.findings(),
+        is_auth_enabled: cluster.is_auth_enabled,
+        members: reports,
+    })
+}
+
+/// Leaves half of a short timeout for the answer.
+fn deadline(context: &Context) -> Instant {
+    let now = Instant::now();
+    now + PATIENCE.min(context.deadline.saturating_duration_since(now) / 2)
+}
+
+/// The members by name. An initial member that has never started has its configured name.
+fn named_members(core: &Core, status: &NodeStatus) -> Vec<pb::Member> {
+    let mut members = members(status);
+    for member in &mut members {
+        member.name = member_name(status, &core.handle.identity().founders, member.id);
+    }
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    members
+}
+
+async fn ask(
+    core: &Core,
+    id: u64,
+    request: pb::PeerReportRequest,
+    deadline: Instant,
+) -> Result<pb::PeerReportResponse, Status> {
+    if id == core.handle.identity().member_id {
+        return answer_peer(&core.handle, &core.metrics, request).await;
+    }
+    let unreachable = || Status::unavailable("kvorum: the member does not answer");
+    let ask_peer = core.metrics.activity().ask_peer().ok_or_else(unreachable)?;
+    let answer = tokio::time::timeout_at(deadline.into(), ask_peer(id, request)).await;
+    answer.map_err(|_| unreachable())?
+}
+
+async fn report(
+    core: &Core,
+    member: pb::Member,
+    request: pb::CheckupRequest,
+    deadline: Instant,
+) -> pb::MemberReport {
+    let question = pb::PeerReportRequest {
+        checkup: Some(request),
+        ..pb::PeerReportRequest::default()
+    };
+    let (mut report, reach) = match ask(core, member.id, question, deadline).await {
+        Ok(answer) => (answer.report.unwrap_or_default(), Reach::Answered),
+        Err(status)
+            if status.code() == Code::Unimplemented && (1..REPORTS_LEVEL).contains(&member.feature_level) =>
+        {
+            (pb::MemberReport::default(), Reach::OlderVersion)
+        }
+        Err(_) => (pb::MemberReport::default(), Reach::Unreachable),
+    };
+    if reach == Reach::Answered && member.id != core.handle.identity().member_id {
+        (report.round_trip_us, report.clock_ahead_ms) =
+            ping(core, member.id, deadline).await.unwrap_or_default();
+    }
+    pb::MemberReport {
+        member: Some(member),
+        reach: reach.into(),
+        ..report
+    }
+}
+
+/// The round trip to a member in µs, and how far its clock is ahead for certain, in ms.
+async fn ping(core: &Core, id: u64, deadline: Instant) -> Option<(u64, i64)> {
+    let mut pings = Vec::new();
+    while pings.len() < PINGS {
+        let (started, before_ms) = (Instant::now(), now_ms());
+        let Ok(answer) = ask(core, id, pb::PeerReportRequest::default(), deadline).await else {
+            break;
+        };
+        let possible = answer.now_ms.max(before_ms).min(now_ms());
+        pings.push((
+            started.elapsed().as_micros() as u64,
+            answer.now_ms.wrapping_sub(possible) as i64,
+        ));
+    }
+    pings.into_iter().min()
+}

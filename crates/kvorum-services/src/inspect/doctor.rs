@@ -1,0 +1,587 @@
+//! What is wrong with a cluster: findings from the reports of its members. `docs/operations/doctor.md` lists them.
+
+use kvorum_model::Alarm;
+use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};
+use kvorum_proto::kvorum::v1::member_report::Reach;
+use kvorum_proto::kvorum::v1::{Finding, MemberReport, Role, StatusResponse, Suffrage};
+
+const FSYNC_P50_MAX_US: u64 = 50_000;
+const FSYNC_P99_MAX_US: u64 = 1_000_000;
+const ENTRIES_BEHIND_MAX: u64 = 50_000;
+/// A round trip may take a fifth of the election timeout, and at least this.
+const ROUND_TRIP_NORMAL_MS: u64 = 50;
+const CLOCK_DIFFERENCE_MAX_MS: u64 = 1000;
+const HOUR_MS: u64 = 3_600_000;
+/// As in the log's warning and in `deploy/alerts.yaml`.
+const CERTIFICATE_LEFT_MIN_MS: u64 = 14 * 24 * HOUR_MS;
+const QUOTA_PERCENT_MAX: u64 = 80;
+const HOURS_LEFT_MIN: u64 = 24;
+const DISK_FREE_MIN_BYTES: u64 = 512 << 20;
+/// Revisions that may be kept without automatic compaction: if none was ever made, and if clients make them.
+const NEVER_COMPACTED_MAX: i64 = 10_000;
+const UNCOMPACTED_MAX: i64 = 1_000_000;
+
+/// What the answering member knows.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Cluster<'a> {
+    pub reports: &'a [MemberReport],
+    pub own_id: u64,
+    pub now_ms: u64,
+    pub is_auth_enabled: bool,
+    pub is_following: bool,
+    pub election_timeout_ms: u64,
+    /// The learners that become voters by themselves.
+    pub joining: Vec<u64>,
+    pub alarms: Vec<(Alarm, u64)>,
+    /// Of an unfinished upgrade: the members that run an older version, and whether it is held.
+    pub upgrade: Option<(Vec<u64>, bool)>,
+}
+
+fn finding(code: &str, severity: Severity, [problem, cause, advice, command]: [&str; 4]) -> Option<Finding> {
+    Some(Finding {
+        code: code.to_owned(),
+        severity: severity.into(),
+        member: String::new(),
+        problem: problem.to_owned(),
+        cause: cause.to_owned(),
+        advice: advice.to_owned(),
+        command: command.to_owned(),
+    })
+}
+
+fn name(report: &MemberReport) -> &str {
+    report.member.as_ref().map_or("", |member| &member.name)
+}
+
+fn id(report: &MemberReport) -> u64 {
+    report.member.as_ref().map_or(0, |member| member.id)
+}
+
+fn is_learner(report: &MemberReport) -> bool {
+    report
+        .member
+        .as_ref()
+        .is_some_and(|member| member.suffrage() == Suffrage::Learner)
+}
+
+fn size(bytes: u64) -> String {
+    match bytes {
+        ..0x10_0000 => format!("{} KiB", bytes.div_ceil(1 << 10)),
+        0x10_0000..0x4000_0000 => format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20)),
+        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
+    }
+}
+
+fn span(ms: u64) -> String {
+    match ms / 1000 {
+        ..120 => format!("{:.1} s", ms as f64 / 1000.0),
+        seconds @ 120..7200 => format!("{} minutes", seconds / 60),
+        seconds @ 7200..172_800 => format!("{} hours", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+impl Cluster<'_> {
+    /// The most severe first.
+    pub fn findings(&self) -> Vec<Finding> {
+        let of_cluster = [
+            self.no_leader(),
+            self.alarm(),
+            self.no_compaction(),
+            self.unfinished_upgrade(),
+            self.even_voters(),
+            self.open_access(),
+        ];
+        let mut findings: Vec<Finding> = of_cluster.into_iter().flatten().collect();
+        for report in self.reports {
+            let of_member = match &report.status {
+                Some(status) => vec![
+                    slow_disk(report),
+                    self.slow_member(status),
+                    self.slow_network(report),
+                    self.clock(report),
+                    self.certificate(report),
+                    quota(report, status),
+                    disk_space(report),
+                    slow_watchers(report),
+                    self.idle_learner(report, status),
+                ],
+                None => vec![self.member_down(report)],
+            };
+            let member = || name(report).to_owned();
+            findings.extend(of_member.into_iter().flatten().map(|found| Finding {
+                member: member(),
+                ..found
+            }));
+        }
+        findings.sort_by_key(|finding| -finding.severity);
+        findings
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = &StatusResponse> {
+        self.reports.iter().flat_map(|report| &report.status)
+    }
+
+    fn names(&self, is_meant: impl Fn(&MemberReport) -> bool) -> String {
+        let names: Vec<&str> = self
+            .reports
+            .iter()
+            .filter(|report| is_meant(report))
+            .map(name)
+            .collect();
+        names.join(", ")
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &MemberReport> {
+        self.reports.iter().filter(|report| !is_learner(report))
+    }
+
+    fn leader(&self) -> Option<&StatusResponse> {
+        let leaders = self.statuses().filter(|status| status.role() == Role::Leader);
+        leaders.max_by_key(|status| status.term)
+    }
+
+    fn no_leader(&self) -> Option<Finding> {
+        if self
+            .statuses()
+            .any(|status| status.leader_id != 0 && status.majority_contact)
+        {
+            return None;
+        }
+        let all = self.voters().count();
+        let up = self
+            .voters()
+            .filter(|report| report.reach() != Reach::Unreachable)
+            .count();
+        let own = self.names(|report| id(report) == self.own_id);
+        let (cause, advice) = match 2 * up > all {
+            true => (
+                "An election is in progress, or the members cannot reach each other.".to_owned(),
+                "An election takes a few seconds. If it lasts, read the members' logs.",
+            ),
+            false => (
+                format!(
+                    "{own} reaches only {up} of {all} voters, itself included, and a leader needs {}.",
+                    all / 2 + 1
+                ),
+                "Start the missing members, or repair the network. If they are lost for good, see `kvorum restore --help`.",
+            ),
+        };
+        let problem = "There is no leader, so writes and linearizable reads fail.";
+        finding("no-leader", Critical, [problem, &cause, advice, "kvorum status"])
+    }
+
+    fn member_down(&self, report: &MemberReport) -> Option<Finding> {
+        let (name, member) = (name(report), report.member.as_ref()?);
+        if report.reach() != Reach::Unreachable {
+            return None;
+        }
+        if member.client_urls.is_empty() && is_learner(report) {
+            let texts = [
+                &format!("The learner {name} has never started."),
+                "It was added, but no process has joined under its name.",
+                "Start it, or remove it.",
+                &format!("kvorum member remove {name}"),
+            ];
+            return finding("idle-learner", Warning, texts);
+        }
+        let own = self.names(|report| id(report) == self.own_id);
+        let texts = [
+            &format!("{name} does not answer."),
+            &*format!(
+                "It is stopped or hangs, or {own} cannot reach it at {}.",
+                member.peer_addresses.join(", ")
+            ),
+            "Start it, or repair the network. If its data is lost, see `kvorum member replace --help`.",
+            "kvorum status",
+        ];
+        finding(
+            "member-down",
+            if is_learner(report) { Warning } else { Critical },
+            texts,
+        )
+    }
+
+    fn alarm(&self) -> Option<Finding> {
+        let (alarm, _) = self.alarms.iter().max()?;
+        let raisers = self.names(|report| self.alarms.contains(&(*alarm, id(report))));
+        let texts = match alarm {
+            Alarm::NoSpace => [
+                "The alarm NOSPACE is active, so all members refuse writes.",
+                &format!("The store has passed its quota on: {raisers}."),
+                "Delete keys, run `kvorum compact` and `kvorum defrag`, and then `kvorum alarm disarm`.",
+                "kvorum du",
+            ],
+            Alarm::Corrupt => [
+                "The alarm CORRUPT is active, so all members refuse reads and writes.",
+                &format!("The data was reported as damaged on: {raisers}."),
+                "Replace that member, and then run `kvorum alarm disarm`.",
+                "kvorum alarm list",
+            ],
+        };
+        finding("alarm", Critical, texts)
+    }
+
+    fn slow_member(&self, status: &StatusResponse) -> Option<Finding> {
+        let behind = self.leader()?.commit_index.saturating_sub(status.applied_index);
+        let (problem, cause) = match status.errors.first() {
+            Some(error) => (format!("{} is not well.", status.name), format!("It reports: {error}.")),
+            None if behind > ENTRIES_BEHIND_MAX => (
+                format!("{} is {behind} entries behind the leader.", status.name),
+                "It is catching up after a pause, or its disk, processor or network is too slow for the load.".to_owned(),
+            ),
+            None => return None,
+        };
+        let advice = "Read its log, and look for a client that overloads it.";
+        finding("slow-member", Warning, [&problem, &cause, advice, "kvorum top"])
+    }
+
+    fn slow_network(&self, report: &MemberReport) -> Option<Finding> {
+        let (ms, timeout_ms) = (report.round_trip_us / 1000, self.election_timeout_ms);
+        if ms <= ROUND_TRIP_NORMAL_MS.max(timeout_ms / 5) {
+            return None;
+        }
+        let own = self.names(|report| id(report) == self.own_id);
+        let texts = [
+            &format!("A round trip from {own} to {} takes {ms} ms.", name(report)),
+            &*format!(
+                "Writes wait for such trips, and with an election timeout of {timeout_ms} ms they can cost the leader its place."
+            ),
+            "Check the network and the load of both hosts. Members that are far apart need an election timeout of ten round trips.",
+            "kvorum status",
+        ];
+        finding("slow-network", Warning, texts)
+    }
+
+    /// Compares with the median, so that the member with the wrong clock is named whichever member answers.
+    fn clock(&self, report: &MemberReport) -> Option<Finding> {
+        let answered = self.reports.iter().filter(|report| report.status.is_some());
+        let mut clocks: Vec<i64> = answered.map(|report| report.clock_ahead_ms).collect();
+        clocks.sort_unstable();
+        let median = clocks[clocks.len() / 2];
+        let difference_ms = report.clock_ahead_ms.abs_diff(median);
+        if difference_ms <= CLOCK_DIFFERENCE_MAX_MS {
+            return None;
+        }
+        let side = if report.clock_ahead_ms > median {
+            "ahead of"
+        } else {
+            "behind"
+        };
+        let texts = [
+            &format!(
+                "The clock of {} is {} {side} the others.",
+                name(report),
+                span(difference_ms)
+            ),
+            "Its host does not synchronize its clock. The data is safe, but times of revisions, tokens and certificates are affected.",
+            "Turn on time synchronization on that host.",
+            "timedatectl set-ntp true",
+        ];
+        finding("clock", Warning, texts)
+    }
+
+    fn certificate(&self, report: &MemberReport) -> Option<Finding> {
+        let first = report
+            .certificates
+            .iter()
+            .min_by_key(|certificate| certificate.expires_ms)?;
+        let (severity, when) = match first.expires_ms.checked_sub(self.now_ms) {
+            Some(CERTIFICATE_LEFT_MIN_MS..) => return None,
+            Some(left_ms) => (Warning, format!("expires in {}", span(left_ms))),
+            None => (Critical, "has expired".to_owned()),
+        };
+        let texts = [
+            &format!("A certificate of {} {when}: {}.", name(report), first.name),
+            "New connections fail once a certificate has expired.",
+            "Replace the file. The member reads it again without a restart.",
+            "kvorum cert --help",
+        ];
+        finding("certificate", severity, texts)
+    }
+
+    fn no_compaction(&self) -> Option<Finding> {
+        let status = self.statuses().max_by_key(|status| status.revision)?;
+        let kept = status.revision - status.compact_revision;
+        let kept_max = if status.compact_revision == 0 {
+            NEVER_COMPACTED_MAX
+        } else {
+            UNCOMPACTED_MAX
+        };
+        if kept <= kept_max || self.is_following || self.reports.iter().any(|report| report.compacts) {
+            return None;
+        }
+        let texts = [
+            &format!("The history has {kept} revisions, and nothing compacts it."),
+            "Automatic compaction is off, so the store grows with each write.",
+            "Set --history on the members (with etcd's flags: --auto-compaction-retention), or compact regularly.",
+            &format!("kvorum compact {}", status.revision - NEVER_COMPACTED_MAX / 10),
+        ];
+        finding("no-compaction", Warning, texts)
+    }
+
+    fn unfinished_upgrade(&self) -> Option<Finding> {
+        let (older, is_held) = self.upgrade.as_ref()?;
+        let older = self.names(|report| older.contains(&id(report)));
+        let [cause, advice, command] = match is_held {
+            _ if !older.is_empty() => [
+                &format!("Not all members run the newest version: {older}."),
+                "Upgrade the remaining members, one at a time.",
+                "kvorum upgrade status",
+            ],
+            true => [
+                "It is held.",
+                "Finish it once you need no way back.",
+                "kvorum upgrade finish",
+            ],
+            false => [
+                "It finishes by itself 24 hours after the last member was upgraded.",
+                "Finish it now if you need no way back.",
+                "kvorum upgrade finish",
+            ],
+        };
+        let problem = "The upgrade is not finished, so the new features are off.";
+        finding("unfinished-upgrade", Warning, [problem, cause, advice, command])
+    }
+
+    fn idle_learner(&self, report: &MemberReport, status: &StatusResponse) -> Option<Finding> {
+        let is_in_sync = self.leader()?.commit_index <= status.applied_index + ENTRIES_BEHIND_MAX;
+        if !is_learner(report) || !is_in_sync || self.joining.contains(&id(report)) {
+            return None;
+        }
+        let texts = [
+            &format!("The learner {} has caught up, but does not vote.", name(report)),
+            "A learner stays one until it is promoted, and does not help to keep a majority.",
+            "Promote it, unless it is meant to serve only local reads.",
+            &format!("kvorum member promote {}", name(report)),
+        ];
+        finding("idle-learner", Warning, texts)
+    }
+
+    fn even_voters(&self) -> Option<Finding> {
+        let voters = self.voters().count();
+        if voters % 2 == 1 {
+            return None;
+        }
+        let texts = [
+            &format!("The cluster has {voters} voters, an even number."),
+            &*format!(
+                "It survives no more failures than one of {}, and has one more member that can fail.",
+                voters.saturating_sub(1)
+            ),
+            "Add a voter, or remove one.",
+            "kvorum member list",
+        ];
+        finding("even-voters", Warning, texts)
+    }
+
+    fn open_access(&self) -> Option<Finding> {
+        let exposed = self.names(|report| report.is_exposed);
+        if self.is_auth_enabled || exposed.is_empty() {
+            return None;
+        }
+        let texts = [
+            "Anybody who can reach the cluster can read and delete all keys.",
+            &format!(
+                "Authentication is off, and clients from other hosts need no certificate on: {exposed}."
+            ),
+            "Add the user root and run `kvorum auth enable`, or require client certificates.",
+            "kvorum user add root",
+        ];
+        finding("open-access", Warning, texts)
+    }
+}
+
+fn slow_disk(report: &MemberReport) -> Option<Finding> {
+    if report.fsync_p50_us <= FSYNC_P50_MAX_US && report.fsync_p99_us <= FSYNC_P99_MAX_US {
+        return None;
+    }
+    let (median, slowest) = (report.fsync_p50_us / 1000, report.fsync_p99_us / 1000);
+    let texts = [
+        &format!(
+            "The disk of {} is slow: an fsync takes {median} ms, and one in 100 takes {slowest} ms.",
+            name(report)
+        ),
+        "The disk is throttled, failing, or busy with other work. Each write waits for the disks of a majority.",
+        "Look at the disk's load on that host, and give the member an SSD of its own.",
+        "iostat -x 1",
+    ];
+    finding("slow-disk", Warning, texts)
+}
+
+/// How long it takes the store to grow by so many bytes, in ms, if that is soon.
+fn soon(report: &MemberReport, bytes: u64) -> Option<u64> {
+    let growth = u64::try_from(report.growth_bytes_per_hour)
+        .ok()
+        .filter(|growth| *growth > 0)?;
+    (bytes / growth < HOURS_LEFT_MIN).then(|| (bytes as f64 / growth as f64 * HOUR_MS as f64) as u64)
+}
+
+fn quota(report: &MemberReport, status: &StatusResponse) -> Option<Finding> {
+    let (used, quota) = (status.db_bytes, report.quota_bytes);
+    let (percent, left_ms) = (
+        used.saturating_mul(100).checked_div(quota)?,
+        soon(report, quota.saturating_sub(used)),
+    );
+    if percent < QUOTA_PERCENT_MAX && left_ms.is_none() {
+        return None;
+    }
+    let cause = match left_ms {
+        _ if percent >= 99 => "The member refuses writes that do not fit.".to_owned(),
+        Some(ms) => format!(
+            "It grows by {} an hour, and reaches the quota in {}.",
+            size(report.growth_bytes_per_hour as u64),
+            span(ms)
+        ),
+        None => "At the quota, the member refuses writes.".to_owned(),
+    };
+    let texts = [
+        &format!(
+            "The store of {} takes {}, {percent} % of its quota of {}.",
+            name(report),
+            size(used),
+            size(quota)
+        ),
+        &cause,
+        "Delete what is not needed, then run `kvorum compact` and `kvorum defrag`; or raise the quota.",
+        "kvorum du",
+    ];
+    finding("quota", if percent >= 99 { Critical } else { Warning }, texts)
+}
+
+fn disk_space(report: &MemberReport) -> Option<Finding> {
+    let free = Some(report.disk_free_bytes).filter(|free| *free > 0)?;
+    let cause = match soon(report, free) {
+        Some(ms) => format!("At the store's present growth it is full in {}.", span(ms)),
+        None if free < DISK_FREE_MIN_BYTES => "With a full disk, the member refuses writes.".to_owned(),
+        None => return None,
+    };
+    let problem = format!("The disk of {} has {} left.", name(report), size(free));
+    finding(
+        "disk-space",
+        Warning,
+        [&problem, &cause, "Free space, or enlarge the disk.", "kvorum du"],
+    )
+}
+
+fn slow_watchers(report: &MemberReport) -> Option<Finding> {
+    let streams = match report.slow_watchers {
+        0 => return None,
+        1 => "1 watch stream".to_owned(),
+        count => format!("{count} watch streams"),
+    };
+    let texts = [
+        &format!(
+            "{} has {streams} with a client that does not keep up.",
+            name(report)
+        ),
+        "The client hangs, or handles events too slowly. It sees old data, and a compaction will end its watch.",
+        "Find the client, and restart it or let it watch fewer keys.",
+        "kvorum top",
+    ];
+    finding("slow-watchers", Warning, texts)
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_proto::kvorum::v1::{Certificate, Member};
+
+    use super::*;
+
+    fn healthy() -> Vec<MemberReport> {
+        let report = |(id, name): (u64, &str)| MemberReport {
+            member: Some(Member {
+                id,
+                name: name.to_owned(),
+                client_urls: vec![format!("http://{name}")],
+                suffrage: Suffrage::Voter.into(),
+                ..Member::default()
+            }),
+            reach: Reach::Answered.into(),
+            status: Some(StatusResponse {
+                name: name.to_owned(),
+                role: if id == 1 { Role::Leader } else { Role::Follower }.into(),
+                leader_id: 1,
+                majority_contact: true,
+                commit_index: 100_000,
+                applied_index: 99_000,
+                revision: 90_000,
+                db_bytes: 1 << 30,
+                ..StatusResponse::default()
+            }),
+            quota_bytes: 2 << 30,
+            disk_free_bytes: 100 << 30,
+            compacts: true,
+            ..MemberReport::default()
+        };
+        [(1, "a"), (2, "b"), (3, "c")].map(report).into()
+    }
+
+    /// The findings after a change of b's report.
+    fn findings(change: impl FnOnce(&mut MemberReport)) -> Vec<Finding> {
+        let mut reports = healthy();
+        change(&mut reports[1]);
+        let cluster = Cluster {
+            reports: &reports,
+            own_id: 1,
+            now_ms: 1000 * HOUR_MS,
+            election_timeout_ms: 1000,
+            ..Cluster::default()
+        };
+        cluster.findings()
+    }
+
+    fn codes(change: impl FnOnce(&mut MemberReport)) -> String {
+        let codes = findings(change)
+            .into_iter()
+            .map(|found| format!("{} {}", found.code, found.member));
+        codes.collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn each_limit_is_passed_by_one() {
+        let expires = |ms| {
+            vec![Certificate {
+                name: String::new(),
+                expires_ms: 1000 * HOUR_MS + ms,
+            }]
+        };
+        for more in [0, 1] {
+            let expect =
+                |code: &str, found: String| assert_eq!(found, format!("{code} b").repeat(more as usize));
+            expect("slow-disk", codes(|b| b.fsync_p50_us = FSYNC_P50_MAX_US + more));
+            expect("slow-disk", codes(|b| b.fsync_p99_us = FSYNC_P99_MAX_US + more));
+            expect("slow-network", codes(|b| b.round_trip_us = (200 + more) * 1000));
+            expect("clock", codes(|b| b.clock_ahead_ms = -1000 - more as i64));
+            expect(
+                "certificate",
+                codes(|b| b.certificates = expires(CERTIFICATE_LEFT_MIN_MS - more)),
+            );
+            expect(
+                "disk-space",
+                codes(|b| b.disk_free_bytes = DISK_FREE_MIN_BYTES - more),
+            );
+            expect(
+                "slow-member",
+                codes(|b| b.status.as_mut().unwrap().applied_index = 50_000 - more),
+            );
+        }
+    }
+
+    #[test]
+    fn quota_names_the_time_until_it_is_reached() {
+        assert_eq!(codes(|b| b.growth_bytes_per_hour = 1 << 20), "");
+        let found = findings(|b| b.growth_bytes_per_hour = 256 << 20);
+        assert_eq!(
+            found[0].cause,
+            "It grows by 256.0 MiB an hour, and reaches the quota in 4 hours."
+        );
+    }
+
+    #[test]
+    fn a_member_of_an_older_version_is_not_down() {
+        let silent = |reach: Reach| codes(|b| (b.status, b.reach) = (None, reach.into()));
+        assert_eq!(silent(Reach::OlderVersion), "");
+        assert_eq!(silent(Reach::Unreachable), "member-down b");
+    }
+}

@@ -1,0 +1,320 @@
+//! The service `kvorum.v1.Inspect`. This file has the methods that read keys.
+
+mod cluster;
+mod doctor;
+mod moment;
+mod undo;
+
+use bytes::Bytes;
+use kvorum_api::audit::Subject;
+use kvorum_api::metrics::Method;
+use kvorum_api::service::Service;
+use kvorum_api::shared::Core;
+use kvorum_model::{Access, Error, KeyRange};
+use kvorum_mvcc::inspect::{Difference, Part, Query, Scope, Size, Span, Version};
+use kvorum_proto::kvorum::v1 as pb;
+use kvorum_proto::status_of;
+use prost::Message;
+use tonic::{Request, Status};
+
+use crate::Context;
+
+/// The most items in one response.
+const LIMIT_MAX: u32 = 10_000;
+const SIZES_MAX: u32 = 1000;
+const SEARCH_TEXT_BYTES_MAX: usize = 1024;
+
+pub(crate) fn service(core: Core) -> Service<Core> {
+    /// Each handler takes the request's context and message.
+    macro_rules! methods {
+        ($($name:literal => $handler:path,)*) => {
+            Service::new("kvorum.v1.Inspect", core)
+                $(.unary($name, |core, request| Box::pin(async move {
+                    let call = async {
+                        let (context, message) = open(core, request)?;
+                        $handler(core, &context, message).await
+                    };
+                    core.counted(Method::Kvorum, call).await
+                })))*
+        };
+    }
+    methods! {
+        "List" => list,
+        "Search" => search,
+        "Usage" => usage,
+        "Moment" => moment::moment,
+        "Versions" => versions,
+        "Changes" => changes,
+        "Diff" => diff,
+        "PlanUndo" => undo::plan,
+        "Undo" => undo::undo,
+        "Permits" => permits,
+        "Top" => cluster::top,
+        "Checkup" => cluster::checkup,
+    }
+}
+
+fn open<T: Message>(core: &Core, request: Request<T>) -> Result<(Context, T), Status> {
+    Ok((Context::of(&request, &core.handle)?, request.into_inner()))
+}
+
+fn limit(given: u32, default: u32, max: u32) -> usize {
+    (if given == 0 { default } else { given.min(max) }) as usize
+}
+
+fn invalid(text: &str) -> Status {
+    Status::invalid_argument(format!("kvorum: {text}"))
+}
+
+async fn list(core: &Core, context: &Context, request: pb::ListRequest) -> Result<pb::ListResponse, Status> {
+    let part = Part::new(
+        request.revision,
+        request.start,
+        limit(request.limit, 1000, LIMIT_MAX),
+    );
+    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+        let folder = seen.inspector.list(&seen.scope, &part)?;
+        let children = folder.children.items.into_iter().map(|child| {
+            let metadata = child.metadata.unwrap_or_default();
+            pb::Child {
+                path: child.path,
+                is_folder: child.is_folder,
+                keys: child.keys,
+                value_bytes: metadata.value_bytes as u64,
+                mod_revision: metadata.mod_revision,
+                lease: metadata.lease,
+            }
+        });
+        Ok(pb::ListResponse {
+            revision: folder.children.revision,
+            children: children.collect(),
+            next: folder.children.next.unwrap_or_default(),
+            keys: if part.start.is_empty() { folder.keys } else { 0 },
+            is_restricted: seen.scope.is_restricted(),
+            is_partial: folder.is_partial,
+        })
+    })
+    .await
+}
+
+async fn search(
+    core: &Core,
+    context: &Context,
+    request: pb::SearchRequest,
+) -> Result<pb::SearchResponse, Status> {
+    let part = Part::new(
+        request.revision,
+        request.start,
+        limit(request.limit, 100, LIMIT_MAX),
+    );
+    let mut query = Query::new(request.text);
+    query.ignore_case = request.ignore_case;
+    if request.in_keys || request.in_values {
+        (query.in_keys, query.in_values) = (request.in_keys, request.in_values);
+    }
+    if !(1..=SEARCH_TEXT_BYTES_MAX).contains(&query.text.len()) {
+        return Err(invalid("the text to search for must have 1 to 1024 bytes"));
+    }
+    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+        let (found, searched) = seen.inspector.search(&seen.scope, &query, &part)?;
+        let matches = found.items.into_iter().map(|found| {
+            let in_value = found.excerpt.is_some();
+            let (offset, excerpt) = found.excerpt.unwrap_or_default();
+            pb::Match {
+                key: found.key,
+                in_key: found.in_key,
+                in_value,
+                excerpt,
+                excerpt_offset: offset as u64,
+                value_bytes: found.value_bytes as u64,
+            }
+        });
+        Ok(pb::SearchResponse {
+            revision: found.revision,
+            matches: matches.collect(),
+            next: found.next.unwrap_or_default(),
+            searched,
+        })
+    })
+    .await
+}
+
+async fn usage(
+    core: &Core,
+    context: &Context,
+    request: pb::UsageRequest,
+) -> Result<pb::UsageResponse, Status> {
+    let size = |size: Size| pb::Size {
+        path: size.path,
+        is_folder: size.is_folder,
+        keys: size.keys,
+        live_bytes: size.live_bytes,
+        history_bytes: size.history_bytes,
+    };
+    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+        let usage = seen
+            .inspector
+            .usage(&seen.scope, limit(request.limit, 20, SIZES_MAX))?;
+        Ok(pb::UsageResponse {
+            revision: seen.inspector.revision(),
+            total: Some(size(usage.total)),
+            children: usage.children.into_iter().map(size).collect(),
+            largest: usage.largest.into_iter().map(size).collect(),
+            is_history_estimated: usage.is_history_estimated,
+            is_history_partial: usage.is_history_partial,
+            is_partial: usage.is_partial,
+            is_restricted: seen.scope.is_restricted(),
+        })
+    })
+    .await
+}
+
+async fn versions(
+    core: &Core,
+    context: &Context,
+    request: pb::VersionsRequest,
+) -> Result<pb::VersionsResponse, Status> {
+    let part = Part::new(
+        request.revision,
+        Bytes::new(),
+        limit(request.limit, 100, LIMIT_MAX),
+    );
+    let part = part.with_values(request.value_bytes_max as usize);
+    core.inspect(context, one_key(request.key.clone())?, move |seen| {
+        let (versions, next) = seen.inspector.versions(&seen.scope, &part)?;
+        Ok(pb::VersionsResponse {
+            versions: versions
+                .into_iter()
+                .map(|found| version(request.key.clone(), found))
+                .collect(),
+            next_revision: next.unwrap_or(0),
+        })
+    })
+    .await
+}
+
+async fn changes(
+    core: &Core,
+    context: &Context,
+    request: pb::ChangesRequest,
+) -> Result<pb::ChangesResponse, Status> {
+    if !request.start.is_empty() && !Part::is_place_of_change(&request.start) {
+        return Err(invalid("`start` must be the `next` of an earlier response"));
+    }
+    let part = Part::new(
+        request.revision,
+        request.start,
+        limit(request.limit, 1000, LIMIT_MAX),
+    );
+    let part = part.with_values(request.value_bytes_max as usize);
+    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+        let found = seen.inspector.changes(&seen.scope, request.after, &part)?;
+        Ok(pb::ChangesResponse {
+            revision: found.revision,
+            changes: found
+                .items
+                .into_iter()
+                .map(|(key, found)| version(key, found))
+                .collect(),
+            next: found.next.unwrap_or_default(),
+            is_restricted: seen.scope.is_restricted(),
+        })
+    })
+    .await
+}
+
+async fn diff(core: &Core, context: &Context, request: pb::DiffRequest) -> Result<pb::DiffResponse, Status> {
+    if request.from < 1 || (1..request.from).contains(&request.revision) {
+        return Err(invalid(
+            "`from` must be a revision of at least 1, and not after `revision`",
+        ));
+    }
+    let part = Part::new(
+        request.revision,
+        request.start,
+        limit(request.limit, 1000, LIMIT_MAX),
+    );
+    let part = part.with_values(request.value_bytes_max as usize);
+    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+        let found = seen
+            .inspector
+            .differences(&seen.scope, Span::new(request.from, None), &part)?;
+        Ok(pb::DiffResponse {
+            revision: found.revision,
+            differences: found.items.into_iter().map(difference).collect(),
+            next: found.next.unwrap_or_default(),
+            is_restricted: seen.scope.is_restricted(),
+        })
+    })
+    .await
+}
+
+async fn permits(
+    core: &Core,
+    context: &Context,
+    request: pb::PermitsRequest,
+) -> Result<pb::PermitsResponse, Status> {
+    let subject = Subject::User(&request.user);
+    core.require_token(context, subject)?;
+    if !context.local {
+        core.barrier(context).await?;
+    }
+    let is_own = |_: &_, caller: &str| request.user.is_empty() || request.user == caller;
+    core.require_admin_or(context, subject, is_own).await?;
+    let caller = core
+        .user(context, subject)
+        .await
+        .map_err(|error| status_of(&error))?;
+    let auth = core.handle.state().auth();
+    let mut response = pb::PermitsResponse {
+        is_auth_enabled: auth.is_enabled(),
+        is_admin: true,
+        ..pb::PermitsResponse::default()
+    };
+    let Some(user) = Some(request.user).filter(|user| !user.is_empty()).or(caller) else {
+        return Ok(response);
+    };
+    let roles: Vec<&str> = auth.user(&user).map_err(|error| status_of(&error))?.collect();
+    let allowing = |access: Access| {
+        let allows = |role: &&&str| {
+            let permissions = auth.role(role).unwrap_or_default();
+            let mut ranges = permissions.iter().filter(|granted| granted.access.allows(access));
+            **role == "root" || ranges.any(|granted| KeyRange::contains(&granted.range, &request.key))
+        };
+        let roles = roles.iter().filter(|_| !request.key.is_empty()).filter(allows);
+        roles.map(|role| (*role).to_owned()).collect()
+    };
+    (response.read_by, response.write_by) = (allowing(Access::Read), allowing(Access::Write));
+    response.is_admin = roles.contains(&"root");
+    Ok(pb::PermitsResponse { user, ..response })
+}
+
+fn one_key(key: Bytes) -> Result<Scope, Status> {
+    match key.is_empty() {
+        true => Err(status_of(&Error::EmptyKey)),
+        false => Ok(Scope::key(key)),
+    }
+}
+
+fn version(key: Bytes, version: Version) -> pb::Version {
+    let metadata = version.metadata.unwrap_or_default();
+    pb::Version {
+        key,
+        value: version.value,
+        value_bytes: metadata.value_bytes as u64,
+        revision: version.revision,
+        time_ms: version.time_ms.unwrap_or(0),
+        create_revision: metadata.create_revision,
+        version: metadata.version,
+        lease: metadata.lease,
+        deleted: version.metadata.is_none(),
+    }
+}
+
+fn difference(difference: Difference) -> pb::Difference {
+    pb::Difference {
+        key: difference.key,
+        before: difference.before.map(|before| version(Bytes::new(), before)),
+        after: Some(version(Bytes::new(), difference.after)),
+    }
+}

@@ -1,0 +1,188 @@
+//! Gives keys their state of an earlier revision back, by new writes.
+//!
+//! Each write compares the key with the version that the plan saw, so no later change is overwritten. A key that has the
+//! wanted state is no part of any plan, so an undo can be repeated after any failure.
+
+use futures_util::future::join_all;
+use kvorum_api::access::inspection::Inspection;
+use kvorum_api::shared::Core;
+use kvorum_model::{
+    Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, PutRequest, Reply,
+    RequestOp, TxnRequest,
+};
+use kvorum_mvcc::ReadError;
+use kvorum_mvcc::inspect::{Difference, Part, Scope, Span};
+use kvorum_proto::Outcome;
+use kvorum_proto::kvorum::v1 as pb;
+use kvorum_proto::kvorum::v1::undo_step::Verdict;
+use tonic::Status;
+
+use super::{LIMIT_MAX, difference, invalid, limit, one_key};
+use crate::{Context, unexpected};
+
+/// What a key takes in a transaction beside its value and two copies of its name, in bytes.
+const STEP_OVERHEAD_BYTES: usize = 128;
+
+pub(super) async fn plan(
+    core: &Core,
+    context: &Context,
+    request: pb::UndoRequest,
+) -> Result<pb::UndoResponse, Status> {
+    let value_bytes_max = request.value_bytes_max as usize;
+    planned(core, context, request, value_bytes_max).await
+}
+
+pub(super) async fn undo(
+    core: &Core,
+    context: &Context,
+    request: pb::UndoRequest,
+) -> Result<pb::UndoResponse, Status> {
+    // A session's number stands for one write, and this request makes several.
+    let context = Context {
+        session: None,
+        local: false,
+        ..context.clone()
+    };
+    let value_bytes_max = request.value_bytes_max as usize;
+    let plan = planned(core, &context, request, usize::MAX).await;
+    let mut plan = plan.map_err(|status| Outcome::NotApplied.mark(status))?;
+    let limits = core.handle.limits();
+    let groups = groups(&mut plan.steps, limits.txn_ops_max, limits.request_bytes_max / 2);
+    let results = join_all(groups.into_iter().map(|group| revert(core, &context, group))).await;
+    // Other groups may have been written.
+    let failure = results.into_iter().find_map(Result::err);
+    failure.map_or(Ok(()), |status| Err(Outcome::Unknown.mark(status)))?;
+    for difference in plan.steps.iter_mut().flat_map(|step| &mut step.difference) {
+        let versions = difference.before.iter_mut().chain(&mut difference.after);
+        versions.for_each(|version| version.value.truncate(value_bytes_max));
+    }
+    Ok(plan)
+}
+
+async fn planned(
+    core: &Core,
+    context: &Context,
+    request: pb::UndoRequest,
+    value_bytes_max: usize,
+) -> Result<pb::UndoResponse, Status> {
+    let is_before = |revision: i64| revision != 0 && revision < request.to;
+    if request.to < 1 || is_before(request.until) || is_before(request.revision) {
+        return Err(invalid(
+            "`to` must be a revision of at least 1, and not after `until` or `revision`",
+        ));
+    }
+    let scope = match request.is_key {
+        true => one_key(request.prefix)?,
+        false => Scope::prefix(request.prefix),
+    };
+    let part = Part::new(
+        request.revision,
+        request.start,
+        limit(request.limit, 1000, LIMIT_MAX),
+    );
+    let span = Span::new(request.to, (request.until != 0).then_some(request.until));
+    core.inspect(context, scope, move |seen| {
+        let found = seen
+            .inspector
+            .differences(&seen.scope, span, &part.with_values(value_bytes_max))?;
+        let mut steps = Vec::new();
+        for found in found.items.into_iter().filter(|found| !found.is_reverted) {
+            steps.push(pb::UndoStep {
+                verdict: verdict(seen, &found, span, request.force)?.into(),
+                difference: Some(difference(found)),
+            });
+        }
+        Ok(pb::UndoResponse {
+            revision: found.revision,
+            steps,
+            next: found.next.unwrap_or_default(),
+            is_restricted: seen.scope.is_restricted(),
+        })
+    })
+    .await
+}
+
+fn verdict(seen: &Inspection, found: &Difference, span: Span, force: bool) -> Result<Verdict, ReadError> {
+    let lease = found
+        .before
+        .as_ref()
+        .and_then(|before| before.metadata)
+        .map_or(0, |before| before.lease);
+    Ok(match span.until {
+        _ if !seen.may_write(&found.key) => Verdict::NotPermitted,
+        _ if found.is_outdated => Verdict::ChangedMeanwhile,
+        _ if lease != 0 && !seen.inspector.has_lease(lease)? => Verdict::LeaseEnded,
+        _ if force || !found.has_other_changes => Verdict::Revert,
+        Some(_) => Verdict::ChangedAfterUntil,
+        None => Verdict::ChangedMoreThanOnce,
+    })
+}
+
+/// Divides the steps that revert a key into transactions.
+fn groups(steps: &mut [pb::UndoStep], keys_max: usize, bytes_max: usize) -> Vec<Vec<&mut pb::UndoStep>> {
+    let (mut groups, mut room): (Vec<Vec<_>>, usize) = (Vec::new(), 0);
+    for step in steps.iter_mut().filter(|step| step.verdict() == Verdict::Revert) {
+        let bytes = step.difference.as_ref().map_or(0, |difference| {
+            let value_bytes = difference.before.as_ref().map_or(0, |before| before.value.len());
+            2 * difference.key.len() + value_bytes + STEP_OVERHEAD_BYTES
+        });
+        match groups.last_mut() {
+            Some(group) if group.len() < keys_max && bytes <= room => group.push(step),
+            _ => {
+                room = bytes_max;
+                groups.push(vec![step]);
+            }
+        }
+        room = room.saturating_sub(bytes);
+    }
+    groups
+}
+
+/// Reverts some keys in one transaction. If one of them is in the way, reverts each alone, and changes its verdict.
+async fn revert(core: &Core, context: &Context, group: Vec<&mut pb::UndoStep>) -> Result<(), Status> {
+    let txn = transaction(group.iter().flat_map(|step| &step.difference));
+    if write(core, context, txn).await? == Verdict::Revert {
+        return Ok(());
+    }
+    let alone = group.into_iter().map(|step| async {
+        let verdict = write(core, context, transaction(&step.difference)).await?;
+        step.set_verdict(verdict);
+        Ok(())
+    });
+    join_all(alone).await.into_iter().collect()
+}
+
+async fn write(core: &Core, context: &Context, txn: TxnRequest) -> Result<Verdict, Status> {
+    match core.write(context, Command::Txn(txn)).await?.result {
+        Ok(Reply::Txn(txn)) if txn.succeeded => Ok(Verdict::Revert),
+        Ok(Reply::Txn(_)) => Ok(Verdict::ChangedMeanwhile),
+        Err(Error::LeaseNotFound) => Ok(Verdict::LeaseEnded),
+        Err(Error::PermissionDenied) => Ok(Verdict::NotPermitted),
+        other => Err(unexpected(other)),
+    }
+}
+
+fn transaction<'a>(differences: impl IntoIterator<Item = &'a pb::Difference>) -> TxnRequest {
+    let mut txn = TxnRequest::default();
+    for pb::Difference { key, before, after } in differences {
+        let live = after.as_ref().filter(|after| !after.deleted);
+        txn.compare.push(Compare {
+            range: KeyRange::point(key.clone()),
+            result: CompareResult::Equal,
+            target: CompareTarget::Mod(live.map_or(0, |after| after.revision)),
+        });
+        txn.success.push(match before {
+            Some(before) => RequestOp::Put(PutRequest {
+                key: key.clone(),
+                value: before.value.clone(),
+                lease: before.lease,
+                ..PutRequest::default()
+            }),
+            None => RequestOp::DeleteRange(DeleteRangeRequest {
+                range: KeyRange::point(key.clone()),
+                prev_kv: false,
+            }),
+        });
+    }
+    txn
+}
