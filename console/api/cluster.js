@@ -1,0 +1,92 @@
+// The members and the health of the cluster, from the page's own probes and from the checkup of one member.
+
+import { plural } from "../lib/format.js";
+import { endpoints, state } from "./state.js";
+
+/**
+ * @typedef {import("./member.js").Metrics} Metrics
+ * @typedef {import("./state.js").Report} Report
+ * @typedef {object} Member
+ * @property {string} name
+ * @property {string} address
+ * @property {string | null} base `null` if the page has no address for it
+ * @property {string} role a Raft role, or `learner`, `down`, `locked` or `connecting`
+ * @property {Metrics | undefined} metrics
+ * @property {Report | undefined} report
+ * @property {import("./state.js").Probe | undefined} probe
+ */
+
+/** @param {string} id */
+export const nameOf = (id) => state.checkup?.members.find(({ member }) => member.id === id)?.member.name ?? "";
+
+/**
+ * @param {Report | undefined} report
+ * @returns {Metrics | undefined}
+ */
+function reportedMetrics(report) {
+  if (!report?.status) return undefined;
+  const { role, term, leader_id, commit_index, applied_index, last_index, last_term } = report.status;
+  return {
+    name: report.member.name, leader: nameOf(leader_id), role: role.replace(/^ROLE_(PRE_)?/, "").toLowerCase(), term,
+    commit: commit_index, applied: applied_index, lastIndex: last_index, lastTerm: last_term,
+  };
+}
+
+/**
+ * @param {{ name: string, address: string, base: string | null }} endpoint
+ * @returns {Member}
+ */
+function describe({ name: givenName, address, base }) {
+  const probe = base === null ? undefined : state.probes.get(base);
+  const name = probe?.name ?? givenName;
+  const report = state.checkup?.members.find(({ member }) => member.name === name);
+  // The browser may have no route to a member that is well.
+  const metrics = probe?.metrics ?? reportedMetrics(report);
+  const isLearner = metrics && report?.member.suffrage === "SUFFRAGE_LEARNER";
+  const silence = probe?.error?.failure === "login" ? "locked" : probe || base === null ? "down" : "connecting";
+  return { name, address, base, probe, report, metrics, role: isLearner ? "learner" : (metrics?.role ?? silence) };
+}
+
+export function members() {
+  const called = endpoints().map(describe);
+  const others = (state.settings.members ? [] : (state.checkup?.members ?? []))
+    .filter(({ member }) => !called.some(({ name }) => name === member.name))
+    .map(({ member }) => describe({ name: member.name, address: member.client_urls[0] ?? "", base: null }));
+  return [...called, ...others];
+}
+
+/**
+ * The leader of the newest term that any member names.
+ * @param {Member[]} all
+ */
+export function leadership(all) {
+  const up = all.flatMap(({ metrics }) => metrics ?? []);
+  const term = Math.max(0, ...up.map((metrics) => metrics.term));
+  return { term, leader: up.find((metrics) => metrics.term === term && metrics.leader)?.leader ?? "" };
+}
+
+export function hasNoLeader() {
+  const all = members();
+  return all.some(({ metrics }) => metrics) && !leadership(all).leader;
+}
+
+/** One member rejects tokens from before its restart. That is no reason to ask while the others accept them. */
+export function needsLogin() {
+  const probes = endpoints().map(({ base }) => state.probes.get(base));
+  const isLockedOut = probes.some((probe) => probe?.error?.failure === "login") && !probes.some((probe) => probe?.metrics);
+  return state.isLoginWanted || (isLockedOut && (!state.session || probes.every(Boolean)));
+}
+
+/** The cluster in one line. */
+export function summary() {
+  if (state.configError) return { tone: "bad", text: `Cannot read the list of members: ${state.configError}` };
+  const all = members();
+  const up = all.filter(({ metrics }) => metrics).length;
+  if (!up && needsLogin()) return { tone: "warn", text: "Log in to see this cluster" };
+  if (!all.length || all.some(({ role }) => role === "connecting")) return { tone: "", text: "Connecting …" };
+  if (!up) return { tone: "bad", text: "No member answers" };
+  const { term, leader } = leadership(all);
+  const text = `${up} of ${plural(all.length, "member")} up`;
+  if (!leader) return { tone: "bad", text: `${text} · no leader` };
+  return { tone: up === all.length ? "good" : "warn", text: `${text} · ${leader} leads in term ${term}` };
+}

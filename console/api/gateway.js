@@ -1,0 +1,133 @@
+// Calls to the JSON gateway of whichever member can answer them.
+
+import { hasNoLeader, leadership, members } from "./cluster.js";
+import { CallError, call } from "./member.js";
+import { decode } from "./messages.js";
+import { endpoints, isReadOnly, state, update } from "./state.js";
+
+/** @type {Set<{ base: string, controller: AbortController }>} */
+const runningReads = new Set();
+/** @type {Map<string, number>} Until when a base is taken to run a version without the Inspect calls. */
+const olderUntil = new Map();
+/** How long, in ms. The member may be upgraded while the page is open. */
+const OLDER_FOR = 30000;
+/** If no member answers, the failure that tells most is reported. */
+const TELLING = ["unreachable", "unsupported", "login", "unavailable"];
+
+/** The bases to try: members that follow the leader, then others that answer, then the rest. */
+function candidates() {
+  const { leader } = leadership(members());
+  const rank = (/** @type {string} */ base) => {
+    const probe = state.probes.get(base);
+    if (!probe?.metrics) return probe ? 3 : 2;
+    return leader && probe.metrics.leader === leader ? 0 : 1;
+  };
+  return endpoints().map(({ base }) => base).sort((a, b) => rank(a) - rank(b));
+}
+
+/**
+ * Moves the reads that wait for a silent member to another one.
+ * @param {string} base
+ */
+export function abandonReads(base) {
+  if (![...state.probes.values()].some(({ metrics }) => metrics)) return;
+  for (const read of runningReads) if (read.base === base) read.controller.abort();
+}
+
+/**
+ * @param {string} base
+ * @param {string} path
+ * @param {import("./member.js").Options} options
+ * @param {AbortSignal} [signal]
+ */
+async function callOne(base, path, options, signal) {
+  const isInspect = path.startsWith("kvorum/");
+  if (isInspect && (olderUntil.get(base) ?? 0) > Date.now()) throw new CallError("unsupported", "the member is too old");
+  const read = { base, controller: new AbortController() };
+  const cancel = () => read.controller.abort();
+  if (!options.isWrite) runningReads.add(read);
+  signal?.addEventListener("abort", cancel);
+  try {
+    return await call(base, `/v3/${path}`, { ...options, controller: read.controller });
+  } catch (error) {
+    if (isInspect && error instanceof CallError && error.failure === "unsupported") {
+      olderUntil.set(base, Date.now() + OLDER_FOR);
+    }
+    throw error;
+  } finally {
+    runningReads.delete(read);
+    signal?.removeEventListener("abort", cancel);
+  }
+}
+
+/**
+ * Tries one member after the other. A write that may have been applied is never sent again.
+ *
+ * @param {string} path
+ * @param {import("./member.js").Options} options
+ * @param {AbortSignal} [signal]
+ */
+async function callAny(path, options, signal) {
+  const { session = state.session } = options;
+  let telling = null;
+  for (const base of candidates()) {
+    try {
+      if (signal?.aborted) break;
+      return await callOne(base, path, { ...options, session }, signal);
+    } catch (error) {
+      if (!(error instanceof CallError) || !TELLING.includes(error.failure)) throw error;
+      // The next attempt of the user should not go to the same member.
+      if (error.isUncertain && error.failure === "unreachable") {
+        state.probes.set(base, { name: state.probes.get(base)?.name, error, since: Date.now() });
+      }
+      if (error.isUncertain) throw error;
+      if (!telling || TELLING.indexOf(error.failure) > TELLING.indexOf(telling.failure)) telling = error;
+      // Without a leader, every member would wait as long for the same answer.
+      if (error.failure === "unavailable" && hasNoLeader()) break;
+    }
+  }
+  if (signal?.aborted) throw new CallError("cancelled", "stopped");
+  if (telling?.failure === "login" && session === state.session) update({ isLoginWanted: true });
+  throw telling ?? new CallError("unreachable", "there is no member to call");
+}
+
+/** The member gives up before the page does, and can then say whether a write was applied. */
+const DEADLINE = { "grpc-timeout": "8S" };
+
+/**
+ * A linearizable read. Without a leader it is a local read, and the page says so.
+ *
+ * @template T
+ * @param {string} path below `/v3/`
+ * @param {object} json
+ * @param {T} shape
+ * @param {AbortSignal} [signal]
+ */
+export async function read(path, json, shape, signal) {
+  const options = hasNoLeader()
+    ? { json: { ...json, serializable: true }, headers: { ...DEADLINE, "kvorum-consistency": "local" } }
+    : { json, headers: DEADLINE };
+  return decode(shape, await callAny(path, options, signal));
+}
+
+/**
+ * Exchanges a password for a token. The call does not carry the old token, which members may reject.
+ *
+ * @param {string} name
+ * @param {string} password
+ */
+export async function authenticate(name, password) {
+  const answer = await callAny("auth/authenticate", { json: { name, password }, headers: DEADLINE, session: null });
+  return String(answer.token);
+}
+
+/**
+ * @template T
+ * @param {string} path below `/v3/`
+ * @param {object} json
+ * @param {T} shape
+ */
+export async function write(path, json, shape) {
+  if (isReadOnly()) throw new CallError("refused", "the console is read-only");
+  return decode(shape, await callAny(path, { json, headers: DEADLINE, isWrite: true }));
+}

@@ -1,0 +1,136 @@
+// The past of keys: moments, recent changes, and undo.
+
+import { time } from "../lib/format.js";
+import { read, write } from "./gateway.js";
+import { Changes, Moment, Undo, Versions } from "./messages.js";
+
+/**
+ * @typedef {typeof import("./messages.js").Version} Version
+ * @typedef {typeof import("./messages.js").UndoStep} UndoStep
+ * @typedef {{ revision: number, time_ms: number, puts: number, deletes: number, examples: Version[] }} Change
+ * @typedef {{ prefix: string, to: number, until: number, revision?: number, force?: boolean, is_key?: boolean }} UndoJob
+ * @typedef {{ revision: number, counts: Record<string, number>, reverts: UndoStep[], others: UndoStep[] }} UndoResult
+ */
+
+const CHANGES_SHOWN = 50;
+const EXAMPLES_MAX = 3;
+const STEPS_SHOWN = 50;
+/** How much of a value a list shows. */
+const PREVIEW_BYTES = 80;
+/** @type {Record<string, number>} */
+const UNIT_MS = { s: 1000, m: 60000, h: 3600000, d: 86400000 };
+const AGO = /^(\d+(?:\.\d+)?) *(s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?)(?: +ago)?$/i;
+
+/**
+ * The revision that a user means by `1234`, `10 minutes ago`, `14:05` or `2030-01-31 14:05`, in local time.
+ *
+ * @param {string} text
+ * @param {AbortSignal} signal
+ */
+export function momentOf(text, signal) {
+  const ask = (/** @type {object} */ request) => read("kvorum/moment", request, Moment, signal);
+  if (/^[1-9]\d{0,14}$/.test(text)) return ask({ revision: text });
+  const ago = AGO.exec(text);
+  if (ago) return ask({ ago_ms: Math.round(Number(ago[1]) * UNIT_MS[ago[2][0].toLowerCase()]) });
+  const dated = /^\d\d?:\d\d(:\d\d)?$/.test(text) ? `${new Date().toDateString()} ${text}` : null;
+  const time_ms = Date.parse(dated ?? (/^\d{4}-\d\d-\d\d[ T]\d/.test(text) ? text.replace(" ", "T") : ""));
+  if (time_ms > 0) return ask({ time_ms });
+  throw new Error(`“${text}” is not a revision or a time: write 1234, 10 minutes ago, 14:05 or 2030-01-31 14:05`);
+}
+
+/** @param {{ revision: number, time_ms: number }} moment */
+export const describeMoment = ({ revision, time_ms }) => `revision ${revision}${time_ms ? ` (${time(time_ms)})` : ""}`;
+
+/**
+ * @param {string} key
+ * @param {{ revision: number, limit: number, value_bytes_max?: number }} request
+ * @param {AbortSignal} signal
+ */
+export const versionsOf = (key, request, signal) => read("kvorum/versions", { key: btoa(key), ...request }, Versions, signal);
+
+/**
+ * The last revisions in a span that changed a prefix, the newest first.
+ *
+ * @param {string} prefix
+ * @param {number} after
+ * @param {number} revision
+ * @param {AbortSignal} signal
+ */
+async function changesIn(prefix, after, revision, signal) {
+  /** @type {Change[]} */
+  const changes = [];
+  let start = "";
+  do {
+    const request = { prefix: btoa(prefix), after, revision, start: btoa(start), limit: 5000, value_bytes_max: PREVIEW_BYTES };
+    const page = await read("kvorum/changes", request, Changes, signal);
+    for (const version of page.changes) {
+      if (changes[0]?.revision !== version.revision) {
+        changes.unshift({ revision: version.revision, time_ms: version.time_ms, puts: 0, deletes: 0, examples: [] });
+        changes.splice(CHANGES_SHOWN);
+      }
+      changes[0][version.deleted ? "deletes" : "puts"] += 1;
+      if (changes[0].examples.length < EXAMPLES_MAX) changes[0].examples.push(version);
+    }
+    start = page.next;
+  } while (start);
+  return changes;
+}
+
+/**
+ * The newest changes of a prefix. The server lists changes from old to new, so this reads growing spans of revisions
+ * backwards until it has enough. `olderFrom` is the revision at which to go on, or 0 at the end of the history.
+ *
+ * @typedef {{ changes: Change[], newest: number, olderFrom: number, moment: typeof Moment }} Feed
+ * @param {string} prefix
+ * @param {number} upTo 0: the newest revision
+ * @param {Feed | undefined} known an earlier result, to which only newer changes are added
+ * @param {AbortSignal} signal
+ * @returns {Promise<Feed>}
+ */
+export async function recentChanges(prefix, upTo, known, signal) {
+  const moment = await read("kvorum/moment", {}, Moment, signal);
+  const newest = Math.max(known?.newest ?? 0, Math.min(upTo || Infinity, moment.newest_revision));
+  const floor = Math.max(1, moment.oldest_revision, known?.newest ?? 0);
+  /** @type {Change[]} */
+  let changes = [];
+  let reached = newest;
+  for (let round = 0; round < 12 && reached > floor && changes.length < CHANGES_SHOWN; round++) {
+    const after = Math.max(floor, reached - Math.min(64 * 4 ** round, 20000));
+    changes.push(...(await changesIn(prefix, after, reached, signal)));
+    reached = after;
+  }
+  if (known && reached <= known.newest) [changes, reached] = [[...changes, ...known.changes], known.olderFrom];
+  if (changes.length >= CHANGES_SHOWN) reached = changes[CHANGES_SHOWN - 1].revision - 1;
+  const olderFrom = reached > Math.max(1, moment.oldest_revision) ? reached : 0;
+  return { changes: changes.slice(0, CHANGES_SHOWN), newest, olderFrom, moment };
+}
+
+/**
+ * Plans an undo, or applies it, page by page. Counts all steps by verdict, and keeps the first ones.
+ *
+ * @param {"plan" | "apply"} mode
+ * @param {UndoJob} job
+ * @param {AbortSignal} signal
+ * @param {(result: UndoResult) => void} [onProgress]
+ */
+export async function undo(mode, job, signal, onProgress) {
+  /** @type {UndoResult} */
+  const result = { revision: job.revision ?? 0, counts: {}, reverts: [], others: [] };
+  let start = "";
+  do {
+    if (signal.aborted) throw new Error("stopped");
+    const request = {
+      ...job, prefix: btoa(job.prefix), revision: result.revision, start: btoa(start), value_bytes_max: PREVIEW_BYTES,
+    };
+    const page = await (mode === "plan" ? read("kvorum/plan-undo", request, Undo, signal) : write("kvorum/undo", request, Undo));
+    result.revision ||= page.revision;
+    for (const step of page.steps) {
+      result.counts[step.verdict] = (result.counts[step.verdict] ?? 0) + 1;
+      const shown = step.verdict === "REVERT" ? result.reverts : result.others;
+      if (shown.length < STEPS_SHOWN) shown.push(step);
+    }
+    onProgress?.(result);
+    start = page.next;
+  } while (start);
+  return result;
+}

@@ -1,0 +1,135 @@
+// Reads and writes of keys and folders. Every write of a single key is a compare-and-swap.
+
+import { prefixEnd } from "../lib/bytes.js";
+import { read, write } from "./gateway.js";
+import { failureOf } from "./member.js";
+import { DeleteRange, Lease, List, Range, Txn, Usage } from "./messages.js";
+
+/**
+ * @typedef {typeof import("./messages.js").KeyValue} KeyValue
+ * @typedef {typeof import("./messages.js").Child} Child
+ */
+
+/**
+ * The range of a prefix, from `start` on.
+ * @param {string} prefix
+ * @param {string} [start]
+ */
+export const rangeOf = (prefix, start) => ({ key: btoa(start || prefix || "\0"), range_end: btoa(prefixEnd(prefix)) });
+
+/**
+ * The condition that a key was last written at this revision; 0: that it does not exist.
+ * @param {string} key
+ * @param {number} revision
+ */
+export const isAt = (key, revision) => ({ key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: revision });
+
+/** @param {string} key */
+export const getOp = (key) => ({ request_range: { key: btoa(key) } });
+/** @param {string} key */
+export const deleteOp = (key) => ({ request_delete_range: { key: btoa(key) } });
+/** @param {{ key: string, value: string, lease: string }} record */
+export const putOp = ({ key, value, lease }) => ({ request_put: { key: btoa(key), value: btoa(value), lease: lease || 0 } });
+
+/**
+ * @param {string} key
+ * @param {AbortSignal} [signal]
+ * @param {KeyValue | null} [known] is returned if it is still current, which saves loading its value again
+ * @returns {Promise<KeyValue | null>}
+ */
+export async function getKey(key, signal, known) {
+  const head = known && (await read("kv/range", { key: btoa(key), keys_only: true }, Range, signal)).kvs.at(0);
+  if (head && head.mod_revision === known.mod_revision) return known;
+  return (await read("kv/range", { key: btoa(key) }, Range, signal)).kvs[0] ?? null;
+}
+
+/**
+ * Applies `operation` if the key is still at `revision`. Otherwise `current` is what the key holds now.
+ *
+ * @param {string} key
+ * @param {number} revision
+ * @param {object} operation
+ * @returns {Promise<{ succeeded: boolean, current: KeyValue | null }>}
+ */
+export async function swap(key, revision, operation) {
+  const txn = { compare: [isAt(key, revision)], success: [operation], failure: [getOp(key)] };
+  const { succeeded, responses } = await write("kv/txn", txn, Txn);
+  return { succeeded, current: responses[0]?.response_range.kvs[0] ?? null };
+}
+
+/**
+ * @param {string} prefix
+ * @param {AbortSignal} [signal]
+ */
+export async function countKeys(prefix, signal) {
+  return (await read("kv/range", { ...rangeOf(prefix), count_only: true }, Range, signal)).count;
+}
+
+/** @param {string} prefix */
+export const deleteFolder = (prefix) => write("kv/deleterange", rangeOf(prefix), DeleteRange);
+
+/** @param {number} seconds */
+export const grantLease = async (seconds) => (await write("lease/grant", { TTL: seconds }, Lease)).ID;
+
+/**
+ * A page of children from plain ranges, for members without the List call. It has no sizes, and counts are lower bounds.
+ *
+ * @param {string} prefix
+ * @param {string} start
+ * @param {number} limit
+ * @param {AbortSignal} signal
+ * @returns {Promise<typeof List>}
+ */
+async function listByRange(prefix, start, limit, signal) {
+  /** @type {Child[]} */
+  const children = [];
+  const page = { revision: 0, children, next: start, keys: 0, is_restricted: false, is_partial: false };
+  for (let calls = 0; calls < 20 && children.length < limit; calls++) {
+    const request = { ...rangeOf(prefix, page.next), keys_only: true, limit: limit - children.length };
+    const { kvs, more, count } = await read("kv/range", request, Range, signal);
+    page.keys ||= count;
+    for (const { key, mod_revision, lease } of kvs) {
+      const end = key.indexOf("/", prefix.length) + 1;
+      const [path, last] = [end ? key.slice(0, end) : key, children.at(-1)];
+      if (last?.path === path) last.keys += 1;
+      else children.push({ path, is_folder: end > 0, keys: 1, value_bytes: NaN, mod_revision, lease });
+    }
+    const last = children.at(-1);
+    if (!more || !last) return { ...page, next: "" };
+    page.is_partial ||= last.is_folder;
+    page.next = last.is_folder ? prefixEnd(last.path) : `${last.path}\0`;
+  }
+  return page;
+}
+
+/**
+ * @param {string} prefix
+ * @param {number} limit
+ * @param {AbortSignal} signal
+ */
+export const usage = (prefix, limit, signal) => read("kvorum/usage", { prefix: btoa(prefix), limit }, Usage, signal);
+
+/**
+ * A page of the children of a prefix. `bytes` is NaN where it is not known.
+ *
+ * @param {string} prefix
+ * @param {string} start
+ * @param {number} limit
+ * @param {AbortSignal} signal
+ */
+export async function listFolder(prefix, start, limit, signal) {
+  const request = { prefix: btoa(prefix), start: btoa(start), limit };
+  const page = await read("kvorum/list", request, List, signal).catch((error) => {
+    if (failureOf(error) !== "unsupported") throw error;
+    return listByRange(prefix, start, limit, signal);
+  });
+  // The names are useful without the sizes.
+  const hasFolders = page.children.some((child) => child.is_folder);
+  const sizes = hasFolders ? await usage(prefix, 1000, signal).catch(() => null) : null;
+  const folderBytes = new Map(sizes?.children.map((child) => [child.path, child.live_bytes]));
+  const bytesOf = (/** @type {Child} */ child) =>
+    child.is_folder ? (folderBytes.get(child.path) ?? NaN) : child.path.length + child.value_bytes;
+  return { ...page, children: page.children.map((child) => ({ ...child, bytes: bytesOf(child) })) };
+}
+
+/** @typedef {Awaited<ReturnType<typeof listFolder>>} Folder */

@@ -1,0 +1,149 @@
+// One member as the page calls it: the HTTP request, the meaning of its failures, and the REST routes.
+
+/**
+ * @typedef {{ user: string, token: string }} Session a user who is logged in
+ * @typedef {{ name: string, address: string, base: string }} Endpoint a member, and the prefix of its URLs
+ * @typedef {Awaited<ReturnType<typeof probe>>} Metrics
+ * @typedef {"unreachable" | "unavailable" | "login" | "denied" | "unsupported" | "missing" | "cancelled" | "refused"} Failure
+ * @typedef {object} Options
+ * @property {string} [method]
+ * @property {unknown} [json] the body
+ * @property {Record<string, string>} [headers]
+ * @property {number} [timeout] in ms
+ * @property {Session | null} [session]
+ * @property {AbortController} [controller] cancels the call
+ * @property {boolean} [isWrite]
+ */
+
+/** A member that has not answered for so long counts as down, in ms. */
+const PROBE_TIMEOUT = 2000;
+/** How long other calls may take, in ms. The member gives up earlier and says why. */
+const CALL_TIMEOUT = 10000;
+
+export class CallError extends Error {
+  /**
+   * @param {Failure} failure
+   * @param {string} message
+   * @param {boolean} [isUncertain] the call is a write that may have been applied
+   */
+  constructor(failure, message, isUncertain = false) {
+    super(message);
+    this.failure = failure;
+    this.isUncertain = isUncertain;
+  }
+}
+
+/** @param {unknown} error */
+export const failureOf = (error) => (error instanceof CallError ? error.failure : null);
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/**
+ * @param {Response} response
+ * @param {string} message
+ * @param {Options} options
+ */
+function refusal({ status, headers }, message, { session, isWrite = false }) {
+  if (status === 401 || /revision of auth store is old|user name is empty/.test(message)) {
+    return new CallError("login", "log in first");
+  }
+  if (message === "etcdserver: permission denied") {
+    return new CallError("denied", `${session?.user || "this user"} has no permission for this`);
+  }
+  const outcome = headers.get("kvorum-outcome");
+  const isUncertain = isWrite && (outcome ? outcome === "unknown" : status >= 500);
+  const text = message.replace(/^(etcdserver|kvorum): /, "");
+  if (status === 404 && message === "Not Found") return new CallError("unsupported", "the member does not know this call");
+  // 502 comes from a proxy, such as `kvorum ui`.
+  if (status === 502) return new CallError("unreachable", `cannot reach the member: ${text}`, isUncertain);
+  if (status === 404) return new CallError("missing", text);
+  const isUnavailable = status === 503 || status === 504 || message.includes("not supported for learner");
+  return new CallError(isUnavailable ? "unavailable" : "refused", text, isUncertain);
+}
+
+/**
+ * Calls the member at `base` and returns its JSON. Rejects with a `CallError`.
+ *
+ * @param {string} base
+ * @param {string} path
+ * @param {Options} options
+ * @returns {Promise<any>}
+ */
+export async function call(base, path, options) {
+  const { json, session, timeout = CALL_TIMEOUT, controller = new AbortController() } = options;
+  const headers = { ...options.headers };
+  if (session) headers.Authorization = `Bearer ${session.token}`;
+  if (json) headers["Content-Type"] = "application/json";
+  const method = options.method ?? (json ? "POST" : "GET");
+  const timer = setTimeout(() => controller.abort("late"), timeout);
+  let response, text;
+  try {
+    const body = json ? JSON.stringify(json) : undefined;
+    response = await fetch(base + path, { method, headers, body, cache: "no-store", signal: controller.signal });
+    text = await response.text();
+  } catch {
+    const isLate = controller.signal.reason === "late";
+    const message = isLate ? `no answer within ${timeout / 1000} s` : "cannot reach the member";
+    throw new CallError("unreachable", message, options.isWrite);
+  } finally {
+    clearTimeout(timer);
+  }
+  let answer = null;
+  try {
+    answer = JSON.parse(text);
+  } catch {
+    // A proxy or another program answered; its text is shown as it is.
+  }
+  if (!response.ok) {
+    const isUnknownPath = response.status === 404 && path.startsWith("/v3/") && !answer;
+    const message = isUnknownPath ? "Not Found" : answer?.message || text.trim().slice(0, 500);
+    throw refusal(response, message || `HTTP ${response.status}`, options);
+  }
+  if (answer === null) throw new CallError("unreachable", "the answer is not from a kvorum member", options.isWrite);
+  return answer;
+}
+
+/**
+ * The Raft state of a member, from routes that every release has.
+ *
+ * @param {string} base
+ * @param {Session | null} session
+ */
+export async function probe(base, session) {
+  // One after the other: behind a proxy, all members share the browser's six connections.
+  const status = await call(base, "/status", { timeout: PROBE_TIMEOUT, session });
+  const info = await call(base, "/raft/info", { timeout: PROBE_TIMEOUT, session });
+  return {
+    name: String(status.node_id),
+    leader: String(status.leader_id ?? ""),
+    role: String(info.state),
+    term: Number(info.term),
+    commit: Number(info.commitIndex),
+    applied: Number(info.lastApplied),
+    lastIndex: Number(info.lastLogIndex),
+    lastTerm: Number(info.lastLogTerm),
+  };
+}
+
+/**
+ * Members from lines `URL` or `NAME=URL`; throws an `Error` that names the bad line.
+ *
+ * @param {string} text
+ * @returns {Endpoint[]}
+ */
+export function parseEndpoints(text) {
+  const lines = text.split("\n").map((line) => line.trim()).filter(Boolean);
+  if (lines.length === 0) throw new Error("give at least one member");
+  return lines.map((line) => {
+    const [, name, address] = /** @type {RegExpMatchArray} */ (line.match(/^(?:([^=/]+)=)?(.*)$/));
+    const url = address.includes("://") ? address : `http://${address}`;
+    let parsed;
+    try {
+      parsed = new URL(url);
+    } catch {
+      throw new Error(`“${line}” is not an address such as 127.0.0.1:7401`);
+    }
+    if (!["http:", "https:"].includes(parsed.protocol)) throw new Error(`“${line}” is neither http nor https`);
+    return { name: name || parsed.host, address: parsed.host, base: parsed.origin };
+  });
+}

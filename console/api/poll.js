@@ -1,0 +1,152 @@
+// The page's one refresh timer, and what it always asks for: the member list, a probe of each member, and a checkup.
+
+import { members, needsLogin } from "./cluster.js";
+import { abandonReads, read } from "./gateway.js";
+import { CallError, call, failureOf, messageOf, probe } from "./member.js";
+import { Checkup, decode } from "./messages.js";
+import { endpoints, refreshes, state, update } from "./state.js";
+import { record, samplesWantedAfter } from "./timeline.js";
+
+/** How often the member list is read again while it differs from the cluster's, in ms. */
+const CONFIG_EVERY = 10000;
+
+/** @type {Set<string>} */
+const running = new Set();
+let configReadAt = 0;
+let logins = 0;
+/** @type {ReturnType<typeof setTimeout> | undefined} */
+let timer;
+
+/**
+ * Runs a task unless it still runs, so that calls to a slow member do not pile up. The task gets a function that tells
+ * whether its result still belongs to the present login.
+ *
+ * @param {string} name
+ * @param {(isCurrent: () => boolean) => Promise<void>} task
+ */
+async function alone(name, task) {
+  const [login, id] = [logins, `${logins} ${name}`];
+  if (running.has(id)) return;
+  running.add(id);
+  try {
+    await task(() => login === logins);
+  } finally {
+    running.delete(id);
+  }
+}
+
+async function readConfig() {
+  configReadAt = Date.now();
+  const known = state.config;
+  try {
+    const config = await call("", "config.json", {});
+    // `kvorum ui` lists fewer members while its endpoint is down, just when the others are needed.
+    if (known && config.members.length < Math.min(known.members.length, state.checkup?.members.length ?? 0)) return;
+    update({ config, configError: "" });
+    if (!known) refreshes.send("now");
+  } catch (error) {
+    if (!known) update({ configError: messageOf(error) });
+  }
+}
+
+function isConfigOutdated() {
+  if (!state.checkup || state.settings.members || Date.now() - configReadAt < CONFIG_EVERY) return false;
+  return members().some(({ base, report }) => base === null || !report);
+}
+
+/**
+ * @param {string} base
+ * @param {() => boolean} isCurrent
+ */
+async function probeMember(base, isCurrent) {
+  const result = await probe(base, state.session).catch((/** @type {CallError} */ error) => error);
+  if (!isCurrent()) return;
+  const before = state.probes.get(base);
+  if (result instanceof CallError) {
+    state.probes.set(base, { name: before?.name, error: result, since: before?.since ?? Date.now() });
+    if (result.failure === "unreachable" && before?.metrics) abandonReads(base);
+    return update();
+  }
+  state.probes.set(base, { name: result.name, metrics: result });
+  // A member that was locked answers again: authentication was disabled.
+  const isUnlocked = before?.error?.failure === "login";
+  update(isUnlocked ? { isLoginWanted: false } : {});
+  if (isUnlocked) refreshes.send("now");
+}
+
+/** @param {() => boolean} isCurrent */
+async function checkUp(isCurrent) {
+  const { view } = state;
+  const request = {
+    samples_after_ms: view === "overview" ? samplesWantedAfter(state.checkup?.members ?? []) : 0,
+    with_events: view === "overview" || view === "raft",
+    with_log: view === "raft",
+  };
+  try {
+    const checkup = await read("kvorum/checkup", request, Checkup);
+    if (!isCurrent()) return;
+    record(checkup.members);
+    update({ checkup, checkupError: null });
+  } catch (error) {
+    if (isCurrent() && failureOf(error) !== "login") update({ checkup: null, checkupError: error });
+  }
+}
+
+/**
+ * Asks a member for its log directly, because the other members cannot reach it.
+ * @param {string} base
+ * @param {() => boolean} isCurrent
+ */
+async function checkUpCutOff(base, isCurrent) {
+  const options = { json: { with_log: true, with_events: true }, session: state.session };
+  const { member_id, members } = decode(Checkup, await call(base, "/v3/kvorum/checkup", options).catch(() => null));
+  const own = members.find(({ member }) => member.id === member_id);
+  if (!own || !isCurrent() || !state.checkup) return;
+  record(state.checkup.members.map((report) => (report.member.id === member_id ? own : report)));
+  update();
+}
+
+export async function readDemo() {
+  /** @type {{ members: { name: string, state: string }[] } | null} */
+  const answer = await call("", "demo/members", {}).catch(() => null);
+  update({ demo: new Map(answer?.members.map((member) => [member.name, member.state])) });
+}
+
+function poll() {
+  if (!state.config || isConfigOutdated()) alone("config", readConfig);
+  if (!state.config) return;
+  for (const { base } of endpoints()) alone(`probe ${base}`, (isCurrent) => probeMember(base, isCurrent));
+  if (state.config.demo) alone("demo", readDemo);
+  if (needsLogin()) return;
+  alone(`checkup ${state.view}`, checkUp);
+  for (const { base, probe, report } of state.view === "raft" ? members() : []) {
+    if (base === null || !probe?.metrics || report?.reach !== "UNREACHABLE") continue;
+    alone(`log ${base}`, (isCurrent) => checkUpCutOff(base, isCurrent));
+  }
+}
+
+/** Starts the refresh interval anew. A hidden page asks for nothing. */
+export function schedule() {
+  clearTimeout(timer);
+  const interval = state.config ? state.settings.interval : 2000;
+  if (!interval || document.hidden) return;
+  timer = setTimeout(() => {
+    schedule();
+    refreshes.send("tick");
+  }, interval);
+}
+
+export function startPolling() {
+  let { session, epoch } = state;
+  refreshes.subscribe(() => {
+    if (session !== state.session || epoch !== state.epoch) logins += 1;
+    ({ session, epoch } = state);
+    poll();
+  });
+  document.addEventListener("visibilitychange", () => {
+    schedule();
+    if (!document.hidden && state.settings.interval) refreshes.send("now");
+  });
+  refreshes.subscribe((cause) => cause === "now" && schedule());
+  refreshes.send("now");
+}

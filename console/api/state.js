@@ -1,0 +1,79 @@
+// What all views share: the settings, the login, and the last answers of the members.
+
+import { keptLogin, keptSettings } from "../lib/storage.js";
+
+/**
+ * @typedef {import("./member.js").Endpoint} Endpoint
+ * @typedef {typeof import("./messages.js").Report} Report
+ * @typedef {object} Probe what a member last said to the page
+ * @property {string} [name]
+ * @property {import("./member.js").Metrics} [metrics]
+ * @property {import("./member.js").CallError} [error]
+ * @property {number} [since] when it began to fail
+ */
+
+/** @template T */
+class Channel {
+  /** @type {Set<(value: T) => void>} */
+  #listeners = new Set();
+
+  /**
+   * Returns the function that ends the subscription.
+   * @param {(value: T) => void} listener
+   */
+  subscribe(listener) {
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+
+  /** @param {T} value */
+  send(value) {
+    for (const listener of [...this.#listeners]) listener(value);
+  }
+}
+
+/** @type {Channel<void>} `state` has changed. */
+export const updates = new Channel();
+/** @type {Channel<"tick" | "now">} Views load their data again: by the refresh interval, or after a write or a login. */
+export const refreshes = new Channel();
+
+export const state = {
+  /** @type {{ members: Endpoint[], read_only?: boolean, demo?: boolean } | null} */
+  config: null,
+  configError: "",
+  /** @type {{ members: Endpoint[] | null, interval: number, theme: string, readOnly: boolean }} */
+  settings: { members: null, interval: 1000, theme: "system", readOnly: false, ...keptSettings.read() },
+  /** @type {import("./member.js").Session | null} */
+  session: keptLogin.read().session ?? null,
+  /** A call failed for want of a login, although the probes may succeed. */
+  isLoginWanted: false,
+  /** Rises when another user or another cluster is shown. Views then forget what they have loaded. */
+  epoch: 0,
+  /** The view that is shown, which decides what a checkup includes. */
+  view: "",
+  /** @type {Map<string, Probe>} By base. */
+  probes: new Map(),
+  /** @type {typeof import("./messages.js").Checkup | null} */
+  checkup: null,
+  /** @type {unknown} Why there is no checkup. */
+  checkupError: null,
+  /** @type {Map<string, string>} In `kvorum demo`: what was done to each member. */
+  demo: new Map(),
+};
+
+/** @param {Partial<typeof state>} [changes] */
+export function update(changes) {
+  Object.assign(state, changes);
+  updates.send();
+}
+
+/** @param {Partial<typeof state.settings>} changes */
+export function changeSettings(changes) {
+  keptSettings.write(changes);
+  update({ settings: { ...state.settings, ...changes } });
+}
+
+/** The members that the page calls. */
+export const endpoints = () => state.settings.members ?? state.config?.members ?? [];
+
+export const isReadOnly = () => Boolean(state.config?.read_only || state.settings.readOnly);

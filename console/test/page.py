@@ -1,0 +1,167 @@
+"""The console in headless Chromium, as the tests use it."""
+
+import json
+import os
+import urllib.parse
+
+from selenium import webdriver
+from selenium.common.exceptions import (
+    ElementClickInterceptedException,
+    StaleElementReferenceException,
+    TimeoutException,
+)
+from selenium.webdriver.chrome.options import Options
+from selenium.webdriver.chrome.service import Service
+from selenium.webdriver.support.ui import WebDriverWait
+
+PATIENCE = 20
+# What a user can reach: the topmost modal dialog, or else the page.
+FRONT = "([...document.querySelectorAll('dialog[open]')].at(-1) ?? document)"
+
+
+def route(view, **params):
+    return f"#/{view}?" + urllib.parse.urlencode(params, quote_via=urllib.parse.quote)
+
+
+class Page:
+    def __init__(self):
+        options = Options()
+        # Containers have neither a user namespace for the sandbox nor much /dev/shm.
+        for argument in ("--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--window-size=1440,1000"):
+            options.add_argument(argument)
+        options.binary_location = "/usr/bin/chromium"
+        options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
+        self.driver = webdriver.Chrome(options=options, service=Service("/usr/bin/chromedriver"))
+        self.run = self.driver.execute_script
+        self.url = None
+
+    def devtools(self, command, **parameters):
+        return self.driver.execute_cdp_cmd(command, parameters)
+
+    def open(self, url, fragment="#/", interval=200):
+        """Loads the page without a login, and with a refresh interval that keeps tests short."""
+        self.driver.get("about:blank")
+        settings = json.dumps(json.dumps({"interval": interval}))
+        source = f"localStorage.setItem('kvorum-console', {settings}); sessionStorage.clear()"
+        script = self.devtools("Page.addScriptToEvaluateOnNewDocument", source=source)
+        self.driver.get(url + fragment)
+        self.devtools("Page.removeScriptToEvaluateOnNewDocument", **script)
+        self.url = url
+
+    def go(self, view, **params):
+        self.run("location.hash = arguments[0]", route(view, **params))
+
+    def wait(self, what, condition):
+        passing = [StaleElementReferenceException, ElementClickInterceptedException]
+        try:
+            return WebDriverWait(self.driver, PATIENCE, 0.03, passing).until(lambda _: condition())
+        except TimeoutException:
+            raise AssertionError(f"waited for {what}; the page shows:\n{self.text('body')[:3000]}") from None
+
+    def texts(self, selector):
+        return self.run("return [...document.querySelectorAll(arguments[0])].map(e => e.innerText)", selector)
+
+    def text(self, selector):
+        return "\n".join(self.texts(selector))
+
+    def sees(self, text, selector="body"):
+        self.wait(f"{text!r} in {selector}", lambda: text in self.text(selector))
+
+    def lacks(self, selector):
+        self.wait(f"no {selector}", lambda: not self.texts(selector))
+
+    def rows(self, label):
+        """The cells of a table, with white space reduced to single blanks."""
+        return self.run(
+            "return [...document.querySelectorAll(`table[aria-label='${arguments[0]}'] tbody tr`)]"
+            ".map(row => [...row.cells].map(cell => cell.innerText.replace(/\\s+/g, ' ').trim()))",
+            label,
+        )
+
+    def column(self, label, number=0):
+        return [row[number] for row in self.rows(label)]
+
+    def lists(self, label, names):
+        self.wait(f"{names} in the table {label}", lambda: self.column(label) == names)
+
+    def click(self, name, within=""):
+        """Clicks the link or button with this text or label."""
+        find = f"""return [...{FRONT}.querySelectorAll(arguments[1] + ' :is(a, button, summary, label)')]
+            .find(e => !e.disabled && (e.ariaLabel ?? e.innerText.trim()) === arguments[0])"""
+
+        def clicked():
+            element = self.run(find, name, within)
+            return element and (element.click() or True)
+
+        self.wait(f"something to click named {name!r}", clicked)
+
+    def element(self, selector):
+        return self.wait(selector, lambda: self.run(f"return {FRONT}.querySelector(arguments[0])", selector))
+
+    def fill(self, within="", **fields):
+        for name, text in fields.items():
+            self.run("arguments[0].focus(); arguments[0].select()", self.element(f"{within} [name={name}]"))
+            self.devtools("Input.insertText", text=text)
+
+    def press(self, *keys):
+        self.driver.switch_to.active_element.send_keys(*keys)
+
+    def log_in(self, user, password):
+        self.fill(".login", user=user, password=password)
+        self.click("Log in", ".login")
+
+    def is_healthy(self):
+        self.sees("3 of 3 members up · n", ".summary")
+
+    def errors(self):
+        """The browser's errors since the last call, except for requests that failed, which tests provoke."""
+        return [line["message"] for line in self.driver.get_log("browser") if line["source"] != "network"]
+
+    def audit(self, name):
+        """Runs axe-core in both themes. `KVORUM_SCREENSHOTS` names a directory for pictures of them."""
+        self.lacks(".skeleton")
+        if not self.run("return 'axe' in window"):
+            with open(os.environ["AXE"]) as source:
+                self.run(source.read())
+        # Only colours differ between the themes.
+        for scheme, only in (("dark", {"runOnly": ["color-contrast", "link-in-text-block"]}), ("light", {})):
+            self.devtools("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+            violations = self.run(
+                """return axe.run({ ...arguments[0], preload: false, resultTypes: ['violations'] }).then(result =>
+                    result.violations.map(({ id, nodes }) => [id, nodes[0].html, nodes[0].failureSummary]))""",
+                only,
+            )
+            if directory := os.environ.get("KVORUM_SCREENSHOTS"):
+                self.driver.save_screenshot(os.path.join(directory, f"{name}-{scheme}.png"))
+            assert violations == [], (name, scheme)
+
+    def intercept(self, path, action, skip=0):
+        """Runs JavaScript in place of the page's next call to a path. It has `send()` to make the real call."""
+        self.run(
+            f"""const [path, real] = [arguments[0], fetch];
+            let skip = arguments[1];
+            window.fetch = async (url, options) => {{
+              const send = () => real(url, options);
+              if (!url.endsWith(path) || options.body.includes('"success":[{{"request_range"') || skip-- > 0) {{
+                return send();
+              }}
+              window.fetch = real;
+              {action}
+            }}""",
+            path,
+            skip,
+        )
+
+    def hold(self, path):
+        """Delays the page's next write to a path until `release`."""
+        self.intercept(path, "await new Promise(resolve => window.release = resolve); return send();")
+
+    def is_held(self):
+        self.wait("the call", lambda: self.run("return Boolean(window.release)"))
+
+    def release(self):
+        self.run("release(); delete window.release")
+
+    def lose_answer(self, path, skip=0):
+        """The page's next write to a path is applied, but its connection breaks."""
+        self.intercept(path, "await send(); throw new TypeError('Failed to fetch');", skip)

@@ -1,0 +1,90 @@
+"""Real members, and another client beside the page."""
+
+import base64
+import contextlib
+import http.client
+import json
+import os
+import re
+import subprocess
+import sys
+
+from page import PATIENCE
+
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "bench"))
+from common import Kvorum, free_ports, get
+
+__all__ = ["KVORUM", "ME", "ROOT", "Store", "free_ports", "get", "served"]
+
+KVORUM = os.environ["KVORUM"]
+ROOT, ME = ("root", "r00t"), ("me", "secret of me")
+
+
+def encoded(data):
+    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
+
+
+def prefix_range(prefix):
+    return {"key": encoded(prefix), "range_end": encoded(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
+
+
+class Store(Kvorum):
+    token = None
+
+    def url(self, n=0):
+        return f"http://127.0.0.1:{self.client_ports[n]}/console/"
+
+    def call(self, path, **request):
+        connection = http.client.HTTPConnection("127.0.0.1", self.client_ports[min(self.processes)], timeout=PATIENCE)
+        with contextlib.closing(connection):
+            headers = {"Authorization": self.token} if self.token else {}
+            connection.request("POST", f"/v3/{path}", json.dumps(request), headers)
+            response = connection.getresponse()
+            answer = json.load(response)
+        assert response.status == 200, answer
+        return answer
+
+    def put(self, pairs, lease=0):
+        """Returns the last revision."""
+        puts = [{"request_put": {"key": encoded(k), "value": encoded(v), "lease": lease}} for k, v in pairs.items()]
+        answers = [self.call("kv/txn", success=puts[at : at + 128]) for at in range(0, len(puts), 128)]
+        return int(answers[-1]["header"]["revision"])
+
+    def records(self, prefix):
+        records = self.call("kv/range", **prefix_range(prefix)).get("kvs", [])
+        return {base64.b64decode(record["key"]): record for record in records}
+
+    def values(self, prefix):
+        return {key: base64.b64decode(record.get("value", "")) for key, record in self.records(prefix).items()}
+
+    def delete(self, prefix):
+        return int(self.call("kv/deleterange", **prefix_range(prefix))["header"]["revision"])
+
+    def grant(self, seconds):
+        return self.call("lease/grant", TTL=seconds)["ID"]
+
+    def add_users(self):
+        """`me` may write below `own/`."""
+        self.call("auth/role/add", name="own")
+        self.call("auth/role/grant", name="own", perm={"permType": "READWRITE", **prefix_range("own/")})
+        for (name, password), role in ((ROOT, "root"), (ME, "own")):
+            self.call("auth/user/add", name=name, password=password)
+            self.call("auth/user/grant", user=name, role=role)
+
+    def enable_auth(self):
+        self.token = None
+        self.call("auth/enable")
+        self.token = self.call("auth/authenticate", name=ROOT[0], password=ROOT[1])["token"]
+
+
+@contextlib.contextmanager
+def served(*words):
+    """Runs a command that serves the console, and gives the URL that it prints."""
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("KVORUM_")}
+    with subprocess.Popen([KVORUM, *words], stdout=subprocess.PIPE, text=True, env=environment) as process:
+        try:
+            yield next(found[0] for line in process.stdout if (found := re.search(r"http://127\.0\.0\.1:\d+/", line)))
+        finally:
+            process.terminate()
+            process.communicate(timeout=PATIENCE)
+    assert process.returncode == 0

@@ -1,0 +1,85 @@
+"""Logins, permissions, and the view Access."""
+
+import pytest
+from store import KVORUM, ME, ROOT, Store, served
+from test_cluster import send
+
+
+@pytest.fixture(scope="module")
+def guarded(tmp_path_factory):
+    with Store(KVORUM, str(tmp_path_factory.mktemp("guarded"))) as store:
+        store.put({"own/a": "1", "secret/a": "classified"})
+        store.add_users()
+        store.enable_auth()
+        yield store
+
+
+def test_login_survives_a_reload_and_shows_only_permitted_keys(blank, guarded):
+    blank.open(guarded.url(), "#/keys")
+    blank.sees("Log in to see this cluster", ".summary")
+    assert blank.driver.switch_to.active_element.get_attribute("name") == "user"
+    blank.log_in(ME[0], "wrong")
+    blank.sees("Wrong user or password.", "[role=alert]")
+    assert blank.element("[name=password]").get_attribute("value") == ""
+    blank.audit("login")
+    blank.log_in(*ME)
+    blank.lists("Contents", ["own/"])
+    blank.driver.refresh()
+    blank.lists("Contents", ["own/"])
+    assert blank.text(".user strong") == "me" and "secret" not in blank.text("body")
+    lasting, of_tab = blank.run("return [{ ...localStorage }, { ...sessionStorage }].map(s => JSON.stringify(s))")
+    assert "token" not in lasting and ME[1] not in lasting + of_tab and blank.driver.get_cookies() == []
+
+    blank.go("keys", key="secret/a")
+    blank.sees("No permission to see this key")
+    blank.go("overview")
+    blank.sees("No permission to see")
+    blank.audit("no-permission")
+    blank.go("access")
+    blank.lists("All users", ["me"])
+    blank.go("raft")
+    assert send(blank, "n2", "Set", key="own/b", value="1").startswith("set · ")
+    assert send(blank, "n1", "Set", key="other", value="1") == "set: me has no permission for this"
+    blank.click("Log out")
+    blank.sees("Log in to see this cluster", ".summary")
+    assert "token" not in blank.run("return JSON.stringify({ ...sessionStorage })")
+
+
+def test_ended_login_asks_again_and_keeps_the_edit(blank, guarded):
+    blank.open(guarded.url(), "#/keys?key=own/a")
+    blank.log_in(*ME)
+    blank.click("Edit")
+    blank.fill(value="typed with care")
+    # A new password ends all logins of a user, even if it is the same.
+    guarded.call("auth/user/changepw", name=ME[0], password=ME[1])
+    blank.sees("The login of me has ended.")
+    blank.log_in(*ME)
+    blank.lacks(".login")
+    blank.click("Save")
+    blank.sees("typed with care", ".detail .code")
+
+
+def test_access_lists_users_and_roles_and_checks_a_key_through_kvorum_ui(blank, guarded):
+    with served("ui", "--listen", "127.0.0.1:0", "--endpoints", guarded.endpoints()) as url:
+        blank.open(url, "#/access")
+        blank.log_in(*ROOT)
+        blank.wait("the users", lambda: blank.rows("All users") == [["me", "own"], ["root", "root"]])
+        blank.wait("the role", lambda: ["own", "read, write keys that begin with own/"] in blank.rows("All roles"))
+        blank.fill(user="me", key="secret/a")
+        blank.click("Check")
+        blank.sees("me may not read secret/a", ".verdict")
+        blank.fill(key="own/a")
+        blank.click("Check")
+        blank.sees("me may read own/a through the role own.", ".verdict")
+        blank.audit("access")
+
+
+def test_page_stops_asking_when_authentication_is_disabled(blank, guarded):
+    blank.open(guarded.url(), "#/access")
+    blank.element(".login")
+    guarded.call("auth/disable")
+    try:
+        blank.sees("Authentication is off")
+        blank.is_healthy()
+    finally:
+        guarded.enable_auth()

@@ -1,0 +1,180 @@
+"""Overview and Raft, and the page while members fail."""
+
+import json
+import re
+
+from selenium.webdriver.support.ui import Select
+from store import free_ports, get, served
+
+
+def roles(page):
+    return page.run(
+        "return Object.fromEntries([...document.querySelectorAll('article')]"
+        ".map(card => [card.dataset.member, card.querySelector('.role').textContent]))"
+    )
+
+
+def metrics(page, name):
+    card = f"[data-member={name}]"
+    return dict(zip(page.texts(f"{card} dt"), page.texts(f"{card} dd"), strict=True))
+
+
+def send(page, name, button, **fields):
+    card = f"[data-member={name}]"
+    if not page.texts(f"{card} details[open]"):
+        page.click(f"Send a request to {name}")
+    page.fill(card, **fields)
+    page.click(button, card)
+    return page.wait("an answer", lambda: page.text(f"{card} output"))
+
+
+def test_raft_shows_what_each_member_says(blank, store, ui):
+    blank.open(ui, "#/raft")
+    blank.is_healthy()
+    names = {
+        "term": "term",
+        "commit index": "commitIndex",
+        "last applied": "lastApplied",
+        "last log index": "lastLogIndex",
+        "last log term": "lastLogTerm",
+    }
+
+    def agrees(n):
+        info = json.loads(get(store.client_ports[n], "/raft/info")[1])
+        expected = {label: info[field] for label, field in names.items()} | {"lag": "in sync"}
+        return metrics(blank, f"n{n}") == expected and roles(blank)[f"n{n}"] == info["state"]
+
+    blank.wait("the metrics of all members", lambda: all(agrees(n) for n in range(3)))
+    assert re.fullmatch(r"3 of 3 members up · n\d leads in term \d+", blank.text(".summary"))
+    blank.wait("an applied entry", lambda: "Every member has applied it." in blank.column("Log entries", 4))
+    assert re.match(r"n\d won with its own vote and", blank.column("Votes by term", 3)[0])
+    assert "Kill" not in blank.text("main")
+    assert blank.driver.get_log("browser") == []
+
+    key, value = "a key/with ünicode & <b>", "<script>alert(1)</script> 你好"
+    assert send(blank, "n0", "Set", key=key, value=value).startswith("set · ")
+    for name in ("n1", "n2"):
+        answer = send(blank, name, "Get", key=key)
+        assert answer.startswith("found · ") and answer.endswith(value)
+    blank.audit("raft")
+    assert send(blank, "n2", "Del").startswith("deleted · ")
+    assert send(blank, "n1", "Get").startswith("not found · ")
+    assert send(blank, "n1", "Set", key="") == "set: give a key"
+    assert re.match("set: .*key", send(blank, "n1", "Set", key="k" * 5000))
+
+
+def test_refresh_interval_is_kept_and_pauses(blank, store):
+    blank.open(store.url(), "#/raft")
+    Select(blank.element("select")).select_by_visible_text("paused")
+    blank.driver.refresh()
+    blank.is_healthy()
+    interval = Select(blank.element("select"))
+    assert interval.first_selected_option.text == "paused"
+    blank.lacks(".skeleton")
+    before = metrics(blank, "n0")["commit index"]
+    send(blank, "n0", "Set", key="while paused", value="1")
+    assert metrics(blank, "n0")["commit index"] == before
+    interval.select_by_visible_text("0.5 s")
+    blank.wait("newer metrics", lambda: int(metrics(blank, "n0")["commit index"]) > int(before))
+
+
+def test_members_and_theme_can_be_chosen(blank, store):
+    blank.open(store.url(), "#/raft")
+    blank.is_healthy()
+    blank.click("Settings")
+    blank.fill(list="127.0.0.1:bad")
+    blank.click("Use these members")
+    blank.sees("127.0.0.1:bad", "[role=alert]")
+    blank.audit("settings")
+    blank.click("dark")
+    # A peer port belongs to this test, and answers no client.
+    blank.fill(list=f"first=http://127.0.0.1:{store.client_ports[0]}\nnobody=127.0.0.1:{store.peer_ports[0]}")
+    blank.click("Use these members")
+    blank.wait("the chosen ones", lambda: sorted(roles(blank)) == ["n0", "nobody"] and roles(blank)["nobody"] == "down")
+    blank.driver.refresh()
+    blank.wait("the same after a reload", lambda: sorted(roles(blank)) == ["n0", "nobody"])
+    assert blank.run("return getComputedStyle(document.body).colorScheme") == "dark"
+    blank.click("Settings")
+    blank.click("Use the cluster's list")
+    blank.wait("the cluster's list", lambda: sorted(roles(blank)) == ["n0", "n1", "n2"])
+    assert all("CORS" in error for error in blank.errors())
+
+
+def test_page_outlives_its_member_and_explains_a_lost_majority(blank, store):
+    store.put({"outage/key": "before"})
+    leader = store.client_ports.index(int(store.leader().rsplit(":", 1)[1]))
+    second, third = (n for n in range(3) if n != leader)
+    blank.open(store.url(leader), "#/raft")
+    blank.is_healthy()
+    blank.lacks(".skeleton")
+    try:
+        store.kill(leader)
+        blank.wait("the next leader", lambda: sorted(roles(blank).values()) == ["down", "follower", "leader"])
+        blank.sees("2 of 3 members up · n", ".summary")
+        blank.wait("two elections", lambda: len(blank.rows("Votes by term")) >= 2)
+        blank.go("keys", key="outage/key")
+        blank.click("Edit")
+        blank.fill(value="after")
+        blank.click("Save")
+        blank.sees("after", ".detail .code")
+        blank.go("overview")
+        blank.sees(f"n{leader}", ".findings")
+        assert "kvorum " in blank.text(".findings .command")
+        blank.sees("became the leader in term", ".events")
+        blank.audit("member-down")
+
+        store.kill(second)
+        blank.sees("1 of 3 members up · no leader", ".summary")
+        blank.go("keys", key="outage/key")
+        blank.sees("after", ".detail .code")
+        blank.sees("The cluster has no leader.")
+        blank.go("raft")
+        blank.audit("no-leader")
+    finally:
+        for n in {leader, second} - set(store.processes):
+            store.start(n)
+        store.wait_until_ready()
+    blank.is_healthy()
+    assert send(blank, f"n{leader}", "Get", key="outage/key").endswith("after")
+    assert roles(blank)[f"n{third}"] in ("leader", "follower")
+
+
+def test_demo_buttons_disturb_members_and_load_data(blank):
+    with served("demo", "--no-prompt", "--base-port", str(free_ports(1)[0] + 300)) as url:
+        blank.open(url, "#/keys")
+        blank.sees("No keys yet")
+        blank.audit("empty")
+        blank.click("Load sample data")
+        blank.sees("Loaded the sample data.")
+        blank.wait("keys", lambda: blank.rows("Contents"))
+        blank.go("raft")
+        blank.is_healthy()
+        name = next(name for name, role in roles(blank).items() if role == "follower")
+        blank.click(f"Cut off {name}")
+        blank.sees(f"committed without {name}", ".logs")
+        blank.audit("demo")
+        blank.click(f"Reconnect {name}")
+        blank.click(f"Pause {name}")
+        blank.click(f"Resume {name}")
+        blank.click(f"Kill {name}")
+        blank.wait("its death", lambda: roles(blank)[name] == "down")
+        blank.click(f"Restart {name}")
+        blank.wait("its return", lambda: roles(blank)[name] == "follower")
+        blank.driver.get("about:blank")
+
+
+def test_overview_shows_members_charts_and_the_busiest(page, store):
+    page.go("overview")
+    page.wait("all members", lambda: sorted(page.column("Members", 1)) == ["follower", "follower", "leader"])
+    for _ in range(60):
+        store.put({"noisy/client/key": "x" * 10000})
+    version = json.loads(get(store.client_ports[0], "/version")[1])["kvorum"]
+    page.wait("the reports", lambda: all(row[3] == version and "–" not in row for row in page.rows("Members")))
+    page.click("prefixes")
+    page.wait("the noisy prefix", lambda: "noisy/client/" in page.column("Busiest prefixes"))
+    page.click("clients")
+    page.wait("the client", lambda: any(name.startswith("127.0.0.1") for name in page.column("Busiest clients")))
+    page.wait("a sample", lambda: re.search(r"n0 [\d.]+ \w?i?B", page.text(".legend")))
+    assert len(page.texts(".chart")) == 4
+    page.sees("n0 started.", ".events")
+    page.audit("overview")

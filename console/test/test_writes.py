@@ -1,0 +1,191 @@
+"""Editing, copying, renaming and undoing, while another client writes."""
+
+from selenium.webdriver.common.keys import Keys
+
+
+def edit(page, key, value):
+    page.go("keys", key=key)
+    page.sees(key, "h2.path")
+    page.click("Edit")
+    page.fill(value=value)
+
+
+def transfer(page, verb, source, target):
+    page.go("keys", path=source)
+    page.sees(source, "h2.path")
+    page.click(verb)
+    page.fill(to=target)
+    page.click(verb)
+
+
+def test_edit_shows_both_versions_on_a_conflict_and_keeps_the_lease(page, store):
+    lease = store.grant(600)
+    store.put({"edit/a": "first"}, lease)
+    edit(page, "edit/a", "mine")
+    page.press(Keys.ESCAPE)
+    store.put({"edit/a": "theirs"}, lease)
+    page.click("Save")
+    page.sees("theirs", ".theirs")
+    assert page.text(".mine .code") == "mine"
+    assert store.values("edit/a") == {b"edit/a": b"theirs"}
+    page.audit("conflict")
+    store.put({"edit/a": "third"}, lease)
+    page.click("Overwrite")
+    page.sees("third", ".theirs")
+    page.click("Overwrite")
+    page.sees("mine", ".detail .code")
+    assert store.records("edit/a")[b"edit/a"]["lease"] == lease
+
+
+def test_edit_keeps_bytes_that_a_text_field_would_change(page, store):
+    for key, value in (("bytes/crlf", b"\xef\xbb\xbfa\r\n\\x41"), ("bytes/binary", b"\xff\x00")):
+        store.put({key: value})
+        page.go("keys", key=key)
+        page.sees(key, "h2.path")
+        page.click("Edit")
+        page.click("Text")
+        page.sees("not plain text", "[role=alert]")
+        page.click("Save")
+        page.lacks("dialog")
+        assert store.records(key)[key.encode()]["version"] == "2"
+        assert store.values(key) == {key.encode(): value}
+
+
+def test_new_key_does_not_overwrite_and_a_failed_write_tells_its_outcome(page, store):
+    store.put({"new/taken": "old"})
+    page.go("keys")
+    page.click("New key")
+    page.fill(key="new/taken", value="1")
+    page.audit("editor")
+    page.click("Save")
+    page.sees("old", ".theirs")
+    page.click("Back to editing")
+    page.fill(key="k" * 5000)
+    page.click("Save")
+    page.sees("Nothing was changed.", "[role=alert]")
+    page.fill(key="new/\\xff")
+    page.lose_answer("/kv/txn")
+    page.click("Save")
+    page.sees("The write may have been applied.", "[role=alert]")
+    page.click("Save")
+    page.lacks("dialog")
+    assert store.values("new/") == {b"new/taken": b"old", b"new/\xff": b"1"}
+    assert store.records("new/")[b"new/\xff"]["version"] == "1"
+
+
+def test_delete_spares_a_key_that_changed_meanwhile(page, store):
+    store.put({"spared": "1"})
+    page.go("keys", key="spared")
+    page.sees("spared", "h2.path")
+    page.click("Delete")
+    store.put({"spared": "2"})
+    page.click("Delete key")
+    page.sees("has changed meanwhile", "[role=alert]")
+    page.click("Cancel")
+    assert store.values("spared") == {b"spared": b"2"}
+
+
+def test_rename_neither_loses_nor_overwrites_keys_that_change_meanwhile(page, store):
+    lease = store.grant(600)
+    store.put({f"from/{name}": name for name in "abcd"})
+    store.put({"from/leased": "1"}, lease)
+    page.hold("/kv/txn")
+    transfer(page, "Rename", "from/", "to")
+    page.is_held()
+    store.put({"from/a": "newer", "to/b": "taken", "from/0": "late"})
+    store.delete("from/c")
+    page.release()
+    page.sees("Renamed 3 keys. The old folder still has 2 keys.")
+    assert page.column("Skipped keys") == ["from/b", "from/c"]
+    page.audit("rename")
+    page.click("Close")
+    assert store.values("from/") == {b"from/0": b"late", b"from/b": b"b"}
+    assert store.values("to/") == {b"to/a": b"newer", b"to/b": b"taken", b"to/d": b"d", b"to/leased": b"1"}
+    assert store.records("to/")[b"to/leased"]["lease"] == lease
+
+
+def test_copy_can_be_run_again_after_an_interruption(page, store):
+    store.put({f"source/{n:03}": str(n) for n in range(300)})
+    transfer(page, "Copy", "source/", "source/inside/")
+    page.sees("must not contain the other", "[role=alert]")
+    page.fill(to="copy/")
+    page.lose_answer("/kv/txn", skip=2)
+    page.click("Copy")
+    page.sees("It is safe to run it again.", "[role=alert]")
+    assert 0 < len(store.values("copy/")) < 300
+    page.click("Copy")
+    page.sees("Copied 300 keys.")
+    assert list(store.values("copy/").values()) == list(store.values("source/").values())
+    assert {record["version"] for record in store.records("copy/").values()} == {"1"}
+
+
+def test_history_shows_differences_and_restores_a_version(page, store):
+    first = store.put({"past": '{"a":1,"b":2}'})
+    store.put({"past": '{"a":1,"b":3}'})
+    page.go("keys", key="past", tab="history")
+    page.sees('+   "b": 3', ".difference ins")
+    assert page.texts(".difference del") == ['-   "b": 2']
+    page.audit("history")
+    store.delete("past")
+    page.click("Undo this deletion")
+    page.click("Restore")
+    page.wait("the key", lambda: store.values("past") == {b"past": b'{"a":1,"b":3}'})
+    page.wait("four versions", lambda: len(page.texts(".history nav a")) == 4)
+    page.go("keys", key="past", tab="history", revision=first)
+    page.click("Restore this version")
+    page.click("Restore")
+    page.wait("the first value", lambda: store.values("past") == {b"past": b'{"a":1,"b":2}'})
+
+
+def test_deleted_folder_comes_back_after_an_interrupted_undo(page, store):
+    store.put({f"oops/{n:04}": str(n) for n in range(1200)})
+    before = store.values("oops/")
+    page.go("keys", path="oops/", tab="changes")
+    page.sees("oops/", "h2.path")
+    page.click("Delete")
+    page.sees("This deletes 1,200 keys", "dialog")
+    page.click("Delete all")
+    page.sees("1,200 keys deleted", ".detail")
+    assert store.values("oops/") == {}
+    page.click("Undo", ".toast")
+    page.lose_answer("/kvorum/undo")
+    page.click("Revert 1,200 keys")
+    page.sees("It is safe to run it again.", "[role=alert]")
+    page.click("Revert 1,200 keys")
+    page.sees("Reverted ")
+    assert store.values("oops/") == before
+
+
+def test_live_change_is_undone_without_overwriting_conflicts(page, store):
+    lease = store.grant(600)
+    store.put({"live/a": "good", "live/b": "good"})
+    store.put({"live/leased": "good"}, lease)
+    page.go("keys", path="live/", tab="changes")
+    page.wait("the earlier changes", lambda: len(page.rows("Changes")) == 2)
+    mistake = store.put({"live/a": "bad", "live/b": "bad", "live/leased": "bad"})
+    store.put({"live/b": "later"})
+    store.call("lease/revoke", ID=lease)
+    page.sees("later", ".detail")
+    page.audit("changes")
+    page.click(f"Undo revision {mistake}")
+    page.sees("1 key to revert, 2 to keep")
+    assert page.column("Keys to undo", 3) == ["keep it changed again later", "keep its lease has ended", "revert"]
+    page.audit("undo")
+    page.click("Revert 1 key")
+    page.sees("Reverted 1 key. Kept 2")
+    assert store.values("live/") == {b"live/a": b"good", b"live/b": b"later", b"live/leased": b"bad"}
+    page.click("Preview")
+    page.click("Also overwrite 1 conflict")
+    page.click("Revert 1 key")
+    page.wait("the overwritten conflict", lambda: store.values("live/")[b"live/b"] == b"good")
+
+
+def test_undo_before_the_kept_history_says_how_far_it_reaches(page, store):
+    store.put({"compacted": "1"})
+    revision = store.put({"compacted": "2"})
+    store.call("kv/compaction", revision=revision)
+    page.go("keys", path="compacted", tab="undo")
+    for moment, answer in (("soon", "is not a revision or a time"), ("2 days ago", f"revision {revision}")):
+        page.fill(to=moment)
+        page.click("Preview")
+        page.sees(answer, ".detail .empty")

@@ -1,0 +1,96 @@
+// Values on the screen: one in a form of the user's choice, or the difference of two.
+
+import { count, plural, size } from "../lib/format.js";
+import { comparable, readValue } from "../lib/value.js";
+import { diffArrays } from "../vendor/diff/diff/array.mjs";
+import { Component, html } from "./html.js";
+import { choice } from "./parts.js";
+
+/** @typedef {import("../lib/value.js").Form} Form */
+
+/** Browsers take seconds to lay out a megabyte, so more is shown only on request. */
+const CHARACTERS_SHOWN = 40000;
+const DIFF_LINES_MAX = 1000;
+const CONTEXT_LINES = 3;
+const DIFF_TIMEOUT_MS = 500;
+
+/** @type {Partial<Record<Form, RegExp>>} The groups are a name, a string and another literal. */
+const SYNTAX = {
+  JSON: /("(?:[^"\\]|\\.)*"(?=:))|("(?:[^"\\]|\\.)*")|(-?\d[\d.eE+-]*|true|false|null)/g,
+  YAML: /(?<=^[ -]{0,200})([\w"'][^:\n]{0,200}(?=:(?: |$)))|(?<=[:-] )(?:(["'].*$)|((?:-?[\d.]+|true|false|null)$))/gm,
+};
+
+/**
+ * @param {string} text
+ * @param {Form} form
+ */
+function highlighted(text, form) {
+  const syntax = SYNTAX[form];
+  if (!syntax || text.length > CHARACTERS_SHOWN) return text;
+  const kinds = ["", "name", "string", "literal"];
+  return text.split(syntax).map((part, at) => (part && at % 4 ? html`<span class=${kinds[at % 4]}>${part}</span>` : part));
+}
+
+/** @extends {Component<{ bytes: string }, { form?: Form, isWhole?: boolean }>} */
+export class Value extends Component {
+  /** @type {(props: Value["props"], state: Value["state"]) => boolean} */
+  shouldComponentUpdate = (props, state) =>
+    props.bytes !== this.props.bytes || state.form !== this.state.form || state.isWhole !== this.state.isWhole;
+
+  render() {
+    const { kind, best, forms } = readValue(this.props.bytes);
+    const form = this.state.form && forms[this.state.form] ? this.state.form : best;
+    const text = forms[form]?.() ?? "";
+    const isCut = !this.state.isWhole && text.length > CHARACTERS_SHOWN;
+    const offered = /** @type {Form[]} */ (["Text", "JSON", "YAML", "Hex"]).filter((name) => forms[name]);
+    return html`
+      <div class="value">
+        <div class="bar">
+          ${choice("Show as", offered, form, (chosen) => this.setState({ form: chosen, isWhole: false }))}
+          <span class="note">${text ? kind : "empty"} · ${size(this.props.bytes.length)}</span>
+        </div>
+        <pre class="code ${form.toLowerCase()}" tabindex="0" role="group" aria-label="Value">${
+          highlighted(isCut ? text.slice(0, CHARACTERS_SHOWN) : text, form)}</pre>
+        ${isCut && html`<div class="bar"><span class="note">The first ${count(CHARACTERS_SHOWN)} of ${count(text.length)} characters</span>
+          <button type="button" onClick=${() => this.setState({ isWhole: true })}>Show all</button></div>`}
+      </div>`;
+  }
+}
+
+/**
+ * @param {string} before
+ * @param {string} after
+ */
+function differingLines(before, after) {
+  const [old, now] = comparable(before, after).map((text) => (text ? text.split("\n") : []));
+  const parts = diffArrays(old, now, { timeout: DIFF_TIMEOUT_MS }) ?? [
+    { value: old, removed: true, added: false },
+    { value: now, removed: false, added: true },
+  ];
+  return parts.flatMap(({ value, added, removed }) => {
+    const lines = value.map((text) => ({ kind: added ? "added" : removed ? "removed" : "same", text }));
+    if (added || removed || lines.length <= 2 * CONTEXT_LINES + 1) return lines;
+    const gap = { kind: "gap", text: `… ${plural(lines.length - 2 * CONTEXT_LINES, "equal line")}` };
+    return [...lines.slice(0, CONTEXT_LINES), gap, ...lines.slice(-CONTEXT_LINES)];
+  });
+}
+
+/** @extends {Component<{ before: string, after: string }>} */
+export class Difference extends Component {
+  /** @type {(props: Difference["props"]) => boolean} */
+  shouldComponentUpdate = ({ before, after }) => before !== this.props.before || after !== this.props.after;
+
+  render() {
+    const lines = differingLines(this.props.before, this.props.after);
+    const cut = (/** @type {string} */ text) => (text.length > 2000 ? `${text.slice(0, 2000)} … (${count(text.length)} characters)` : text);
+    const line = (/** @type {{ kind: string, text: string }} */ { kind, text }) => {
+      if (kind === "added") return html`<ins>${`+ ${cut(text)}`}</ins>`;
+      return kind === "removed" ? html`<del>${`- ${cut(text)}`}</del>` : html`<span class=${kind}>${`  ${cut(text)}`}</span>`;
+    };
+    return html`
+      <pre class="code difference" tabindex="0" role="group" aria-label="Difference">
+        ${lines.slice(0, DIFF_LINES_MAX).map(line)}
+        ${lines.length > DIFF_LINES_MAX && line({ kind: "gap", text: `… ${plural(lines.length - DIFF_LINES_MAX, "more line")}` })}
+      </pre>`;
+  }
+}

@@ -1,0 +1,48 @@
+// The buttons that only `kvorum demo` offers: they disturb its members and load sample data.
+
+import { call, messageOf } from "../api/member.js";
+import { isReadOnly, refreshes, state } from "../api/state.js";
+import { sentence } from "../lib/format.js";
+import { toast } from "../ui/dialog.js";
+import { Component, html } from "../ui/html.js";
+
+/** @type {Record<string, Record<string, string>>} The actions in each state of a member, with their labels. */
+const ACTIONS = {
+  running: { kill: "Kill", pause: "Pause", "cut-off": "Cut off", restart: "Restart" },
+  killed: { restart: "Restart" },
+  paused: { resume: "Resume", kill: "Kill" },
+  "cut-off": { reconnect: "Reconnect", kill: "Kill" },
+};
+const TIMEOUT_MS = 60000;
+
+export const isDemo = () => Boolean(state.config?.demo) && !isReadOnly();
+
+/** @extends {Component<{ actions: Record<string, string>, member?: string, done?: string }, { isBusy?: boolean }>} */
+class Buttons extends Component {
+  /** @param {string} action */
+  async act(action) {
+    this.setState({ isBusy: true });
+    try {
+      await call("", "demo/action", { json: { action, member: this.props.member }, timeout: TIMEOUT_MS });
+      if (this.props.done) toast(this.props.done);
+    } catch (error) {
+      toast(sentence(messageOf(error)));
+    }
+    this.setState({ isBusy: false });
+    refreshes.send("now");
+  }
+
+  render() {
+    const { actions, member } = this.props;
+    return Object.entries(actions).map(([action, label]) => html`
+      <button type="button" disabled=${this.state.isBusy} aria-label=${member && `${label} ${member}`}
+        onClick=${() => this.act(action)}>${label}</button>`);
+  }
+}
+
+/** @param {string} member */
+export const demoButtons = (member) =>
+  isDemo() && html`<div class="bar"><${Buttons} member=${member} actions=${ACTIONS[state.demo.get(member) ?? ""] ?? {}} /></div>`;
+
+export const sampleButton = () =>
+  isDemo() && html`<${Buttons} actions=${{ sample: "Load sample data" }} done="Loaded the sample data." />`;

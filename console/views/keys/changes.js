@@ -1,0 +1,56 @@
+// The latest changes below a prefix, as they happen.
+
+import { describeMoment, recentChanges } from "../../api/history.js";
+import { state } from "../../api/state.js";
+import { toEscaped } from "../../lib/bytes.js";
+import { count, plural, time } from "../../lib/format.js";
+import { link } from "../../lib/route.js";
+import { html } from "../../ui/html.js";
+import { loaded } from "../../ui/load.js";
+import { badge, empty, keyText, table } from "../../ui/parts.js";
+import { changeBadge } from "./history.js";
+
+/**
+ * The beginning of a value, on one line.
+ * @param {import("../../api/history.js").Version} version
+ */
+export const preview = ({ value, value_bytes }) =>
+  html`<bdi class="preview">${toEscaped(value.replace(/\n\s*/g, " "))}${value.length < value_bytes && "…"}</bdi>`;
+
+/**
+ * @param {string} path
+ * @param {import("../../api/history.js").Change} change
+ */
+function row(path, { revision, time_ms, puts, deletes, examples }) {
+  const total = [puts && `${plural(puts, "key")} written`, deletes && `${plural(deletes, "key")} deleted`].filter(Boolean).join(", ");
+  return [
+    revision,
+    time(time_ms),
+    html`
+      ${examples.map((version) => html`
+        <p class="change">${changeBadge(version)}
+          <a href=${link("keys", { key: version.key, tab: "history", revision })}>${keyText(version.key)}</a>${preview(version)}
+        </p>`)}
+      ${puts + deletes > examples.length && html`<p><strong>${total}</strong> in all</p>`}`,
+    html`<a href=${link("keys", { path, tab: "undo", to: revision - 1, until: revision })} aria-label="Undo revision ${revision}">Undo…</a>`,
+  ];
+}
+
+/** @param {{ path: string, params: import("../../lib/route.js").Params }} props */
+export function Changes({ path, params }) {
+  const from = Number(params.from) || 0;
+  /** @type {import("../../ui/load.js").Source<import("../../api/history.js").Feed>} */
+  const source = { id: [path, from], what: "the changes", every: from ? 0 : 1, load: (signal, known) => recentChanges(path, from, known, signal) };
+  return loaded(source, ({ changes, olderFrom, moment }) => html`
+    <div class="bar">
+      ${!from && (state.settings.interval ? badge("good live", "live") : badge("", "paused"))}
+      <span class="note">The history reaches back to ${describeMoment({ revision: moment.oldest_revision, time_ms: moment.oldest_time_ms })}.</span>
+    </div>
+    ${changes.length
+      ? table("Changes", ["#Revision", "Time", "Change", "#Action"], changes.map((change) => row(path, change)))
+      : empty("clock", olderFrom ? `No changes after revision ${count(olderFrom)}` : "No changes", !from && "New ones appear here as they happen.")}
+    <div class="bar">
+      ${from > 0 && html`<a class="button" href=${link("keys", { path, tab: "changes" })}>Newest</a>`}
+      ${olderFrom > 0 && html`<a class="button" href=${link("keys", { path, tab: "changes", from: olderFrom })}>Older</a>`}
+    </div>`);
+}

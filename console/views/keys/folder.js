@@ -1,0 +1,84 @@
+// A folder, or any other prefix: its contents, and the tabs and buttons that work on all its keys.
+
+import { countKeys, deleteFolder, listFolder } from "../../api/keys.js";
+import { isReadOnly } from "../../api/state.js";
+import { count, plural, size } from "../../lib/format.js";
+import { link } from "../../lib/route.js";
+import { Confirm, openDialog } from "../../ui/dialog.js";
+import { html } from "../../ui/html.js";
+import { loaded } from "../../ui/load.js";
+import { empty, keyLink, keyText, meter, notice, table, tabs } from "../../ui/parts.js";
+import { sampleButton } from "../demo.js";
+import { Changes } from "./changes.js";
+import { leaseLabel } from "./leases.js";
+import { SizeMap } from "./map.js";
+import { Search } from "./search.js";
+import { pathTitle } from "./title.js";
+import { transferButtons } from "./transfer.js";
+import { Undo } from "./undo.js";
+
+/** @typedef {{ path: string, params: import("../../lib/route.js").Params }} Props */
+
+const PAGE = 100;
+
+/** @param {string} path */
+function confirmDelete(path) {
+  const run = async () => {
+    const { deleted, header: { revision } } = await deleteFolder(path);
+    const undo = link("keys", { path, tab: "undo", to: revision - 1, until: revision });
+    return html`Deleted ${plural(deleted, "key")}. ${deleted > 0 && html`<a href=${undo}>Undo</a>`}`;
+  };
+  const load = (/** @type {AbortSignal} */ signal) => countKeys(path, signal);
+  openDialog(html`
+    <${Confirm} title="Delete all" run=${run}>
+      ${loaded({ id: [path], what: "the number of keys", load }, (keys) => html`
+        <p>This deletes <strong>${plural(keys, "key")}</strong> below ${keyText(path)}.</p>`)}
+      <p class="note">You can undo it until the history is compacted.</p>
+    <//>`);
+}
+
+/** @param {string} path */
+const nothingIn = (path) => path
+  ? empty("folder", "No keys here", html`Were they deleted? <a href=${link("keys", { path, tab: "changes" })}>Changes</a> can bring them back.`)
+  : empty("key", "No keys yet", html`<p>Choose “New key”, or run <code>kvorum put app/greeting hello</code>. A <code>/</code> makes a folder.</p>${sampleButton()}`);
+
+/** @param {Props} props */
+function Contents({ path, params: { start = "" } }) {
+  const load = (/** @type {AbortSignal} */ signal) => listFolder(path, start, PAGE, signal);
+  return loaded({ id: [path, start], what: "these keys", every: 2, load }, ({ children, keys, next, is_restricted, is_partial }) => {
+    const largest = Math.max(...children.map(({ bytes }) => bytes || 0));
+    const rows = children.map((child) => [
+      html`${keyLink(child.path, child.is_folder, path)} ${child.lease && leaseLabel}`,
+      child.is_folder ? `${count(child.keys)}${is_partial ? "+" : ""}` : "",
+      child.bytes >= 0 ? html`<span class="sized">${size(child.bytes)}${meter(child.bytes / largest)}</span>` : "–",
+      child.is_folder ? "" : child.mod_revision,
+    ]);
+    return html`
+      ${is_restricted && notice("info", "You see only the keys that your roles allow.")}
+      ${rows.length || next ? table("Contents", ["Name", "#Keys", "#Size", "#Revision"], rows) : nothingIn(path)}
+      <div class="bar">
+        ${!start && keys > 0 && html`<span class="note">${plural(keys, "key")} in all</span>`}
+        ${start && html`<a class="button" href=${link("keys", { path })}>First page</a>`}
+        ${next && html`<a class="button" href=${link("keys", { path, start: next })}>Next page</a>`}
+      </div>`;
+  });
+}
+
+/** @type {[tab: string, title: string, view: unknown][]} */
+const TABS = [["", "Contents", Contents], ["map", "Size map", SizeMap], ["changes", "Changes", Changes], ["undo", "Undo", Undo]];
+
+/** @param {Props} props */
+export function FolderView({ path, params }) {
+  const View = params.q ? Search : (TABS.find(([tab]) => tab === params.tab)?.[2] ?? Contents);
+  return html`
+    <header>
+      ${pathTitle(path, true)}
+      ${path && !isReadOnly() && html`
+        <div class="bar">
+          ${transferButtons(path, true)}
+          <button type="button" class="risky" onClick=${() => confirmDelete(path)}>Delete</button>
+        </div>`}
+    </header>
+    ${tabs("Folder", TABS.map(([tab, title, view]) => [title, link("keys", { path, tab }), view === View]))}
+    <${View} key=${link("", params)} path=${path} params=${params} />`;
+}

@@ -1,0 +1,84 @@
+// Leases, their keys, and the time that they have left.
+
+import { read } from "../../api/gateway.js";
+import * as messages from "../../api/messages.js";
+import { count, duration, leaseName, plural } from "../../lib/format.js";
+import { Component, html } from "../../ui/html.js";
+import { icon } from "../../ui/icons.js";
+import { loaded } from "../../ui/load.js";
+import { badge, empty, keyLink, meter, table } from "../../ui/parts.js";
+
+/** @typedef {{ id: string, endsAt: number, granted: number, keys: string[], keyCount: number }} Lease */
+
+/** Each lease takes a call of its own. */
+const PAGE = 20;
+const KEYS_SHOWN = 3;
+
+export const leaseLabel = badge("", "lease");
+
+/**
+ * @param {string} id
+ * @param {boolean} withKeys
+ * @param {AbortSignal} signal
+ * @returns {Promise<Lease>}
+ */
+async function loadLease(id, withKeys, signal) {
+  const { TTL, grantedTTL, keys } = await read("lease/timetolive", { ID: id, keys: withKeys }, messages.Lease, signal);
+  // The TTL is rounded down.
+  const endsAt = TTL < 0 ? 0 : Date.now() + TTL * 1000 + 500;
+  return { id, endsAt, granted: grantedTTL * 1000, keys: keys.sort().slice(0, KEYS_SHOWN), keyCount: keys.length };
+}
+
+/** @extends {Component<{ lease: Lease }>} */
+class Countdown extends Component {
+  /** @type {ReturnType<typeof setInterval> | undefined} */
+  timer;
+
+  componentDidMount() {
+    this.timer = setInterval(() => this.forceUpdate(), 1000);
+  }
+
+  componentWillUnmount() {
+    clearInterval(this.timer);
+  }
+
+  render() {
+    const { endsAt, granted } = this.props.lease;
+    const left = Math.min(granted, endsAt - Date.now());
+    return html`<span class="countdown">${meter(left / granted)}${endsAt ? `${duration(left)} left` : "ended"}</span>`;
+  }
+}
+
+/** @param {string} id */
+export const leaseOf = (id) => html`
+  <code>${leaseName(id)}</code>
+  ${loaded({ id: [id], what: "the lease", every: 2, load: (signal) => loadLease(id, false, signal) }, (lease) => html`<${Countdown} lease=${lease} />`)}`;
+
+/** @extends {Component<{}, { page?: number }>} */
+export class Leases extends Component {
+  render() {
+    const { page = 0 } = this.state;
+    const load = async (/** @type {AbortSignal} */ signal) => {
+      const ids = (await read("lease/leases", {}, messages.Leases, signal)).leases.map(({ ID }) => ID).sort();
+      const leases = await Promise.all(ids.slice(page * PAGE, (page + 1) * PAGE).map((id) => loadLease(id, true, signal)));
+      return { total: ids.length, leases };
+    };
+    const row = (/** @type {Lease} */ lease) => [
+      html`<code>${leaseName(lease.id)}</code>`,
+      html`<${Countdown} lease=${lease} />`,
+      duration(lease.granted),
+      html`${lease.keys.map((key) => html`<p>${keyLink(key)}</p>`)}
+        <p class="note">${lease.keyCount > KEYS_SHOWN ? `and ${count(lease.keyCount - KEYS_SHOWN)} more` : !lease.keyCount && "none"}</p>`,
+    ];
+    return html`
+      <header><h2 class="path">${icon("clock")}Leases</h2></header>
+      <p class="note">When a lease ends, its keys are deleted. A client that keeps it alive resets the countdown.</p>
+      ${loaded({ id: [page], what: "all leases", every: 3, load }, ({ total, leases }) => html`
+        ${total ? table("Leases", ["ID", "Time left", "Granted for", "Keys"], leases.map(row)) : empty("clock", "No leases", "A new key with an expiry gets one.")}
+        <div class="bar">
+          ${total > 0 && html`<span class="note">${plural(total, "lease")}</span>`}
+          ${page > 0 && html`<button type="button" onClick=${() => this.setState({ page: page - 1 })}>Previous page</button>`}
+          ${total > (page + 1) * PAGE && html`<button type="button" onClick=${() => this.setState({ page: page + 1 })}>Next page</button>`}
+        </div>`)}`;
+  }
+}

@@ -1,0 +1,93 @@
+// Search in keys and values. It goes on from call to call until it has a page of matches, or the user stops it.
+
+import { read } from "../../api/gateway.js";
+import { failureOf } from "../../api/member.js";
+import * as messages from "../../api/messages.js";
+import { toEscaped } from "../../lib/bytes.js";
+import { count, plural, size } from "../../lib/format.js";
+import { go, link, pathLink } from "../../lib/route.js";
+import { Component, changed, html } from "../../ui/html.js";
+import { choice, empty, skeleton, table, unavailable } from "../../ui/parts.js";
+
+/**
+ * @typedef {import("../../lib/route.js").Params} Params
+ * @typedef {{ matches: (typeof messages.Match)[], searched: number, isRunning: boolean, error?: unknown }} State
+ */
+
+const PAGE = 100;
+
+/**
+ * @param {string} bytes
+ * @param {Params} params
+ */
+function marked(bytes, { q = "", case: exact }) {
+  const fold = (/** @type {string} */ text) => (exact ? text : text.replace(/[A-Z]/g, (letter) => letter.toLowerCase()));
+  const at = fold(bytes).indexOf(fold(q));
+  if (at < 0) return toEscaped(bytes);
+  return html`${toEscaped(bytes.slice(0, at))}<mark>${toEscaped(bytes.slice(at, at + q.length))}</mark>${toEscaped(bytes.slice(at + q.length))}`;
+}
+
+/** @extends {Component<{ path: string, params: Params }, State>} */
+export class Search extends Component {
+  /** @type {State} */
+  state = { matches: [], searched: 0, isRunning: true };
+  controller = new AbortController();
+  position = { start: "", revision: 0, isEnd: false };
+
+  componentDidMount() {
+    this.run();
+  }
+
+  componentWillUnmount() {
+    this.controller.abort();
+  }
+
+  run = async () => {
+    const { signal } = (this.controller = new AbortController());
+    const { path, params } = this.props;
+    const request = {
+      prefix: btoa(path), text: btoa(params.q ?? ""), ignore_case: !params.case,
+      in_keys: params.in === "keys", in_values: params.in === "values",
+    };
+    let { matches, searched } = this.state;
+    if (matches.length >= PAGE) matches = [];
+    this.setState({ matches, isRunning: true, error: null });
+    try {
+      while (!this.position.isEnd && matches.length < PAGE) {
+        const { start, revision } = this.position;
+        const page = await read("kvorum/search", { ...request, start: btoa(start), revision, limit: PAGE - matches.length }, messages.Search, signal);
+        this.position = { start: page.next, revision: page.revision, isEnd: !page.next };
+        [matches, searched] = [[...matches, ...page.matches], searched + page.searched];
+        this.setState({ matches, searched });
+      }
+    } catch (error) {
+      if (failureOf(error) !== "cancelled") this.setState({ error });
+    }
+    this.setState({ isRunning: false });
+  };
+
+  render() {
+    const { params } = this.props;
+    const { matches, searched, isRunning, error } = this.state;
+    const refine = (/** @type {Params} */ changes) => go(link("keys", { ...params, ...changes }));
+    const rows = matches.map(({ key, in_value, excerpt, excerpt_offset, value_bytes }) => [
+      html`<a href=${pathLink(key, false)}><bdi class="key">${marked(key, params)}</bdi></a>`,
+      in_value && html`<bdi class="key">${excerpt_offset > 0 && "…"}${marked(excerpt.replace(/[\n\t]/g, " "), params)}${
+        excerpt_offset + excerpt.length < value_bytes && "…"}</bdi>`,
+      size(value_bytes),
+    ]);
+    const { isEnd } = this.position;
+    return html`
+      <div class="bar">
+        ${choice("Search in", ["both", "keys", "values"], params.in ?? "both", (chosen) => refine({ in: chosen }))}
+        <label class="check">
+          <input type="checkbox" checked=${Boolean(params.case)} onChange=${changed(({ checked }) => refine({ case: checked ? "1" : "" }))} />Match case
+        </label>
+        <span class="note found" role="status">${count(matches.length)} shown, ${plural(searched, "key")} searched${isRunning && " …"}</span>
+        ${isRunning && html`<button type="button" onClick=${() => this.controller.abort()}>Stop</button>`}
+        ${!isRunning && !isEnd && html`<button type="button" onClick=${this.run}>${matches.length >= PAGE ? "Next matches" : "Continue"}</button>`}
+      </div>
+      ${error ? unavailable(error, "search results") : null}
+      ${rows.length ? table("Matches", ["Key", "Match in the value", "#Size"], rows) : isRunning ? skeleton() : isEnd && empty("search", "No matches")}`;
+  }
+}

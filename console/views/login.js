@@ -1,0 +1,51 @@
+// Asks for user and password.
+
+import { messageOf } from "../api/member.js";
+import { logIn, logOut } from "../api/session.js";
+import { sentence } from "../lib/format.js";
+import { Dialog } from "../ui/dialog.js";
+import { Component, createRef, html, submitted } from "../ui/html.js";
+import { field, notice } from "../ui/parts.js";
+
+/** @extends {Component<{ user?: string }, { isBusy?: boolean, error?: string }>} */
+export class Login extends Component {
+  /** @type {import("../vendor/preact.mjs").RefObject<HTMLFormElement | null>} */
+  form = createRef();
+
+  componentDidMount() {
+    this.form.current?.user.focus();
+  }
+
+  logIn = submitted(async ({ user, password }, form) => {
+    this.setState({ isBusy: true, error: "" });
+    try {
+      await logIn(user, password);
+    } catch (error) {
+      form.password.focus();
+      this.setState({ error: sentence(messageOf(error)) });
+    }
+    form.password.value = "";
+    this.setState({ isBusy: false });
+  });
+
+  render() {
+    const { user } = this.props;
+    return html`
+      <form class="login" ref=${this.form} onSubmit=${this.logIn}>
+        <p>${user ? `The login of ${user} has ended. Log in again to go on where you were.` : "This cluster needs a user and a password."}</p>
+        ${field("User", { name: "user", autocomplete: "username", required: true, defaultValue: user })}
+        ${field("Password", { name: "password", type: "password", autocomplete: "current-password", autofocus: Boolean(user) })}
+        ${this.state.error && notice("bad", this.state.error)}
+        <footer>
+          ${user && html`<button type="button" onClick=${logOut}>Log out</button>`}
+          <button type="submit" class="primary" disabled=${this.state.isBusy}>Log in</button>
+        </footer>
+      </form>`;
+  }
+}
+
+/**
+ * Lies over the view and over an open editor, which both stay as they are.
+ * @param {{ user: string }} props
+ */
+export const LoginAgain = ({ user }) => html`<${Dialog} title="Log in again" isKept><${Login} user=${user} /><//>`;

@@ -1,0 +1,52 @@
+// The cluster at a glance: its size and load, what is wrong, its members, and who uses it.
+
+import { members } from "../api/cluster.js";
+import { state } from "../api/state.js";
+import { SAMPLE_MS } from "../api/timeline.js";
+import { count, rounded, size } from "../lib/format.js";
+import { html } from "../ui/html.js";
+import { Card, meter, notice, skeleton, unavailable } from "../ui/parts.js";
+import { isDemo, sampleButton } from "./demo.js";
+import { Charts, clusterSamples } from "./overview/charts.js";
+import { Events } from "./overview/events.js";
+import { Findings } from "./overview/findings.js";
+import { Members } from "./overview/members.js";
+import { Top } from "./overview/top.js";
+
+/**
+ * @param {string} name
+ * @param {string} value
+ * @param {import("../ui/html.js").Content} note
+ */
+const tile = (name, value, note) => html`<div class="card"><dt>${name}</dt><dd>${value}</dd><dd class="note">${note}</dd></div>`;
+
+function Tiles() {
+  const reports = (state.checkup?.members ?? []).flatMap(({ status, quota_bytes }) => (status ? [{ ...status, quota_bytes }] : []));
+  const newest = reports.toSorted((a, b) => b.revision - a.revision).at(0);
+  const fullest = reports.toSorted((a, b) => b.db_bytes - a.db_bytes).at(0);
+  if (!newest || !fullest) return null;
+  const last = clusterSamples().at(-1);
+  const rate = (/** @type {number | undefined} */ calls) => (calls === undefined ? "–" : rounded(calls / (SAMPLE_MS / 1000)));
+  const quota = fullest.quota_bytes;
+  return html`
+    ${newest.keys === 0 && notice("info", html`<div class="bar">
+      <span>The store is empty. <a href="#/keys">Create a key</a>${isDemo() ? ", or start with some data:" : "."}</span>${sampleButton()}</div>`)}
+    <dl class="tiles">
+      ${tile("Keys", count(newest.keys), `at revision ${count(newest.revision)}`)}
+      ${tile("Store", size(fullest.db_bytes), quota ? html`${meter(fullest.db_bytes / quota)} of ${size(quota)}` : "no quota")}
+      ${tile("Reads per second", rate(last?.reads), "in the last 10 s")}
+      ${tile("Writes per second", rate(last?.writes), "in the last 10 s")}
+      ${tile("Watchers", count(reports.reduce((sum, { watchers }) => sum + watchers, 0)), "on all members")}
+    </dl>`;
+}
+
+export function Overview() {
+  const { checkup, checkupError } = state;
+  const missing = checkupError ? unavailable(checkupError, "findings, charts and events") : skeleton();
+  return html`
+    <${Tiles} />
+    ${checkup && html`<${Findings} findings=${checkup.findings} />`}
+    <${Members} all=${members()} />
+    ${checkup ? html`<${Charts} now=${checkup.now_ms} />` : html`<${Card} title="Health and load">${missing}<//>`}
+    ${checkup && html`<div class="columns"><${Top} /><${Events} /></div>`}`;
+}

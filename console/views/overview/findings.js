@@ -1,0 +1,24 @@
+// The findings of `kvorum doctor`.
+
+import { sentence } from "../../lib/format.js";
+import { html } from "../../ui/html.js";
+import { Card, badge, notice } from "../../ui/parts.js";
+
+/** @param {{ findings: (typeof import("../../api/messages.js").Finding)[] }} props */
+export function Findings({ findings }) {
+  if (!findings.length) return notice("good", html`<strong>No problems found</strong> in disks, network, clocks, certificates, quota and access.`);
+  return html`
+    <${Card} title="Findings" note=${html`<code>kvorum doctor</code>`}>
+      <ul class="findings">
+        ${findings.map(({ severity, problem, cause, advice, command }) => html`
+          <li>
+            ${severity === "CRITICAL" ? badge("bad", "critical") : badge("warn", "warning")}
+            <div>
+              <p><strong>${sentence(problem)}</strong></p>
+              <p class="note">${[cause, advice].filter(Boolean).map(sentence).join(" ")}</p>
+              ${command && html`<code class="command">${command}</code>`}
+            </div>
+          </li>`)}
+      </ul>
+    <//>`;
+}
