@@ -53,12 +53,13 @@ mod tests {
     #[test]
     fn reads_and_the_login_are_told_from_changes() {
         let reads = "/v3/kv/range /v3/auth/authenticate /v3/auth/status /v3/auth/user/list /v3/auth/role/get
-            /v3/lease/timetolive /v3/lease/leases /v3/cluster/member/list /v3/maintenance/status";
+            /v3/lease/timetolive /v3/lease/leases /v3/cluster/member/list /v3/maintenance/status
+            /v3/kvorum/list /v3/kvorum/plan-undo /v3/kvorum/top /v3/kvorum/checkup";
         check(&Method::POST, reads, Some(Effect::Reads));
         let changes = "/kv /kv/a /v3/kv/put /v3/kv/txn /v3/kv/deleterange /v3/kv/compaction /v3/lease/grant
             /v3/kv/lease/revoke /v3/auth/disable /v3/auth/user/changepw /v3/lock/lock /v3/cluster/member/remove
             /v3/maintenance/alarm /v3/maintenance/defragment /v3/maintenance/transfer-leadership
-            /v3/maintenance/downgrade";
+            /v3/maintenance/downgrade /v3/kvorum/undo";
         check(&Method::POST, changes, Some(Effect::Changes));
         check(
             &Method::GET,
