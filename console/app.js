@@ -47,7 +47,8 @@ const Sidebar = () => html`
     </nav>
     <div class="account">
       ${state.session && html`
-        <p class="user"><strong>${state.session.user}</strong><button type="button" onClick=${logOut}>Log out</button></p>`}
+        <p class="user"><strong>${state.session.user}</strong>
+          <button type="button" onClick=${logOut}>Log out</button></p>`}
       <button type="button" onClick=${() => openDialog(html`<${Settings} />`)}>${icon("settings")}Settings</button>
     </div>
   </header>`;
@@ -61,18 +62,21 @@ function Heading({ title }) {
       ${state.config?.demo && badge("info", "demo")}${isReadOnly() && badge("", "read-only")}
       <p class="summary ${tone}" role="status">${text}</p>
       <label class="refresh">Refresh <select onChange=${changed(chooseInterval)}>
-        ${INTERVALS.map(([name, ms]) => html`<option value=${ms} selected=${ms === state.settings.interval}>${name}</option>`)}
+        ${INTERVALS.map(([name, ms]) =>
+          html`<option value=${ms} selected=${ms === state.settings.interval}>${name}</option>`)}
       </select></label>
     </div>`;
 }
 
 /** @param {{ View: unknown }} props */
 function Body({ View }) {
-  if (!state.config) return state.configError ? empty("bad", "Cannot read the list of members", "The page keeps trying.") : skeleton();
+  if (!state.config)
+    return state.configError ? empty("bad", "Cannot read the list of members", "The page keeps trying.") : skeleton();
   if (!View) return empty("search", "There is no such page", html`<a href="#/">Go to the overview</a>`);
-  if (needsLogin() && !state.session) return html`<div class="card welcome"><h2>Log in</h2><${Login} /></div>`;
+  if (needsLogin() && !state.wasOpen) return html`<div class="card welcome"><h2>Log in</h2><${Login} /></div>`;
   return html`
-    ${hasNoLeader() && notice("bad", html`<strong>The cluster has no leader.</strong> Writes fail until a majority of the members
+    ${hasNoLeader() &&
+      notice("bad", html`<strong>The cluster has no leader.</strong> Writes fail until a majority of the members
       ${" "}can reach each other. This page shows one member's own data, which may be out of date.`)}
     <${View} key=${state.epoch} params=${currentRoute().params} />`;
 }
@@ -114,7 +118,7 @@ class App extends Component {
         <div class="toasts" role="status">${overlay.toast}</div>
       </main>
       <div>${overlay.dialog}</div>
-      ${state.session && needsLogin() && html`<${LoginAgain} user=${state.session.user} />`}`;
+      ${state.wasOpen && needsLogin() && html`<${LoginAgain} />`}`;
   }
 }
 

@@ -27,8 +27,14 @@ function reportedMetrics(report) {
   if (!report?.status) return undefined;
   const { role, term, leader_id, commit_index, applied_index, last_index, last_term } = report.status;
   return {
-    name: report.member.name, leader: nameOf(leader_id), role: role.replace(/^ROLE_(PRE_)?/, "").toLowerCase(), term,
-    commit: commit_index, applied: applied_index, lastIndex: last_index, lastTerm: last_term,
+    name: report.member.name,
+    leader: nameOf(leader_id),
+    role: role.replace(/^ROLE_(PRE_)?/, "").toLowerCase(),
+    term,
+    commit: commit_index,
+    applied: applied_index,
+    lastIndex: last_index,
+    lastTerm: last_term,
   };
 }
 
@@ -73,7 +79,8 @@ export function hasNoLeader() {
 /** One member rejects tokens from before its restart. That is no reason to ask while the others accept them. */
 export function needsLogin() {
   const probes = endpoints().map(({ base }) => state.probes.get(base));
-  const isLockedOut = probes.some((probe) => probe?.error?.failure === "login") && !probes.some((probe) => probe?.metrics);
+  const isLockedOut =
+    probes.some((probe) => probe?.error?.failure === "login") && !probes.some((probe) => probe?.metrics);
   return state.isLoginWanted || (isLockedOut && (!state.session || probes.every(Boolean)));
 }
 

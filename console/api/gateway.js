@@ -22,7 +22,9 @@ function candidates() {
     if (!probe?.metrics) return probe ? 3 : 2;
     return leader && probe.metrics.leader === leader ? 0 : 1;
   };
-  return endpoints().map(({ base }) => base).sort((a, b) => rank(a) - rank(b));
+  return endpoints()
+    .map(({ base }) => base)
+    .sort((a, b) => rank(a) - rank(b));
 }
 
 /**
@@ -42,7 +44,8 @@ export function abandonReads(base) {
  */
 async function callOne(base, path, options, signal) {
   const isInspect = path.startsWith("kvorum/");
-  if (isInspect && (olderUntil.get(base) ?? 0) > Date.now()) throw new CallError("unsupported", "the member is too old");
+  if (isInspect && (olderUntil.get(base) ?? 0) > Date.now())
+    throw new CallError("unsupported", "the member is too old");
   const read = { base, controller: new AbortController() };
   const cancel = () => read.controller.abort();
   if (!options.isWrite) runningReads.add(read);

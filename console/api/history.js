@@ -8,7 +8,8 @@ import { Changes, Moment, Undo, Versions } from "./messages.js";
  * @typedef {typeof import("./messages.js").Version} Version
  * @typedef {typeof import("./messages.js").UndoStep} UndoStep
  * @typedef {{ revision: number, time_ms: number, puts: number, deletes: number, examples: Version[] }} Change
- * @typedef {{ prefix: string, to: number, until: number, revision?: number, force?: boolean, is_key?: boolean }} UndoJob
+ * @typedef {{ prefix: string, to: number, until: number, revision?: number, force?: boolean,
+ *   is_key?: boolean }} UndoJob
  * @typedef {{ revision: number, counts: Record<string, number>, reverts: UndoStep[], others: UndoStep[] }} UndoResult
  */
 
@@ -46,7 +47,8 @@ export const describeMoment = ({ revision, time_ms }) => `revision ${revision}${
  * @param {{ revision: number, limit: number, value_bytes_max?: number }} request
  * @param {AbortSignal} signal
  */
-export const versionsOf = (key, request, signal) => read("kvorum/versions", { key: btoa(key), ...request }, Versions, signal);
+export const versionsOf = (key, request, signal) =>
+  read("kvorum/versions", { key: btoa(key), ...request }, Versions, signal);
 
 /**
  * The last revisions in a span that changed a prefix, the newest first.
@@ -61,7 +63,14 @@ async function changesIn(prefix, after, revision, signal) {
   const changes = [];
   let start = "";
   do {
-    const request = { prefix: btoa(prefix), after, revision, start: btoa(start), limit: 5000, value_bytes_max: PREVIEW_BYTES };
+    const request = {
+      prefix: btoa(prefix),
+      after,
+      revision,
+      start: btoa(start),
+      limit: 5000,
+      value_bytes_max: PREVIEW_BYTES,
+    };
     const page = await read("kvorum/changes", request, Changes, signal);
     for (const version of page.changes) {
       if (changes[0]?.revision !== version.revision) {
@@ -120,9 +129,15 @@ export async function undo(mode, job, signal, onProgress) {
   do {
     if (signal.aborted) throw new Error("stopped");
     const request = {
-      ...job, prefix: btoa(job.prefix), revision: result.revision, start: btoa(start), value_bytes_max: PREVIEW_BYTES,
+      ...job,
+      prefix: btoa(job.prefix),
+      revision: result.revision,
+      start: btoa(start),
+      value_bytes_max: PREVIEW_BYTES,
     };
-    const page = await (mode === "plan" ? read("kvorum/plan-undo", request, Undo, signal) : write("kvorum/undo", request, Undo));
+    const page = await (mode === "plan"
+      ? read("kvorum/plan-undo", request, Undo, signal)
+      : write("kvorum/undo", request, Undo));
     result.revision ||= page.revision;
     for (const step of page.steps) {
       result.counts[step.verdict] = (result.counts[step.verdict] ?? 0) + 1;

@@ -29,7 +29,9 @@ export const getOp = (key) => ({ request_range: { key: btoa(key) } });
 /** @param {string} key */
 export const deleteOp = (key) => ({ request_delete_range: { key: btoa(key) } });
 /** @param {{ key: string, value: string, lease: string }} record */
-export const putOp = ({ key, value, lease }) => ({ request_put: { key: btoa(key), value: btoa(value), lease: lease || 0 } });
+export const putOp = ({ key, value, lease }) => ({
+  request_put: { key: btoa(key), value: btoa(value), lease: lease || 0 },
+});
 
 /**
  * @param {string} key
@@ -72,7 +74,8 @@ export const deleteFolder = (prefix) => write("kv/deleterange", rangeOf(prefix),
 export const grantLease = async (seconds) => (await write("lease/grant", { TTL: seconds }, Lease)).ID;
 
 /**
- * A page of children from plain ranges, for members without the List call. It has no sizes, and counts are lower bounds.
+ * A page of children from plain ranges, for members without the List call. It has no sizes, and counts are
+ * lower bounds.
  *
  * @param {string} prefix
  * @param {string} start
@@ -125,7 +128,9 @@ export async function listFolder(prefix, start, limit, signal) {
   });
   // The names are useful without the sizes.
   const hasFolders = page.children.some((child) => child.is_folder);
-  const sizes = hasFolders ? await usage(prefix, 1000, signal).catch(() => null) : null;
+  // Usage lists the largest children, also those that have only history.
+  const wanted = start || page.next ? 1000 : page.children.length + 100;
+  const sizes = hasFolders ? await usage(prefix, wanted, signal).catch(() => null) : null;
   const folderBytes = new Map(sizes?.children.map((child) => [child.path, child.live_bytes]));
   const bytesOf = (/** @type {Child} */ child) =>
     child.is_folder ? (folderBytes.get(child.path) ?? NaN) : child.path.length + child.value_bytes;

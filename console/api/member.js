@@ -4,7 +4,8 @@
  * @typedef {{ user: string, token: string }} Session a user who is logged in
  * @typedef {{ name: string, address: string, base: string }} Endpoint a member, and the prefix of its URLs
  * @typedef {Awaited<ReturnType<typeof probe>>} Metrics
- * @typedef {"unreachable" | "unavailable" | "login" | "denied" | "unsupported" | "missing" | "cancelled" | "refused"} Failure
+ * @typedef {"unreachable" | "unavailable" | "login" | "denied" | "unsupported" | "missing" | "cancelled" |
+ *   "refused"} Failure
  * @typedef {object} Options
  * @property {string} [method]
  * @property {unknown} [json] the body
@@ -53,7 +54,8 @@ function refusal({ status, headers }, message, { session, isWrite = false }) {
   const outcome = headers.get("kvorum-outcome");
   const isUncertain = isWrite && (outcome ? outcome === "unknown" : status >= 500);
   const text = message.replace(/^(etcdserver|kvorum): /, "");
-  if (status === 404 && message === "Not Found") return new CallError("unsupported", "the member does not know this call");
+  if (status === 404 && message === "Not Found")
+    return new CallError("unsupported", "the member does not know this call");
   // 502 comes from a proxy, such as `kvorum ui`.
   if (status === 502) return new CallError("unreachable", `cannot reach the member: ${text}`, isUncertain);
   if (status === 404) return new CallError("missing", text);
@@ -132,7 +134,10 @@ export async function probe(base, session) {
  * @returns {Endpoint[]}
  */
 export function parseEndpoints(text) {
-  const lines = text.split("\n").map((line) => line.trim()).filter(Boolean);
+  const lines = text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
   if (lines.length === 0) throw new Error("give at least one member");
   return lines.map((line) => {
     const [, name, address] = /** @type {RegExpMatchArray} */ (line.match(/^(?:([^=/]+)=)?(.*)$/));

@@ -1,5 +1,5 @@
 // The responses of the JSON gateway that the page reads. The gateway leaves out default values, and writes bytes in
-// base64 and 64-bit numbers as strings. Each shape here is both the type of a decoded message and the rule to decode it.
+// base64 and 64-bit numbers as strings. Each shape is both the type of a message and the rule to decode it.
 
 /** @type {string} Bytes, see `lib/bytes.js`. */
 const BYTES = "bytes";
@@ -76,7 +76,8 @@ export const Usage = {
 export const Moment = { revision: 0, time_ms: 0, oldest_revision: 0, oldest_time_ms: 0, newest_revision: 0 };
 export const Versions = { versions: [Version], next_revision: 0 };
 export const Changes = { changes: [Version], next: BYTES };
-export const UndoStep = { difference: { key: BYTES, before: optional(Version), after: optional(Version) }, verdict: "" };
+const Difference = { key: BYTES, before: optional(Version), after: optional(Version) };
+export const UndoStep = { difference: Difference, verdict: "" };
 export const Undo = { revision: 0, steps: [UndoStep], next: BYTES, is_restricted: FLAG };
 export const Permits = { is_auth_enabled: FLAG, user: "", is_admin: FLAG, read_by: [""], write_by: [""] };
 

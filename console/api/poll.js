@@ -70,7 +70,7 @@ async function probeMember(base, isCurrent) {
   state.probes.set(base, { name: result.name, metrics: result });
   // A member that was locked answers again: authentication was disabled.
   const isUnlocked = before?.error?.failure === "login";
-  update(isUnlocked ? { isLoginWanted: false } : {});
+  update({ wasOpen: true, isLoginWanted: state.isLoginWanted && !isUnlocked });
   if (isUnlocked) refreshes.send("now");
 }
 

@@ -13,7 +13,7 @@ import { changeSettings, refreshes, state, update } from "./state.js";
 function become(session, isSameUser) {
   keptLogin.write({ session });
   if (!isSameUser) forgetTimeline();
-  const forgotten = isSameUser ? {} : { epoch: state.epoch + 1, checkup: null, checkupError: null };
+  const forgotten = isSameUser ? {} : { epoch: state.epoch + 1, wasOpen: false, checkup: null, checkupError: null };
   update({ session, isLoginWanted: false, probes: new Map(), ...forgotten });
   refreshes.send("now");
 }
@@ -38,7 +38,9 @@ export async function logIn(name, password) {
 export function chooseMembers(chosen) {
   // What the server of this page reaches by itself is called through it.
   const own = (/** @type {string} */ address) => state.config?.members.find((member) => member.address === address);
-  changeSettings({ members: chosen?.map((member) => ({ ...member, base: own(member.address)?.base ?? member.base })) ?? null });
+  changeSettings({
+    members: chosen?.map((member) => ({ ...member, base: own(member.address)?.base ?? member.base })) ?? null,
+  });
   // They may belong to another cluster, which must not get the token.
   logOut();
 }

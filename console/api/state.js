@@ -34,7 +34,9 @@ class Channel {
 
 /** @type {Channel<void>} `state` has changed. */
 export const updates = new Channel();
-/** @type {Channel<"tick" | "now">} Views load their data again: by the refresh interval, or after a write or a login. */
+/**
+ * @type {Channel<"tick" | "now">} Views load their data again: by the refresh interval, or after a write or a login.
+ */
 export const refreshes = new Channel();
 
 export const state = {
@@ -47,6 +49,8 @@ export const state = {
   session: keptLogin.read().session ?? null,
   /** A call failed for want of a login, although the probes may succeed. */
   isLoginWanted: false,
+  /** The user has seen this cluster. A login is then asked for above the view, which stays as it is. */
+  wasOpen: false,
   /** Rises when another user or another cluster is shown. Views then forget what they have loaded. */
   epoch: 0,
   /** The view that is shown, which decides what a checkup includes. */

@@ -45,11 +45,16 @@ export function record(reports) {
     const past = timeline.get(member) ?? { samples: [], events: [] };
     timeline.set(member, {
       samples: merged(past.samples, report.samples, HOUR_MS / SAMPLE_MS),
-      events: merged(past.events, report.events.map((event) => ({ ...event, member })), EVENTS_MAX),
+      events: merged(
+        past.events,
+        report.events.map((event) => ({ ...event, member })),
+        EVENTS_MAX,
+      ),
       report: report.log.length ? report : past.report,
     });
   }
 }
 
 /** The events of all members, the oldest first. */
-export const allEvents = () => [...timeline.values()].flatMap(({ events }) => events).sort((a, b) => a.time_ms - b.time_ms);
+export const allEvents = () =>
+  [...timeline.values()].flatMap(({ events }) => events).sort((a, b) => a.time_ms - b.time_ms);

@@ -93,7 +93,7 @@ async function transferBatch(job, sources, progress) {
  * @param {AbortSignal} signal
  */
 async function* batches({ from, to }, signal) {
-  for (let start = from, limit = 8; ; ) {
+  for (let start = from, limit = 8; ;) {
     let page;
     try {
       page = await read("kv/range", { ...rangeOf(from, start), limit }, Range, signal);
@@ -123,7 +123,8 @@ async function* batches({ from, to }, signal) {
 export async function transfer(job, onProgress, signal) {
   const { from, to, isFolder } = job;
   if (from === to || !to) throw new Error("give another name as the target");
-  if (isFolder && (from.startsWith(to) || to.startsWith(from))) throw new Error("one folder must not contain the other");
+  if (isFolder && (from.startsWith(to) || to.startsWith(from)))
+    throw new Error("one folder must not contain the other");
   /** @type {Progress} */
   const progress = { done: 0, skipped: 0, examples: [] };
   if (isFolder) {

@@ -14,7 +14,8 @@ const METADATA = {
   9: ["deletionTimestamp", "time"], 10: ["deletionGracePeriodSeconds"], 11: ["labels", "map"],
   12: ["annotations", "map"], 14: ["finalizers[]", "text"],
   13: ["ownerReferences[]", {
-    1: ["kind"], 3: ["name"], 4: ["uid"], 5: ["apiVersion"], 6: ["controller", "bool"], 7: ["blockOwnerDeletion", "bool"],
+    1: ["kind"], 3: ["name"], 4: ["uid"], 5: ["apiVersion"], 6: ["controller", "bool"],
+    7: ["blockOwnerDeletion", "bool"],
   }],
   17: ["managedFields[]", {
     1: ["manager"], 2: ["operation"], 3: ["apiVersion"], 4: ["time", "time"], 6: ["fieldsType"],
@@ -64,7 +65,8 @@ const KINDS = {
   "v1 Service": {
     ...SPEC_AND_STATUS,
     2: ["spec", {
-      1: ["ports[]", { 1: ["name"], 2: ["protocol"], 3: ["port"] }], 2: ["selector", "map"], 3: ["clusterIP"], 4: ["type"],
+      1: ["ports[]", { 1: ["name"], 2: ["protocol"], 3: ["port"] }], 2: ["selector", "map"], 3: ["clusterIP"],
+      4: ["type"],
     }],
   },
   "apps/v1 Deployment": WORKLOAD,

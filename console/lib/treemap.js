@@ -26,6 +26,8 @@ export function squarify(weights, { x, y, width, height }) {
       ? { x, y: y + offset, width: depth, height: area / depth }
       : { x: x + offset, y, width: area / depth, height: depth };
   });
-  const rest = isColumn ? { x: x + depth, y, width: width - depth, height } : { x, y: y + depth, width, height: height - depth };
+  const rest = isColumn
+    ? { x: x + depth, y, width: width - depth, height }
+    : { x, y: y + depth, width, height: height - depth };
   return [...row, ...squarify(weights.slice(length), rest)];
 }

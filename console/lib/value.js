@@ -14,7 +14,8 @@ const DEPTH_MAX = 64;
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;
 
 /**
- * Indents JSON token by token, because `JSON.parse` would round large numbers and reorder keys. `null` if it is no JSON.
+ * Indents JSON token by token, because `JSON.parse` would round large numbers and reorder keys. `null` if it
+ * is no JSON.
  * @param {string} text
  */
 export function indentedJson(text) {
@@ -71,7 +72,8 @@ function hexDump(bytes) {
 /** @param {string} json */
 const visible = (json) =>
   json.replace(/[\x7f-\x9f\p{Cf}\p{Zl}\p{Zp}]/gu, (found) =>
-    found.replace(/[^]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`));
+    found.replace(/[^]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`),
+  );
 
 /**
  * What a value is, and its forms. They are functions because a large value takes a while.
@@ -103,7 +105,8 @@ export function readValue(bytes) {
 export function comparable(before, after) {
   const readings = [readValue(before), readValue(after)];
   const best = readings[after ? 1 : 0].best;
-  const inForm = (/** @type {Form} */ form) => readings.map(({ forms }, at) => ([before, after][at] ? forms[form]?.() : ""));
+  const inForm = (/** @type {Form} */ form) =>
+    readings.map(({ forms }, at) => ([before, after][at] ? forms[form]?.() : ""));
   // Values that differ only in their layout are equal in the better forms.
   for (const form of /** @type {Form[]} */ ([best, "Text"])) {
     const [old, now] = inForm(form);

@@ -6,7 +6,8 @@ import { Component, html } from "./html.js";
 
 /**
  * @typedef {{ name: string, points: [time: number, value: number][] }} Series
- * @typedef {{ title: string, series: Series[], from: number, to: number, format: (value: number) => string, base?: number }} Props
+ * @typedef {{ title: string, series: Series[], from: number, to: number, format: (value: number) => string,
+ *   base?: number }} Props
  */
 
 /**
@@ -43,11 +44,15 @@ export class Chart extends Component {
 
   render() {
     const { title, from, to, format, base = 1000 } = this.props;
-    const series = this.props.series.map(({ name, points }) => ({ name, points: points.filter(([time]) => time >= from) }));
+    const series = this.props.series.map(({ name, points }) => ({
+      name,
+      points: points.filter(([time]) => time >= from),
+    }));
     const peak = Math.max(0, ...series.flatMap(({ points }) => points.map(([, value]) => value)));
     const top = ceiling(peak, base);
     const x = (/** @type {number} */ time) => (((time - from) / (to - from)) * 1000).toFixed(1);
-    const lines = (/** @type {Series["points"]} */ run) => run.map(([time, value]) => `L${x(time)} ${(100 - (value / top) * 100).toFixed(1)}`);
+    const lines = (/** @type {Series["points"]} */ run) =>
+      run.map(([time, value]) => `L${x(time)} ${(100 - (value / top) * 100).toFixed(1)}`);
     const stroke = (/** @type {Series["points"]} */ run) => `M${lines(run).join("").slice(1)}h0.01`;
     const area = (/** @type {Series["points"]} */ run) => `M${x(run[0][0])} 100${lines(run).join("")}V100z`;
     const { pointed } = this.state;
@@ -62,14 +67,17 @@ export class Chart extends Component {
           <path class="grid" d="M0 0H1000M0 50H1000M0 100H1000${pointed ? `M${x(pointed)} 0V100` : ""}" />
           ${series.map(({ points }, at) => html`
             <g class="series-${at % 6}">
-              <path class="area" d=${runsOf(points).map(area).join("")} /><path class="line" d=${runsOf(points).map(stroke).join("")} />
+              <path class="area" d=${runsOf(points).map(area).join("")} />
+                <path class="line" d=${runsOf(points).map(stroke).join("")} />
             </g>`)}
         </svg>
-        <div class="x" aria-hidden="true">${[from, (from + to) / 2, to].map((time) => html`<span>${clock(time).slice(0, 5)}</span>`)}</div>
+        <div class="x" aria-hidden="true">
+          ${[from, (from + to) / 2, to].map((time) => html`<span>${clock(time).slice(0, 5)}</span>`)}</div>
         <ul class="legend">
           ${series.map(({ name, points }, at) => {
             const value = shown(points);
-            return html`<li><i class="series-${at % 6}"></i>${name} <strong>${value === undefined ? "–" : format(value)}</strong></li>`;
+            return html`<li><i class="series-${at % 6}"></i>
+              ${name} <strong>${value === undefined ? "–" : format(value)}</strong></li>`;
           })}
         </ul>
       </figure>`;

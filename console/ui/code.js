@@ -28,7 +28,9 @@ function highlighted(text, form) {
   const syntax = SYNTAX[form];
   if (!syntax || text.length > CHARACTERS_SHOWN) return text;
   const kinds = ["", "name", "string", "literal"];
-  return text.split(syntax).map((part, at) => (part && at % 4 ? html`<span class=${kinds[at % 4]}>${part}</span>` : part));
+  return text
+    .split(syntax)
+    .map((part, at) => (part && at % 4 ? html`<span class=${kinds[at % 4]}>${part}</span>` : part));
 }
 
 /** @extends {Component<{ bytes: string }, { form?: Form, isWhole?: boolean }>} */
@@ -51,7 +53,8 @@ export class Value extends Component {
         </div>
         <pre class="code ${form.toLowerCase()}" tabindex="0" role="group" aria-label="Value">${
           highlighted(isCut ? text.slice(0, CHARACTERS_SHOWN) : text, form)}</pre>
-        ${isCut && html`<div class="bar"><span class="note">The first ${count(CHARACTERS_SHOWN)} of ${count(text.length)} characters</span>
+        ${isCut && html`<div class="bar">
+          <span class="note">The first ${count(CHARACTERS_SHOWN)} of ${count(text.length)} characters</span>
           <button type="button" onClick=${() => this.setState({ isWhole: true })}>Show all</button></div>`}
       </div>`;
   }
@@ -82,15 +85,19 @@ export class Difference extends Component {
 
   render() {
     const lines = differingLines(this.props.before, this.props.after);
-    const cut = (/** @type {string} */ text) => (text.length > 2000 ? `${text.slice(0, 2000)} … (${count(text.length)} characters)` : text);
+    const cut = (/** @type {string} */ text) =>
+      text.length > 2000 ? `${text.slice(0, 2000)} … (${count(text.length)} characters)` : text;
     const line = (/** @type {{ kind: string, text: string }} */ { kind, text }) => {
       if (kind === "added") return html`<ins>${`+ ${cut(text)}`}</ins>`;
-      return kind === "removed" ? html`<del>${`- ${cut(text)}`}</del>` : html`<span class=${kind}>${`  ${cut(text)}`}</span>`;
+      return kind === "removed"
+        ? html`<del>${`- ${cut(text)}`}</del>`
+        : html`<span class=${kind}>${`  ${cut(text)}`}</span>`;
     };
     return html`
       <pre class="code difference" tabindex="0" role="group" aria-label="Difference">
         ${lines.slice(0, DIFF_LINES_MAX).map(line)}
-        ${lines.length > DIFF_LINES_MAX && line({ kind: "gap", text: `… ${plural(lines.length - DIFF_LINES_MAX, "more line")}` })}
+        ${lines.length > DIFF_LINES_MAX &&
+          line({ kind: "gap", text: `… ${plural(lines.length - DIFF_LINES_MAX, "more line")}` })}
       </pre>`;
   }
 }

@@ -26,7 +26,9 @@ export const closeDialog = () => openDialog(null);
 export function toast(content) {
   clearTimeout(toastTimer);
   if (content) toastTimer = setTimeout(() => toast(null), TOAST_MS);
-  overlay.toast = content && html`
+  overlay.toast =
+    content &&
+    html`
     <div class="toast">${icon("info")}<div>${content}</div>
       <button type="button" class="quiet" aria-label="Dismiss" onClick=${() => toast(null)}>${icon("close")}</button>
     </div>`;
@@ -81,7 +83,8 @@ export class Dialog extends Component {
 
 /**
  * Asks before a write that destroys something. `run` returns the confirmation.
- * @extends {Component<{ title: string, run: () => Promise<Content>, children?: Content }, { isBusy?: boolean, error?: unknown }>}
+ * @extends {Component<{ title: string, run: () => Promise<Content>, children?: Content }, { isBusy?: boolean,
+ *   error?: unknown }>}
  */
 export class Confirm extends Component {
   confirm = async () => {

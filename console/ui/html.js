@@ -23,4 +23,5 @@ export const submitted = (handler) => (/** @type {SubmitEvent} */ event) => {
  * A handler for a field's `input` or `change` that gets the field.
  * @param {(field: HTMLInputElement) => unknown} handler
  */
-export const changed = (handler) => (/** @type {Event} */ event) => handler(/** @type {HTMLInputElement} */ (event.currentTarget));
+export const changed = (handler) => (/** @type {Event} */ event) =>
+  handler(/** @type {HTMLInputElement} */ (event.currentTarget));

@@ -14,6 +14,8 @@ import { notice, skeleton, unavailable } from "./parts.js";
  * @property {number} [every] refresh intervals between two loads; 0: load once
  */
 
+/** The longest pause after a slow load, in ms. */
+const REST_MAX = 10000;
 /** Data stays on the screen through these failures. */
 const PASSING = ["unreachable", "unavailable", "login"];
 
@@ -27,15 +29,17 @@ class Load extends Component {
   isRunning = false;
   isOutdated = false;
   ticks = 0;
+  restsUntil = 0;
 
   componentDidMount() {
     this.unsubscribe = refreshes.subscribe((cause) => {
       const { every = 1 } = this.props;
       const isPassing = PASSING.includes(failureOf(this.state.error) ?? "");
       if (!every && !isPassing) return;
+      const isDue = ++this.ticks >= every && Date.now() >= this.restsUntil;
       // A load that began before a write may miss it.
       this.isOutdated ||= cause === "now";
-      if (cause === "now" || isPassing || ++this.ticks >= every) this.load();
+      if (cause === "now" || isPassing || isDue) this.load();
     });
     this.load();
   }
@@ -48,7 +52,7 @@ class Load extends Component {
   async load() {
     if (this.isRunning) return;
     [this.isRunning, this.isOutdated] = [true, false];
-    const { signal } = this.unmounted;
+    const [{ signal }, start] = [this.unmounted, Date.now()];
     try {
       const data = await this.props.load(signal, this.state.data);
       if (!signal.aborted) this.setState({ data, error: undefined });
@@ -57,13 +61,16 @@ class Load extends Component {
       if (!signal.aborted) this.setState({ data, error });
     }
     [this.isRunning, this.ticks] = [false, 0];
+    // An expensive call must not keep a member busy.
+    this.restsUntil = Date.now() + Math.min(REST_MAX, 4 * (Date.now() - start));
     if (this.isOutdated && !signal.aborted) this.load();
   }
 
   render() {
     const { data, error } = this.state;
     if (data === undefined) return error ? unavailable(error, this.props.what) : skeleton();
-    return html`${error ? notice("warn", `This may be out of date: ${messageOf(error)}.`) : null}${this.props.show(data)}`;
+    return html`${error ? notice("warn", `This may be out of date: ${messageOf(error)}.`) : null}
+      ${this.props.show(data)}`;
   }
 }
 
@@ -74,4 +81,5 @@ class Load extends Component {
  * @param {Source<T>} source
  * @param {(data: T) => import("./html.js").Content} show
  */
-export const loaded = (source, show) => h(Load, /** @type {any} */ ({ ...source, show, key: JSON.stringify([source.what, source.id]) }));
+export const loaded = (source, show) =>
+  h(Load, /** @type {any} */ ({ ...source, show, key: JSON.stringify([source.what, source.id]) }));

@@ -41,7 +41,8 @@ export const notice = (tone, content) => html`
 export const empty = (picture, title, advice) => html`
   <div class="empty">${icon(picture)}<p class="title">${title}</p>${advice && html`<div>${advice}</div>`}</div>`;
 
-export const skeleton = () => html`<div class="skeleton" role="status" aria-label="Loading"><i></i><i></i><i></i></div>`;
+export const skeleton = () =>
+  html`<div class="skeleton" role="status" aria-label="Loading"><i></i><i></i><i></i></div>`;
 
 /**
  * Why something cannot be shown.
@@ -51,11 +52,19 @@ export const skeleton = () => html`<div class="skeleton" role="status" aria-labe
 export function unavailable(error, what) {
   switch (failureOf(error)) {
     case "denied":
-      return empty("lock", `No permission to see ${what}`, html`<a href="#/access">Access</a> shows what your roles allow.`);
+      return empty(
+        "lock",
+        `No permission to see ${what}`,
+        html`<a href="#/access">Access</a> shows what your roles allow.`,
+      );
     case "login":
       return empty("lock", `Log in to see ${what}`);
     case "unsupported":
-      return empty("info", `The members cannot show ${what}`, "They run an older version, or their JSON gateway is disabled.");
+      return empty(
+        "info",
+        `The members cannot show ${what}`,
+        "They run an older version, or their JSON gateway is disabled.",
+      );
     case "unreachable":
       return empty("bad", `Cannot load ${what}`, "No member answers. The page keeps trying.");
     default:
@@ -85,10 +94,12 @@ export const keyText = (bytes) => html`<bdi class="key">${toEscaped(bytes)}</bdi
  * @param {string} [below] a prefix that is left out
  */
 export const keyLink = (path, isFolder = false, below = "") => html`
-  <a class="path" href=${pathLink(path, isFolder)}>${icon(isFolder ? "folder" : "file")}${keyText(path.slice(below.length) || path)}</a>`;
+  <a class="path" href=${pathLink(path, isFolder)}>
+    ${icon(isFolder ? "folder" : "file")}${keyText(path.slice(below.length) || path)}</a>`;
 
 /** @param {number} share from 0 to 1 */
-export const meter = (share) => html`<span class="meter" aria-hidden="true"><i style=${{ width: `${Math.min(1, share || 0) * 100}%` }}></i></span>`;
+export const meter = (share) =>
+  html`<span class="meter" aria-hidden="true"><i style=${{ width: `${Math.min(1, share || 0) * 100}%` }}></i></span>`;
 
 /**
  * A table that scrolls sideways in a narrow window. A heading that starts with `#` belongs to a column of numbers.
@@ -101,14 +112,17 @@ export function table(label, headings, rows) {
   return html`
     <div class="scroll" tabindex="0" role="group" aria-label=${label}>
       <table aria-label=${label}>
-        <thead><tr>${headings.map((heading, at) => html`<th scope="col" class=${kinds[at]}>${heading.replace("#", "")}</th>`)}</tr></thead>
-        <tbody>${rows.map((row) => html`<tr>${row.map((cell, at) => html`<td class=${kinds[at]}>${cell}</td>`)}</tr>`)}</tbody>
+        <thead><tr>${headings.map((heading, at) =>
+          html`<th scope="col" class=${kinds[at]}>${heading.replace("#", "")}</th>`)}</tr></thead>
+        <tbody>${rows.map((row) =>
+          html`<tr>${row.map((cell, at) => html`<td class=${kinds[at]}>${cell}</td>`)}</tr>`)}</tbody>
       </table>
     </div>`;
 }
 
 /** @param {[string, Content][]} pairs */
-export const facts = (pairs) => html`<dl class="facts">${pairs.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+export const facts = (pairs) =>
+  html`<dl class="facts">${pairs.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 
 /**
  * Links to the parts of a view.
@@ -117,7 +131,8 @@ export const facts = (pairs) => html`<dl class="facts">${pairs.map(([name, value
  */
 export const tabs = (label, links) => html`
   <nav class="tabs" aria-label=${label}>
-    ${links.map(([text, href, isCurrent]) => html`<a href=${href} aria-current=${isCurrent ? "page" : undefined}>${text}</a>`)}
+    ${links.map(([text, href, isCurrent]) =>
+      html`<a href=${href} aria-current=${isCurrent ? "page" : undefined}>${text}</a>`)}
   </nav>`;
 
 /**
@@ -130,7 +145,9 @@ export const tabs = (label, links) => html`
  */
 export const choice = (label, options, current, onChoose) => html`
   <div class="choice" role="group" aria-label=${label}>
-    ${options.map((option) => html`<button type="button" aria-pressed=${option === current} onClick=${() => onChoose(option)}>${option}</button>`)}
+    ${options.map((option) =>
+      html`<button type="button" aria-pressed=${option === current} onClick=${() => onChoose(option)}>
+        ${option}</button>`)}
   </div>`;
 
 /**
@@ -139,4 +156,5 @@ export const choice = (label, options, current, onChoose) => html`
  * @param {Record<string, unknown>} attributes
  */
 export const field = (label, attributes) => html`
-  <label class="field"><span>${label}</span><input autocomplete="off" autocapitalize="off" spellcheck=${false} ...${attributes} /></label>`;
+  <label class="field"><span>${label}</span>
+    <input autocomplete="off" autocapitalize="off" spellcheck=${false} ...${attributes} /></label>`;

@@ -53,23 +53,33 @@ async function roleCell(role, signal) {
 /** @type {typeof roleCell} */
 async function userCell(name, signal) {
   const roles = await rolesOf(name, signal);
-  return roles.length ? html`<div class="bar">${roles.map((role) => badge("", role))}</div>` : html`<span class="note">none</span>`;
+  return roles.length
+    ? html`<div class="bar">${roles.map((role) => badge("", role))}</div>`
+    : html`<span class="note">none</span>`;
 }
 
-/** @extends {Component<{ noun: string, column: string, names: string[], cell: typeof roleCell }, { filter?: string }>} */
+/**
+ * @extends {Component<{ noun: string, column: string, names: string[], cell: typeof roleCell }, { filter?: string }>}
+ */
 class Named extends Component {
   render() {
     const { noun, column, names, cell } = this.props;
     const matching = names.filter((name) => name.includes(this.state.filter ?? ""));
     const shown = matching.slice(0, ROWS_MAX);
     const load = (/** @type {AbortSignal} */ signal) =>
-      Promise.all(shown.map(async (name) => [html`<strong>${toEscaped(fromText(name))}</strong>`, await cell(name, signal)]));
+      Promise.all(
+        shown.map(async (name) => [html`<strong>${toEscaped(fromText(name))}</strong>`, await cell(name, signal)]),
+      );
     const lower = noun.toLowerCase();
     return html`
-      <${Card} title="${noun}s" note=${matching.length > ROWS_MAX ? `${ROWS_MAX} of ${count(matching.length)}` : count(matching.length)}>
-        ${names.length > ROWS_MAX && field(`Find a ${lower}`, { type: "search", onInput: changed(({ value }) => this.setState({ filter: value })) })}
+      <${Card} title="${noun}s"
+        note=${matching.length > ROWS_MAX ? `${ROWS_MAX} of ${count(matching.length)}` : count(matching.length)}>
+        ${names.length > ROWS_MAX &&
+          field(`Find a ${lower}`, { type: "search",
+            onInput: changed(({ value }) => this.setState({ filter: value })) })}
         ${names.length
-          ? loaded({ id: shown, what: `the ${lower}s`, every: 10, load }, (rows) => table(`All ${lower}s`, [noun, column], rows))
+          ? loaded({ id: shown, what: `the ${lower}s`, every: 10, load }, (rows) =>
+            table(`All ${lower}s`, [noun, column], rows))
           : empty("lock", `No ${lower}s`, html`Add one with <code>kvorum ${lower} add NAME</code>.`)}
       <//>`;
   }
@@ -82,9 +92,14 @@ class Named extends Component {
 function verdict(user, key) {
   const load = (/** @type {AbortSignal} */ signal) => read("kvorum/permits", { user, key: btoa(key) }, Permits, signal);
   return loaded({ id: [user, key], what: "this user's permissions", every: 5, load }, (permits) => {
-    const line = (/** @type {string} */ verb, /** @type {string[]} */ roles) => roles.length
-      ? notice("good", html`<strong>${user} may ${verb}</strong> ${keyText(key)} through the ${roles.length > 1 ? "roles" : "role"} ${listed(roles)}.`)
-      : notice("warn", html`<strong>${user} may not ${verb}</strong> ${keyText(key)}: none of its roles allows it.`);
+    const line = (/** @type {string} */ verb, /** @type {string[]} */ roles) =>
+      roles.length
+        ? notice(
+            "good",
+            html`<strong>${user} may ${verb}</strong> ${keyText(key)} through the ${roles.length > 1 ? "roles"
+              : "role"} ${listed(roles)}.`,
+          )
+        : notice("warn", html`<strong>${user} may not ${verb}</strong> ${keyText(key)}: none of its roles allows it.`);
     return html`${line("read", permits.read_by)}${line("write", permits.write_by)}
       ${!permits.is_auth_enabled && html`<p class="note">This holds once authentication is enabled.</p>`}`;
   });
@@ -93,10 +108,16 @@ function verdict(user, key) {
 /** @param {{ params: import("../lib/route.js").Params }} props */
 export function Access({ params: { user: userBytes = "", key = "" } }) {
   const user = toText(userBytes) ?? "";
-  const check = submitted((fields) => go(link("access", { user: fromText(fields.user), key: fromEscaped(fields.key) })));
-  return loaded({ id: [], what: "users and roles", every: 5, load: loadNames }, ({ enabled, isAdmin, users, roles }) => html`
-    ${!enabled && notice("warn", html`<strong>Authentication is off:</strong> every client may read and write every key. To turn it on, run
-      ${" "}<code>kvorum user add root</code>, <code>kvorum user grant-role root root</code> and <code>kvorum auth enable</code>.`)}
+  const check = submitted((fields) =>
+    go(link("access", { user: fromText(fields.user), key: fromEscaped(fields.key) })),
+  );
+  return loaded(
+    { id: [], what: "users and roles", every: 5, load: loadNames },
+    ({ enabled, isAdmin, users, roles }) => html`
+    ${!enabled && notice("warn",
+      html`<strong>Authentication is off:</strong> every client may read and write every key. To turn it on, run
+      ${" "}<code>kvorum user add root</code>
+        , <code>kvorum user grant-role root root</code> and <code>kvorum auth enable</code>.`)}
     ${!isAdmin && notice("info", "You see your own user and roles. Only administrators see the others.")}
     <${Card} title="May this user read this key?">
       <form class="bar fields" key=${link("", { user: userBytes, key })} onSubmit=${check}>
@@ -110,5 +131,6 @@ export function Access({ params: { user: userBytes = "", key = "" } }) {
     <div class="columns even">
       <${Named} noun="User" column="Roles" names=${users} cell=${userCell} />
       <${Named} noun="Role" column="Permissions" names=${roles} cell=${roleCell} />
-    </div>`);
+    </div>`,
+  );
 }

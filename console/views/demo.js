@@ -34,15 +34,18 @@ class Buttons extends Component {
 
   render() {
     const { actions, member } = this.props;
-    return Object.entries(actions).map(([action, label]) => html`
+    return Object.entries(actions).map(
+      ([action, label]) => html`
       <button type="button" disabled=${this.state.isBusy} aria-label=${member && `${label} ${member}`}
-        onClick=${() => this.act(action)}>${label}</button>`);
+        onClick=${() => this.act(action)}>${label}</button>`,
+    );
   }
 }
 
 /** @param {string} member */
 export const demoButtons = (member) =>
-  isDemo() && html`<div class="bar"><${Buttons} member=${member} actions=${ACTIONS[state.demo.get(member) ?? ""] ?? {}} /></div>`;
+  isDemo() &&
+  html`<div class="bar"><${Buttons} member=${member} actions=${ACTIONS[state.demo.get(member) ?? ""] ?? {}} /></div>`;
 
 export const sampleButton = () =>
   isDemo() && html`<${Buttons} actions=${{ sample: "Load sample data" }} done="Loaded the sample data." />`;

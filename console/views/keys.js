@@ -21,7 +21,9 @@ const open = submitted(({ path }, form) => {
 export function Keys({ params }) {
   const { key, path = "", tab, q = "" } = params;
   const folder = key ? (foldersOf(key).at(-1) ?? "") : path;
-  const search = submitted(({ text }) => go(link("keys", { ...(q && params), path: key ? "" : path, q: fromEscaped(text) })));
+  const search = submitted(({ text }) =>
+    go(link("keys", { ...(q && params), path: key ? "" : path, q: fromEscaped(text) })),
+  );
   const where = key || !path ? "all keys and values" : `in ${toEscaped(path)}`;
   let detail = html`<${FolderView} path=${path} params=${params} />`;
   if (key) detail = html`<${KeyView} name=${key} params=${params} />`;
@@ -30,17 +32,20 @@ export function Keys({ params }) {
     <div class="bar toolbar">
       <form role="search" class="search" key=${link("", { q })} onSubmit=${search}>
         ${icon("search")}
-        <input type="search" name="text" aria-label="Search" placeholder="Search ${where}" autocomplete="off" defaultValue=${toEscaped(q)} />
+        <input type="search" name="text" aria-label="Search" placeholder="Search ${where}" autocomplete="off"
+          defaultValue=${toEscaped(q)} />
         <button type="submit">Search</button>
       </form>
       <a class="button" href=${link("keys", { tab: "leases" })}>${icon("clock")}Leases</a>
       ${!isReadOnly() && html`
-        <button type="button" class="primary" onClick=${() => openDialog(html`<${Editor} name=${folder} />`)}>${icon("plus")}New key</button>`}
+        <button type="button" class="primary" onClick=${() => openDialog(html`<${Editor} name=${folder} />`)}>
+          ${icon("plus")}New key</button>`}
     </div>
     <div class="browser">
       <nav class="card tree" aria-label="Key tree">
         <form onSubmit=${open}>
-          <input name="path" aria-label="Go to a key or folder" placeholder="Go to a key or folder/" autocomplete="off" spellcheck=${false} />
+          <input name="path" aria-label="Go to a key or folder" placeholder="Go to a key or folder/" autocomplete="off"
+            spellcheck=${false} />
         </form>
         <${Tree} path=${key ?? path} isFolder=${!key} />
       </nav>

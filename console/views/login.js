@@ -2,12 +2,13 @@
 
 import { messageOf } from "../api/member.js";
 import { logIn, logOut } from "../api/session.js";
+import { state } from "../api/state.js";
 import { sentence } from "../lib/format.js";
 import { Dialog } from "../ui/dialog.js";
 import { Component, createRef, html, submitted } from "../ui/html.js";
 import { field, notice } from "../ui/parts.js";
 
-/** @extends {Component<{ user?: string }, { isBusy?: boolean, error?: string }>} */
+/** @extends {Component<{}, { isBusy?: boolean, error?: string }>} */
 export class Login extends Component {
   /** @type {import("../vendor/preact.mjs").RefObject<HTMLFormElement | null>} */
   form = createRef();
@@ -29,12 +30,14 @@ export class Login extends Component {
   });
 
   render() {
-    const { user } = this.props;
+    const user = state.session?.user;
     return html`
       <form class="login" ref=${this.form} onSubmit=${this.logIn}>
-        <p>${user ? `The login of ${user} has ended. Log in again to go on where you were.` : "This cluster needs a user and a password."}</p>
+        <p>${user ? `The login of ${user} has ended. Log in again to go on where you were.`
+          : "This cluster needs a user and a password."}</p>
         ${field("User", { name: "user", autocomplete: "username", required: true, defaultValue: user })}
-        ${field("Password", { name: "password", type: "password", autocomplete: "current-password", autofocus: Boolean(user) })}
+        ${field("Password", { name: "password", type: "password", autocomplete: "current-password",
+          autofocus: Boolean(user) })}
         ${this.state.error && notice("bad", this.state.error)}
         <footer>
           ${user && html`<button type="button" onClick=${logOut}>Log out</button>`}
@@ -44,8 +47,5 @@ export class Login extends Component {
   }
 }
 
-/**
- * Lies over the view and over an open editor, which both stay as they are.
- * @param {{ user: string }} props
- */
-export const LoginAgain = ({ user }) => html`<${Dialog} title="Log in again" isKept><${Login} user=${user} /><//>`;
+/** Lies over the view and over an open editor, which both stay as they are. */
+export const LoginAgain = () => html`<${Dialog} title="Log in" isKept><${Login} /><//>`;

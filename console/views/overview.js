@@ -18,22 +18,28 @@ import { Top } from "./overview/top.js";
  * @param {string} value
  * @param {import("../ui/html.js").Content} note
  */
-const tile = (name, value, note) => html`<div class="card"><dt>${name}</dt><dd>${value}</dd><dd class="note">${note}</dd></div>`;
+const tile = (name, value, note) =>
+  html`<div class="card"><dt>${name}</dt><dd>${value}</dd><dd class="note">${note}</dd></div>`;
 
 function Tiles() {
-  const reports = (state.checkup?.members ?? []).flatMap(({ status, quota_bytes }) => (status ? [{ ...status, quota_bytes }] : []));
+  const reports = (state.checkup?.members ?? []).flatMap(({ status, quota_bytes }) =>
+    status ? [{ ...status, quota_bytes }] : [],
+  );
   const newest = reports.toSorted((a, b) => b.revision - a.revision).at(0);
   const fullest = reports.toSorted((a, b) => b.db_bytes - a.db_bytes).at(0);
   if (!newest || !fullest) return null;
   const last = clusterSamples().at(-1);
-  const rate = (/** @type {number | undefined} */ calls) => (calls === undefined ? "–" : rounded(calls / (SAMPLE_MS / 1000)));
+  const rate = (/** @type {number | undefined} */ calls) =>
+    calls === undefined ? "–" : rounded(calls / (SAMPLE_MS / 1000));
   const quota = fullest.quota_bytes;
   return html`
     ${newest.keys === 0 && notice("info", html`<div class="bar">
-      <span>The store is empty. <a href="#/keys">Create a key</a>${isDemo() ? ", or start with some data:" : "."}</span>${sampleButton()}</div>`)}
+      <span>The store is empty. <a href="#/keys">Create a key</a>${isDemo() ? ", or start with some data:" : "."}</span>
+        ${sampleButton()}</div>`)}
     <dl class="tiles">
       ${tile("Keys", count(newest.keys), `at revision ${count(newest.revision)}`)}
-      ${tile("Store", size(fullest.db_bytes), quota ? html`${meter(fullest.db_bytes / quota)} of ${size(quota)}` : "no quota")}
+      ${tile("Store", size(fullest.db_bytes), quota ? html`${meter(fullest.db_bytes / quota)} of ${size(quota)}`
+        : "no quota")}
       ${tile("Reads per second", rate(last?.reads), "in the last 10 s")}
       ${tile("Writes per second", rate(last?.writes), "in the last 10 s")}
       ${tile("Watchers", count(reports.reduce((sum, { watchers }) => sum + watchers, 0)), "on all members")}

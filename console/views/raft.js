@@ -14,9 +14,13 @@ export function Raft() {
   const missing = state.checkupError ? unavailable(state.checkupError, "logs and elections") : skeleton();
   return html`
     <p class="lead">
-      The leader appends each write to its log and sends it to the followers. Once a majority has it on disk, it is committed,
-      and every member applies it.${isDemo() && " Kill the leader, and watch the others elect a new one."}
+      The leader appends each write to its log and sends it to the followers. Once a majority has it on disk,
+      it is committed, and every member applies it.
+      ${isDemo() && " Kill the leader, and watch the others elect a new one."}
     </p>
-    <div class="members">${all.map((member) => html`<${MemberCard} key=${member.base ?? member.name} member=${member} all=${all} />`)}</div>
-    ${state.checkup ? html`<${Logs} reports=${state.checkup.members} /><${Elections} />` : html`<${Card} title="Logs">${missing}<//>`}`;
+    <div class="members">
+      ${all.map((member) =>
+        html`<${MemberCard} key=${member.base ?? member.name} member=${member} all=${all} />`)}</div>
+    ${state.checkup ? html`<${Logs} reports=${state.checkup.members} /><${Elections} />`
+      : html`<${Card} title="Logs">${missing}<//>`}`;
 }

@@ -39,12 +39,14 @@ export class Settings extends Component {
         </label>
         <form onSubmit=${this.choose}>
           <label class="field"><span>Members to call, one a line: NAME=URL</span>
-            <textarea name="list" rows=${Math.max(3, this.list.length)} spellcheck=${false} defaultValue=${this.list.join("\n")} />
+            <textarea name="list" rows=${Math.max(3, this.list.length)} spellcheck=${false}
+              defaultValue=${this.list.join("\n")} />
           </label>
           <p class="note">Members of another cluster must allow this page with <code>--cors</code>.</p>
           ${this.state.error && notice("bad", this.state.error)}
           <footer>
-            <button type="button" disabled=${!state.settings.members} onClick=${() => chooseMembers(null)}>Use the cluster's list</button>
+            <button type="button" disabled=${!state.settings.members} onClick=${() =>
+              chooseMembers(null)}>Use the cluster's list</button>
             <button type="submit">Use these members</button>
             <button type="button" class="primary" onClick=${closeDialog}>Close</button>
           </footer>

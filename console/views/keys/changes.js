@@ -22,17 +22,21 @@ export const preview = ({ value, value_bytes }) =>
  * @param {import("../../api/history.js").Change} change
  */
 function row(path, { revision, time_ms, puts, deletes, examples }) {
-  const total = [puts && `${plural(puts, "key")} written`, deletes && `${plural(deletes, "key")} deleted`].filter(Boolean).join(", ");
+  const total = [puts && `${plural(puts, "key")} written`, deletes && `${plural(deletes, "key")} deleted`]
+    .filter(Boolean)
+    .join(", ");
   return [
     revision,
     time(time_ms),
     html`
       ${examples.map((version) => html`
         <p class="change">${changeBadge(version)}
-          <a href=${link("keys", { key: version.key, tab: "history", revision })}>${keyText(version.key)}</a>${preview(version)}
+          <a href=${link("keys", { key: version.key, tab: "history", revision })}>${keyText(version.key)}</a>
+            ${preview(version)}
         </p>`)}
       ${puts + deletes > examples.length && html`<p><strong>${total}</strong> in all</p>`}`,
-    html`<a href=${link("keys", { path, tab: "undo", to: revision - 1, until: revision })} aria-label="Undo revision ${revision}">Undo…</a>`,
+    html`<a href=${link("keys", { path, tab: "undo", to: revision - 1, until: revision })}
+      aria-label="Undo revision ${revision}">Undo…</a>`,
   ];
 }
 
@@ -40,17 +44,29 @@ function row(path, { revision, time_ms, puts, deletes, examples }) {
 export function Changes({ path, params }) {
   const from = Number(params.from) || 0;
   /** @type {import("../../ui/load.js").Source<import("../../api/history.js").Feed>} */
-  const source = { id: [path, from], what: "the changes", every: from ? 0 : 1, load: (signal, known) => recentChanges(path, from, known, signal) };
-  return loaded(source, ({ changes, olderFrom, moment }) => html`
+  const source = {
+    id: [path, from],
+    what: "the changes",
+    every: from ? 0 : 1,
+    load: (signal, known) => recentChanges(path, from, known, signal),
+  };
+  return loaded(
+    source,
+    ({ changes, olderFrom, moment }) => html`
     <div class="bar">
       ${!from && (state.settings.interval ? badge("good live", "live") : badge("", "paused"))}
-      <span class="note">The history reaches back to ${describeMoment({ revision: moment.oldest_revision, time_ms: moment.oldest_time_ms })}.</span>
+      <span class="note">
+        The history reaches back to ${describeMoment({ revision: moment.oldest_revision,
+          time_ms: moment.oldest_time_ms })}.</span>
     </div>
     ${changes.length
       ? table("Changes", ["#Revision", "Time", "Change", "#Action"], changes.map((change) => row(path, change)))
-      : empty("clock", olderFrom ? `No changes after revision ${count(olderFrom)}` : "No changes", !from && "New ones appear here as they happen.")}
+      : empty("clock", olderFrom ? `No changes after revision ${count(olderFrom)}` : "No changes", !from &&
+        "New ones appear here as they happen.")}
     <div class="bar">
       ${from > 0 && html`<a class="button" href=${link("keys", { path, tab: "changes" })}>Newest</a>`}
-      ${olderFrom > 0 && html`<a class="button" href=${link("keys", { path, tab: "changes", from: olderFrom })}>Older</a>`}
-    </div>`);
+      ${olderFrom > 0 &&
+        html`<a class="button" href=${link("keys", { path, tab: "changes", from: olderFrom })}>Older</a>`}
+    </div>`,
+  );
 }

@@ -15,24 +15,39 @@ import { choice, field, keyText, notice, writeFailure } from "../../ui/parts.js"
  * @typedef {import("../../api/keys.js").KeyValue} KeyValue
  * @typedef {"Text" | "Escaped" | "Hex"} Encoding
  * @typedef {{ key: string, mine: string, theirs: KeyValue | null }} Conflict
- * @typedef {{ encoding: Encoding, text: string, isDirty?: boolean, isBusy?: boolean, error?: string, conflict?: Conflict }} State
+ * @typedef {{ encoding: Encoding, text: string, isDirty?: boolean, isBusy?: boolean, error?: string,
+ *   conflict?: Conflict }} State
  */
 
-/** @type {Record<Encoding, { write: (bytes: string) => string | null, read: (text: string) => string, hint: string }>} */
+/**
+ * @type {Record<Encoding, { write: (bytes: string) => string | null, read: (text: string) => string, hint: string }>}
+ */
 const ENCODINGS = {
   Text: { write: toPlainText, read: fromText, hint: "UTF-8" },
-  Escaped: { write: (bytes) => toEscaped(bytes, "\n\t"), read: fromEscaped, hint: "\\xNN is any byte, \\\\ a backslash" },
+  Escaped: {
+    write: (bytes) => toEscaped(bytes, "\n\t"),
+    read: fromEscaped,
+    hint: "\\xNN is any byte, \\\\ a backslash",
+  },
   Hex: { write: toHex, read: fromHex, hint: "two digits for each byte" },
 };
 
 /** @param {string} bytes */
 function firstState(bytes) {
-  const encoding = /** @type {Encoding} */ (toPlainText(bytes) !== null ? "Text" : toText(bytes) !== null ? "Escaped" : "Hex");
+  const encoding = /** @type {Encoding} */ (
+    toPlainText(bytes) !== null ? "Text" : toText(bytes) !== null ? "Escaped" : "Hex"
+  );
   return { encoding, text: ENCODINGS[encoding].write(bytes) ?? "" };
 }
 
 /** @param {Conflict} conflict */
-const bothVersions = ({ mine, theirs }) => !theirs ? notice("bad", "The key was deleted while you edited it. Nothing was saved.") : html`
+const bothVersions = ({ mine, theirs }) =>
+  !theirs
+    ? notice(
+        "bad",
+        "The key was deleted while you edited it. Nothing was saved. If you create it again, it has no lease.",
+      )
+    : html`
   ${notice("bad", `Another client wrote this key at revision ${theirs.mod_revision}. Nothing was saved.`)}
   <div class="columns even">
     <div class="stack theirs"><h3>Stored now</h3><${Value} bytes=${theirs.value} /></div>
@@ -63,7 +78,11 @@ export class Editor extends Component {
   convert(encoding) {
     try {
       const text = ENCODINGS[encoding].write(ENCODINGS[this.state.encoding].read(this.state.text));
-      this.setState(text === null ? { error: "These bytes are not plain text. Use Escaped or Hex." } : { encoding, text, error: "" });
+      this.setState(
+        text === null
+          ? { error: "These bytes are not plain text. Use Escaped or Hex." }
+          : { encoding, text, error: "" },
+      );
     } catch (error) {
       this.setState({ error: sentence(messageOf(error)) });
     }
@@ -102,7 +121,8 @@ export class Editor extends Component {
     return html`
       ${!record && html`
         <div class="bar fields">
-          ${field("Key", { name: "key", required: true, autofocus: true, placeholder: "app/config", defaultValue: toEscaped(name) })}
+          ${field("Key", { name: "key", required: true, autofocus: true, placeholder: "app/config",
+            defaultValue: toEscaped(name) })}
           ${field("Expires after (seconds)", { name: "seconds", type: "number", min: 1, placeholder: "never" })}
         </div>`}
       <div class="bar">
@@ -111,7 +131,8 @@ export class Editor extends Component {
       </div>
       <textarea aria-label="Value" name="value" rows="14" spellcheck=${false} autofocus=${Boolean(record)} value=${text}
         onInput=${changed(({ value }) => this.setState({ text: value, isDirty: true }))} />
-      ${this.wasJson && encoding === "Text" && indentedJson(text) === null && notice("warn", "The value was JSON, and this text is not.")}`;
+      ${this.wasJson && encoding === "Text" && indentedJson(text) === null &&
+        notice("warn", "The value was JSON, and this text is not.")}`;
   }
 
   render() {
@@ -127,7 +148,8 @@ export class Editor extends Component {
           ${error && notice("bad", error)}
           <footer>
             <button type="button" disabled=${isBusy} onClick=${closeDialog}>${isDirty ? "Discard" : "Cancel"}</button>
-            ${conflict && html`<button type="button" onClick=${() => this.setState({ conflict: undefined })}>Back to editing</button>`}
+            ${conflict && html`<button type="button" onClick=${() => this.setState({ conflict: undefined })}>
+              Back to editing</button>`}
             <button type="submit" class=${conflict ? "danger" : "primary"} disabled=${isBusy}>
               ${!conflict ? "Save" : conflict.theirs ? "Overwrite" : "Create again"}
             </button>

@@ -24,7 +24,10 @@ const PAGE = 100;
 /** @param {string} path */
 function confirmDelete(path) {
   const run = async () => {
-    const { deleted, header: { revision } } = await deleteFolder(path);
+    const {
+      deleted,
+      header: { revision },
+    } = await deleteFolder(path);
     const undo = link("keys", { path, tab: "undo", to: revision - 1, until: revision });
     return html`Deleted ${plural(deleted, "key")}. ${deleted > 0 && html`<a href=${undo}>Undo</a>`}`;
   };
@@ -38,22 +41,34 @@ function confirmDelete(path) {
 }
 
 /** @param {string} path */
-const nothingIn = (path) => path
-  ? empty("folder", "No keys here", html`Were they deleted? <a href=${link("keys", { path, tab: "changes" })}>Changes</a> can bring them back.`)
-  : empty("key", "No keys yet", html`<p>Choose “New key”, or run <code>kvorum put app/greeting hello</code>. A <code>/</code> makes a folder.</p>${sampleButton()}`);
+const nothingIn = (path) =>
+  path
+    ? empty(
+        "folder",
+        "No keys here",
+        html`Were they deleted? <a href=${link("keys", { path, tab: "changes" })}>Changes</a> can bring them back.`,
+      )
+    : empty(
+        "key",
+        "No keys yet",
+        html`<p>Choose “New key”, or run <code>kvorum put app/greeting hello</code>
+          . A <code>/</code> makes a folder.</p>${sampleButton()}`,
+      );
 
 /** @param {Props} props */
 function Contents({ path, params: { start = "" } }) {
   const load = (/** @type {AbortSignal} */ signal) => listFolder(path, start, PAGE, signal);
-  return loaded({ id: [path, start], what: "these keys", every: 2, load }, ({ children, keys, next, is_restricted, is_partial }) => {
-    const largest = Math.max(...children.map(({ bytes }) => bytes || 0));
-    const rows = children.map((child) => [
-      html`${keyLink(child.path, child.is_folder, path)} ${child.lease && leaseLabel}`,
-      child.is_folder ? `${count(child.keys)}${is_partial ? "+" : ""}` : "",
-      child.bytes >= 0 ? html`<span class="sized">${size(child.bytes)}${meter(child.bytes / largest)}</span>` : "–",
-      child.is_folder ? "" : child.mod_revision,
-    ]);
-    return html`
+  return loaded(
+    { id: [path, start], what: "these keys", every: 2, load },
+    ({ children, keys, next, is_restricted, is_partial }) => {
+      const largest = Math.max(...children.map(({ bytes }) => bytes || 0));
+      const rows = children.map((child) => [
+        html`${keyLink(child.path, child.is_folder, path)} ${child.lease && leaseLabel}`,
+        child.is_folder ? `${count(child.keys)}${is_partial ? "+" : ""}` : "",
+        child.bytes >= 0 ? html`<span class="sized">${size(child.bytes)}${meter(child.bytes / largest)}</span>` : "–",
+        child.is_folder ? "" : child.mod_revision,
+      ]);
+      return html`
       ${is_restricted && notice("info", "You see only the keys that your roles allow.")}
       ${rows.length || next ? table("Contents", ["Name", "#Keys", "#Size", "#Revision"], rows) : nothingIn(path)}
       <div class="bar">
@@ -61,11 +76,17 @@ function Contents({ path, params: { start = "" } }) {
         ${start && html`<a class="button" href=${link("keys", { path })}>First page</a>`}
         ${next && html`<a class="button" href=${link("keys", { path, start: next })}>Next page</a>`}
       </div>`;
-  });
+    },
+  );
 }
 
 /** @type {[tab: string, title: string, view: unknown][]} */
-const TABS = [["", "Contents", Contents], ["map", "Size map", SizeMap], ["changes", "Changes", Changes], ["undo", "Undo", Undo]];
+const TABS = [
+  ["", "Contents", Contents],
+  ["map", "Size map", SizeMap],
+  ["changes", "Changes", Changes],
+  ["undo", "Undo", Undo],
+];
 
 /** @param {Props} props */
 export function FolderView({ path, params }) {

@@ -35,7 +35,8 @@ function confirmRestore(key, version, to, newest) {
   };
   openDialog(html`
     <${Confirm} title="Restore" run=${run}>
-      <p>This writes the value of revision ${version.revision} to ${keyText(key)} again. The history keeps the present one.</p>
+      <p>This writes the value of revision ${version.revision} to ${keyText(key)} again.</p>
+      <p class="note">The history keeps the present value.</p>
     <//>`);
 }
 
@@ -51,10 +52,14 @@ function whatChanged(key, revision) {
     const { versions, next_revision } = await at(revision, signal);
     return [versions.at(0), next_revision ? (await at(next_revision, signal)).versions.at(0) : undefined];
   };
-  return loaded({ id: [key, revision], what: "this version", every: 0, load }, ([version, before]) => html`
+  return loaded(
+    { id: [key, revision], what: "this version", every: 0, load },
+    ([version, before]) => html`
     ${version && before && !before.deleted && html`
-      <p class="note">Compared with revision ${before.revision}</p><${Difference} before=${before.value} after=${version.value} />`}
-    ${version && !version.deleted && html`<${Value} bytes=${version.value} />`}`);
+      <p class="note">Compared with revision ${before.revision}</p>
+        <${Difference} before=${before.value} after=${version.value} />`}
+    ${version && !version.deleted && html`<${Value} bytes=${version.value} />`}`,
+  );
 }
 
 /** @param {{ name: string, params: import("../../lib/route.js").Params }} props */
@@ -65,15 +70,21 @@ export function History({ name: key, params }) {
     const first = from ? await versionsOf(key, { revision: 0, limit: 1 }, signal) : page;
     return { ...page, newest: first.versions.at(0)?.revision ?? 0 };
   };
-  const here = (/** @type {Record<string, number>} */ changes) => link("keys", { key, tab: "history", from, ...changes });
+  const here = (/** @type {Record<string, number>} */ changes) =>
+    link("keys", { key, tab: "history", from, ...changes });
   return loaded({ id: [key, from], what: "the history", every: 2, load }, ({ versions, next_revision, newest }) => {
-    if (!versions.length) return empty("clock", "No versions are kept", "The key never existed, or its history was compacted.");
-    const at = Math.max(0, versions.findIndex(({ revision }) => revision === Number(params.revision)));
+    if (!versions.length)
+      return empty("clock", "No versions are kept", "The key never existed, or its history was compacted.");
+    const at = Math.max(
+      0,
+      versions.findIndex(({ revision }) => revision === Number(params.revision)),
+    );
     const chosen = versions[at];
     // The newest version of a deleted key offers the one before it.
     const target = chosen.deleted ? at + 1 : at;
     const canRestore = versions[target] && versions[target].revision !== newest && !isReadOnly();
-    const restore = () => confirmRestore(key, versions[target], target ? versions[target - 1].revision - 1 : from, newest);
+    const restore = () =>
+      confirmRestore(key, versions[target], target ? versions[target - 1].revision - 1 : from, newest);
     return html`
       <div class="history">
         <nav aria-label="Versions">
@@ -88,7 +99,8 @@ export function History({ name: key, params }) {
         <div class="stack">
           <div class="bar spread">
             <h3>Revision ${chosen.revision}${chosen.revision === newest && " (newest)"}</h3>
-            ${canRestore && html`<button type="button" onClick=${restore}>${chosen.deleted ? "Undo this deletion" : "Restore this version"}</button>`}
+            ${canRestore && html`<button type="button" onClick=${restore}>
+              ${chosen.deleted ? "Undo this deletion" : "Restore this version"}</button>`}
           </div>
           ${whatChanged(key, chosen.revision)}
         </div>

@@ -20,7 +20,8 @@ import { transferButtons } from "./transfer.js";
 function confirmDelete({ key, mod_revision }) {
   const run = async () => {
     const { succeeded, current } = await swap(key, mod_revision, deleteOp(key));
-    if (!succeeded && current) throw new Error("the key has changed meanwhile: cancel, and look at its new value first");
+    if (!succeeded && current)
+      throw new Error("the key has changed meanwhile: cancel, and look at its new value first");
     return html`Deleted the key. <a href=${link("keys", { key, tab: "history" })}>Its history</a> can restore it.`;
   };
   openDialog(html`<${Confirm} title="Delete key" run=${run}><p>This deletes ${keyText(key)}.</p><//>`);
@@ -29,7 +30,8 @@ function confirmDelete({ key, mod_revision }) {
 /** @param {KeyValue} record */
 const buttons = (record) => html`
   <div class="bar">
-    <button type="button" class="primary" onClick=${() => openDialog(html`<${Editor} name=${record.key} record=${record} />`)}>Edit</button>
+    <button type="button" class="primary" onClick=${() =>
+      openDialog(html`<${Editor} name=${record.key} record=${record} />`)}>Edit</button>
     ${transferButtons(record.key, false)}
     <button type="button" class="risky" onClick=${() => confirmDelete(record)}>Delete</button>
   </div>`;
@@ -43,17 +45,28 @@ const current = ({ value, mod_revision, create_revision, version, lease }) => ht
   <${Value} bytes=${value} />`;
 
 /** @param {string} key */
-const absent = (key) => empty("search", "This key does not exist", html`
-  <p>See <a href=${link("keys", { key, tab: "history" })}>its history</a>, or the <a href=${pathLink(key, true)}>keys that begin with it</a>.</p>
-  ${!isReadOnly() && html`<button type="button" onClick=${() => openDialog(html`<${Editor} name=${key} />`)}>Create it</button>`}`);
+const absent = (key) =>
+  empty(
+    "search",
+    "This key does not exist",
+    html`
+  <p>See <a href=${link("keys", { key, tab: "history" })}>its history</a>
+    , or the <a href=${pathLink(key, true)}>keys that begin with it</a>.</p>
+  ${!isReadOnly() &&
+    html`<button type="button" onClick=${() => openDialog(html`<${Editor} name=${key} />`)}>Create it</button>`}`,
+  );
 
 /** @param {{ name: string, params: import("../../lib/route.js").Params }} props */
 export function KeyView({ name: key, params }) {
   const isHistory = params.tab === "history";
   /** @type {(signal: AbortSignal, known?: KeyValue | null) => Promise<KeyValue | null>} */
   const load = (signal, known) => getKey(key, signal, known);
-  return loaded({ id: [key], what: "this key", load }, (record) => html`
+  return loaded(
+    { id: [key], what: "this key", load },
+    (record) => html`
     <header>${pathTitle(key, false)}${record && !isReadOnly() && buttons(record)}</header>
-    ${tabs("Key", [["Value", link("keys", { key }), !isHistory], ["History", link("keys", { key, tab: "history" }), isHistory]])}
-    ${isHistory ? html`<${History} name=${key} params=${params} />` : record ? current(record) : absent(key)}`);
+    ${tabs("Key", [["Value", link("keys", { key }), !isHistory],
+      ["History", link("keys", { key, tab: "history" }), isHistory]])}
+    ${isHistory ? html`<${History} name=${key} params=${params} />` : record ? current(record) : absent(key)}`,
+  );
 }

@@ -52,7 +52,8 @@ class Countdown extends Component {
 /** @param {string} id */
 export const leaseOf = (id) => html`
   <code>${leaseName(id)}</code>
-  ${loaded({ id: [id], what: "the lease", every: 2, load: (signal) => loadLease(id, false, signal) }, (lease) => html`<${Countdown} lease=${lease} />`)}`;
+  ${loaded({ id: [id], what: "the lease", every: 2, load: (signal) => loadLease(id, false, signal) }, (lease) =>
+    html`<${Countdown} lease=${lease} />`)}`;
 
 /** @extends {Component<{}, { page?: number }>} */
 export class Leases extends Component {
@@ -60,7 +61,9 @@ export class Leases extends Component {
     const { page = 0 } = this.state;
     const load = async (/** @type {AbortSignal} */ signal) => {
       const ids = (await read("lease/leases", {}, messages.Leases, signal)).leases.map(({ ID }) => ID).sort();
-      const leases = await Promise.all(ids.slice(page * PAGE, (page + 1) * PAGE).map((id) => loadLease(id, true, signal)));
+      const leases = await Promise.all(
+        ids.slice(page * PAGE, (page + 1) * PAGE).map((id) => loadLease(id, true, signal)),
+      );
       return { total: ids.length, leases };
     };
     const row = (/** @type {Lease} */ lease) => [
@@ -68,17 +71,21 @@ export class Leases extends Component {
       html`<${Countdown} lease=${lease} />`,
       duration(lease.granted),
       html`${lease.keys.map((key) => html`<p>${keyLink(key)}</p>`)}
-        <p class="note">${lease.keyCount > KEYS_SHOWN ? `and ${count(lease.keyCount - KEYS_SHOWN)} more` : !lease.keyCount && "none"}</p>`,
+        <p class="note">${lease.keyCount > KEYS_SHOWN ? `and ${count(lease.keyCount - KEYS_SHOWN)} more`
+          : !lease.keyCount && "none"}</p>`,
     ];
     return html`
       <header><h2 class="path">${icon("clock")}Leases</h2></header>
       <p class="note">When a lease ends, its keys are deleted. A client that keeps it alive resets the countdown.</p>
       ${loaded({ id: [page], what: "all leases", every: 3, load }, ({ total, leases }) => html`
-        ${total ? table("Leases", ["ID", "Time left", "Granted for", "Keys"], leases.map(row)) : empty("clock", "No leases", "A new key with an expiry gets one.")}
+        ${total ? table("Leases", ["ID", "Time left", "Granted for", "Keys"], leases.map(row))
+          : empty("clock", "No leases", "A new key with an expiry gets one.")}
         <div class="bar">
           ${total > 0 && html`<span class="note">${plural(total, "lease")}</span>`}
-          ${page > 0 && html`<button type="button" onClick=${() => this.setState({ page: page - 1 })}>Previous page</button>`}
-          ${total > (page + 1) * PAGE && html`<button type="button" onClick=${() => this.setState({ page: page + 1 })}>Next page</button>`}
+          ${page > 0 && html`<button type="button" onClick=${() => this.setState({ page: page - 1 })}>
+            Previous page</button>`}
+          ${total > (page + 1) * PAGE &&
+            html`<button type="button" onClick=${() => this.setState({ page: page + 1 })}>Next page</button>`}
         </div>`)}`;
   }
 }

@@ -30,17 +30,20 @@ const bytesOf = (part) => part.live_bytes + part.history_bytes;
 function treemap(prefix, { total, children }) {
   const parts = children.filter((part) => bytesOf(part) >= bytesOf(total) * SHARE_MIN);
   const rest = bytesOf(total) - parts.reduce((sum, part) => sum + bytesOf(part), 0);
-  const weights = [...parts.map(bytesOf), ...(rest >= bytesOf(total) * SHARE_MIN / 2 ? [rest] : [])];
+  const weights = [...parts.map(bytesOf), ...(rest >= (bytesOf(total) * SHARE_MIN) / 2 ? [rest] : [])];
   return html`<div class="treemap">${squarify(weights, { x: 0, y: 0, width: WIDTH, height: HEIGHT }).map((box, at) => {
     const percent = (/** @type {number} */ share) => `${share * 100}%`;
-    const style = { left: percent(box.x / WIDTH), top: percent(box.y / HEIGHT), width: percent(box.width / WIDTH), height: percent(box.height / HEIGHT) };
+    const style = { left: percent(box.x / WIDTH), top: percent(box.y / HEIGHT), width: percent(box.width / WIDTH),
+      height: percent(box.height / HEIGHT) };
     const part = parts.at(at);
     if (!part) return html`<div class="rest" style=${style}><span>others</span><small>${size(rest)}</small></div>`;
     const href = link("keys", part.is_folder ? { path: part.path, tab: "map" } : { key: part.path });
     return html`
-      <a class="series-${at % 6}" href=${href} style=${style} title="${toEscaped(part.path)}: ${size(part.live_bytes)} live, ${size(part.history_bytes)} history">
+      <a class="series-${at % 6}" href=${href} style=${style}
+        title="${toEscaped(part.path)}: ${size(part.live_bytes)} live, ${size(part.history_bytes)} history">
         <i style=${{ height: percent(part.history_bytes / bytesOf(part)) }}></i>
-        ${keyText(part.path.slice(prefix.length) || part.path)}<small>${size(bytesOf(part))}${part.is_folder && ` · ${plural(part.keys, "key")}`}</small>
+        ${keyText(part.path.slice(prefix.length) || part.path)}
+          <small>${size(bytesOf(part))}${part.is_folder && ` · ${plural(part.keys, "key")}`}</small>
       </a>`;
   })}</div>`;
 }
@@ -49,22 +52,29 @@ function treemap(prefix, { total, children }) {
 export function SizeMap({ path }) {
   const load = async (/** @type {AbortSignal} */ signal) => {
     let result = await usage(path, CHILDREN, signal);
-    for (let calls = 1; result.is_history_partial && calls < CALLS_MAX; calls++) result = await usage(path, CHILDREN, signal);
+    for (let calls = 1; result.is_history_partial && calls < CALLS_MAX; calls++)
+      result = await usage(path, CHILDREN, signal);
     return result;
   };
   return loaded({ id: [path], what: "the sizes", every: 5, load }, (result) => {
     const { total, children, largest } = result;
     if (!bytesOf(total)) return empty("folder", "Nothing is stored here");
-    const [live, history] = [result.is_partial ? "at least " : "", result.is_history_partial ? "at least " : result.is_history_estimated ? "about " : ""];
+    const [live, history] = [
+      result.is_partial ? "at least " : "",
+      result.is_history_partial ? "at least " : result.is_history_estimated ? "about " : "",
+    ];
     return html`
       ${result.is_restricted && notice("info", "Only the keys that your roles allow are counted.")}
-      ${facts([["Keys", live + count(total.keys)], ["Live data", live + size(total.live_bytes)], ["History", history + size(total.history_bytes)]])}
+      ${facts([["Keys", live + count(total.keys)], ["Live data", live + size(total.live_bytes)],
+        ["History", history + size(total.history_bytes)]])}
       ${treemap(path, result)}
-      <p class="note">Choose a folder to look into it. Hatched areas are history: old versions, which a compaction frees.</p>
+      <p class="note">
+        Choose a folder to look into it. Hatched areas are history: old versions, which a compaction frees.</p>
       ${table("Sizes", ["Name", "#Keys", "#Live", "#History"], children.map((part) => [
         keyLink(part.path, part.is_folder, path), count(part.keys), size(part.live_bytes), size(part.history_bytes),
       ]))}
       ${largest.length > 0 && html`<h3>Largest keys</h3>
-        ${table("Largest keys", ["Key", "#Size"], largest.slice(0, LARGEST).map((part) => [keyLink(part.path), size(part.live_bytes)]))}`}`;
+        ${table("Largest keys", ["Key", "#Size"],
+          largest.slice(0, LARGEST).map((part) => [keyLink(part.path), size(part.live_bytes)]))}`}`;
   });
 }

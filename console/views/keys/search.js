@@ -21,10 +21,12 @@ const PAGE = 100;
  * @param {Params} params
  */
 function marked(bytes, { q = "", case: exact }) {
-  const fold = (/** @type {string} */ text) => (exact ? text : text.replace(/[A-Z]/g, (letter) => letter.toLowerCase()));
+  const fold = (/** @type {string} */ text) =>
+    exact ? text : text.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
   const at = fold(bytes).indexOf(fold(q));
   if (at < 0) return toEscaped(bytes);
-  return html`${toEscaped(bytes.slice(0, at))}<mark>${toEscaped(bytes.slice(at, at + q.length))}</mark>${toEscaped(bytes.slice(at + q.length))}`;
+  return html`${toEscaped(bytes.slice(0, at))}<mark>${toEscaped(bytes.slice(at, at + q.length))}</mark>
+    ${toEscaped(bytes.slice(at + q.length))}`;
 }
 
 /** @extends {Component<{ path: string, params: Params }, State>} */
@@ -46,8 +48,11 @@ export class Search extends Component {
     const { signal } = (this.controller = new AbortController());
     const { path, params } = this.props;
     const request = {
-      prefix: btoa(path), text: btoa(params.q ?? ""), ignore_case: !params.case,
-      in_keys: params.in === "keys", in_values: params.in === "values",
+      prefix: btoa(path),
+      text: btoa(params.q ?? ""),
+      ignore_case: !params.case,
+      in_keys: params.in === "keys",
+      in_values: params.in === "values",
     };
     let { matches, searched } = this.state;
     if (matches.length >= PAGE) matches = [];
@@ -55,7 +60,12 @@ export class Search extends Component {
     try {
       while (!this.position.isEnd && matches.length < PAGE) {
         const { start, revision } = this.position;
-        const page = await read("kvorum/search", { ...request, start: btoa(start), revision, limit: PAGE - matches.length }, messages.Search, signal);
+        const page = await read(
+          "kvorum/search",
+          { ...request, start: btoa(start), revision, limit: PAGE - matches.length },
+          messages.Search,
+          signal,
+        );
         this.position = { start: page.next, revision: page.revision, isEnd: !page.next };
         [matches, searched] = [[...matches, ...page.matches], searched + page.searched];
         this.setState({ matches, searched });
@@ -72,7 +82,8 @@ export class Search extends Component {
     const refine = (/** @type {Params} */ changes) => go(link("keys", { ...params, ...changes }));
     const rows = matches.map(({ key, in_value, excerpt, excerpt_offset, value_bytes }) => [
       html`<a href=${pathLink(key, false)}><bdi class="key">${marked(key, params)}</bdi></a>`,
-      in_value && html`<bdi class="key">${excerpt_offset > 0 && "…"}${marked(excerpt.replace(/[\n\t]/g, " "), params)}${
+      in_value &&
+        html`<bdi class="key">${excerpt_offset > 0 && "…"}${marked(excerpt.replace(/[\n\t]/g, " "), params)}${
         excerpt_offset + excerpt.length < value_bytes && "…"}</bdi>`,
       size(value_bytes),
     ]);
@@ -81,13 +92,17 @@ export class Search extends Component {
       <div class="bar">
         ${choice("Search in", ["both", "keys", "values"], params.in ?? "both", (chosen) => refine({ in: chosen }))}
         <label class="check">
-          <input type="checkbox" checked=${Boolean(params.case)} onChange=${changed(({ checked }) => refine({ case: checked ? "1" : "" }))} />Match case
+          <input type="checkbox" checked=${Boolean(params.case)}
+            onChange=${changed(({ checked }) => refine({ case: checked ? "1" : "" }))} />Match case
         </label>
-        <span class="note found" role="status">${count(matches.length)} shown, ${plural(searched, "key")} searched${isRunning && " …"}</span>
+        <span class="note found" role="status">
+          ${count(matches.length)} shown, ${plural(searched, "key")} searched${isRunning && " …"}</span>
         ${isRunning && html`<button type="button" onClick=${() => this.controller.abort()}>Stop</button>`}
-        ${!isRunning && !isEnd && html`<button type="button" onClick=${this.run}>${matches.length >= PAGE ? "Next matches" : "Continue"}</button>`}
+        ${!isRunning && !isEnd && html`<button type="button" onClick=${this.run}>
+          ${matches.length >= PAGE ? "Next matches" : "Continue"}</button>`}
       </div>
       ${error ? unavailable(error, "search results") : null}
-      ${rows.length ? table("Matches", ["Key", "Match in the value", "#Size"], rows) : isRunning ? skeleton() : isEnd && empty("search", "No matches")}`;
+      ${rows.length ? table("Matches", ["Key", "Match in the value", "#Size"], rows) : isRunning ? skeleton() : isEnd &&
+        empty("search", "No matches")}`;
   }
 }

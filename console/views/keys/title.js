@@ -13,8 +13,12 @@ const LINKS_MAX = 16;
  * @param {boolean} isFolder
  */
 export function pathTitle(path, isFolder) {
-  const above = foldersOf(path).filter((folder) => folder !== path || !isFolder).slice(0, LINKS_MAX);
-  const links = above.map((folder, at) => html`<a href=${pathLink(folder, true)}>${keyText(folder.slice(above[at - 1]?.length))}</a>`);
+  const above = foldersOf(path)
+    .filter((folder) => folder !== path || !isFolder)
+    .slice(0, LINKS_MAX);
+  const links = above.map(
+    (folder, at) => html`<a href=${pathLink(folder, true)}>${keyText(folder.slice(above[at - 1]?.length))}</a>`,
+  );
   const rest = path ? keyText(path.slice(above.at(-1)?.length)) : "All keys";
   return html`<h2 class="path">${icon(isFolder ? "folder" : "file")}<span>${links}${rest}</span></h2>`;
 }

@@ -13,7 +13,8 @@ import { field, keyText, notice, table, writeFailure } from "../../ui/parts.js";
 
 /**
  * @typedef {{ from: string, isFolder: boolean, isRename: boolean }} Props
- * @typedef {{ isBusy?: boolean, total?: number, handled?: number, error?: string, report?: import("../../ui/html.js").Content }} State
+ * @typedef {{ isBusy?: boolean, total?: number, handled?: number, error?: string,
+ *   report?: import("../../ui/html.js").Content }} State
  */
 
 /** @extends {Component<Props, State>} */
@@ -32,7 +33,8 @@ class Transfer extends Component {
     this.setState({ isBusy: true, handled: 0, error: "", report: null });
     try {
       this.setState({ total: isFolder ? await countKeys(from, signal) : 1 });
-      const onProgress = (/** @type {{ done: number, skipped: number }} */ sofar) => this.setState({ handled: sofar.done + sofar.skipped });
+      const onProgress = (/** @type {{ done: number, skipped: number }} */ sofar) =>
+        this.setState({ handled: sofar.done + sofar.skipped });
       const { done, skipped, examples } = await transfer({ from, to, isFolder, isRename }, onProgress, signal);
       // Keys that were created behind the job's position are still in the folder.
       const left = isFolder && isRename ? await countKeys(from, signal) : skipped;
@@ -41,12 +43,20 @@ class Transfer extends Component {
         go(pathLink(to, isFolder));
         return finish(result);
       }
-      const rest = isRename && isFolder ? `The old folder still has ${plural(left, "key")}.` : `Skipped ${count(skipped)}.`;
+      const rest =
+        isRename && isFolder ? `The old folder still has ${plural(left, "key")}.` : `Skipped ${count(skipped)}.`;
       const rows = examples.map(({ key, why }) => [keyText(key), why]);
-      this.setState({ report: html`${notice("warn", `${result} ${rest}`)}${rows.length > 0 && table("Skipped keys", ["Key", "Why"], rows)}` });
+      this.setState({
+        report: html`${notice("warn", `${result} ${rest}`)}
+          ${rows.length > 0 && table("Skipped keys", ["Key", "Why"], rows)}`,
+      });
     } catch (error) {
       const isInterrupted = isFolder && error instanceof CallError;
-      this.setState({ error: isInterrupted ? `${writeFailure(error, "Some keys may be done.")} It is safe to run it again.` : writeFailure(error) });
+      this.setState({
+        error: isInterrupted
+          ? `${writeFailure(error, "Some keys may be done.")} It is safe to run it again.`
+          : writeFailure(error),
+      });
     }
     this.setState({ isBusy: false });
     refreshes.send("now");
@@ -60,13 +70,15 @@ class Transfer extends Component {
       <${Dialog} title="${verb} ${isFolder ? "folder" : "key"}" isKept=${isBusy}>
         <form onSubmit=${this.run}>
           <p>From ${keyText(from)}</p>
-          ${field("To", { name: "to", required: true, autofocus: true, readonly: isBusy, defaultValue: toEscaped(from) })}
+          ${field("To", { name: "to", required: true, autofocus: true, readonly: isBusy,
+            defaultValue: toEscaped(from) })}
           <p class="note">Existing keys are never overwritten, and leases are kept.
             ${isFolder && " A large folder takes several transactions, so clients can see it half done."}</p>
           ${isBusy && html`<progress aria-label="Progress" max=${total} value=${handled} />`}
           ${error && notice("bad", error)}${report}
           <footer>
-            <button type="button" onClick=${isBusy ? () => this.controller.abort() : closeDialog}>${isBusy ? "Stop" : report ? "Close" : "Cancel"}</button>
+            <button type="button" onClick=${isBusy ? () => this.controller.abort() : closeDialog}>${isBusy ? "Stop"
+              : report ? "Close" : "Cancel"}</button>
             <button type="submit" class="primary" disabled=${isBusy}>${verb}</button>
           </footer>
         </form>
@@ -78,7 +90,11 @@ class Transfer extends Component {
  * @param {string} from
  * @param {boolean} isFolder
  */
-export const transferButtons = (from, isFolder) => [false, true].map((isRename) => html`
-  <button type="button" onClick=${() => openDialog(html`<${Transfer} from=${from} isFolder=${isFolder} isRename=${isRename} />`)}>
+export const transferButtons = (from, isFolder) =>
+  [false, true].map(
+    (isRename) => html`
+  <button type="button"
+    onClick=${() => openDialog(html`<${Transfer} from=${from} isFolder=${isFolder} isRename=${isRename} />`)}>
     ${isRename ? "Rename" : "Copy"}
-  </button>`);
+  </button>`,
+  );

@@ -81,18 +81,23 @@ export class Tree extends Component {
     const start = this.starts.get(prefix) ?? "";
     const load = (/** @type {AbortSignal} */ signal) => listFolder(prefix, start, PAGE, signal);
     const pager = (/** @type {string} */ label, /** @type {string} */ to) =>
-      html`<li><button type="button" class="quiet more" onClick=${() => this.set(this.starts, prefix, to)}>${label}</button></li>`;
-    return loaded({ id: [prefix, start], what: "the keys", every: 3, load }, ({ children, next, is_partial }) => html`
+      html`<li><button type="button" class="quiet more" onClick=${() => this.set(this.starts, prefix, to)}>
+        ${label}</button></li>`;
+    return loaded(
+      { id: [prefix, start], what: "the keys", every: 3, load },
+      ({ children, next, is_partial }) => html`
       <ul>
         ${start && pager("Back to the first", "")}
         ${children.map((child) => this.row(prefix, child, is_partial))}
         ${next && pager(`Next ${PAGE}`, next)}
-      </ul>`);
+      </ul>`,
+    );
   }
 
   render() {
     const { path, isFolder } = this.props;
-    if (path !== this.selected) for (const folder of foldersOf(path)) if (!this.toggled.get(folder)) this.toggled.delete(folder);
+    if (path !== this.selected)
+      for (const folder of foldersOf(path)) if (!this.toggled.get(folder)) this.toggled.delete(folder);
     this.selected = path;
     return html`
       <div class="rows" onKeyDown=${onKeyDown}>

@@ -5,6 +5,7 @@ import { isReadOnly, refreshes } from "../../api/state.js";
 import { fromText, toText } from "../../lib/bytes.js";
 import { count, plural } from "../../lib/format.js";
 import { go, link } from "../../lib/route.js";
+import { toast } from "../../ui/dialog.js";
 import { Component, changed, html, submitted } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
 import { badge, empty, field, keyText, notice, table, writeFailure } from "../../ui/parts.js";
@@ -13,6 +14,7 @@ import { preview } from "./changes.js";
 /**
  * @typedef {import("../../api/history.js").UndoResult} UndoResult
  * @typedef {import("../../api/history.js").UndoJob} UndoJob
+ * @typedef {{ force?: boolean, progress?: number, result?: UndoResult, error?: unknown }} PlanState
  */
 
 /** @type {Record<string, string>} Why a key is left as it is. */
@@ -48,12 +50,13 @@ const stepTable = (steps, total) => html`
   ${steps.length > 0 && table("Keys to undo", ["Key", "Then", "Now", "Action"], steps.map(row))}
   ${total > steps.length && html`<p class="note">and ${count(total - steps.length)} more</p>`}`;
 
-/** @extends {Component<{ job: UndoJob, plan: UndoResult }, { force?: boolean, progress?: number, result?: UndoResult, error?: unknown }>} */
+/** @extends {Component<{ job: UndoJob, plan: UndoResult }, PlanState>} */
 class Plan extends Component {
   controller = new AbortController();
 
   componentWillUnmount() {
     this.controller.abort();
+    if (this.state.progress !== undefined) toast("The undo stopped before its end. Run it again to finish it.");
   }
 
   apply = async () => {
@@ -61,7 +64,9 @@ class Plan extends Component {
     this.setState({ progress: 0, error: null });
     const job = { ...this.props.job, revision: this.props.plan.revision, force: this.state.force };
     try {
-      const result = await undo("apply", job, this.controller.signal, (sofar) => this.setState({ progress: totalOf(sofar) }));
+      const result = await undo("apply", job, this.controller.signal, (sofar) =>
+        this.setState({ progress: totalOf(sofar) }),
+      );
       this.setState({ result, progress: undefined });
     } catch (error) {
       this.setState({ error, progress: undefined });
@@ -74,35 +79,43 @@ class Plan extends Component {
     const { force, progress, result, error } = this.state;
     if (result) {
       const kept = totalOf(result) - (result.counts.REVERT ?? 0);
-      return html`
-        ${notice(kept ? "warn" : "good", `Reverted ${plural(result.counts.REVERT ?? 0, "key")}.${kept ? ` Kept ${count(kept)}:` : ""}`)}
-        ${stepTable(result.others, kept)}`;
+      const text = `Reverted ${plural(result.counts.REVERT ?? 0, "key")}.${kept ? ` Kept ${count(kept)}:` : ""}`;
+      return html`${notice(kept ? "warn" : "good", text)}${stepTable(result.others, kept)}`;
     }
     if (!totalOf(plan)) return empty("good", "Nothing to undo", "The keys have the values of that moment.");
     const { REVERT = 0, CHANGED_MORE_THAN_ONCE = 0, CHANGED_AFTER_UNTIL = 0 } = plan.counts;
     const conflicts = CHANGED_MORE_THAN_ONCE + CHANGED_AFTER_UNTIL;
     const wanted = REVERT + (force ? conflicts : 0);
     return html`
-      ${error ? notice("bad", `${writeFailure(error, "Some keys may be reverted already.")} It is safe to run it again.`) : null}
+      ${error ? notice("bad",
+        `${writeFailure(error, "Some keys may be reverted already.")} It is safe to run it again.`) : null}
       <div class="bar spread plan">
         <p><strong>${plural(wanted, "key")} to revert</strong>, ${count(totalOf(plan) - wanted)} to keep</p>
         ${conflicts > 0 && !isReadOnly() && html`
           <label class="check"><input type="checkbox" name="force" checked=${force} disabled=${progress !== undefined}
-            onChange=${changed(({ checked }) => this.setState({ force: checked }))} />Also overwrite ${plural(conflicts, "conflict")}</label>`}
+            onChange=${changed(({ checked }) => this.setState({ force: checked }))} />
+              Also overwrite ${plural(conflicts, "conflict")}</label>`}
         ${progress !== undefined
           ? html`<progress aria-label="Progress" max=${totalOf(plan)} value=${progress} />
               <button type="button" onClick=${() => this.controller.abort()}>Stop</button>`
-          : !isReadOnly() && html`<button type="button" class="danger" disabled=${!wanted} onClick=${this.apply}>Revert ${plural(wanted, "key")}</button>`}
+          : !isReadOnly() && html`<button type="button" class="danger" disabled=${!wanted} onClick=${this.apply}>
+            Revert ${plural(wanted, "key")}</button>`}
       </div>
       ${stepTable([...plan.others, ...plan.reverts].map((step) =>
-        force && /MORE_THAN_ONCE|AFTER_UNTIL/.test(step.verdict) ? { ...step, verdict: "REVERT" } : step), totalOf(plan))}`;
+        force && /MORE_THAN_ONCE|AFTER_UNTIL/.test(step.verdict) ? { ...step, verdict: "REVERT" } : step),
+          totalOf(plan))}`;
   }
 }
 
 /** @extends {Component<{ path: string, params: import("../../lib/route.js").Params }, { round?: number }>} */
 export class Undo extends Component {
   preview = submitted(({ to, until }) => {
-    const href = link("keys", { path: this.props.path, tab: "undo", to: fromText(to.trim()), until: fromText(until.trim()) });
+    const href = link("keys", {
+      path: this.props.path,
+      tab: "undo",
+      to: fromText(to.trim()),
+      until: fromText(until.trim()),
+    });
     if (href === location.hash) this.setState({ round: (this.state.round ?? 0) + 1 });
     else go(href);
   });
@@ -117,15 +130,18 @@ export class Undo extends Component {
     };
     return html`
       <form class="bar fields" onSubmit=${this.preview}>
-        ${field("Back to (time or revision)", { name: "to", required: true, placeholder: "10 minutes ago", defaultValue: to })}
+        ${field("Back to (time or revision)", { name: "to", required: true, placeholder: "10 minutes ago",
+          defaultValue: to })}
         ${field("End of the mistake (optional)", { name: "until", placeholder: "now", defaultValue: until })}
         <button type="submit" class=${to ? "" : "primary"}>Preview</button>
       </form>
       ${to
         ? loaded({ id: [this.state.round], what: "the plan", every: 0, load }, ({ first, last, job, plan }) => html`
-            <p class="note">Back to ${describeMoment(first)}${last && `, undoing the changes up to ${describeMoment(last)}`}.</p>
+            <p class="note">
+              Back to ${describeMoment(first)}${last && `, undoing the changes up to ${describeMoment(last)}`}.</p>
             <${Plan} job=${job} plan=${plan} />`)
-        : empty("clock", "Go back to an earlier moment", html`The preview compares that moment with now, and writes nothing.
+        : empty("clock", "Go back to an earlier moment",
+          html`The preview compares that moment with now, and writes nothing.
             ${" "}<a href=${link("keys", { path, tab: "changes" })}>Changes</a> helps to find the moment.`)}`;
   }
 }

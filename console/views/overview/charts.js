@@ -17,13 +17,18 @@ export function clusterSamples() {
   const byTime = new Map();
   for (const sample of [...timeline.values()].flatMap(({ samples }) => samples)) {
     const sum = byTime.get(sample.time_ms);
-    byTime.set(sample.time_ms, !sum ? sample : {
-      ...sum,
-      reads: sum.reads + sample.reads,
-      writes: sum.writes + sample.writes,
-      read_p99_us: Math.max(sum.read_p99_us, sample.read_p99_us),
-      write_p99_us: Math.max(sum.write_p99_us, sample.write_p99_us),
-    });
+    byTime.set(
+      sample.time_ms,
+      !sum
+        ? sample
+        : {
+            ...sum,
+            reads: sum.reads + sample.reads,
+            writes: sum.writes + sample.writes,
+            read_p99_us: Math.max(sum.read_p99_us, sample.read_p99_us),
+            write_p99_us: Math.max(sum.write_p99_us, sample.write_p99_us),
+          },
+    );
   }
   return [...byTime.values()].sort((a, b) => a.time_ms - b.time_ms);
 }
@@ -45,20 +50,26 @@ const byMember = (valueOf) => [...timeline].map(([name, { samples }]) => series(
 export class Charts extends Component {
   render() {
     const all = clusterSamples();
-    if (!all.length) return html`<${Card} title="Load">${empty("clock", "No samples yet", "Members take one every 10 seconds.")}<//>`;
+    if (!all.length)
+      return html`<${Card} title="Load">${empty("clock", "No samples yet", "Members take one every 10 seconds.")}<//>`;
     const to = Math.max(all[all.length - 1].time_ms, (Math.floor(this.props.now / SAMPLE_MS) - 1) * SAMPLE_MS);
     const span = this.state.span ?? Object.keys(SPANS).find((name) => SPANS[name] >= to - all[0].time_ms) ?? "1 hour";
     const times = { from: to - SPANS[span], to };
     const seconds = SAMPLE_MS / 1000;
     return html`
-      <${Card} title="Load" note=${choice("Time span", Object.keys(SPANS), span, (chosen) => this.setState({ span: chosen }))}>
+      <${Card} title="Load"
+        note=${choice("Time span", Object.keys(SPANS), span, (chosen) => this.setState({ span: chosen }))}>
         <div class="charts">
           <${Chart} title="Requests per second" ...${times} format=${rounded}
-            series=${[series("reads", all, (s) => s.reads / seconds), series("writes", all, (s) => s.writes / seconds)]} />
+            series=${[series("reads", all, (s) => s.reads / seconds),
+              series("writes", all, (s) => s.writes / seconds)]} />
           <${Chart} title="Latency, 99th percentile" ...${times} format=${latency}
-            series=${[series("reads", all, (s) => s.read_p99_us || NaN), series("writes", all, (s) => s.write_p99_us || NaN)]} />
-          <${Chart} title="Fsync, 99th percentile" ...${times} format=${latency} series=${byMember((s) => s.fsync_p99_us || NaN)} />
-          <${Chart} title="Size of the store" ...${times} format=${size} base=${1024} series=${byMember((s) => s.db_bytes)} />
+            series=${[series("reads", all, (s) => s.read_p99_us || NaN),
+              series("writes", all, (s) => s.write_p99_us || NaN)]} />
+          <${Chart} title="Fsync, 99th percentile" ...${times} format=${latency}
+            series=${byMember((s) => s.fsync_p99_us || NaN)} />
+          <${Chart} title="Size of the store" ...${times} format=${size} base=${1024}
+            series=${byMember((s) => s.db_bytes)} />
         </div>
       <//>`;
   }

@@ -34,7 +34,8 @@ export function Events() {
     const line = describe(event);
     if (!line) return [];
     const before = seenAt.get(line.id ?? line.text);
-    if (before !== undefined && (line.id || (event.kind.startsWith("ALARM") && event.time_ms - before < SAME_WITHIN))) return [];
+    if (before !== undefined && (line.id || (event.kind.startsWith("ALARM") && event.time_ms - before < SAME_WITHIN)))
+      return [];
     seenAt.set(line.id ?? line.text, event.time_ms);
     return [html`<li class=${line.tone}><span>${line.text}</span><time>${time(event.time_ms)}</time></li>`];
   });

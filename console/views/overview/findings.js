@@ -6,7 +6,11 @@ import { Card, badge, notice } from "../../ui/parts.js";
 
 /** @param {{ findings: (typeof import("../../api/messages.js").Finding)[] }} props */
 export function Findings({ findings }) {
-  if (!findings.length) return notice("good", html`<strong>No problems found</strong> in disks, network, clocks, certificates, quota and access.`);
+  if (!findings.length)
+    return notice(
+      "good",
+      html`<strong>No problems found</strong> in disks, network, clocks, certificates, quota and access.`,
+    );
   return html`
     <${Card} title="Findings" note=${html`<code>kvorum doctor</code>`}>
       <ul class="findings">

@@ -23,7 +23,9 @@ export function lagOf(member, all) {
   // The reports of one checkup are from nearly the same moment; the page's probes are not.
   const applied = member.report?.status?.applied_index ?? member.metrics?.applied;
   if (applied === undefined) return "–";
-  const commits = all.map(({ report, metrics }) => (member.report?.status ? report?.status?.commit_index : metrics?.commit) ?? 0);
+  const commits = all.map(
+    ({ report, metrics }) => (member.report?.status ? report?.status?.commit_index : metrics?.commit) ?? 0,
+  );
   const behind = Math.max(...commits) - applied;
   return behind > 0 ? `${count(behind)} behind` : "in sync";
 }
@@ -44,7 +46,10 @@ export function troubleOf({ probe, report, metrics }) {
  * @param {string} base
  */
 const versionAt = (base) =>
-  loaded({ id: [base], what: "the version", every: 30, load: () => call(base, "/version", {}).catch(() => ({})) }, (answer) => answer.kvorum ?? "–");
+  loaded(
+    { id: [base], what: "the version", every: 30, load: () => call(base, "/version", {}).catch(() => ({})) },
+    (answer) => answer.kvorum ?? "–",
+  );
 
 /**
  * @param {Member} member
@@ -55,7 +60,8 @@ function row(member, all) {
   const status = report?.status;
   const trouble = troubleOf(member);
   return [
-    html`<strong>${name}</strong> <span class="note">${address}</span>${trouble && html`<p class="note">${trouble}</p>`}`,
+    html`<strong>${name}</strong> <span class="note">${address}</span>
+      ${trouble && html`<p class="note">${trouble}</p>`}`,
     roleBadge(member),
     lagOf(member, all),
     status?.version ?? (base !== null && !base.includes("://") && probe?.metrics ? versionAt(base) : "–"),
@@ -69,5 +75,6 @@ function row(member, all) {
 /** @param {{ all: Member[] }} props */
 export const Members = ({ all }) => html`
   <${Card} title="Members" note=${html`<a href="#/raft">See their logs</a>`}>
-    ${table("Members", ["Member", "Role", "Lag", "Version", "#Fsync p99", "#Store", "#Disk free", "#Uptime"], all.map((member) => row(member, all)))}
+    ${table("Members", ["Member", "Role", "Lag", "Version", "#Fsync p99", "#Store", "#Disk free", "#Uptime"],
+      all.map((member) => row(member, all)))}
   <//>`;

@@ -19,28 +19,41 @@ function busiest(top, name) {
   const perSecond = (/** @type {number} */ amount) => amount / Math.max(1, top.window_ms / 1000);
   const named = (/** @type {string} */ bytes) => {
     if (!bytes) return html`<span class="note">none</span>`;
-    return name === "keys" || name === "prefixes" ? keyLink(bytes, name === "prefixes" || bytes.endsWith("/")) : keyText(bytes);
+    return name === "keys" || name === "prefixes"
+      ? keyLink(bytes, name === "prefixes" || bytes.endsWith("/"))
+      : keyText(bytes);
   };
-  return table(`Busiest ${name}`, ["Name", "Share", "#Calls/s", "#Writes/s", "#Bytes/s"], top[name].map((load) => [
-    html`<span class="clip" title=${toEscaped(load.name)}>${named(load.name)}</span>`, meter(load.calls / top.total.calls),
-    rounded(perSecond(load.calls)), rounded(perSecond(load.writes)), size(Math.round(perSecond(load.bytes))),
-  ]));
+  return table(
+    `Busiest ${name}`,
+    ["Name", "Share", "#Calls/s", "#Writes/s", "#Bytes/s"],
+    top[name].map((load) => [
+      html`<span class="clip" title=${toEscaped(load.name)}>${named(load.name)}</span>`,
+      meter(load.calls / top.total.calls),
+      rounded(perSecond(load.calls)),
+      rounded(perSecond(load.writes)),
+      size(Math.round(perSecond(load.bytes))),
+    ]),
+  );
 }
 
 /** @param {typeof messages.Top} top */
 function slow({ slow_watchers, slow_requests }) {
   const caller = (/** @type {{ client: string, user: string, member: string }} */ { client, user, member }) =>
     html`${client}<p class="note">${user && `${user} `}on ${member}</p>`;
-  if (!slow_watchers.length && !slow_requests.length) return html`<p class="note foot">No slow watchers and no slow requests.</p>`;
+  if (!slow_watchers.length && !slow_requests.length)
+    return html`<p class="note foot">No slow watchers and no slow requests.</p>`;
   return html`
     ${slow_watchers.length > 0 && html`<h3>Slow watchers</h3>
       ${table("Slow watchers", ["Client", "Key", "#Revisions behind"], slow_watchers.map((watcher) => [
         caller(watcher), keyText(watcher.key), count(watcher.revisions_behind),
       ]))}`}
     ${slow_requests.length > 0 && html`<h3>Slow requests</h3>
-      ${table("Slow requests", ["Time", "Request", "Client", "#Size", "#Took"], slow_requests.slice(0, 10).map((request) => [
-        time(request.time_ms), html`${request.method}<p class="clip">${keyText(request.key)}</p>`, caller(request), size(request.bytes),
-        html`${latency(request.took_ms * 1000)}<p class="note">${request.stage}${request.is_abandoned && ", client gave up"}</p>`,
+      ${table("Slow requests", ["Time", "Request", "Client", "#Size", "#Took"],
+        slow_requests.slice(0, 10).map((request) => [
+        time(request.time_ms), html`${request.method.replace(/^\/.*\//, "")}<p class="clip">${keyText(request.key)}</p>`, caller(request),
+          size(request.bytes),
+        html`${latency(request.took_ms * 1000)}
+          <p class="note">${request.stage}${request.is_abandoned && ", client gave up"}</p>`,
       ]))}`}`;
 }
 

@@ -6,7 +6,10 @@ import { listed, time } from "../../lib/format.js";
 import { html } from "../../ui/html.js";
 import { Card, badge, empty, table } from "../../ui/parts.js";
 
-/** @typedef {{ term: number, time_ms: number, winner: string, votes: Map<string, string> }} Election `votes`: voter to candidate */
+/**
+ * @typedef {{ term: number, time_ms: number, winner: string, votes: Map<string,
+ *   string> }} Election `votes`: voter to candidate
+ */
 
 const SHOWN = 10;
 
@@ -30,10 +33,18 @@ function elections() {
  */
 function explain({ winner, votes }, isNewest) {
   const candidates = listed([...new Set(votes.values())]);
-  if (!winner) return isNewest ? `The election of ${candidates} has no majority yet.` : `No member reports a winner; ${candidates} asked for votes.`;
+  if (!winner)
+    return isNewest
+      ? `The election of ${candidates} has no majority yet.`
+      : `No member reports a winner; ${candidates} asked for votes.`;
   // A candidate votes for itself. Members forget their events when they restart, so other votes may be missing.
-  const voters = [...votes].filter(([voter, candidate]) => candidate === winner && voter !== winner).map(([voter]) => voter).sort();
-  return voters.length ? `${winner} won with its own vote and ${voters.length > 1 ? "those" : "that"} of ${listed(voters)}.` : `${winner} won.`;
+  const voters = [...votes]
+    .filter(([voter, candidate]) => candidate === winner && voter !== winner)
+    .map(([voter]) => voter)
+    .sort();
+  return voters.length
+    ? `${winner} won with its own vote and ${voters.length > 1 ? "those" : "that"} of ${listed(voters)}.`
+    : `${winner} won.`;
 }
 
 export function Elections() {
@@ -45,7 +56,9 @@ export function Elections() {
     explain(election, at === 0),
   ]);
   return html`
-    <${Card} title="Elections" note="A follower that misses the leader's heartbeats starts a new term and asks for votes.">
-      ${rows.length ? table("Votes by term", ["#Term", "Time", "Votes", "Result"], rows) : empty("raft", "No election since the members started")}
+    <${Card} title="Elections"
+      note="A follower that misses the leader's heartbeats starts a new term and asks for votes.">
+      ${rows.length ? table("Votes by term", ["#Term", "Time", "Votes", "Result"], rows)
+        : empty("raft", "No election since the members started")}
     <//>`;
 }

@@ -15,7 +15,12 @@ import { Card, skeleton, table } from "../../ui/parts.js";
 const [HEAD, TAIL] = [10, 2];
 /** @type {Record<Stage, string>} */
 const WORDS = {
-  applied: "applied", committed: "committed", replicating: "not committed", stale: "to be replaced", missing: "missing", unknown: "unknown",
+  applied: "applied",
+  committed: "committed",
+  replicating: "not committed",
+  stale: "to be replaced",
+  missing: "missing",
+  unknown: "unknown",
 };
 
 /**
@@ -25,7 +30,9 @@ const WORDS = {
 function logOf({ member, status }) {
   const last = timeline.get(member.name)?.report;
   return {
-    name: member.name, isLive: Boolean(status), isVoter: member.suffrage !== "SUFFRAGE_LEARNER",
+    name: member.name,
+    isLive: Boolean(status),
+    isVoter: member.suffrage !== "SUFFRAGE_LEARNER",
     status: status ?? last?.status ?? null,
     // A restarted member may have replaced the entries that it reported before.
     entries: last && (!status || status.last_term === last.status?.last_term) ? last.log : [],
@@ -51,7 +58,8 @@ function stageOf(log, index, newest) {
   if (index <= log.status.commit_index) return "committed";
   const [own, right] = [entryAt(log, index), entryAt(newest, index)];
   const last = newest.status;
-  const isReplaced = own && (right ? right.term !== own.term : last && index > last.last_index && own.term < last.last_term);
+  const isReplaced =
+    own && (right ? right.term !== own.term : last && index > last.last_index && own.term < last.last_term);
   return isReplaced ? "stale" : "replicating";
 }
 
@@ -60,19 +68,22 @@ function stageOf(log, index, newest) {
  * @param {Stage[]} stages of one entry in each log
  */
 function explain(logs, stages) {
-  const names = (/** @type {Stage[]} */ ...wanted) => logs.filter((_, at) => wanted.includes(stages[at])).map(({ name }) => name);
+  const names = (/** @type {Stage[]} */ ...wanted) =>
+    logs.filter((_, at) => wanted.includes(stages[at])).map(({ name }) => name);
   const [applied, stale, lacking] = [names("applied"), names("stale"), names("missing")];
   if (applied.length === logs.length) return "Every member has applied it.";
   if (stale.length) return `The entry on ${listed(stale)} is from a deposed leader and will be replaced.`;
   if (names("applied", "committed").length) {
     if (lacking.length) return `A majority has it, so it is committed without ${listed(lacking)}.`;
-    return applied.length ? `It is committed, and applied on ${listed(applied)}.` : "It is committed and about to be applied.";
+    return applied.length
+      ? `It is committed, and applied on ${listed(applied)}.`
+      : "It is committed and about to be applied.";
   }
   const voters = logs.filter(({ isVoter }) => isVoter);
   const holders = voters.filter(({ name }) => names("replicating").includes(name)).length;
   const majority = Math.floor(voters.length / 2) + 1;
   if (holders >= majority) return "A majority has it; it is committed when a leader has their confirmation.";
-  return `It is being replicated: ${holders} of ${voters.length} voters ${holders === 1 ? "has" : "have"} it, and a commit needs ${majority}.`;
+  return `It is being replicated: it is on ${holders} of ${voters.length} voters, and a commit needs ${majority}.`;
 }
 
 /**
@@ -81,7 +92,8 @@ function explain(logs, stages) {
  */
 function indexesOf(logs) {
   const heads = logs.flatMap(({ status }) => status?.last_index ?? []);
-  const below = (/** @type {number} */ head) => Array.from({ length: head === Math.max(...heads) ? HEAD : TAIL }, (_, at) => head - at);
+  const below = (/** @type {number} */ head) =>
+    Array.from({ length: head === Math.max(...heads) ? HEAD : TAIL }, (_, at) => head - at);
   return [...new Set(heads.flatMap(below))].filter((index) => index > 0).sort((a, b) => b - a);
 }
 
@@ -89,7 +101,10 @@ function indexesOf(logs) {
 export function Logs({ reports }) {
   const logs = reports.map(logOf);
   const [newest] = logs.toSorted(
-    (a, b) => (b.status?.last_term ?? 0) - (a.status?.last_term ?? 0) || (b.status?.last_index ?? 0) - (a.status?.last_index ?? 0));
+    (a, b) =>
+      (b.status?.last_term ?? 0) - (a.status?.last_term ?? 0) ||
+      (b.status?.last_index ?? 0) - (a.status?.last_index ?? 0),
+  );
   const indexes = indexesOf(logs);
   const rows = indexes.flatMap((index, at) => {
     const stages = logs.map((log) => stageOf(log, index, newest));
@@ -97,16 +112,24 @@ export function Logs({ reports }) {
       const stage = stages[column];
       // Committed entries are the same on all members, so another member can describe one from before a restart.
       const entry = entryAt(log, index) ?? (stage === "applied" ? entryAt(newest, index) : undefined);
-      const what = stage !== "missing" && stage !== "unknown" && html`<b>${entry?.kind ?? "entry"}</b>${entry && html`<small>term ${entry.term}</small>`}`;
+      const what =
+        stage !== "missing" &&
+        stage !== "unknown" &&
+        html`<b>${entry?.kind ?? "entry"}</b>${entry && html`<small>term ${entry.term}</small>`}`;
       return html`<span class="entry ${stage}">${what}<em>${WORDS[stage]}</em></span>`;
     });
     const row = [count(index), ...cells, explain(logs, stages)];
     const skipped = at ? indexes[at - 1] - index - 1 : 0;
-    return skipped ? [["⋮", ...logs.map(() => ""), html`<span class="note">${count(skipped)} more</span>`], row] : [row];
+    return skipped
+      ? [["⋮", ...logs.map(() => ""), html`<span class="note">${count(skipped)} more</span>`], row]
+      : [row];
   });
-  const headings = logs.map(({ name, isLive, status }) => (isLive ? name : `${name} (${status ? "last seen" : "no report"})`));
+  const headings = logs.map(({ name, isLive, status }) =>
+    isLive ? name : `${name} (${status ? "last seen" : "no report"})`,
+  );
   return html`
     <${Card} title="Logs" note="newest entry first">
-      <div class="logs">${rows.length ? table("Log entries", ["#Index", ...headings, "What happens"], rows) : skeleton()}</div>
+      <div class="logs">
+        ${rows.length ? table("Log entries", ["#Index", ...headings, "What happens"], rows) : skeleton()}</div>
     <//>`;
 }

@@ -64,13 +64,15 @@ class Request extends Component {
     const { result, isBusy } = this.state;
     const button = (/** @type {string} */ label) => html`
       <button type="button" disabled=${isBusy}
-        onClick=${(/** @type {any} */ event) => this.run(label.toLowerCase(), event.currentTarget.form)}>${label}</button>`;
+        onClick=${(/** @type {any} */ event) => this.run(label.toLowerCase(), event.currentTarget.form)}>
+          ${label}</button>`;
     return html`
       <details>
         <summary>Send a request to ${this.props.name}</summary>
         <form onSubmit=${submitted((_, form) => this.run("get", form))}>
           <div class="bar">${field("Key", { name: "key" })}${!isReadOnly() && field("Value", { name: "value" })}</div>
-          <div class="bar"><button type="submit" disabled=${isBusy}>Get</button>${!isReadOnly() && [button("Set"), button("Del")]}</div>
+          <div class="bar"><button type="submit" disabled=${isBusy}>Get</button>${!isReadOnly() &&
+            [button("Set"), button("Del")]}</div>
           <output class=${result?.tone}>
             ${result?.text}${result?.value !== undefined && html`<pre class="code" tabindex="0">${result.value}</pre>`}
           </output>
@@ -88,8 +90,10 @@ export function MemberCard({ member, all }) {
     <article class="card member ${role}" data-member=${name}>
       <header><h2>${name}</h2>${roleBadge(member)}<span class="note">${address}</span></header>
       ${facts([
-        ["term", metrics?.term ?? "–"], ["commit index", metrics?.commit ?? "–"], ["last applied", metrics?.applied ?? "–"],
-        ["last log term", metrics?.lastTerm ?? "–"], ["last log index", metrics?.lastIndex ?? "–"], ["lag", lagOf(member, all)],
+        ["term", metrics?.term ?? "–"], ["commit index", metrics?.commit ?? "–"],
+          ["last applied", metrics?.applied ?? "–"],
+        ["last log term", metrics?.lastTerm ?? "–"], ["last log index", metrics?.lastIndex ?? "–"],
+          ["lag", lagOf(member, all)],
       ])}
       ${trouble && html`<p class="trouble">${trouble}</p>`}
       ${demoButtons(name)}
