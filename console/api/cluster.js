@@ -1,6 +1,6 @@
 // The members and the health of the cluster, from the page's own probes and from the checkup of one member.
 
-import { plural } from "../lib/format.js";
+import { listed, plural } from "../lib/format.js";
 import { endpoints, state } from "./state.js";
 
 /**
@@ -95,5 +95,10 @@ export function summary() {
   const { term, leader } = leadership(all);
   const text = `${up} of ${plural(all.length, "member")} up`;
   if (!leader) return { tone: "bad", text: `${text} · no leader` };
-  return { tone: up === all.length ? "good" : "warn", text: `${text} · ${leader} leads in term ${term}` };
+  const apart = all.filter(({ metrics }) => metrics && metrics.leader !== leader).map(({ name }) => name);
+  const rest = apart.length ? `, without ${listed(apart)}` : "";
+  return {
+    tone: up === all.length && !rest ? "good" : "warn",
+    text: `${text} · ${leader} leads in term ${term}${rest}`,
+  };
 }

@@ -134,7 +134,14 @@ export async function listFolder(prefix, start, limit, signal) {
   const folderBytes = new Map(sizes?.children.map((child) => [child.path, child.live_bytes]));
   const bytesOf = (/** @type {Child} */ child) =>
     child.is_folder ? (folderBytes.get(child.path) ?? NaN) : child.path.length + child.value_bytes;
-  return { ...page, children: page.children.map((child) => ({ ...child, bytes: bytesOf(child) })) };
+  return { ...page, prefix, children: page.children.map((child) => ({ ...child, bytes: bytesOf(child) })) };
 }
+
+/**
+ * Where all keys begin with a slash, the top level has only that folder. Views then show what is in it.
+ * @param {string} prefix
+ * @param {{ path: string }[]} children
+ */
+export const isOnlySlash = (prefix, children) => !prefix && children.length === 1 && children[0].path === "/";
 
 /** @typedef {Awaited<ReturnType<typeof listFolder>>} Folder */

@@ -29,9 +29,10 @@ export const latency = (us) => (us >= 1e6 ? `${rounded(us / 1e6)} s` : `${rounde
 export function duration(ms) {
   const seconds = Math.max(0, Math.round(ms / 1000));
   const [minutes, hours, days] = [60, 3600, 86400].map((unit) => Math.floor(seconds / unit));
-  if (days) return `${count(days)} d ${hours % 24} h`;
-  if (hours) return `${hours} h ${minutes % 60} min`;
-  return minutes ? `${minutes} min ${seconds % 60} s` : `${seconds} s`;
+  const rest = (/** @type {number} */ number, /** @type {string} */ unit) => (number ? ` ${number} ${unit}` : "");
+  if (days) return `${count(days)} d${rest(hours % 24, "h")}`;
+  if (hours) return `${hours} h${rest(minutes % 60, "min")}`;
+  return minutes ? `${minutes} min${rest(seconds % 60, "s")}` : `${seconds} s`;
 }
 
 const CLOCK = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });

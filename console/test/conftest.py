@@ -31,10 +31,9 @@ def browser():
 def blank(browser):
     """The browser for a test that opens a page itself. An exception or a violation of the policy fails the test."""
     yield browser
-    errors = browser.errors()
     browser.driver.get("about:blank")
     browser.url = None
-    assert errors == []
+    assert browser.errors() == []
 
 
 @pytest.fixture

@@ -29,6 +29,9 @@ class Page:
         # Containers have neither a user namespace for the sandbox nor much /dev/shm.
         for argument in ("--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--window-size=1440,1000"):
             options.add_argument(argument)
+        # Without a graphics card, an emulated one is slower than none. Pages in the cache would count as a leak.
+        for argument in ("--disable-gpu", "--disable-features=BackForwardCache"):
+            options.add_argument(argument)
         options.binary_location = "/usr/bin/chromium"
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         self.driver = webdriver.Chrome(options=options, service=Service("/usr/bin/chromedriver"))
@@ -38,7 +41,7 @@ class Page:
     def devtools(self, command, **parameters):
         return self.driver.execute_cdp_cmd(command, parameters)
 
-    def open(self, url, fragment="#/", interval=200):
+    def open(self, url, fragment="#/", interval=250):
         """Loads the page without a login, and with a refresh interval that keeps tests short."""
         self.driver.get("about:blank")
         settings = json.dumps(json.dumps({"interval": interval}))

@@ -56,7 +56,6 @@ def test_open_page_does_not_grow(blank, store):
         return blank.devtools("Memory.getDOMCounters") | {"heap": heap, "timers": blank.run("return timers.size")}
 
     before, after = measure(1), measure(3)
-    print(before, after)
     assert after["nodes"] <= before["nodes"] + 50
     # A call that is under way has a timer and a listener.
     assert after["jsEventListeners"] <= before["jsEventListeners"] + 10 and after["timers"] <= 8

@@ -67,8 +67,9 @@ export class Chart extends Component {
           <path class="grid" d="M0 0H1000M0 50H1000M0 100H1000${pointed ? `M${x(pointed)} 0V100` : ""}" />
           ${series.map(({ points }, at) => html`
             <g class="series-${at % 6}">
-              <path class="area" d=${runsOf(points).map(area).join("")} />
+              ${at === 0 && html`<path class="area" d=${runsOf(points).map(area).join("")} />`}
                 <path class="line" d=${runsOf(points).map(stroke).join("")} />
+              <path class="line dots" d=${runsOf(points).filter((run) => run.length === 1).map(stroke).join("")} />
             </g>`)}
         </svg>
         <div class="x" aria-hidden="true">

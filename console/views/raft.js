@@ -21,6 +21,6 @@ export function Raft() {
     <div class="members">
       ${all.map((member) =>
         html`<${MemberCard} key=${member.base ?? member.name} member=${member} all=${all} />`)}</div>
-    ${state.checkup ? html`<${Logs} reports=${state.checkup.members} /><${Elections} />`
+    ${state.checkup ? html`<${Logs} reports=${state.checkup.members} all=${all} /><${Elections} />`
       : html`<${Card} title="Logs">${missing}<//>`}`;
 }

@@ -52,9 +52,10 @@ export function Changes({ path, params }) {
   };
   return loaded(
     source,
-    ({ changes, olderFrom, moment }) => html`
+    ({ changes, newest, olderFrom, moment }) => html`
     <div class="bar">
       ${!from && (state.settings.interval ? badge("good live", "live") : badge("", "paused"))}
+      <a href=${link("keys", { path, tab: "changes", from: from ? 0 : newest })}>${from ? "Go live" : "Hold"}</a>
       <span class="note">
         The history reaches back to ${describeMoment({ revision: moment.oldest_revision,
           time_ms: moment.oldest_time_ms })}.</span>
@@ -64,7 +65,6 @@ export function Changes({ path, params }) {
       : empty("clock", olderFrom ? `No changes after revision ${count(olderFrom)}` : "No changes", !from &&
         "New ones appear here as they happen.")}
     <div class="bar">
-      ${from > 0 && html`<a class="button" href=${link("keys", { path, tab: "changes" })}>Newest</a>`}
       ${olderFrom > 0 &&
         html`<a class="button" href=${link("keys", { path, tab: "changes", from: olderFrom })}>Older</a>`}
     </div>`,

@@ -1,6 +1,6 @@
 // A folder, or any other prefix: its contents, and the tabs and buttons that work on all its keys.
 
-import { countKeys, deleteFolder, listFolder } from "../../api/keys.js";
+import { countKeys, deleteFolder, isOnlySlash, listFolder } from "../../api/keys.js";
 import { isReadOnly } from "../../api/state.js";
 import { count, plural, size } from "../../lib/format.js";
 import { link } from "../../lib/route.js";
@@ -57,10 +57,13 @@ const nothingIn = (path) =>
 
 /** @param {Props} props */
 function Contents({ path, params: { start = "" } }) {
-  const load = (/** @type {AbortSignal} */ signal) => listFolder(path, start, PAGE, signal);
+  const load = async (/** @type {AbortSignal} */ signal) => {
+    const page = await listFolder(path, start, PAGE, signal);
+    return isOnlySlash(path, page.children) && !start && !page.next ? listFolder("/", "", PAGE, signal) : page;
+  };
   return loaded(
     { id: [path, start], what: "these keys", every: 2, load },
-    ({ children, keys, next, is_restricted, is_partial }) => {
+    ({ prefix, children, keys, next, is_restricted, is_partial }) => {
       const largest = Math.max(...children.map(({ bytes }) => bytes || 0));
       const rows = children.map((child) => [
         html`${keyLink(child.path, child.is_folder, path)} ${child.lease && leaseLabel}`,
@@ -74,7 +77,7 @@ function Contents({ path, params: { start = "" } }) {
       <div class="bar">
         ${!start && keys > 0 && html`<span class="note">${plural(keys, "key")} in all</span>`}
         ${start && html`<a class="button" href=${link("keys", { path })}>First page</a>`}
-        ${next && html`<a class="button" href=${link("keys", { path, start: next })}>Next page</a>`}
+        ${next && html`<a class="button" href=${link("keys", { path: prefix, start: next })}>Next page</a>`}
       </div>`;
     },
   );
@@ -91,6 +94,8 @@ const TABS = [
 /** @param {Props} props */
 export function FolderView({ path, params }) {
   const View = params.q ? Search : (TABS.find(([tab]) => tab === params.tab)?.[2] ?? Contents);
+  /** @type {[string, string, boolean][]} */
+  const links = TABS.map(([tab, title, view]) => [title, link("keys", { path, tab }), view === View]);
   return html`
     <header>
       ${pathTitle(path, true)}
@@ -100,6 +105,6 @@ export function FolderView({ path, params }) {
           <button type="button" class="risky" onClick=${() => confirmDelete(path)}>Delete</button>
         </div>`}
     </header>
-    ${tabs("Folder", TABS.map(([tab, title, view]) => [title, link("keys", { path, tab }), view === View]))}
+    ${tabs("Folder", params.q ? [...links, ["Search results", link("keys", params), true]] : links)}
     <${View} key=${link("", params)} path=${path} params=${params} />`;
 }

@@ -1,6 +1,6 @@
 // What fills a prefix: a map of its children by size, and its largest keys.
 
-import { usage } from "../../api/keys.js";
+import { isOnlySlash, usage } from "../../api/keys.js";
 import { toEscaped } from "../../lib/bytes.js";
 import { count, plural, size } from "../../lib/format.js";
 import { link } from "../../lib/route.js";
@@ -52,8 +52,10 @@ function treemap(prefix, { total, children }) {
 export function SizeMap({ path }) {
   const load = async (/** @type {AbortSignal} */ signal) => {
     let result = await usage(path, CHILDREN, signal);
+    const prefix = isOnlySlash(path, result.children) ? "/" : path;
+    if (prefix !== path) result = await usage(prefix, CHILDREN, signal);
     for (let calls = 1; result.is_history_partial && calls < CALLS_MAX; calls++)
-      result = await usage(path, CHILDREN, signal);
+      result = await usage(prefix, CHILDREN, signal);
     return result;
   };
   return loaded({ id: [path], what: "the sizes", every: 5, load }, (result) => {

@@ -29,7 +29,8 @@ function onKeyDown(event) {
 }
 
 /**
- * `toggled` has the folders that the user opened or closed; the others are open if they contain the selection.
+ * `toggled` has the folders that the user opened or closed; the others are open if they contain the selection,
+ * or have no siblings.
  * @extends {Component<{ path: string, isFolder: boolean }>}
  */
 export class Tree extends Component {
@@ -53,13 +54,14 @@ export class Tree extends Component {
   /**
    * @param {string} prefix
    * @param {import("../../api/keys.js").Folder["children"][number]} child
-   * @param {boolean} isPartial
+   * @param {import("../../api/keys.js").Folder} page
    * @returns {import("../../ui/html.js").Content}
    */
-  row(prefix, { path, is_folder, keys, bytes }, isPartial) {
+  row(prefix, { path, is_folder, keys, bytes }, page) {
     const name = path.slice(prefix.length) || path;
     const canOpen = is_folder && foldersOf(path).length <= DEPTH_MAX;
-    const isOpen = canOpen && (this.toggled.get(path) ?? this.props.path.startsWith(path));
+    const isOnlyChild = page.children.length === 1;
+    const isOpen = canOpen && (this.toggled.get(path) ?? (isOnlyChild || this.props.path.startsWith(path)));
     const isCurrent = path === this.props.path && is_folder === this.props.isFolder;
     return html`
       <li key=${pathLink(path, is_folder)}>
@@ -68,7 +70,7 @@ export class Tree extends Component {
             onClick=${() => this.set(this.toggled, path, !isOpen)}>${icon("chevron")}</button>`}
           <a href=${pathLink(path, is_folder)} aria-current=${isCurrent ? "true" : undefined} title=${toEscaped(path)}>
             ${icon(is_folder ? "folder" : "file")}${keyText(name)}
-            ${is_folder && html`<span class="count">${count(keys)}${isPartial && "+"}</span>`}
+            ${is_folder && html`<span class="count">${count(keys)}${page.is_partial && "+"}</span>`}
             <span class="size">${bytes >= 0 && size(bytes)}</span>
           </a>
         </div>
@@ -85,11 +87,11 @@ export class Tree extends Component {
         ${label}</button></li>`;
     return loaded(
       { id: [prefix, start], what: "the keys", every: 3, load },
-      ({ children, next, is_partial }) => html`
+      (page) => html`
       <ul>
         ${start && pager("Back to the first", "")}
-        ${children.map((child) => this.row(prefix, child, is_partial))}
-        ${next && pager(`Next ${PAGE}`, next)}
+        ${page.children.map((child) => this.row(prefix, child, page))}
+        ${page.next && pager(`Next ${PAGE}`, page.next)}
       </ul>`,
     );
   }

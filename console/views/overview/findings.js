@@ -1,8 +1,13 @@
 // The findings of `kvorum doctor`.
 
-import { sentence } from "../../lib/format.js";
 import { html } from "../../ui/html.js";
 import { Card, badge, notice } from "../../ui/parts.js";
+
+/**
+ * Findings mark commands with backticks.
+ * @param {string} text
+ */
+const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
 /** @param {{ findings: (typeof import("../../api/messages.js").Finding)[] }} props */
 export function Findings({ findings }) {
@@ -18,8 +23,8 @@ export function Findings({ findings }) {
           <li>
             ${severity === "CRITICAL" ? badge("bad", "critical") : badge("warn", "warning")}
             <div>
-              <p><strong>${sentence(problem)}</strong></p>
-              <p class="note">${[cause, advice].filter(Boolean).map(sentence).join(" ")}</p>
+              <p><strong>${withCode(problem)}</strong></p>
+              <p class="note">${withCode(`${cause} ${advice}`)}</p>
               ${command && html`<code class="command">${command}</code>`}
             </div>
           </li>`)}

@@ -25,13 +25,16 @@ const WORDS = {
 
 /**
  * @param {Report} report
+ * @param {import("../../api/cluster.js").Member[]} all
  * @returns {Log}
  */
-function logOf({ member, status }) {
+function logOf({ member, status }, all) {
   const last = timeline.get(member.name)?.report;
+  // The page may reach a member that the other members do not.
+  const probed = all.find(({ name }) => name === member.name)?.metrics;
   return {
     name: member.name,
-    isLive: Boolean(status),
+    isLive: Boolean(status || (probed && probed.lastIndex === last?.status?.last_index)),
     isVoter: member.suffrage !== "SUFFRAGE_LEARNER",
     status: status ?? last?.status ?? null,
     // A restarted member may have replaced the entries that it reported before.
@@ -97,9 +100,9 @@ function indexesOf(logs) {
   return [...new Set(heads.flatMap(below))].filter((index) => index > 0).sort((a, b) => b - a);
 }
 
-/** @param {{ reports: Report[] }} props */
-export function Logs({ reports }) {
-  const logs = reports.map(logOf);
+/** @param {{ reports: Report[], all: import("../../api/cluster.js").Member[] }} props */
+export function Logs({ reports, all }) {
+  const logs = reports.map((report) => logOf(report, all));
   const [newest] = logs.toSorted(
     (a, b) =>
       (b.status?.last_term ?? 0) - (a.status?.last_term ?? 0) ||

@@ -4,7 +4,7 @@ import { CallError, call, failureOf, messageOf } from "../../api/member.js";
 import { isReadOnly, state, update } from "../../api/state.js";
 import { fromText, toEscaped, toPlainText } from "../../lib/bytes.js";
 import { Component, html, submitted } from "../../ui/html.js";
-import { facts, field } from "../../ui/parts.js";
+import { badge, facts, field } from "../../ui/parts.js";
 import { demoButtons } from "../demo.js";
 import { lagOf, roleBadge, troubleOf } from "../overview/members.js";
 
@@ -85,10 +85,11 @@ class Request extends Component {
 export function MemberCard({ member, all }) {
   const { name, address, base, role, metrics } = member;
   const done = state.demo.get(name) ?? "running";
-  const trouble = done === "running" ? troubleOf(member) : done.replace("-", " ");
+  const trouble = done === "running" && troubleOf(member);
   return html`
     <article class="card member ${role}" data-member=${name}>
-      <header><h2>${name}</h2>${roleBadge(member)}<span class="note">${address}</span></header>
+      <header><h2>${name}</h2>${roleBadge(member)}${done !== "running" && badge("bad", done.replace("-", " "))}
+        <span class="note">${address}</span></header>
       ${facts([
         ["term", metrics?.term ?? "–"], ["commit index", metrics?.commit ?? "–"],
           ["last applied", metrics?.applied ?? "–"],
