@@ -374,9 +374,10 @@ impl Process {
 
     fn step(&mut self, env: &mut Env, input: Input) {
         env.note(format_args!("{} « {}", self.id, Brief(&input)));
-        self.replica
-            .node
-            .step(self.clock.local(env.now), input, &mut self.effects);
+        let (node, now) = (&mut self.replica.node, self.clock.local(env.now));
+        // Wall clocks differ, so some new leaders set the time of revisions back.
+        node.note_wall_clock(now, env.now / 1000 + self.id % 8 * 700);
+        node.step(now, input, &mut self.effects);
     }
 
     fn carry_out(&mut self, env: &mut Env, effect: Effect) -> Option<End> {
