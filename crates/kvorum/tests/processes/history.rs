@@ -5,6 +5,7 @@
 //! is the number of seeds to run, from `KVORUM_TEST_SEED` on.
 
 mod book;
+mod inspection;
 mod keys;
 mod locks;
 mod methods;
@@ -125,6 +126,7 @@ impl Workers {
         }
         let member = self.random.usize(..MEMBERS);
         self.repeat(member, Worker::read_everything);
+        self.repeat((member + 1) % MEMBERS, Worker::inspect);
     }
 }
 

@@ -16,6 +16,8 @@ mod damage;
 mod dashboards;
 mod demo;
 mod descriptors;
+#[cfg(target_os = "linux")]
+mod doctor;
 mod etcd_place;
 mod forbidding;
 mod handshakes;

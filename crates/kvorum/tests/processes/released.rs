@@ -34,6 +34,16 @@ fn unpack(version: &Path, to: &Path) {
     }
 }
 
+/// A running member with the directory of the last release, below `dir`.
+#[cfg(target_os = "linux")]
+pub async fn member_of_last_release(dir: &Path) -> Member {
+    let mut member = Member::new("a", dir, &["--bcrypt-cost", "4", "--history", "0s"]);
+    unpack(&Path::new(RELEASED).join("12b72f6"), &member.data_dir);
+    member.start();
+    wait_until_ready(&mut member).await;
+    member
+}
+
 async fn as_user(member: &Member, user: &str, args: &[&str]) -> Ran {
     let mut command = command(args);
     command.args(["--endpoints", &member.client, "--user", user]);

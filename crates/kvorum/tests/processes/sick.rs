@@ -20,19 +20,27 @@ use crate::replacement::SETTINGS;
 const VALUE_BYTES: usize = 100_000;
 const UNLIMITED: u64 = 1 << 40;
 
-/// A proxy in front of a peer port that limits the rate of each connection. It ends when it is dropped.
-struct SlowLink {
-    address: String,
-    bytes_per_second: Arc<AtomicU64>,
+/// A proxy in front of a peer port that limits the rate of each connection, or delays it. It ends when it is dropped.
+pub struct SlowLink {
+    pub address: String,
+    limits: Arc<Limits>,
     _task: JoinSet<()>,
 }
 
+struct Limits {
+    bytes_per_second: AtomicU64,
+    delay_ms: AtomicU64,
+}
+
 impl SlowLink {
-    async fn to(target: String) -> SlowLink {
+    pub async fn to(target: String) -> SlowLink {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let bytes_per_second = Arc::new(AtomicU64::new(UNLIMITED));
-        let (rate, mut task) = (bytes_per_second.clone(), JoinSet::new());
+        let limits = Arc::new(Limits {
+            bytes_per_second: UNLIMITED.into(),
+            delay_ms: 0.into(),
+        });
+        let (rate, mut task) = (limits.clone(), JoinSet::new());
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((mut caller, _)) = listener.accept().await {
@@ -49,25 +57,38 @@ impl SlowLink {
         });
         SlowLink {
             address,
-            bytes_per_second,
+            limits,
             _task: task,
         }
     }
 
     fn limit(&self, bytes_per_second: u64) {
-        self.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
+        self.limits
+            .bytes_per_second
+            .store(bytes_per_second, Ordering::Relaxed);
+    }
+
+    /// Delays each direction.
+    #[cfg(target_os = "linux")]
+    pub fn delay(&self, delay: Duration) {
+        self.limits
+            .delay_ms
+            .store(delay.as_millis() as u64, Ordering::Relaxed);
     }
 }
 
 async fn pipe(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    rate: &AtomicU64,
+    limits: &Limits,
 ) -> std::io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
     while let count @ 1.. = from.read(&mut buffer).await? {
+        if let delay_ms @ 1.. = limits.delay_ms.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        }
         to.write_all(&buffer[..count]).await?;
-        let pause = count as u64 * 1000 / rate.load(Ordering::Relaxed);
+        let pause = count as u64 * 1000 / limits.bytes_per_second.load(Ordering::Relaxed);
         if pause > 0 {
             tokio::time::sleep(Duration::from_millis(pause)).await;
         }

@@ -15,6 +15,9 @@ pub struct Leader {
     pub revisions: std::ops::RangeInclusive<u64>,
 }
 
+/// Returns what is wrong with an answer, given all changes.
+pub type Claim = Box<dyn Fn(&[Event]) -> Option<String>>;
+
 #[derive(Default)]
 pub struct Book {
     now: Cell<u64>,
@@ -28,6 +31,7 @@ pub struct Book {
     pub watchers: RefCell<Vec<Watcher>>,
     pub holds: RefCell<Vec<Hold>>,
     pub leaders: RefCell<Vec<Leader>>,
+    pub claims: RefCell<Vec<Claim>>,
     /// The hashes of the keyspace, by revision and compacted revision.
     pub hashes: RefCell<BTreeMap<(i64, i64), u32>>,
     /// The highest revision that a client has tried to compact.
@@ -66,8 +70,13 @@ impl Book {
     }
 
     /// Records a call before it is sent. Returns its number.
-    pub fn invoke(&self, label: String, mut call: Call) -> usize {
-        (call.label, call.invoked) = (label, self.tick());
+    pub fn invoke(&self, label: String, call: Call) -> usize {
+        self.invoke_at(self.tick(), label, call)
+    }
+
+    /// Records a read that was sent at an earlier tick.
+    pub fn invoke_at(&self, tick: u64, label: String, mut call: Call) -> usize {
+        (call.label, call.invoked) = (label, tick);
         let mut calls = self.calls.borrow_mut();
         calls.push(Some(call));
         calls.len() - 1
@@ -122,6 +131,12 @@ impl Book {
         failures
             .map(|failure| failure.to_string())
             .chain(wrong_leader)
+            .chain(
+                self.claims
+                    .take()
+                    .iter()
+                    .find_map(|claim| claim(&self.events.borrow())),
+            )
             .collect()
     }
 }

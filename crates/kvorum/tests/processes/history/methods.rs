@@ -51,6 +51,15 @@ listed! {
     OBSERVE = Method("/v3electionpb.Election/Observe");
     RESIGN = Method("/v3electionpb.Election/Resign");
     EXPORT = Method("/kvorum.v1.Kvorum/Export");
+    LIST = Method("/kvorum.v1.Inspect/List");
+    SEARCH = Method("/kvorum.v1.Inspect/Search");
+    USAGE = Method("/kvorum.v1.Inspect/Usage");
+    MOMENT = Method("/kvorum.v1.Inspect/Moment");
+    VERSIONS = Method("/kvorum.v1.Inspect/Versions");
+    CHANGES = Method("/kvorum.v1.Inspect/Changes");
+    DIFF = Method("/kvorum.v1.Inspect/Diff");
+    PLAN_UNDO = Method("/kvorum.v1.Inspect/PlanUndo");
+    UNDO = Method("/kvorum.v1.Inspect/Undo");
     RAFT_KV_GET = Method("/kv_pb.KVService/Get");
     RAFT_KV_SET = Method("/kv_pb.KVService/Set");
     RAFT_KV_DEL = Method("/kv_pb.KVService/Del");
@@ -118,6 +127,11 @@ const WITHOUT_KEYS: &[(&str, &str, &str)] = &[
         "reports counters of one member",
         "etcdserverpb.Maintenance",
         "Status",
+    ),
+    (
+        "reports on users and members",
+        "kvorum.v1.Inspect",
+        "Permits Top Checkup",
     ),
     ("reports counters of one member", "kv.KVStore", "GetClusterStatus"),
     ("reports counters of one member", "raft_pb.RaftService", "Info"),
