@@ -6,7 +6,7 @@ pub mod following;
 
 use std::sync::Arc;
 
-use kvorum_model::{Alarm, Command, Error, Revision, SizedCommand};
+use kvorum_model::{Alarm, Command, CommandLimits, Error, Revision, SizedCommand};
 use kvorum_mvcc::{Applied, Unread};
 use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::ResponseHeader;
@@ -100,9 +100,23 @@ impl Core {
     /// Fails if the write is refused before it enters the log, or if its outcome is unknown. A write that is committed
     /// but rejected by the state machine returns `Ok`, with the error in [`Applied::result`].
     pub async fn write(&self, context: &Context, command: Command) -> Result<Applied, WriteError> {
-        let mut unread = None;
+        self.write_larger(context, command, 0).await
+    }
+
+    /// Like [`Core::write`], for a command that this member has built around a stored record. It may exceed the limit on requests by
+    /// `extra_bytes`, up to 48 KiB, for which log entries have room.
+    pub async fn write_larger(
+        &self,
+        context: &Context,
+        command: Command,
+        extra_bytes: usize,
+    ) -> Result<Applied, WriteError> {
+        let (mut unread, mut limits) = (None, context.limits(&self.handle));
+        limits.request_bytes_max += extra_bytes.min(48 * 1024);
         context.audit.writes(&command);
-        let result = self.check_and_propose(context, &command, &mut unread).await;
+        let result = self
+            .check_and_propose(context, &command, limits, &mut unread)
+            .await;
         context.audit.wrote(&command, &result);
         let Some(unread) = unread else { return result };
         // Boxed, so that the future of a put stays small.
@@ -121,7 +135,10 @@ impl Core {
     ) -> Result<Answer, Status> {
         let mut unread = None;
         context.audit.writes(&command);
-        let result = self.check_and_propose(context, &command, &mut unread).await;
+        let limits = context.limits(&self.handle);
+        let result = self
+            .check_and_propose(context, &command, limits, &mut unread)
+            .await;
         context.audit.wrote(&command, &result);
         match unread {
             Some(unread) => Box::pin(self.reads.answer_to_write(*unread, in_parts, context.deadline)).await,
@@ -133,14 +150,14 @@ impl Core {
         &self,
         context: &Context,
         command: &Command,
+        limits: CommandLimits,
         unread: &mut Option<Box<Unread>>,
     ) -> Result<Applied, WriteError> {
         context.check_leader_for_write(&self.handle)?;
-        let limits = context.limits(&self.handle);
         let sized = SizedCommand::new(command);
         trace::note_write(command, sized.encoded_len());
         let mut caller = self
-            .permit_command(context, command)
+            .permit_command(context, command, &limits)
             .await
             .map_err(WriteError::Refused)?;
         if command.needs_space() && !self.is_within_quota(sized.encoded_len() + RECORD_OVERHEAD_BYTES) {
@@ -166,7 +183,7 @@ impl Core {
                 Err(Error::OldAuthRevision | Error::UserEmpty | Error::UserNotFound)
             )
         {
-            let again = self.permit_command(context, command).await;
+            let again = self.permit_command(context, command, &limits).await;
             let again = again.map_err(WriteError::Refused)?;
             if again != caller {
                 caller = again;

@@ -23,8 +23,8 @@ pub mod reads;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Access, AuthCommand, Caller, Command, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest,
-    TxnResponse,
+    Access, AuthCommand, Caller, Command, CommandLimits, Error, KeyRange, RangeRequest, RangeResponse,
+    Revision, TxnRequest, TxnResponse,
 };
 use kvorum_mvcc::watch::WatchRequest;
 use kvorum_mvcc::{AuthState, LeaseRecord, Page};
@@ -520,11 +520,12 @@ impl Core {
         &self,
         context: &Context,
         command: &Command,
+        limits: &CommandLimits,
     ) -> Result<Option<Caller>, Error> {
         if !self.handle.state().auth().is_enabled() {
             return Ok(caller_while_off(command));
         }
-        command.validate(&context.limits(&self.handle))?;
+        command.validate(limits)?;
         let check = |auth: &AuthState, caller: Option<&Caller>| {
             if !matches!(command, Command::Auth(AuthCommand::Authenticate { .. })) {
                 auth.check_known(caller)?;

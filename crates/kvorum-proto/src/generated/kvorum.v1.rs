@@ -4255,7 +4255,7 @@ pub struct SlowRequest {
     pub time_ms: u64,
     #[prost(uint64, tag = "3")]
     pub took_ms: u64,
-    /// Such as `Put` or `GET /kv/{key}`.
+    /// Such as `/etcdserverpb.KV/Put` or `GET /kv/{key}`.
     #[prost(string, tag = "4")]
     pub method: ::prost::alloc::string::String,
     /// `host:port`.
@@ -4516,6 +4516,7 @@ pub struct LogEntry {
     /// Such as `put`, `delete`, `transaction`, `lease`, `new leader`, `membership`, `clock` or `housekeeping`.
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
+    /// Only for administrators.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
 }

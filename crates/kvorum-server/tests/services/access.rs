@@ -73,6 +73,7 @@ pub fn methods() -> Vec<(&'static str, May, Vec<u8>)> {
         key: key(),
         ..Default::default()
     };
+    let since_revision_1 = [text(1, OWN), vec![2 << 3, 1]].concat();
     // All other methods get an empty request. This test's replica refuses requests about members after it permits them.
     let mut requests = BTreeMap::from([
         ("etcdserverpb.KV/Range", range.encode_to_vec()),
@@ -87,6 +88,14 @@ pub fn methods() -> Vec<(&'static str, May, Vec<u8>)> {
         ("v3electionpb.Election/Leader", text(1, "own/q")),
         ("v3electionpb.Election/Resign", leader_key),
         ("kvorum.v1.Kvorum/Export", export.encode_to_vec()),
+        (
+            "kvorum.v1.Inspect/Search",
+            [text(1, OWN), text(2, "text")].concat(),
+        ),
+        ("kvorum.v1.Inspect/Versions", text(1, "own/key")),
+        ("kvorum.v1.Inspect/Diff", since_revision_1.clone()),
+        ("kvorum.v1.Inspect/PlanUndo", since_revision_1.clone()),
+        ("kvorum.v1.Inspect/Undo", since_revision_1),
         ("kv.KVStore/Put", text(1, "own/key")),
         ("kv.KVStore/Get", text(1, "own/key")),
         ("kv.KVStore/Delete", text(1, "own/key")),
@@ -378,7 +387,7 @@ fn declared() -> (BTreeSet<String>, BTreeSet<String>) {
     );
     found
         .into_iter()
-        .partition(|method| !method.starts_with("kvorum.v1.Peer/"))
+        .partition(|method| !method.starts_with("kvorum.v1.Peer"))
 }
 
 #[tokio::test]

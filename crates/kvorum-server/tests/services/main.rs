@@ -16,6 +16,7 @@ mod etcd_watch;
 mod gateway;
 mod hasleader;
 mod http_port;
+mod inspect;
 mod join_tokens;
 mod kv_store;
 mod kvorum_v1;

@@ -66,7 +66,10 @@ pub(super) async fn checkup(
     core.require_user(context).await?;
     let (status, deadline) = (core.handle.status(), deadline(context));
     let reports = named_members(core, &status).into_iter();
-    let reports = join_all(reports.map(|member| report(core, member, request, deadline))).await;
+    let mut reports = join_all(reports.map(|member| report(core, member, request, deadline))).await;
+    if !is_admin(core, context).await {
+        reports.iter_mut().for_each(hide_keys);
+    }
     let records = status.cluster.members.values();
     let cluster = Cluster {
         reports: &reports,
@@ -91,6 +94,20 @@ pub(super) async fn checkup(
         is_auth_enabled: cluster.is_auth_enabled,
         members: reports,
     })
+}
+
+/// Removes what tells about keys that the caller may not read.
+fn hide_keys(report: &mut pb::MemberReport) {
+    report.log.iter_mut().for_each(|entry| entry.bytes = 0);
+    report.samples.iter_mut().for_each(|sample| sample.keys = 0);
+    report.status.iter_mut().for_each(|status| status.keys = 0);
+}
+
+async fn is_admin(core: &Core, context: &Context) -> bool {
+    match core.user(context, Subject::Nothing).await {
+        Ok(Some(user)) => core.handle.state().auth().has_role(&user, "root"),
+        other => other.is_ok(),
+    }
 }
 
 /// Leaves half of a short timeout for the answer.

@@ -3,7 +3,7 @@
 //! Each write compares the key with the version that the plan saw, so no later change is overwritten. A key that has the
 //! wanted state is no part of any plan, so an undo can be repeated after any failure.
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_api::access::inspection::Inspection;
 use kvorum_api::shared::Core;
 use kvorum_model::{
@@ -22,6 +22,8 @@ use crate::{Context, unexpected};
 
 /// What a key takes in a transaction beside its value and two copies of its name, in bytes.
 const STEP_OVERHEAD_BYTES: usize = 128;
+const ROUNDS: usize = 3;
+const WRITES_AT_ONCE: usize = 16;
 
 pub(super) async fn plan(
     core: &Core,
@@ -44,14 +46,12 @@ pub(super) async fn undo(
         ..context.clone()
     };
     let value_bytes_max = request.value_bytes_max as usize;
-    let plan = planned(core, &context, request, usize::MAX).await;
-    let mut plan = plan.map_err(|status| Outcome::NotApplied.mark(status))?;
-    let limits = core.handle.limits();
-    let groups = groups(&mut plan.steps, limits.txn_ops_max, limits.request_bytes_max / 2);
-    let results = join_all(groups.into_iter().map(|group| revert(core, &context, group))).await;
-    // Other groups may have been written.
-    let failure = results.into_iter().find_map(Result::err);
-    failure.map_or(Ok(()), |status| Err(Outcome::Unknown.mark(status)))?;
+    let plan = planned(core, &context, request.clone(), usize::MAX).await;
+    let plan = plan.map_err(|status| Outcome::NotApplied.mark(status))?;
+    // After a failure, some keys may have been written.
+    let mut plan = carry_out(core, &context, request, plan)
+        .await
+        .map_err(|status| Outcome::Unknown.mark(status))?;
     for difference in plan.steps.iter_mut().flat_map(|step| &mut step.difference) {
         let versions = difference.before.iter_mut().chain(&mut difference.after);
         versions.for_each(|version| version.value.truncate(value_bytes_max));
@@ -118,10 +118,10 @@ fn verdict(seen: &Inspection, found: &Difference, span: Span, force: bool) -> Re
     })
 }
 
-/// Divides the steps that revert a key into transactions.
-fn groups(steps: &mut [pb::UndoStep], keys_max: usize, bytes_max: usize) -> Vec<Vec<&mut pb::UndoStep>> {
+/// Divides steps into transactions.
+fn groups(steps: Vec<pb::UndoStep>, keys_max: usize, bytes_max: usize) -> Vec<Vec<pb::UndoStep>> {
     let (mut groups, mut room): (Vec<Vec<_>>, usize) = (Vec::new(), 0);
-    for step in steps.iter_mut().filter(|step| step.verdict() == Verdict::Revert) {
+    for step in steps {
         let bytes = step.difference.as_ref().map_or(0, |difference| {
             let value_bytes = difference.before.as_ref().map_or(0, |before| before.value.len());
             2 * difference.key.len() + value_bytes + STEP_OVERHEAD_BYTES
@@ -138,22 +138,59 @@ fn groups(steps: &mut [pb::UndoStep], keys_max: usize, bytes_max: usize) -> Vec<
     groups
 }
 
-/// Reverts some keys in one transaction. If one of them is in the way, reverts each alone, and changes its verdict.
-async fn revert(core: &Core, context: &Context, group: Vec<&mut pb::UndoStep>) -> Result<(), Status> {
-    let txn = transaction(group.iter().flat_map(|step| &step.difference));
-    if write(core, context, txn).await? == Verdict::Revert {
-        return Ok(());
+/// Reverts the keys of a plan, many in each transaction. If one fails, a new plan tells which key was in the way, and leaves out
+/// those that another undo has reverted meanwhile. In the last round each key has its own transaction, and so its own verdict.
+async fn carry_out(
+    core: &Core,
+    context: &Context,
+    mut request: pb::UndoRequest,
+    mut plan: pb::UndoResponse,
+) -> Result<pb::UndoResponse, Status> {
+    let (limits, mut done) = (core.handle.limits(), Vec::new());
+    request.revision = plan.revision;
+    for round in 1..=ROUNDS {
+        let steps = plan
+            .steps
+            .extract_if(.., |step| step.verdict() == Verdict::Revert)
+            .collect();
+        let keys_max = if round < ROUNDS { limits.txn_ops_max } else { 1 };
+        let writes = groups(steps, keys_max, limits.request_bytes_max / 2).into_iter();
+        let writes =
+            writes.map(|group| async { Ok::<_, Status>((write(core, context, &group).await?, group)) });
+        let results: Vec<_> = stream::iter(writes)
+            .buffer_unordered(WRITES_AT_ONCE)
+            .try_collect()
+            .await?;
+        let mut is_complete = true;
+        for (verdict, mut group) in results {
+            if verdict == Verdict::Revert || round == ROUNDS {
+                group.iter_mut().for_each(|step| step.set_verdict(verdict));
+                done.append(&mut group);
+            }
+            is_complete &= group.is_empty();
+        }
+        if is_complete {
+            break;
+        }
+        plan = planned(core, context, request.clone(), usize::MAX).await?;
     }
-    let alone = group.into_iter().map(|step| async {
-        let verdict = write(core, context, transaction(&step.difference)).await?;
-        step.set_verdict(verdict);
-        Ok(())
-    });
-    join_all(alone).await.into_iter().collect()
+    let key = |step: &pb::UndoStep| step.difference.as_ref().map(|difference| difference.key.clone());
+    // A key that was reverted, and then changed by somebody else, is in the new plan, too. The sort keeps its first verdict in front.
+    done.append(&mut plan.steps);
+    done.sort_by_key(key);
+    done.dedup_by_key(|step| key(step));
+    Ok(pb::UndoResponse { steps: done, ..plan })
 }
 
-async fn write(core: &Core, context: &Context, txn: TxnRequest) -> Result<Verdict, Status> {
-    match core.write(context, Command::Txn(txn)).await?.result {
+async fn write(core: &Core, context: &Context, group: &[pb::UndoStep]) -> Result<Verdict, Status> {
+    let txn = transaction(group.iter().flat_map(|step| &step.difference));
+    // A value that just fitted into a put must fit here with its comparison.
+    let extra_bytes = txn.compare[0].range.key.len() + STEP_OVERHEAD_BYTES;
+    match core
+        .write_larger(context, Command::Txn(txn), extra_bytes)
+        .await?
+        .result
+    {
         Ok(Reply::Txn(txn)) if txn.succeeded => Ok(Verdict::Revert),
         Ok(Reply::Txn(_)) => Ok(Verdict::ChangedMeanwhile),
         Err(Error::LeaseNotFound) => Ok(Verdict::LeaseEnded),
