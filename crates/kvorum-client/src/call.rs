@@ -81,6 +81,8 @@ pub(crate) struct Call {
     path: &'static str,
     message: Outgoing,
     kind: Kind,
+    /// The member answers without asking the others.
+    is_local: bool,
 }
 
 /// What is sent and received in a call.
@@ -99,7 +101,13 @@ impl Call {
             path,
             message: Outgoing::new(message),
             kind: Kind::Unary,
+            is_local: false,
         }
+    }
+
+    /// Makes a read local, for methods whose request has no field for that.
+    pub(crate) fn local(self, is_local: bool) -> Self {
+        Call { is_local, ..self }
     }
 
     /// The only request on a stream, whose first answer counts.
@@ -127,7 +135,11 @@ impl Call {
     }
 
     /// Sends it with this metadata. Returns the encoded answer.
-    pub(crate) async fn send(&self, channel: Channel, head: Request<()>) -> Result<Bytes, Status> {
+    pub(crate) async fn send(&self, channel: Channel, mut head: Request<()>) -> Result<Bytes, Status> {
+        if self.is_local {
+            let local = AsciiMetadataValue::from_static("local");
+            head.metadata_mut().insert("kvorum-consistency", local);
+        }
         let mut grpc = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         grpc.ready()
             .await

@@ -39,6 +39,7 @@
 //! | writes | the write may be applied or not, as after [`Error::Unknown`] |
 //! | [`Client::lock`], [`Client::campaign`] | the lock or leadership is released in the background |
 //! | [`Client::unlock`], [`Client::resign`], [`Client::lease_revoke`] | the call is carried out in the background |
+//! | [`Inspect::undo`] | a part of the keys may be reverted; the call may be repeated |
 //! | [`Client::snapshot`] | the output is incomplete |
 //!
 //! Connections, logins and sessions that a dropped call began to make are finished for the next one.
@@ -56,6 +57,7 @@ mod endpoint;
 mod error;
 mod export;
 mod follow;
+mod inspect;
 mod lease;
 mod login;
 mod maintenance;
@@ -77,6 +79,7 @@ use claim::Claims;
 use endpoint::Endpoints;
 pub use error::Error;
 pub use export::Export;
+pub use inspect::Inspect;
 pub use kvorum_tls::ClientOptions as TlsOptions;
 use lease::RandomIds;
 pub use login::Credentials;
