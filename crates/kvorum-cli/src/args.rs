@@ -8,12 +8,15 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use kvorum_client::{Client, Credentials, Error, Options, TlsOptions};
 
+use crate::escape::shell_word;
 use crate::failure::Failure;
 use crate::password::{UserArg, parse_user};
 use crate::units::{format_duration, parse_bool, parse_duration};
 
 /// How long a command waits for a response before it prints the reason for the delay.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+
 /// Output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -49,11 +52,11 @@ pub struct ClientArgs {
         env = "KVORUM_ENDPOINTS",
         value_name = "HOST:PORT",
         value_delimiter = ',',
-        default_value = "127.0.0.1:2379"
+        default_value = DEFAULT_ENDPOINT
     )]
     pub endpoints: Vec<String>,
     /// Time limit of an operation, retries included [default: 10s; status: 2s for each server; compact, defrag,
-    /// export, import, member, send and snapshot: 60s]
+    /// export, import, member, send, snapshot and undo: 60s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
     /// User to authenticate as. The password is read from standard input if omitted
@@ -162,6 +165,33 @@ impl ClientArgs {
             credentials: self.user.as_ref().map(UserArg::credentials).transpose()?,
             tls: (&self.tls).into(),
         })
+    }
+
+    /// The options that another command needs to reach the same cluster as the same user, as words of a shell. They
+    /// lack the password, and all that the environment already gives.
+    pub fn connection_words(&self) -> Vec<String> {
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let endpoints = variable("KVORUM_ENDPOINTS").unwrap_or(DEFAULT_ENDPOINT.to_owned());
+        let user = variable("KVORUM_USER").and_then(|user| parse_user(&user).ok());
+        let name = |user: &Option<UserArg>| user.as_ref().map(|user| user.name().to_owned());
+        let options = [
+            ("--endpoints", Some(self.endpoints.join(",")), Some(endpoints)),
+            ("--user", name(&self.user), name(&user)),
+            ("--cacert", path(&self.tls.cacert), variable("KVORUM_CACERT")),
+            ("--cert", path(&self.tls.cert), variable("KVORUM_CERT")),
+            ("--key", path(&self.tls.key), variable("KVORUM_KEY")),
+        ];
+        let mut words = Vec::new();
+        for (flag, given, implied) in options {
+            if let Some(given) = given.filter(|given| Some(given) != implied.as_ref()) {
+                words.extend([flag.to_owned(), shell_word(&given)]);
+            }
+        }
+        if self.tls.insecure_skip_tls_verify {
+            words.push("--insecure-skip-tls-verify".to_owned());
+        }
+        words
     }
 
     /// True if the output format is JSON.

@@ -1,7 +1,7 @@
 //! Errors of commands: one line with the cause and the remedy, and an exit code for scripts.
 
 use std::fmt;
-use std::io;
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use kvorum_client::Error;
@@ -112,6 +112,11 @@ impl Failure {
         self.is_timeout()
     }
 
+    /// True if the cluster refused a write because of its quota or a full disk.
+    pub fn is_out_of_space(&self) -> bool {
+        self.message.contains("etcdserver: mvcc: database space exceeded")
+    }
+
     /// True if a write may have been applied.
     pub fn is_unknown(&self) -> bool {
         self.code == Code::Unknown
@@ -120,7 +125,7 @@ impl Failure {
     /// Prints the error and returns the exit code.
     pub fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
-            eprintln!("error: {self}");
+            print_error(&self.to_string());
         }
         ExitCode::from(self.of_command.unwrap_or(self.code as u8))
     }
@@ -133,6 +138,14 @@ impl fmt::Display for Failure {
             Some(advice) => write!(f, "; {advice}"),
             None => Ok(()),
         }
+    }
+}
+
+/// Prints the line of an error. The message may name keys, so a terminal gets it escaped.
+pub fn print_error(message: &str) {
+    match io::stderr().is_terminal() {
+        true => eprintln!("error: {}", crate::escape::value(message.as_bytes())),
+        false => eprintln!("error: {message}"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Shared code of the commands: options, output, exit codes, and parsers for text files, sizes and durations.
+//! Shared code of the commands: options, output, exit codes, and parsers for text files, sizes, durations and times.
 
 // Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]
@@ -7,7 +7,9 @@
 pub mod output;
 
 pub mod args;
+pub mod escape;
 pub mod failure;
+pub mod moment;
 pub mod new_file;
 pub mod password;
 pub mod print;

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use clap::{Args, FromArgMatches};
 use kvorum_api::{Address, InitialMember, JoinToken};
+use kvorum_cli::escape;
+use kvorum_cli::moment::{self, Moment, format_time};
 use kvorum_cli::units::{format_duration, format_size, parse_duration, parse_size};
 use kvorum_commands::record::{ExportLine, parse_line};
 use kvorum_mvcc::SkipEntry;
@@ -33,6 +35,18 @@ pub(crate) const TARGETS: &[Target] = &[
         examples: value_examples,
         check: value,
         rounds: 10_000,
+    },
+    Target {
+        name: "moment",
+        examples: moment_examples,
+        check: moment,
+        rounds: 5000,
+    },
+    Target {
+        name: "escaped-key",
+        examples: escaped_key_examples,
+        check: escaped_key,
+        rounds: 3000,
     },
     Target {
         name: "flags",
@@ -162,6 +176,47 @@ fn address(input: &[u8]) -> bool {
         urls::parse_cluster(text).is_ok(),
     ];
     address.is_ok() || list.is_ok() || client.is_ok() || others.contains(&true)
+}
+
+fn moment_examples() -> Vec<Vec<u8>> {
+    texts(&[
+        "41",
+        "1h30m",
+        "an hour 10 minutes ago",
+        "14:05",
+        "2026-03-01 14:05:30.5",
+        "9999-12-30 23:59",
+        "2026-03-01T14:05:30+01:00",
+        "9999-12-31T23:59:59-23:00",
+    ])
+}
+
+/// The revisions and times of `--at`.
+fn moment(input: &[u8]) -> bool {
+    let moment = moment::parse(&String::from_utf8_lossy(input));
+    match moment {
+        Ok(Moment::Revision(revision)) => assert!(revision > 0),
+        Ok(Moment::Time(ms @ 1000..)) if format_time(ms) != "-" => {
+            assert_eq!(moment::parse(&format_time(ms)), Ok(Moment::Time(ms - ms % 1000)));
+        }
+        _ => {}
+    }
+    moment.is_ok()
+}
+
+fn escaped_key_examples() -> Vec<Vec<u8>> {
+    texts(&["app/é", r"a\x1b[2J\x5c\x00", "'\u{9b}\u{202e}\r\n"])
+}
+
+/// The keys of `--escaped`. The input is also a key, which must be shown without control characters and be read back.
+fn escaped_key(input: &[u8]) -> bool {
+    let shown = escape::key(input);
+    assert!(!shown.contains(char::is_control), "{shown:?}");
+    match shown.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')) {
+        Some(quoted) => assert_eq!(escape::unescape(quoted.as_bytes()).unwrap(), input),
+        None => assert_eq!(shown.as_bytes(), input),
+    }
+    escape::unescape(input).is_ok()
 }
 
 fn value_examples() -> Vec<Vec<u8>> {

@@ -1,13 +1,15 @@
 //! `export`: writes the records of one revision as JSON lines, sorted by key.
 
 use std::ffi::OsString;
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, IsTerminal, Write};
 use std::path::Path;
 
 use bytes::Bytes;
 use clap::Args;
 use kvorum_cli::args::{ClientArgs, LONG_TIMEOUT, is_dash};
+use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{Failure, revision_failure};
+use kvorum_cli::moment::{self, Moment, revision_at};
 use kvorum_cli::new_file::NewFile;
 use kvorum_client::{Client, prefix_range};
 use serde_json::json;
@@ -17,6 +19,7 @@ use crate::record::ExportLine;
 
 /// Arguments of `export`.
 #[derive(Args)]
+#[command(after_help = moment::HELP)]
 pub struct ExportArgs {
     /// File to write, or `-` for standard output. The file appears when it is complete
     #[arg(default_value = "-")]
@@ -27,6 +30,11 @@ pub struct ExportArgs {
     /// Revision to read at [default: the newest]
     #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
     rev: i64,
+    /// Time or revision to read at
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse, conflicts_with = "rev")]
+    at: Option<Moment>,
+    #[command(flatten)]
+    syntax: KeySyntax,
     /// Read from the connected member without asking the others; may return old data
     #[arg(long)]
     serializable: bool,
@@ -45,15 +53,18 @@ fn start(args: ExportArgs) -> Running {
 
 async fn export(args: ExportArgs) -> Result<(), Failure> {
     let client = args.client.client(LONG_TIMEOUT)?;
-    let range = prefix_range(args.prefix.as_encoded_bytes());
+    let range = prefix_range(args.syntax.read(args.prefix)?.as_encoded_bytes());
+    let inspect = client.inspect().serializable(args.serializable);
+    let at = revision_at(inspect, args.at).await?.unwrap_or(args.rev);
     if is_dash(&args.file) {
         let mut out = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
-        write(&client, range, args.rev, args.serializable, &mut out).await?;
+        let is_terminal = std::io::stdout().is_terminal();
+        write(&client, range, at, args.serializable, &mut out, is_terminal).await?;
         return Ok(out.flush()?);
     }
     let path = Path::new(&args.file);
     let mut out = NewFile::at(path)?;
-    let (records, revision) = write(&client, range, args.rev, args.serializable, &mut out).await?;
+    let (records, revision) = write(&client, range, at, args.serializable, &mut out, false).await?;
     out.commit()?;
     match args.client.json() {
         true => println!("{}", json!({"records": records, "revision": revision})),
@@ -69,6 +80,7 @@ async fn write(
     revision: i64,
     serializable: bool,
     out: &mut impl Write,
+    is_terminal: bool,
 ) -> Result<(u64, i64), Failure> {
     let mut export = client.export(range, revision, serializable);
     let mut records = 0;
@@ -79,8 +91,13 @@ async fn write(
             Err(error) => return Err(revision_failure(client, revision, error).await),
         };
         for kv in &chunk {
-            serde_json::to_writer(&mut *out, &ExportLine::new(&kv.key, &kv.value))
-                .map_err(std::io::Error::from)?;
+            let line = ExportLine::new(&kv.key, &kv.value);
+            if is_terminal {
+                let text = serde_json::to_string(&line).map_err(std::io::Error::from)?;
+                out.write_all(escape::json(&text).as_bytes())?;
+            } else {
+                serde_json::to_writer(&mut *out, &line).map_err(std::io::Error::from)?;
+            }
             out.write_all(b"\n")?;
         }
         records += chunk.len() as u64;

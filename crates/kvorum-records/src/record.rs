@@ -176,7 +176,7 @@ impl<'a> Record<'a> {
 
     /// Prints the record as a JSON object, without a line end.
     pub fn print(&self, out: &mut kvorum_cli::print::Output) -> std::io::Result<()> {
-        Ok(serde_json::to_writer(out, self)?)
+        out.json_part(self)
     }
 }
 
