@@ -22,12 +22,12 @@ pub enum Command {
     /// Delete a key or a range
     #[command(visible_alias = "delete")]
     Del(crate::kv::DelArgs),
-    /// List keys
+    /// List keys, or the folders below a prefix
     #[command(visible_alias = "list")]
     Ls(crate::kv::LsArgs),
     /// Show keys as a tree of paths
     Tree(crate::tree::TreeArgs),
-    /// Print all stored versions of a key
+    /// Print all stored versions of a key, or the changes of a prefix
     History(crate::history::HistoryArgs),
     /// Run a transaction from standard input
     Txn(crate::txn::TxnArgs),

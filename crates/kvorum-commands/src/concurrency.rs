@@ -217,7 +217,9 @@ impl AcquireTimeout {
                 return Failure::from(Error::Unavailable { message });
             }
         };
-        eprintln!("error: {failed}: {holder}; try again later, or with a longer --timeout");
+        kvorum_cli::failure::print_error(&format!(
+            "{failed}: {holder}; try again later, or with a longer --timeout"
+        ));
         Failure::of_command(NOT_ACQUIRED)
     }
 }
@@ -298,7 +300,7 @@ async fn hold(
         }
         out.json(&line)?;
     } else {
-        out.line(key)?;
+        out.key_line(key)?;
     }
     out.end()?;
     let interrupted = async {

@@ -1,4 +1,4 @@
-//! Finds the cause of a timeout of a client command.
+//! Finds the cause of a timeout or a refusal for space of a client command.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -20,6 +20,12 @@ pub async fn run_with_diagnosis(client: ClientArgs, command: CommandFuture<'_>) 
     let Err(failure) = command.await else {
         return Ok(());
     };
+    if failure.is_out_of_space() {
+        return Err(match crate::inspect::quota::advice(&client).await {
+            Some(advice) => failure.advise(advice),
+            None => failure,
+        });
+    }
     if !failure.is_timeout() {
         return Err(failure);
     }

@@ -1,23 +1,45 @@
-//! `history`: prints every version of a key that compaction has not discarded.
+//! `history`: prints every version of a key that compaction has not discarded, or the changes of a prefix.
 
 use std::ffi::OsString;
+use std::io::Write;
 
 use clap::Args;
+use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::moment::{self, Moment, Resolver, format_time};
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
 use kvorum_client::{Client, Error, WatchItem, WatchOptions};
 
+use crate::inspect::changes::{self, Span, Times};
 use crate::record::revision;
-use crate::watch::print_json;
-use crate::{ClientArgs, Output, TIMEOUT, key};
+use crate::watch::to_json;
+use crate::{ClientArgs, Output, TIMEOUT, bytes, key};
 
 /// Arguments of `history`.
 #[derive(Args)]
+#[command(after_help = moment::HELP)]
 pub struct HistoryArgs {
     /// Key
     key: OsString,
+    /// Print the changes of all keys that start with KEY, with their times
+    #[arg(long)]
+    prefix: bool,
+    /// Print the time of each version, too
+    #[arg(long)]
+    times: bool,
+    /// Only changes after this time or revision
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    since: Option<Moment>,
+    /// Only changes up to this time or revision
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    until: Option<Moment>,
+    /// Print all keys of a revision on a terminal too, not only the first five
+    #[arg(long, requires = "prefix")]
+    all: bool,
+    #[command(flatten)]
+    syntax: KeySyntax,
     #[command(flatten)]
     pub client: ClientArgs,
 }
@@ -26,18 +48,42 @@ pub struct HistoryArgs {
 pub async fn run(args: HistoryArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     let shown = args.key.to_string_lossy().into_owned();
+    let argument = args.syntax.read(args.key)?;
+    let inspect = client.inspect();
+    let (mut resolver, mut span) = (Resolver::new(inspect.clone()), Span::default());
+    if let Some(since) = args.since {
+        span.after = resolver.resolve("--since", since).await?.revision;
+    }
+    if let Some(until) = args.until {
+        span.until = Some(resolver.resolve("--until", until).await?.revision);
+    }
+    if span.until.is_some_and(|until| until < span.after) {
+        return Err(Failure::usage("--until is before --since; swap them"));
+    }
+    if args.prefix {
+        return changes::print(&inspect, bytes(argument), span, args.all, args.client.json()).await;
+    }
     let read = RangeRequest {
-        key: key(args.key)?,
+        key: key(argument)?,
         ..Default::default()
     };
     let now = revision(client.range(read.clone()).await?.header.as_ref());
+    let now = span.until.unwrap_or(now);
+    let times = match args.times {
+        true => Some(Times::of(&inspect, read.key.clone(), now).await?),
+        false => None,
+    };
     let mut out = Output::start();
-    let mut printed = Printed(0);
+    let mut printed = Printed(span.after);
     let mut print = |events: &[Event]| {
         for event in events.iter().filter(|event| printed.is_next(event)) {
+            let time_ms = times.as_ref().map(|times| times.at(revision_of(event)));
             match args.client.json() {
-                true => print_json(&mut out, event)?,
-                false => print_line(&mut out, event)?,
+                true => out.json(&Line {
+                    event: to_json(event)?,
+                    time_ms,
+                })?,
+                false => print_line(&mut out, event, time_ms)?,
             }
         }
         Ok::<_, Failure>(())
@@ -49,7 +95,11 @@ pub async fn run(args: HistoryArgs) -> Result<(), Failure> {
     }
     out.end()?;
     match printed {
-        Printed(1..) => Ok(()),
+        Printed(last) if last > span.after => Ok(()),
+        Printed(_) if args.since.or(args.until).is_some() => Err(Failure::new(
+            Code::NotFound,
+            format!("key `{shown}` has no changes in that time"),
+        )),
         Printed(_) => Err(Failure::new(
             Code::NotFound,
             format!("key `{shown}` has no history: it never existed, or its history is compacted"),
@@ -57,14 +107,26 @@ pub async fn run(args: HistoryArgs) -> Result<(), Failure> {
     }
 }
 
-/// The revision of the last printed event; 0 before the first one.
+#[derive(serde::Serialize)]
+struct Line<E> {
+    #[serde(flatten)]
+    event: E,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_ms: Option<u64>,
+}
+
+fn revision_of(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+/// The revision of the last printed event; before the first one, that of `--since` or 0.
 struct Printed(i64);
 
 impl Printed {
     /// Returns `true` and records the event's revision if the event is newer than all printed events. This filters out
     /// duplicates when a compaction forces the watch to restart.
     fn is_next(&mut self, event: &Event) -> bool {
-        let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+        let revision = revision_of(event);
         let is_next = revision > self.0;
         self.0 = self.0.max(revision);
         is_next
@@ -132,12 +194,16 @@ fn as_event(record: Option<kvorum_client::proto::mvcc::KeyValue>) -> Vec<Event> 
     record.map(event).into_iter().collect()
 }
 
-/// Prints the revision, the type of the event, and the value.
-fn print_line(out: &mut Output, event: &Event) -> Result<(), Failure> {
+/// Prints the revision, the time if it is given, the type of the event, and the value.
+fn print_line(out: &mut Output, event: &Event, time_ms: Option<u64>) -> Result<(), Failure> {
     let kv = event.kv.clone().unwrap_or_default();
+    write!(out, "{}\t", kv.mod_revision)?;
+    if let Some(ms) = time_ms {
+        write!(out, "{}\t", format_time(ms))?;
+    }
     match event.r#type() {
-        EventType::Put => out.line(&[format!("{}\tPUT\t", kv.mod_revision).as_bytes(), &kv.value].concat()),
-        EventType::Delete => out.line(format!("{}\tDELETE", kv.mod_revision).as_bytes()),
+        EventType::Put => out.pair(b"PUT", &kv.value),
+        EventType::Delete => out.line(b"DELETE"),
     }
 }
 

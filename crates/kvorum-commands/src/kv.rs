@@ -1,16 +1,19 @@
 //! `put`, `get`, `del`, `ls`.
 
 use std::ffi::OsString;
-use std::io::{IsTerminal, Read};
+use std::io::{IsTerminal, Read, Write};
 
 use bytes::Bytes;
 use clap::Args;
+use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::moment::{self, Moment, revision_at};
 use kvorum_client::proto::etcd;
 use kvorum_client::proto::mvcc::KeyValue;
 use kvorum_client::{Client, prefix_range};
 use serde_json::json;
 
+use crate::inspect::{folders, guard};
 use crate::lease::parse_id;
 use crate::record::{Record, records, revision};
 use crate::{ClientArgs, Format, Output, TIMEOUT, bytes, key, revision_failure};
@@ -33,6 +36,8 @@ pub struct PutArgs {
     /// Print the previous record, too
     #[arg(long)]
     prev_kv: bool,
+    #[command(flatten)]
+    syntax: KeySyntax,
     #[command(flatten)]
     pub client: ClientArgs,
 }
@@ -75,10 +80,21 @@ impl RangeArgs {
         }
         Ok((start, end))
     }
+
+    /// [`RangeArgs::resolve`] for keys that are written in `syntax`.
+    pub(crate) fn resolve_in(
+        &self,
+        syntax: KeySyntax,
+        argument: OsString,
+    ) -> Result<(Bytes, Bytes), Failure> {
+        let range_end = self.range_end.clone().map(|end| syntax.read(end)).transpose()?;
+        RangeArgs { range_end, ..*self }.resolve(syntax.read(argument)?)
+    }
 }
 
 /// Arguments of `get`.
 #[derive(Args)]
+#[command(after_help = moment::HELP)]
 pub struct GetArgs {
     /// Key
     key: OsString,
@@ -87,6 +103,11 @@ pub struct GetArgs {
     /// Revision to read at [default: the newest]
     #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
     rev: i64,
+    /// Time or revision to read at
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse, conflicts_with = "rev")]
+    at: Option<Moment>,
+    #[command(flatten)]
+    syntax: KeySyntax,
     /// Maximum number of records
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
     limit: Option<i64>,
@@ -110,16 +131,30 @@ pub struct DelArgs {
     /// Print the deleted records, too
     #[arg(long)]
     prev_kv: bool,
+    /// Do not ask before deleting a prefix. The command asks only if input and output are terminals
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    syntax: KeySyntax,
     #[command(flatten)]
     pub client: ClientArgs,
 }
 
 /// Arguments of `ls`.
 #[derive(Args)]
+#[command(after_help = moment::HELP)]
 pub struct LsArgs {
     /// Prefix of the keys
     #[arg(default_value = "")]
     prefix: OsString,
+    /// List only the keys and folders directly below the prefix, with the number of keys in each folder
+    #[arg(short, long)]
+    children: bool,
+    /// Time or revision to read at
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    at: Option<Moment>,
+    #[command(flatten)]
+    syntax: KeySyntax,
     /// Maximum number of keys
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
     limit: Option<i64>,
@@ -133,7 +168,7 @@ pub struct LsArgs {
 /// Writes a key.
 pub async fn put(args: PutArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
-    let key = key(args.key)?;
+    let key = key(args.syntax.read(args.key)?)?;
     let value = match args.value {
         Some(value) => bytes(value),
         None => stdin_value()?,
@@ -157,7 +192,7 @@ pub async fn put(args: PutArgs) -> Result<(), Failure> {
     } else {
         out.line(b"OK")?;
         if let Some(prev) = &answer.prev_kv {
-            out.line(&prev.value)?;
+            out.value_line(&prev.value)?;
         }
     }
     out.end()
@@ -188,11 +223,12 @@ pub async fn get(args: GetArgs) -> Result<(), Failure> {
     let client = args.client.any_client(TIMEOUT)?;
     let is_range = args.range.is_range();
     let shown = args.key.to_string_lossy().into_owned();
-    let (key, range_end) = args.range.resolve(args.key)?;
+    let (key, range_end) = args.range.resolve_in(args.syntax, args.key)?;
+    let inspect = client.inspect().serializable(args.serializable);
     let request = etcd::RangeRequest {
         key,
         range_end,
-        revision: args.rev,
+        revision: revision_at(inspect, args.at).await?.unwrap_or(args.rev),
         count_only: args.count,
         serializable: args.serializable,
         ..Default::default()
@@ -232,8 +268,9 @@ pub async fn get(args: GetArgs) -> Result<(), Failure> {
     if args.client.json() {
         let revision = revision(answer.header.as_ref());
         // In the order of a range's fields: `import` needs the revision first.
-        let (count, kvs) = (answer.count, json!(records(&answer.kvs)));
-        out.line(format!(r#"{{"revision":{revision},"count":{count},"kvs":{kvs}}}"#).as_bytes())?;
+        write!(out, r#"{{"revision":{revision},"count":{},"kvs":"#, answer.count)?;
+        out.json_part(&json!(records(&answer.kvs)))?;
+        out.line(b"}")?;
     }
     let Some(kv) = answer.kvs.first() else {
         out.end()?;
@@ -241,8 +278,8 @@ pub async fn get(args: GetArgs) -> Result<(), Failure> {
     };
     match args.client.output {
         Format::Json => {}
-        Format::Raw => std::io::Write::write_all(&mut out, &kv.value)?,
-        Format::Text => out.line(&kv.value)?,
+        Format::Raw => out.write_all(&out.value(&kv.value))?,
+        Format::Text => out.value_line(&kv.value)?,
     }
     out.end()
 }
@@ -250,10 +287,18 @@ pub async fn get(args: GetArgs) -> Result<(), Failure> {
 /// Lists keys.
 pub async fn ls(args: LsArgs) -> Result<(), Failure> {
     let client = args.client.any_client(TIMEOUT)?;
-    let (key, range_end) = prefix_range(&bytes(args.prefix));
+    let prefix = bytes(args.syntax.read(args.prefix)?);
+    let inspect = client.inspect().serializable(args.serializable);
+    let revision = revision_at(inspect.clone(), args.at).await?.unwrap_or(0);
+    if args.children {
+        let folders = folders::Reader::new(client, inspect, revision);
+        return folders.children(prefix, args.limit, args.client.output).await;
+    }
+    let (key, range_end) = prefix_range(&prefix);
     let request = etcd::RangeRequest {
         key,
         range_end,
+        revision,
         keys_only: true,
         serializable: args.serializable,
         ..Default::default()
@@ -267,7 +312,7 @@ pub async fn ls(args: LsArgs) -> Result<(), Failure> {
         &mut out,
         |out, kv| match args.client.raw() {
             true => out.ended(&kv.key),
-            false => out.line(&kv.key),
+            false => out.key_line(&kv.key),
         },
     )
     .await?;
@@ -325,7 +370,6 @@ async fn print_pages(
     out: &mut Output,
     print: impl Fn(&mut Output, &KeyValue) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    use std::io::Write;
     let (keys_only, mut is_first) = (request.keys_only, true);
     pages(client, request, limit, |page| {
         if let (true, Some((revision, count))) = (json, page.first_of) {
@@ -357,7 +401,11 @@ async fn print_pages(
 /// Deletes a key or a range.
 pub async fn del(args: DelArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
-    let (key, range_end) = args.range.resolve(args.key)?;
+    let (key, range_end) = args.range.resolve_in(args.syntax, args.key.clone())?;
+    let prefix = args.range.prefix.then_some(bytes(args.syntax.read(args.key)?));
+    if let Some(prefix) = prefix.as_ref().filter(|_| !args.yes) {
+        guard::confirm_deletion(&client, prefix).await?;
+    }
     let answer = client
         .delete(etcd::DeleteRangeRequest {
             key,
@@ -378,7 +426,11 @@ pub async fn del(args: DelArgs) -> Result<(), Failure> {
             out.pair(&kv.key, &kv.value)?;
         }
     }
-    out.end()
+    out.end()?;
+    if let Some(prefix) = prefix.filter(|_| answer.deleted > 0) {
+        guard::offer_undo(&client, &args.client, &prefix, revision(answer.header.as_ref())).await;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

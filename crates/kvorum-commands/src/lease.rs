@@ -197,7 +197,7 @@ async fn ttl(client: &Client, out: &mut Output, json: bool, id: i64, with_keys: 
     }
     let lives = format!("{}s of {}s", lease.ttl, lease.granted_ttl);
     out.pair(hex(id).as_bytes(), lives.as_bytes())?;
-    lease.keys.iter().try_for_each(|key| out.line(key))
+    lease.keys.iter().try_for_each(|key| out.key_line(key))
 }
 
 fn lease_not_found(id: i64) -> Failure {

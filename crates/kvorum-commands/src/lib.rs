@@ -16,6 +16,7 @@ mod diagnosis;
 pub mod etcdctl;
 pub mod follow;
 pub mod history;
+pub mod inspect;
 pub mod join_token;
 pub mod kv;
 pub mod lease;

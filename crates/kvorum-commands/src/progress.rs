@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 
 const BAR_INTERVAL: Duration = Duration::from_millis(200);
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -38,4 +38,56 @@ pub(crate) fn shown<T>(work: impl FnOnce(kvorum_runtime::Progress<'_>) -> T) -> 
     });
     bar.finish_and_clear();
     outcome
+}
+
+/// The progress of work that is counted in items. It appears only if the work takes a while, and goes when it is dropped.
+pub(crate) struct Steps {
+    /// Such as `keys reverted`.
+    what: &'static str,
+    total: Option<u64>,
+    bar: ProgressBar,
+    shown_at: Instant,
+}
+
+impl Steps {
+    pub(crate) fn new(what: &'static str, total: Option<u64>) -> Self {
+        let template = match total {
+            Some(_) => "{bar:30} {msg}  {eta} left",
+            None => "{spinner} {msg}",
+        };
+        let style = ProgressStyle::with_template(template).expect("the template is well-formed");
+        Steps {
+            what,
+            total,
+            bar: ProgressBar::new(total.unwrap_or(0)).with_style(style),
+            shown_at: Instant::now(),
+        }
+    }
+
+    /// Shows no bar, because the terminal shows the items themselves.
+    pub(crate) fn hide_bar(&self) {
+        self.bar.set_draw_target(indicatif::ProgressDrawTarget::hidden());
+    }
+
+    pub(crate) fn report(&mut self, done: u64) {
+        let is_terminal = io::stderr().is_terminal();
+        if self.shown_at.elapsed() < if is_terminal { BAR_INTERVAL } else { LINE_INTERVAL } {
+            return;
+        }
+        self.shown_at = Instant::now();
+        let total = self.total.map(|total| format!(" of {}", HumanCount(total)));
+        let text = format!("{}{} {}", HumanCount(done), total.unwrap_or_default(), self.what);
+        if is_terminal {
+            self.bar.set_position(done);
+            self.bar.set_message(text);
+        } else {
+            eprintln!("{text}");
+        }
+    }
+}
+
+impl Drop for Steps {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
+    }
 }

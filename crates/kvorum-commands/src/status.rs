@@ -111,7 +111,7 @@ async fn status_of(
 }
 
 /// Whether the error comes from a running member that cannot answer now.
-fn is_from_member(error: &Error) -> bool {
+pub(crate) fn is_from_member(error: &Error) -> bool {
     let marks = [NO_LOGIN, "etcdserver: ", "kvorum: "];
     matches!(error, Error::Unavailable { message } if marks.iter().any(|mark| message.contains(mark)))
 }

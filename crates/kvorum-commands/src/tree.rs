@@ -7,21 +7,33 @@ use std::ffi::OsString;
 use std::io::Write;
 
 use clap::Args;
+use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::Failure;
+use kvorum_cli::moment::{self, Moment, revision_at};
 use kvorum_client::prefix_range;
 use kvorum_client::proto::etcd::RangeRequest;
 use serde_json::json;
 
+use crate::inspect::folders;
 use crate::kv::pages;
 use crate::record::ExportLine;
 use crate::{ClientArgs, Output, TIMEOUT, bytes};
 
 /// Arguments of `tree`.
 #[derive(Args)]
+#[command(after_help = moment::HELP)]
 pub struct TreeArgs {
     /// Prefix of the keys
     #[arg(default_value = "")]
     prefix: OsString,
+    /// Show only N levels below the prefix, with the number of keys in each folder
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    depth: Option<u16>,
+    /// Time or revision to read at
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    at: Option<Moment>,
+    #[command(flatten)]
+    syntax: KeySyntax,
     /// Read from the connected member without asking the others; may return old data
     #[arg(long)]
     serializable: bool,
@@ -32,16 +44,25 @@ pub struct TreeArgs {
 /// Prints keys as a tree.
 pub async fn run(args: TreeArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
-    let (key, range_end) = prefix_range(&bytes(args.prefix));
+    let prefix = bytes(args.syntax.read(args.prefix)?);
+    let inspect = client.inspect().serializable(args.serializable);
+    let revision = revision_at(inspect.clone(), args.at).await?.unwrap_or(0);
+    if let Some(depth) = args.depth {
+        let folders = folders::Reader::new(client, inspect, revision);
+        return folders.tree(prefix, depth.into(), args.client.json()).await;
+    }
+    let (key, range_end) = prefix_range(&prefix);
     let request = RangeRequest {
         key,
         range_end,
+        revision,
         keys_only: true,
         serializable: args.serializable,
         ..Default::default()
     };
     let mut out = Output::start();
     let mut tree = Tree::new(args.client.json());
+    tree.is_terminal = out.is_terminal();
     pages(&client, request, None, |page| match page.first_of {
         Some((revision, _)) => tree
             .begin(&mut out, revision)
@@ -61,6 +82,7 @@ fn parts(key: &[u8]) -> Vec<&[u8]> {
 /// Prints the tree, one key after the other.
 struct Tree {
     json: bool,
+    is_terminal: bool,
     /// The parent directories of the last printed key: `a/` and `b/` for `a/b/c`.
     directories: Vec<Vec<u8>>,
     /// True if the next entry follows a sibling, and therefore needs a comma before it in JSON.
@@ -71,6 +93,7 @@ impl Tree {
     fn new(json: bool) -> Self {
         Tree {
             json,
+            is_terminal: false,
             directories: Vec::new(),
             follows: false,
         }
@@ -121,13 +144,21 @@ impl Tree {
         let depth = self.directories.len();
         if !self.json {
             write!(out, "{:width$}", "", width = 2 * depth)?;
-            out.write_all(name)?;
+            match self.is_terminal {
+                true => out.write_all(escape::key(name).as_bytes())?,
+                false => out.write_all(name)?,
+            }
             return Ok(out.write_all(b"\n")?);
         }
         let ExportLine { key, key_b64, .. } = ExportLine::new(name, b"");
         let name = match key {
             Some(name) => format!("\"name\":{}", json!(name)),
             None => format!("\"name_b64\":{}", json!(key_b64)),
+        };
+        let name = if self.is_terminal {
+            escape::json(&name)
+        } else {
+            name
         };
         let comma = if self.follows { "," } else { "" };
         Ok(write!(out, "{comma}\n{:width$}{{{name}", "", width = 2 * depth)?)

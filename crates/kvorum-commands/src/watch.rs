@@ -1,8 +1,10 @@
 //! `watch`: prints changes as they happen until it is interrupted. It reconnects if a connection is lost.
 
 use std::ffi::OsString;
+use std::io::Write;
 
 use clap::Args;
+use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_client::proto::mvcc;
 use kvorum_client::{WatchItem, WatchOptions};
@@ -19,6 +21,8 @@ pub struct WatchArgs {
     key: OsString,
     #[command(flatten)]
     range: RangeArgs,
+    #[command(flatten)]
+    syntax: KeySyntax,
     /// Revision to start at [default: now]
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
     rev: Option<i64>,
@@ -61,7 +65,7 @@ struct KeyOnly<'a> {
 /// Prints changes.
 pub async fn run(args: WatchArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
-    let (key, range_end) = args.range.resolve(args.key)?;
+    let (key, range_end) = args.range.resolve_in(args.syntax, args.key)?;
     let mut watcher = client.watch(WatchOptions {
         key,
         range_end,
@@ -105,11 +109,11 @@ fn record_of(event: &mvcc::Event) -> Result<(&mvcc::KeyValue, bool), Failure> {
     Ok((kv, event.r#type() == mvcc::event::EventType::Delete))
 }
 
-/// Prints an event as one line of JSON.
-pub(super) fn print_json(out: &mut Output, event: &mvcc::Event) -> Result<(), Failure> {
+/// An event as JSON.
+pub(super) fn to_json(event: &mvcc::Event) -> Result<impl Serialize, Failure> {
     let (kv, deleted) = record_of(event)?;
     let prev_kv = event.prev_kv.as_ref().map(Record::from);
-    out.json(&match deleted {
+    Ok(match deleted {
         false => Line::Put {
             record: Record::from(kv),
             prev_kv,
@@ -127,19 +131,19 @@ pub(super) fn print_json(out: &mut Output, event: &mvcc::Event) -> Result<(), Fa
 
 fn print(out: &mut Output, event: &mvcc::Event, json: bool) -> Result<(), Failure> {
     if json {
-        return print_json(out, event);
+        return out.json(&to_json(event)?);
     }
     let (kv, deleted) = record_of(event)?;
-    let mut line = Vec::with_capacity(kv.key.len() + kv.value.len() + 8);
-    line.extend_from_slice(if deleted { b"DELETE\t" } else { b"PUT\t" });
-    line.extend_from_slice(&kv.key);
-    if !deleted {
-        line.push(b'\t');
-        line.extend_from_slice(&kv.value);
+    if deleted {
+        out.write_all(b"DELETE\t")?;
+        out.key_line(&kv.key)?;
+    } else {
+        out.write_all(b"PUT\t")?;
+        out.pair(&kv.key, &kv.value)?;
     }
-    out.line(&line)?;
-    match &event.prev_kv {
-        Some(prev) => out.line(&[b"PREV\t", prev.key.as_ref(), b"\t", prev.value.as_ref()].concat()),
-        None => Ok(()),
+    if let Some(prev) = &event.prev_kv {
+        out.write_all(b"PREV\t")?;
+        out.pair(&prev.key, &prev.value)?;
     }
+    Ok(())
 }

@@ -48,16 +48,22 @@ pub enum Command {
     Version,
     #[command(flatten)]
     Other(kvorum_commands::Command),
+    #[command(flatten)]
+    Inspect(kvorum_commands::inspect::Command),
 }
 
 /// The commands grouped by purpose, in the order of the help.
-const GROUPS: [(&str, &[&str]); 5] = [
+const GROUPS: [(&str, &[&str]); 6] = [
     ("Start a cluster", &["demo", "serve", "config", "ui"]),
     (
         "Read and write keys",
         &[
             "put", "get", "del", "ls", "tree", "watch", "txn", "history", "import", "export",
         ],
+    ),
+    (
+        "Find a problem, and undo a mistake",
+        &["doctor", "top", "du", "search", "diff", "undo"],
     ),
     ("Coordinate processes", &["lease", "lock", "elect"]),
     (
@@ -71,7 +77,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
 ];
 
 /// Examples for the help of commands.
-const EXAMPLES: [(&str, &str); 30] = [
+const EXAMPLES: [(&str, &str); 36] = [
     (
         "cert",
         "kvorum cert member a --host 10.0.0.1\n  kvorum cert client alice",
@@ -86,17 +92,32 @@ const EXAMPLES: [(&str, &str); 30] = [
     ("put", "kvorum put greeting hello"),
     (
         "get",
-        "kvorum get greeting\n  kvorum get --prefix app/ --limit 10",
+        "kvorum get greeting\n  kvorum get --prefix app/ --limit 10\n  kvorum get greeting --at 10m",
     ),
     ("del", "kvorum del --prefix app/"),
-    ("ls", "kvorum ls app/"),
-    ("tree", "kvorum tree app/"),
+    ("ls", "kvorum ls app/\n  kvorum ls --children app/"),
+    ("tree", "kvorum tree app/ --depth 2"),
     ("watch", "kvorum watch --prefix app/"),
     (
         "txn",
         "printf 'if:\\n missing(k)\\nthen:\\n put k v\\n' | kvorum txn",
     ),
-    ("history", "kvorum history greeting"),
+    (
+        "history",
+        "kvorum history greeting\n  kvorum history --prefix app/ --since 15m",
+    ),
+    (
+        "doctor",
+        "kvorum doctor\n  kvorum doctor -o json --ignore open-access",
+    ),
+    ("top", "kvorum top --watch --by bytes"),
+    ("du", "kvorum du app/"),
+    ("search", "kvorum search db.example.com app/ --values"),
+    ("diff", "kvorum diff app/ --from 1h --to 10m"),
+    (
+        "undo",
+        "kvorum undo app/ --to 15m\n  kvorum undo app/ --to 41 --until 42 --yes",
+    ),
     ("import", "kvorum import records.jsonl"),
     ("export", "kvorum export records.jsonl"),
     ("lock", "kvorum lock nightly -- ./backup.sh"),
@@ -260,6 +281,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
             println!("kvorum {}", version());
             Ok(())
         }
+        Command::Inspect(command) => kvorum_commands::inspect::run(command),
         Command::Other(command) => kvorum_commands::run(command),
     }
 }

@@ -1,0 +1,87 @@
+//! Questions before a large change, and the way back after `del --prefix`. Scripts meet neither.
+
+use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
+
+use kvorum_cli::escape;
+use kvorum_cli::failure::Failure;
+use kvorum_client::proto::etcd::RangeRequest;
+use kvorum_client::proto::v1::{MomentRequest, moment_request};
+use kvorum_client::{Client, Code, Error, prefix_range};
+
+use super::command_line::CommandLine;
+use super::words::count;
+use crate::ClientArgs;
+
+/// Time limit for finding out whether the server can undo.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Whether input and output are both terminals.
+pub fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stdout().is_terminal()
+}
+
+/// Asks on the terminal. Every answer but yes means no.
+pub async fn ask(question: &str) -> Result<bool, Failure> {
+    write!(io::stdout(), "{question} [y/N] ")?;
+    io::stdout().flush()?;
+    // On another thread, so that connections answer the server's pings while the user thinks.
+    let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await;
+    let Ok(Some(Ok(answer))) = answer else {
+        println!("");
+        return Ok(false);
+    };
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
+/// On a terminal, says how many keys have the prefix, and fails unless the user wants to delete them.
+pub async fn confirm_deletion(client: &Client, prefix: &[u8]) -> Result<(), Failure> {
+    if !can_ask() {
+        return Ok(());
+    }
+    let (key, range_end) = prefix_range(prefix);
+    let request = RangeRequest {
+        key,
+        range_end,
+        count_only: true,
+        ..Default::default()
+    };
+    let keys = match client.range(request).await {
+        Ok(answer) if answer.count == 0 => return Ok(()),
+        Ok(answer) => count(answer.count as u64, "key"),
+        // A user may have the permission to write without the one to read.
+        Err(Error::Rejected {
+            code: Code::PermissionDenied,
+            ..
+        }) => "all keys".to_owned(),
+        Err(error) => return Err(error.into()),
+    };
+    let question = match prefix {
+        [] => format!("Delete everything in the store ({keys})?"),
+        _ => format!("Delete {keys} with the prefix {}?", escape::key(prefix)),
+    };
+    match ask(&question).await? {
+        true => Ok(()),
+        false => Err(Failure::error("cancelled; nothing was deleted")),
+    }
+}
+
+/// Tells a person on standard error how to undo the deletion at `revision`, if the server can do that.
+pub async fn offer_undo(client: &Client, args: &ClientArgs, prefix: &[u8], revision: i64) {
+    if !io::stderr().is_terminal() {
+        return;
+    }
+    let (inspect, moment) = (
+        client.inspect(),
+        Some(moment_request::Moment::Revision(revision - 1)),
+    );
+    if let Ok(Ok(_)) = tokio::time::timeout(OFFER_TIMEOUT, inspect.moment(MomentRequest { moment })).await {
+        let undo = CommandLine::new("undo", &[prefix])
+            .option("--to", Some(revision - 1))
+            .option("--until", Some(revision));
+        eprintln!(
+            "to get the keys back while the history is kept: {}",
+            undo.for_client(args)
+        );
+    }
+}

@@ -1,0 +1,48 @@
+//! The advice after a write that was refused for lack of space. The server's message is etcd's, and names no prefix.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_cli::escape;
+use kvorum_client::proto::v1::Size;
+
+use super::usage::{bytes_of, measure};
+use super::words::size;
+use crate::ClientArgs;
+
+/// Time limit for the requests behind the advice.
+const TIMEOUT: Duration = Duration::from_secs(3);
+const PREFIXES_NAMED: u32 = 3;
+
+/// The largest prefixes and what to do; `None` if the server does not tell them.
+pub async fn advice(args: &ClientArgs) -> Option<String> {
+    let client = args
+        .identity()
+        .ok()?
+        .client(args.endpoints.clone(), TIMEOUT)
+        .ok()?;
+    let usage = measure(&client.inspect(), Bytes::new(), PREFIXES_NAMED, TIMEOUT).await;
+    let usage = usage.ok()?;
+    let named = |child: &Size| {
+        let (path, all) = (escape::key(&child.path), size(bytes_of(child)));
+        match child.history_bytes {
+            0 => format!("{path} ({all})"),
+            history => format!("{path} ({all}, {} of it history)", size(history)),
+        }
+    };
+    let largest: Vec<String> = usage.children.iter().map(named).collect();
+    if largest.is_empty() {
+        return None;
+    }
+    let whose = if usage.is_restricted {
+        " that you may read"
+    } else {
+        ""
+    };
+    Some(format!(
+        "the largest prefixes{whose}: {}; if `kvorum status` reports a full disk, free space on it; otherwise raise \
+         --quota-bytes, or delete keys (`kvorum du` shows more), then run `kvorum compact REVISION --physical` with the \
+         newest revision and `kvorum defrag`; an alarm in `kvorum alarm list` then needs `kvorum alarm disarm`",
+        largest.join(", ")
+    ))
+}

@@ -1,0 +1,164 @@
+//! The steps of an undo by kind: how many there are, and the first few. Its size does not depend on the number of keys.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+
+use kvorum_cli::failure::Failure;
+use kvorum_client::proto::v1::undo_step::Verdict;
+use kvorum_client::proto::v1::{Difference, UndoStep};
+use serde_json::{Value, json};
+
+use crate::Output;
+use crate::inspect::json::difference;
+use crate::inspect::words::{change, count, existing, number};
+
+/// The keys of each kind that are named.
+const NAMED_MAX: usize = 10;
+
+/// What happens to a key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Restore,
+    Reset,
+    Delete,
+    ChangedMoreThanOnce,
+    ChangedAfterUntil,
+    ChangedMeanwhile,
+    LeaseEnded,
+    NotPermitted,
+    /// A verdict of a newer server.
+    Unknown,
+}
+
+impl Kind {
+    pub fn of(step: &UndoStep, keys: &Difference) -> Kind {
+        match step.verdict() {
+            Verdict::Revert => match (existing(&keys.before), existing(&keys.after)) {
+                (None, _) => Kind::Delete,
+                (_, None) => Kind::Restore,
+                _ => Kind::Reset,
+            },
+            Verdict::ChangedMoreThanOnce => Kind::ChangedMoreThanOnce,
+            Verdict::ChangedAfterUntil => Kind::ChangedAfterUntil,
+            Verdict::ChangedMeanwhile => Kind::ChangedMeanwhile,
+            Verdict::LeaseEnded => Kind::LeaseEnded,
+            Verdict::NotPermitted => Kind::NotPermitted,
+            Verdict::Unspecified => Kind::Unknown,
+        }
+    }
+
+    pub fn is_revert(self) -> bool {
+        matches!(self, Kind::Restore | Kind::Reset | Kind::Delete)
+    }
+
+    /// Whether `--force` reverts it.
+    pub fn is_conflict(self) -> bool {
+        matches!(self, Kind::ChangedMoreThanOnce | Kind::ChangedAfterUntil)
+    }
+
+    /// Its name in JSON and in the lines of `--all`.
+    pub fn name(self) -> &'static str {
+        self.words().0
+    }
+
+    fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Kind::Restore => ("restore", "deleted since then"),
+            Kind::Reset => ("reset", "changed since then"),
+            Kind::Delete => ("delete", "created since then"),
+            Kind::ChangedMoreThanOnce => ("changed_more_than_once", "in conflict, changed more than once"),
+            Kind::ChangedAfterUntil => ("changed_after_until", "in conflict, changed after --until"),
+            Kind::ChangedMeanwhile => ("changed_meanwhile", "changed after the plan was made"),
+            Kind::LeaseEnded => ("lease_ended", "whose lease has ended"),
+            Kind::NotPermitted => ("not_permitted", "that you may not write"),
+            Kind::Unknown => ("unknown", "for a reason that needs a newer kvorum to be shown"),
+        }
+    }
+
+    fn verb(self, force: bool) -> &'static str {
+        match self {
+            Kind::Restore => "Restore",
+            Kind::Reset => "Set back",
+            Kind::Delete => "Delete",
+            _ if force && self.is_conflict() => "Overwrite",
+            _ => "Skip",
+        }
+    }
+}
+
+#[derive(Default)]
+struct Group {
+    keys: u64,
+    first: Vec<Difference>,
+}
+
+#[derive(Default)]
+pub struct Tally(BTreeMap<Kind, Group>);
+
+impl Tally {
+    pub fn add(&mut self, kind: Kind, difference: Difference) {
+        let group = self.0.entry(kind).or_default();
+        group.keys += 1;
+        if group.first.len() < NAMED_MAX {
+            group.first.push(difference);
+        }
+    }
+
+    /// The number of keys of the selected kinds.
+    pub fn keys(&self, selects: impl Fn(Kind) -> bool) -> u64 {
+        let groups = self.0.iter().filter(|(kind, _)| selects(**kind));
+        groups.map(|(_, group)| group.keys).sum()
+    }
+
+    /// Prints each kind with its first keys, and what the undo does to their values.
+    pub fn print_plan(&self, out: &mut Output, force: bool) -> Result<(), Failure> {
+        for (kind, group) in &self.0 {
+            writeln!(
+                out,
+                "{} {} {}:",
+                kind.verb(force),
+                count(group.keys, "key"),
+                kind.words().1
+            )?;
+            group.print(out, true)?;
+        }
+        Ok(())
+    }
+
+    /// Prints the keys that were not reverted.
+    pub fn print_skipped(&self, out: &mut Output) -> Result<(), Failure> {
+        for (kind, group) in self.0.iter().filter(|(kind, _)| !kind.is_revert()) {
+            writeln!(out, "Skipped {} {}:", count(group.keys, "key"), kind.words().1)?;
+            group.print(out, false)?;
+        }
+        Ok(())
+    }
+
+    pub fn to_json(&self) -> Value {
+        let groups = self.0.iter().map(|(kind, group)| {
+            let first: Value = group.first.iter().map(difference).collect();
+            (kind.name(), json!({"keys": group.keys, "first": first}))
+        });
+        groups.collect()
+    }
+}
+
+impl Group {
+    fn print(&self, out: &mut Output, with_values: bool) -> Result<(), Failure> {
+        for step in &self.first {
+            let key = out.escaped_key(&step.key);
+            match with_values {
+                true => writeln!(
+                    out,
+                    "  {key}\t{}",
+                    change(existing(&step.after), existing(&step.before))
+                )?,
+                false => writeln!(out, "  {key}")?,
+            }
+        }
+        match self.keys - self.first.len() as u64 {
+            0 => Ok(()),
+            more => Ok(writeln!(out, "  … and {} more (--all lists them)", number(more))?),
+        }
+    }
+}
