@@ -24,6 +24,7 @@ mod handshakes;
 mod history;
 mod http;
 mod import;
+mod inspect;
 mod joining;
 mod journey;
 mod kill_cycles;

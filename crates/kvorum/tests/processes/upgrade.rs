@@ -30,7 +30,7 @@ enum Version {
 }
 
 /// The same command with the released program.
-fn released(command: &Command) -> Command {
+pub fn released(command: &Command) -> Command {
     let program = std::env::var_os("KVORUM_TEST_RELEASED").expect("KVORUM_TEST_RELEASED names a program");
     let mut released = Command::new(program);
     released.args(command.as_std().get_args()).kill_on_drop(true);
