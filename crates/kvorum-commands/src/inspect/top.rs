@@ -214,7 +214,7 @@ fn slow_requests(out: &mut Output, requests: &[SlowRequest], limit: usize) -> St
             format_time(request.time_ms),
             format!("{:.2}s{abandoned}", request.took_ms as f64 / 1000.0),
             name(out, &request.stage),
-            name(out, &request.method),
+            name(out, short_method(&request.method)),
             name(out, &request.member),
             name(out, &request.client),
             name(out, &request.user),
@@ -234,6 +234,14 @@ fn slow_requests(out: &mut Output, requests: &[SlowRequest], limit: usize) -> St
         "KEY",
     ];
     section("Slow requests, the newest first", &head, rows.collect())
+}
+
+/// `Put` for `/etcdserverpb.KV/Put`. A REST route stays as it is.
+fn short_method(method: &str) -> &str {
+    match method.rsplit_once('/') {
+        Some((service, name)) if service.starts_with('/') => name,
+        _ => method,
+    }
 }
 
 fn section(title: &str, head: &[&str], mut rows: Vec<Vec<String>>) -> String {
