@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kvorum_client::Inspect;
 use kvorum_client::proto::v1::{MomentRequest, MomentResponse, moment_request};
+use kvorum_client::{Code, Error, Inspect};
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime, PrimitiveDateTime, Time, UtcOffset};
@@ -182,7 +182,10 @@ impl Resolver {
             (Moment::Ago(ms), Some(now)) => moment_request::Moment::TimeMs(now.saturating_sub(ms).max(1)),
         };
         let answer = self.inspect.moment(MomentRequest { moment: Some(asked) }).await;
-        let answer = answer.map_err(|error| Failure::from(error).context(flag))?;
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(error) => return Err(self.explain(moment, error).await.context(flag)),
+        };
         self.now_ms.get_or_insert(answer.now_ms);
         match moment {
             Moment::Time(ms) if ms > answer.now_ms.saturating_add(CLOCK_TOLERANCE_MS) => {
@@ -194,6 +197,26 @@ impl Resolver {
             }
             _ => Ok(answer),
         }
+    }
+
+    /// The server's error for a future revision is etcd's, and does not name the newest one.
+    async fn explain(&self, moment: Moment, error: Error) -> Failure {
+        if let (
+            Moment::Revision(revision),
+            Error::Rejected {
+                code: Code::OutOfRange,
+                ..
+            },
+        ) = (moment, &error)
+            && let Ok(newest) = self.inspect.moment(MomentRequest::default()).await
+            && revision > newest.revision
+        {
+            let newest = newest.revision;
+            return Failure::error(format!(
+                "revision {revision} is in the future: the newest is {newest}"
+            ));
+        }
+        error.into()
     }
 }
 

@@ -186,6 +186,8 @@ fn rate(calls: u64, window_ms: u64) -> String {
 fn name(out: &mut Output, name: impl AsRef<[u8]>) -> String {
     match name.as_ref() {
         [] => "-".to_owned(),
+        // The start of the range of all keys.
+        [0] => "(all keys)".to_owned(),
         name => out.escaped_key(name),
     }
 }

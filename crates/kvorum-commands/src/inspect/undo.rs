@@ -227,7 +227,8 @@ impl Undo<'_> {
     }
 
     fn show(&mut self, plan: &Tally) -> Result<(), Failure> {
-        if !self.args.client.json() {
+        let will_ask = !self.args.yes && !self.args.dry_run && guard::can_ask();
+        if !self.args.client.json() || will_ask {
             plan.print_plan(&mut self.out, self.args.force)?;
         }
         if self.is_restricted {

@@ -134,14 +134,14 @@ async fn a_write_beyond_the_quota_names_the_largest_prefixes() {
     let shell = Shell::start(&["--quota-bytes", "256KiB"]).await;
     shell.fill(["/data/small/k"], "v").await;
     let mut random = fastrand::Rng::with_seed(1);
-    for n in 0..100 {
-        let value: Vec<u8> = (0..100_000).map(|_| random.u8(..)).collect();
+    for n in 0..1000 {
+        let value: Vec<u8> = (0..10_000).map(|_| random.u8(..)).collect();
         if shell.client.put(format!("/data/large/{n}"), value).await.is_err() {
             break;
         }
     }
     let refused = shell
-        .try_run(&format!("kvorum put k {}", "v".repeat(100_000)))
+        .try_run(&format!("kvorum put k {}", "v".repeat(20_000)))
         .await;
     let etcd = "etcdserver: mvcc: database space exceeded";
     refused.failed(
@@ -164,8 +164,12 @@ async fn a_write_beyond_the_quota_names_the_largest_prefixes() {
         .iter()
         .map(|found| found["code"].as_str().unwrap())
         .collect();
+    // A busy machine may become slow meanwhile.
     let ignoring = shell
-        .run(&format!("kvorum doctor --ignore {}", codes.join(",")))
+        .run(&format!(
+            "kvorum doctor --ignore slow-disk,slow-member,{}",
+            codes.join(",")
+        ))
         .await;
     assert!(
         ignoring.contains("No problems found; ") && ignoring.contains("Checked: "),

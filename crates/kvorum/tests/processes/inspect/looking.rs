@@ -210,6 +210,9 @@ pub async fn revisions_have_times(shell: &Shell) {
     refused("get h/a --at 2999-01-01T00:00:00Z")
         .await
         .failed(1, &["in the future"]);
+    refused("diff --from 999999")
+        .await
+        .failed(1, &["--from", "the newest is"]);
     refused("get h/a --at soon").await.failed(2, &["10 minutes ago"]);
     refused(&format!("diff --from {second} --to {first}"))
         .await
