@@ -75,7 +75,7 @@ function Body({ View }) {
   if (!View) return empty("search", "There is no such page", html`<a href="#/">Go to the overview</a>`);
   if (needsLogin() && !state.wasOpen) return html`<div class="card welcome"><h2>Log in</h2><${Login} /></div>`;
   return html`
-    ${hasNoLeader() &&
+    ${hasNoLeader() && View !== Raft &&
       notice("bad", html`<strong>The cluster has no leader.</strong> Writes fail until a majority of the members
       ${" "}can reach each other. This page shows one member's own data, which may be out of date.`)}
     <${View} key=${state.epoch} params=${currentRoute().params} />`;

@@ -9,11 +9,26 @@
 export const SAMPLE_MS = 10000;
 export const HOUR_MS = 3600000;
 const EVENTS_MAX = 200;
+const TERMS_MAX = 20;
 
 /** @type {Map<string, Past>} By member name. `report` is the last one with a log. */
 export const timeline = new Map();
 
-export const forgetTimeline = () => timeline.clear();
+/** @type {{ term: number, index: number }[]} Committed entries, each the earliest that was reported of its term. */
+export const termStarts = [];
+
+export function forgetTimeline() {
+  timeline.clear();
+  termStarts.length = 0;
+}
+
+/** @param {import("./state.js").Report} report */
+function recordTermStarts({ log, status }) {
+  for (const { term, index } of log) {
+    if (index <= (status?.commit_index ?? 0) && term > (termStarts.at(-1)?.term ?? 0)) termStarts.push({ term, index });
+  }
+  termStarts.splice(0, termStarts.length - TERMS_MAX);
+}
 
 /**
  * The time after which the next checkup should include samples: the oldest of the members' newest samples.
@@ -41,6 +56,7 @@ function merged(known, reported, limit) {
 export function record(reports) {
   for (const name of timeline.keys()) if (!reports.some(({ member }) => member.name === name)) timeline.delete(name);
   for (const report of reports) {
+    recordTermStarts(report);
     const member = report.member.name;
     const past = timeline.get(member) ?? { samples: [], events: [] };
     timeline.set(member, {

@@ -68,7 +68,7 @@ export class Chart extends Component {
           ${series.map(({ points }, at) => html`
             <g class="series-${at % 6}">
               ${at === 0 && html`<path class="area" d=${runsOf(points).map(area).join("")} />`}
-                <path class="line" d=${runsOf(points).map(stroke).join("")} />
+              <path class="line" d=${runsOf(points).map(stroke).join("")} />
               <path class="line dots" d=${runsOf(points).filter((run) => run.length === 1).map(stroke).join("")} />
             </g>`)}
         </svg>

@@ -1,6 +1,6 @@
 // The ends of the members' logs side by side, with one sentence for each entry.
 
-import { timeline } from "../../api/timeline.js";
+import { termStarts, timeline } from "../../api/timeline.js";
 import { count, listed } from "../../lib/format.js";
 import { html } from "../../ui/html.js";
 import { Card, skeleton, table } from "../../ui/parts.js";
@@ -51,19 +51,16 @@ const entryAt = ({ entries }, index) => entries.find((entry) => entry.index === 
 /**
  * @param {Log} log
  * @param {number} index
- * @param {Log} newest the log that wins an election
  * @returns {Stage}
  */
-function stageOf(log, index, newest) {
+function stageOf(log, index) {
   if (!log.status) return "unknown";
   if (index > log.status.last_index) return log.isLive ? "missing" : "unknown";
   if (index <= log.status.applied_index) return "applied";
   if (index <= log.status.commit_index) return "committed";
-  const [own, right] = [entryAt(log, index), entryAt(newest, index)];
-  const last = newest.status;
-  const isReplaced =
-    own && (right ? right.term !== own.term : last && index > last.last_index && own.term < last.last_term);
-  return isReplaced ? "stale" : "replicating";
+  // Terms never fall along the committed log.
+  const term = entryAt(log, index)?.term ?? Infinity;
+  return termStarts.some((start) => start.term > term && start.index <= index) ? "stale" : "replicating";
 }
 
 /**
@@ -103,18 +100,16 @@ function indexesOf(logs) {
 /** @param {{ reports: Report[], all: import("../../api/cluster.js").Member[] }} props */
 export function Logs({ reports, all }) {
   const logs = reports.map((report) => logOf(report, all));
-  const [newest] = logs.toSorted(
-    (a, b) =>
-      (b.status?.last_term ?? 0) - (a.status?.last_term ?? 0) ||
-      (b.status?.last_index ?? 0) - (a.status?.last_index ?? 0),
-  );
   const indexes = indexesOf(logs);
   const rows = indexes.flatMap((index, at) => {
-    const stages = logs.map((log) => stageOf(log, index, newest));
+    const stages = logs.map((log) => stageOf(log, index));
+    // Applied entries are the same on all members, so another member can describe one from before a restart.
+    const applied = logs
+      .map((log, column) => (stages[column] === "applied" ? entryAt(log, index) : undefined))
+      .find(Boolean);
     const cells = logs.map((log, column) => {
       const stage = stages[column];
-      // Committed entries are the same on all members, so another member can describe one from before a restart.
-      const entry = entryAt(log, index) ?? (stage === "applied" ? entryAt(newest, index) : undefined);
+      const entry = entryAt(log, index) ?? (stage === "applied" ? applied : undefined);
       const what =
         stage !== "missing" &&
         stage !== "unknown" &&
