@@ -33,6 +33,7 @@ export function fromText(text) {
  * @param {string} bytes
  */
 export function toText(bytes) {
+  if (!/[\x80-\xff]/.test(bytes)) return bytes;
   const array = new Uint8Array(bytes.length);
   for (let at = 0; at < bytes.length; at++) array[at] = bytes.charCodeAt(at);
   try {

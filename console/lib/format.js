@@ -1,7 +1,9 @@
 // Numbers, sizes and times as the page writes them.
 
+const NUMBER = new Intl.NumberFormat("en");
+
 /** @param {number} number */
-export const count = (number) => number.toLocaleString("en");
+export const count = (number) => NUMBER.format(number);
 
 /**
  * @param {number} number

@@ -1,15 +1,12 @@
 """The console in headless Chromium, as the tests use it."""
 
+import functools
 import json
 import os
 import urllib.parse
 
 from selenium import webdriver
-from selenium.common.exceptions import (
-    ElementClickInterceptedException,
-    StaleElementReferenceException,
-    TimeoutException,
-)
+from selenium.common.exceptions import TimeoutException
 from selenium.webdriver.chrome.options import Options
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.support.ui import WebDriverWait
@@ -27,7 +24,7 @@ class Page:
     def __init__(self):
         options = Options()
         # Containers have neither a user namespace for the sandbox nor much /dev/shm.
-        for argument in ("--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--window-size=1440,1000"):
+        for argument in ("--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--window-size=1280,900"):
             options.add_argument(argument)
         # Without a graphics card, an emulated one is slower than none. Pages in the cache would count as a leak.
         for argument in ("--disable-gpu", "--disable-features=BackForwardCache"):
@@ -41,9 +38,10 @@ class Page:
     def devtools(self, command, **parameters):
         return self.driver.execute_cdp_cmd(command, parameters)
 
-    def open(self, url, fragment="#/", interval=250):
+    def open(self, url, fragment="#/", interval=400):
         """Loads the page without a login, and with a refresh interval that keeps tests short."""
-        self.driver.get("about:blank")
+        if self.url:
+            self.driver.get("about:blank")
         settings = json.dumps(json.dumps({"interval": interval}))
         source = f"localStorage.setItem('kvorum-console', {settings}); sessionStorage.clear()"
         script = self.devtools("Page.addScriptToEvaluateOnNewDocument", source=source)
@@ -52,12 +50,17 @@ class Page:
         self.url = url
 
     def go(self, view, **params):
-        self.run("location.hash = arguments[0]", route(view, **params))
+        """Returns when the page has drawn the new view, which may still be loading."""
+        self.run(
+            """if (location.hash === arguments[0]) return;
+            location.hash = arguments[0];
+            return new Promise(drawn => addEventListener('hashchange', () => drawn(), { once: true }))""",
+            route(view, **params),
+        )
 
     def wait(self, what, condition):
-        passing = [StaleElementReferenceException, ElementClickInterceptedException]
         try:
-            return WebDriverWait(self.driver, PATIENCE, 0.03, passing).until(lambda _: condition())
+            return WebDriverWait(self.driver, PATIENCE, 0.05).until(lambda _: condition())
         except TimeoutException:
             raise AssertionError(f"waited for {what}; the page shows:\n{self.text('body')[:3000]}") from None
 
@@ -88,23 +91,31 @@ class Page:
         self.wait(f"{names} in the table {label}", lambda: self.column(label) == names)
 
     def click(self, name, within=""):
-        """Clicks the link or button with this text or label."""
-        find = f"""return [...{FRONT}.querySelectorAll(arguments[1] + ' :is(a, button, summary, label)')]
-            .find(e => !e.disabled && (e.ariaLabel ?? e.innerText.trim()) === arguments[0])"""
+        """Clicks the link or button with this text or label, once nothing covers it.
 
-        def clicked():
-            element = self.run(find, name, within)
-            return element and (element.click() or True)
-
-        self.wait(f"something to click named {name!r}", clicked)
+        A click of WebDriver takes a dozen round trips to the browser; this takes one.
+        """
+        click = f"""const target = [...{FRONT}.querySelectorAll(arguments[1] + ' :is(a, button, summary, label)')]
+              .find(e => !e.disabled && (e.ariaLabel ?? e.innerText.trim()) === arguments[0]);
+            if (!target) return false;
+            target.scrollIntoView({{ block: 'nearest' }});
+            const {{ x, y, width, height }} = target.getClientRects()[0];
+            if (!target.contains(document.elementFromPoint(x + width / 2, y + height / 2))) return false;
+            target.focus();
+            target.click();
+            return true;"""
+        self.wait(f"something to click named {name!r}", lambda: self.run(click, name, within))
 
     def element(self, selector):
         return self.wait(selector, lambda: self.run(f"return {FRONT}.querySelector(arguments[0])", selector))
 
     def fill(self, within="", **fields):
+        enter = f"""const field = {FRONT}.querySelector(arguments[0]);
+            field?.focus();
+            field?.select();
+            return field && document.execCommand(arguments[1] ? 'insertText' : 'delete', false, arguments[1]);"""
         for name, text in fields.items():
-            self.run("arguments[0].focus(); arguments[0].select()", self.element(f"{within} [name={name}]"))
-            self.devtools("Input.insertText", text=text)
+            self.wait(f"the field {name}", functools.partial(self.run, enter, f"{within} [name={name}]", text))
 
     def press(self, *keys):
         self.driver.switch_to.active_element.send_keys(*keys)

@@ -31,6 +31,12 @@ def prefix_range(prefix):
 class Store(Kvorum):
     token = None
 
+    def __exit__(self, *error):
+        # An orderly stop would wait for the browser's connections.
+        for n in list(self.processes):
+            self.kill(n)
+        super().__exit__(*error)
+
     def url(self, n=0):
         return f"http://127.0.0.1:{self.client_ports[n]}/console/"
 

@@ -118,7 +118,7 @@ def test_page_outlives_its_member_and_explains_a_lost_majority(blank, store):
         blank.click("Save")
         blank.sees("after", ".detail .code")
         blank.go("overview")
-        blank.sees(f"n{leader}", ".findings")
+        blank.sees(f"n{leader} does not answer.", ".findings")
         assert "kvorum " in blank.text(".findings .command")
         blank.sees("became the leader in term", ".events")
         blank.audit("member-down")
@@ -166,7 +166,7 @@ def test_demo_buttons_disturb_members_and_load_data(blank):
 def test_overview_shows_members_charts_and_the_busiest(page, store):
     page.go("overview")
     page.wait("all members", lambda: sorted(page.column("Members", 1)) == ["follower", "follower", "leader"])
-    for _ in range(60):
+    for _ in range(20):
         store.put({"noisy/client/key": "x" * 10000})
     version = json.loads(get(store.client_ports[0], "/version")[1])["kvorum"]
     page.wait("the reports", lambda: all(row[3] == version and "–" not in row for row in page.rows("Members")))

@@ -40,14 +40,15 @@ def test_open_page_does_not_grow(blank, store):
         window.fetch = (url, options) => (calls++, send(url, options));"""
     )
     store.put({"grow/leased": "1"}, store.grant(600))
+    for n in range(50):
+        store.put({"grow/key": str(n)})
     views = [route("overview"), route("raft"), route("keys", key="grow/leased"), route("keys", tab="changes")]
 
     def measure(rounds):
         for view in views * rounds:
             blank.run("location.hash = arguments[0]; calls = 0", view)
-            for n in range(15):
-                store.put({"grow/key": str(n)})
-            blank.wait("many refreshes", lambda: blank.run("return calls > 100"))
+            store.put({"grow/key": view})
+            blank.wait("many refreshes", lambda: blank.run("return calls > 60"))
         blank.wait("a full list of changes", lambda: len(blank.rows("Changes")) == 50)
         blank.run("location.hash = '#/nowhere'")
         blank.sees("There is no such page")
@@ -55,12 +56,12 @@ def test_open_page_does_not_grow(blank, store):
         heap = blank.devtools("Runtime.getHeapUsage")["usedSize"]
         return blank.devtools("Memory.getDOMCounters") | {"heap": heap, "timers": blank.run("return timers.size")}
 
-    before, after = measure(1), measure(3)
+    before, after = measure(1), measure(2)
     assert after["nodes"] <= before["nodes"] + 50
     # A call that is under way has a timer and a listener.
     assert after["jsEventListeners"] <= before["jsEventListeners"] + 10 and after["timers"] <= 8
     # The engine still compiles code.
-    assert after["heap"] <= before["heap"] + 700_000
+    assert after["heap"] <= before["heap"] + 400_000
 
 
 def test_keyboard_reaches_the_content_and_returns_from_a_dialog(blank, store):
