@@ -142,7 +142,9 @@ async fn each_method_has_one_line_and_each_denial_too() {
         if may != May::Stream {
             let _ = call(&guarded, "root", method, &message).await;
             let lines = log.lines();
-            let expected = usize::from(!READS.contains(&method) && !method.starts_with("grpc.health."));
+            let inspects = method.starts_with("kvorum.v1.Inspect/") && !method.ends_with("/Undo");
+            let expected =
+                usize::from(!READS.contains(&method) && !inspects && !method.starts_with("grpc.health."));
             assert_eq!(lines.len(), expected, "{method} by root: {lines:#?}");
             for line in lines {
                 assert_eq!((&line["method"], &line["user"]), (&method.into(), &"root".into()));

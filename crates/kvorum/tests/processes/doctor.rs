@@ -32,11 +32,15 @@ impl Faults {
         Faults(dir.to_owned())
     }
 
-    async fn start(&self, member: &mut Member) {
+    fn command(&self, member: &Member) -> tokio::process::Command {
         let mut command = member.command(&[]);
         command.env("LD_PRELOAD", self.0.join("faults.so"));
         command.env("FAULTS", self.0.join(&member.name));
-        member.start_as(command);
+        command
+    }
+
+    async fn start(&self, member: &mut Member) {
+        member.start_as(self.command(member));
         member.wait_for_status().await;
     }
 
@@ -233,10 +237,12 @@ async fn troubles_of_settings_and_clients_are_found() {
     member
         .settings
         .extend(files.map(|(kind, file)| format!("--peer-{kind}-file={certs}/{file}")));
-    member
-        .settings
-        .push(format!("--listen-client=0.0.0.0:{}", crate::program::free_port()));
-    faults.start(&mut member).await;
+    // Nobody calls the second address.
+    let both = format!("{},0.0.0.0:{}", member.client, crate::program::free_port());
+    let client = std::mem::replace(&mut member.client, both);
+    let command = faults.command(&member);
+    member.client = client;
+    member.start_as(command);
     found(&member, "open-access", "").await;
     assert!(
         found(&member, "certificate", "one")
@@ -248,6 +254,11 @@ async fn troubles_of_settings_and_clients_are_found() {
     let client = member.client();
     let puts = async || drop(join_all((0..500).map(|_| client.put("small/key", "v"))).await);
     found_while(&member, "no-compaction", "", puts).await;
+    let busy = top(&member).await;
+    assert_eq!(
+        (&busy.keys[0].name[..], &busy.prefixes[0].name[..]),
+        (&b"small/key"[..], &b"small/"[..])
+    );
 
     // It watches `large/`, and reads nothing.
     let mut watcher = TcpStream::connect(&member.client).await.unwrap();
@@ -276,10 +287,6 @@ async fn troubles_of_settings_and_clients_are_found() {
         watcher.local_addr().unwrap().to_string()
     );
     assert_eq!(top.slow_watchers[0].key, "large/");
-    assert_eq!(
-        (&top.keys[0].name[..], &top.prefixes[0].name[..]),
-        (&b"small/key"[..], &b"small/"[..])
-    );
     assert_eq!(
         top.keys.iter().max_by_key(|key| key.bytes).unwrap().name,
         "large/values/key"
