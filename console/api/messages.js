@@ -107,4 +107,4 @@ export const Report = {
   fsync_p99_us: 0, disk_free_bytes: 0, quota_bytes: 0, samples: [Sample], events: [Event], log: [LogEntry],
 };
 export const Finding = { code: "", severity: "", member: "", problem: "", cause: "", advice: "", command: "" };
-export const Checkup = { member_id: ID, now_ms: 0, members: [Report], findings: [Finding] };
+export const Checkup = { member_id: ID, now_ms: 0, members: [Report], findings: [Finding], is_auth_enabled: FLAG };

@@ -34,6 +34,7 @@ def test_login_survives_a_reload_and_shows_only_permitted_keys(blank, guarded):
     blank.sees("No permission to see this key")
     blank.go("overview")
     blank.sees("No permission to see")
+    blank.sees("Keys\n1\nthat you may read", ".tiles")
     blank.audit("no-permission")
     blank.go("access")
     blank.lists("All users", ["me"])

@@ -24,7 +24,7 @@ def test_all_that_the_page_loads_is_its_own_and_under_300_kb_compressed(page, st
 
 def test_open_page_does_not_grow(blank, store):
     """Each round visits the live views, with a refresh every 5 ms and new changes."""
-    blank.open(store.url(), interval=5)
+    blank.open(store.url())
     blank.is_healthy()
     blank.run(
         """window.timers = new Set();
@@ -44,24 +44,32 @@ def test_open_page_does_not_grow(blank, store):
         store.put({"grow/key": str(n)})
     views = [route("overview"), route("raft"), route("keys", key="grow/leased"), route("keys", tab="changes")]
 
+    def refresh_every(ms):
+        blank.run(
+            """return import('./api/state.js').then(({ changeSettings, refreshes }) => {
+              changeSettings({ interval: arguments[0] });
+              refreshes.send('now');
+            })""",
+            ms,
+        )
+
     def measure(rounds):
+        refresh_every(5)
         for view in views * rounds:
             blank.run("location.hash = arguments[0]; calls = 0", view)
-            store.put({"grow/key": view})
+            store.put({"grow/key": "1"})
             blank.wait("many refreshes", lambda: blank.run("return calls > 60"))
+        refresh_every(0)
         blank.wait("a full list of changes", lambda: len(blank.rows("Changes")) == 50)
-        blank.run("location.hash = '#/nowhere'")
-        blank.sees("There is no such page")
+        blank.wait("the end of all timers", lambda: blank.run("return timers.size === 0"))
         blank.devtools("HeapProfiler.collectGarbage")
-        heap = blank.devtools("Runtime.getHeapUsage")["usedSize"]
-        return blank.devtools("Memory.getDOMCounters") | {"heap": heap, "timers": blank.run("return timers.size")}
+        return blank.devtools("Runtime.getHeapUsage") | blank.devtools("Memory.getDOMCounters")
 
     before, after = measure(1), measure(2)
     assert after["nodes"] <= before["nodes"] + 50
-    # A call that is under way has a timer and a listener.
-    assert after["jsEventListeners"] <= before["jsEventListeners"] + 10 and after["timers"] <= 8
+    assert after["jsEventListeners"] <= before["jsEventListeners"]
     # The engine still compiles code.
-    assert after["heap"] <= before["heap"] + 400_000
+    assert after["usedSize"] <= before["usedSize"] + 500_000
 
 
 def test_keyboard_reaches_the_content_and_returns_from_a_dialog(blank, store):

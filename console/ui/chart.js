@@ -49,7 +49,8 @@ export class Chart extends Component {
       points: points.filter(([time]) => time >= from),
     }));
     const peak = Math.max(0, ...series.flatMap(({ points }) => points.map(([, value]) => value)));
-    const top = ceiling(peak, base);
+    // An empty chart still needs a scale whose labels differ.
+    const top = ceiling(peak || (format(1) === format(0) ? base : 1), base);
     const x = (/** @type {number} */ time) => (((time - from) / (to - from)) * 1000).toFixed(1);
     const lines = (/** @type {Series["points"]} */ run) =>
       run.map(([time, value]) => `L${x(time)} ${(100 - (value / top) * 100).toFixed(1)}`);

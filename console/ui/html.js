@@ -7,7 +7,19 @@ export { Component, createRef, h, render } from "../vendor/preact.mjs";
 
 /** @typedef {import("../vendor/preact.mjs").ComponentChildren} Content */
 
-export const html = htm.bind(h);
+/**
+ * @this {number[]}
+ * @param {any} type
+ * @param {Record<string, any>} props
+ * @param {Content[]} children
+ */
+function uncached(type, props, ...children) {
+  // Tells htm not to cache the element. A cached one keeps the whole view in memory that it was last drawn in.
+  this[0] = 3;
+  return h(type, props, ...children);
+}
+
+export const html = htm.bind(uncached);
 
 /**
  * A handler for a form's `submit` that gets the form's fields by name.

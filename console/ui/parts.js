@@ -41,6 +41,12 @@ export const notice = (tone, content) => html`
 export const empty = (picture, title, advice) => html`
   <div class="empty">${icon(picture)}<p class="title">${title}</p>${advice && html`<div>${advice}</div>`}</div>`;
 
+/**
+ * The members' messages mark commands with backticks.
+ * @param {string} text
+ */
+export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+
 export const skeleton = () =>
   html`<div class="skeleton" role="status" aria-label="Loading"><i></i><i></i><i></i></div>`;
 
@@ -68,7 +74,7 @@ export function unavailable(error, what) {
     case "unreachable":
       return empty("bad", `Cannot load ${what}`, "No member answers. The page keeps trying.");
     default:
-      return empty("warn", `Cannot show ${what}`, sentence(messageOf(error)));
+      return empty("warn", `Cannot show ${what}`, withCode(sentence(messageOf(error))));
   }
 }
 

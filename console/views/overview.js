@@ -1,10 +1,13 @@
 // The cluster at a glance: its size and load, what is wrong, its members, and who uses it.
 
 import { members } from "../api/cluster.js";
+import { read } from "../api/gateway.js";
+import { List } from "../api/messages.js";
 import { state } from "../api/state.js";
 import { SAMPLE_MS } from "../api/timeline.js";
 import { count, rounded, size } from "../lib/format.js";
 import { html } from "../ui/html.js";
+import { loaded } from "../ui/load.js";
 import { Card, meter, notice, skeleton, unavailable } from "../ui/parts.js";
 import { isDemo, sampleButton } from "./demo.js";
 import { Charts, clusterSamples } from "./overview/charts.js";
@@ -15,11 +18,20 @@ import { Top } from "./overview/top.js";
 
 /**
  * @param {string} name
- * @param {string} value
+ * @param {import("../ui/html.js").Content} value
  * @param {import("../ui/html.js").Content} note
  */
 const tile = (name, value, note) =>
   html`<div class="card"><dt>${name}</dt><dd>${value}</dd><dd class="note">${note}</dd></div>`;
+
+function readableKeys() {
+  const load = (/** @type {AbortSignal} */ signal) =>
+    read("kvorum/list", { limit: 1 }, List, signal).then(
+      ({ keys }) => count(keys),
+      () => "–",
+    );
+  return loaded({ id: [], what: "the number of keys", every: 5, load }, (text) => text);
+}
 
 function Tiles() {
   const reports = (state.checkup?.members ?? []).flatMap(({ status, quota_bytes }) =>
@@ -31,13 +43,17 @@ function Tiles() {
   const last = clusterSamples().at(-1);
   const rate = (/** @type {number | undefined} */ calls) =>
     calls === undefined ? "–" : rounded(calls / (SAMPLE_MS / 1000));
+  // Members tell the number of all keys only to administrators.
+  const isHidden = newest.keys === 0 && state.checkup?.is_auth_enabled;
   const quota = fullest.quota_bytes;
   return html`
-    ${newest.keys === 0 && notice("info", html`<div class="bar">
+    ${newest.keys === 0 && !isHidden && notice("info", html`<div class="bar">
       <span>The store is empty. <a href="#/keys">Create a key</a>${isDemo() ? ", or start with some data:" : "."}</span>
         ${sampleButton()}</div>`)}
     <dl class="tiles">
-      ${tile("Keys", count(newest.keys), `at revision ${count(newest.revision)}`)}
+      ${isHidden
+        ? tile("Keys", readableKeys(), "that you may read")
+        : tile("Keys", count(newest.keys), `at revision ${count(newest.revision)}`)}
       ${tile("Store", size(fullest.db_bytes), quota ? html`${meter(fullest.db_bytes / quota)} of ${size(quota)}`
         : "no quota")}
       ${tile("Reads per second", rate(last?.reads), "in the last 10 s")}

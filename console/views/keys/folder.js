@@ -7,10 +7,9 @@ import { link } from "../../lib/route.js";
 import { Confirm, openDialog } from "../../ui/dialog.js";
 import { html } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
-import { empty, keyLink, keyText, meter, notice, table, tabs } from "../../ui/parts.js";
+import { badge, empty, keyLink, keyText, meter, notice, table, tabs } from "../../ui/parts.js";
 import { sampleButton } from "../demo.js";
 import { Changes } from "./changes.js";
-import { leaseLabel } from "./leases.js";
 import { SizeMap } from "./map.js";
 import { Search } from "./search.js";
 import { pathTitle } from "./title.js";
@@ -66,7 +65,7 @@ function Contents({ path, params: { start = "" } }) {
     ({ prefix, children, keys, next, is_restricted, is_partial }) => {
       const largest = Math.max(...children.map(({ bytes }) => bytes || 0));
       const rows = children.map((child) => [
-        html`${keyLink(child.path, child.is_folder, path)} ${child.lease && leaseLabel}`,
+        html`${keyLink(child.path, child.is_folder, path)} ${child.lease && badge("", "lease")}`,
         child.is_folder ? `${count(child.keys)}${is_partial ? "+" : ""}` : "",
         child.bytes >= 0 ? html`<span class="sized">${size(child.bytes)}${meter(child.bytes / largest)}</span>` : "–",
         child.is_folder ? "" : child.mod_revision,

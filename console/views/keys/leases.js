@@ -6,15 +6,13 @@ import { count, duration, leaseName, plural } from "../../lib/format.js";
 import { Component, html } from "../../ui/html.js";
 import { icon } from "../../ui/icons.js";
 import { loaded } from "../../ui/load.js";
-import { badge, empty, keyLink, meter, table } from "../../ui/parts.js";
+import { empty, keyLink, meter, table } from "../../ui/parts.js";
 
 /** @typedef {{ id: string, endsAt: number, granted: number, keys: string[], keyCount: number }} Lease */
 
 /** Each lease takes a call of its own. */
 const PAGE = 20;
 const KEYS_SHOWN = 3;
-
-export const leaseLabel = badge("", "lease");
 
 /**
  * @param {string} id

@@ -15,6 +15,7 @@ import { preview } from "./changes.js";
  * @typedef {import("../../api/history.js").UndoResult} UndoResult
  * @typedef {import("../../api/history.js").UndoJob} UndoJob
  * @typedef {{ force?: boolean, progress?: number, result?: UndoResult, error?: unknown }} PlanState
+ * @typedef {{ round?: number, found?: number }} UndoState
  */
 
 /** @type {Record<string, string>} Why a key is left as it is. */
@@ -107,7 +108,7 @@ class Plan extends Component {
   }
 }
 
-/** @extends {Component<{ path: string, params: import("../../lib/route.js").Params }, { round?: number }>} */
+/** @extends {Component<{ path: string, params: import("../../lib/route.js").Params }, UndoState>} */
 export class Undo extends Component {
   preview = submitted(({ to, until }) => {
     const href = link("keys", {
@@ -126,7 +127,8 @@ export class Undo extends Component {
     const load = async (/** @type {AbortSignal} */ signal) => {
       const [first, last] = [await momentOf(to, signal), until ? await momentOf(until, signal) : null];
       const job = { prefix: path, to: first.revision, until: last?.revision ?? 0 };
-      return { first, last, job, plan: await undo("plan", job, signal) };
+      const planning = undo("plan", job, signal, (sofar) => this.setState({ found: totalOf(sofar) }));
+      return { first, last, job, plan: await planning.finally(() => this.setState({ found: 0 })) };
     };
     return html`
       <form class="bar fields" onSubmit=${this.preview}>
@@ -135,6 +137,7 @@ export class Undo extends Component {
         ${field("End of the mistake (optional)", { name: "until", placeholder: "now", defaultValue: until })}
         <button type="submit" class=${to ? "" : "primary"}>Preview</button>
       </form>
+      ${this.state.found ? html`<p class="note">Found ${plural(this.state.found, "changed key")} so far …</p>` : null}
       ${to
         ? loaded({ id: [this.state.round], what: "the plan", every: 0, load }, ({ first, last, job, plan }) => html`
             <p class="note">

@@ -1,13 +1,7 @@
 // The findings of `kvorum doctor`.
 
 import { html } from "../../ui/html.js";
-import { Card, badge, notice } from "../../ui/parts.js";
-
-/**
- * Findings mark commands with backticks.
- * @param {string} text
- */
-const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+import { Card, badge, notice, withCode } from "../../ui/parts.js";
 
 /** @param {{ findings: (typeof import("../../api/messages.js").Finding)[] }} props */
 export function Findings({ findings }) {
