@@ -6,6 +6,8 @@
 use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -20,40 +22,69 @@ const ROWS_MAX: usize = 1024;
 const ROWS_KEPT: usize = 128;
 /// Longer names are cut, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 256;
-/// A thread counts this many small requests in each second. Of further ones it counts one in [`ONE_IN`].
-const EXACT_PER_SECOND: u32 = 100;
-const ONE_IN: u64 = 128;
+/// In each second, the first requests of a connection are counted one by one, and of the next ones one in [`SOME_IN`]. Of
+/// further ones, and once a thread has counted [`COUNTED_PER_SECOND`], one in [`FEW_IN`] is. So a busy client does not hide a quiet one.
+const EXACT_PER_SECOND: u32 = 20;
+const SOME_PER_SECOND: u32 = 250;
+const COUNTED_PER_SECOND: u32 = 200;
+const SOME_IN: u64 = 8;
+const FEW_IN: u64 = 128;
+/// Among many keys that are used once, some are drawn by chance. A row is estimated only if it was drawn this often.
+const DRAWS_MIN: u64 = 4;
 /// A request of this size is always counted, in bytes.
 const LARGE_BYTES: u64 = 32 * 1024;
 
-/// How many requests this one stands for; 0 if it is not counted.
-#[inline]
-pub(super) fn weight(bytes: u64, now: Instant) -> u64 {
-    thread_local! {
-        /// The end of the present second, and how many more requests are counted in it.
-        static SECOND: Cell<(Option<Instant>, u32)> = const { Cell::new((None, 0)) };
-        static RANDOM: Cell<u64> = const { Cell::new(0) };
-    }
-    match SECOND.get() {
-        _ if bytes >= LARGE_BYTES => return 1,
-        (Some(end), 0) if now < end => {}
-        (Some(end), left) if now < end => {
-            SECOND.set((Some(end), left - 1));
+/// The requests of one connection in the present second: the number of that second, and their count.
+#[derive(Debug, Default)]
+pub(super) struct Recent(AtomicU32, AtomicU32);
+
+/// What a thread has counted in the present second.
+#[derive(Clone, Copy)]
+struct Second {
+    end: Option<Instant>,
+    number: u32,
+    counted: u32,
+    random: u64,
+}
+
+thread_local! {
+    static SECOND: Cell<Second> = const { Cell::new(Second { end: None, number: 0, counted: 0, random: 0 }) };
+}
+
+impl Recent {
+    /// How many requests this one stands for; 0 if it is not counted.
+    #[inline]
+    pub fn weight(&self, bytes: u64, now: Instant) -> u64 {
+        if bytes >= LARGE_BYTES {
             return 1;
         }
-        _ => {
-            SECOND.set((Some(now + Duration::from_secs(1)), EXACT_PER_SECOND - 1));
-            return 1;
+        let mut second = SECOND.get();
+        if second.end.is_none_or(|end| now >= end) {
+            second.end = Some(now + Duration::from_secs(1));
+            (second.number, second.counted) = (second.number.wrapping_add(1), 0);
         }
+        // A connection stays on one thread, so a load and a store are enough.
+        let before = if self.0.load(Relaxed) == second.number {
+            self.1.load(Relaxed)
+        } else {
+            0
+        };
+        self.0.store(second.number, Relaxed);
+        self.1.store(before.saturating_add(1), Relaxed);
+        let one_in = match before {
+            _ if second.counted >= COUNTED_PER_SECOND => FEW_IN,
+            ..EXACT_PER_SECOND => 1,
+            EXACT_PER_SECOND..SOME_PER_SECOND => SOME_IN,
+            _ => FEW_IN,
+        };
+        // Knuth's linear congruential generator: a fixed stride could miss one of two keys that take turns.
+        second.random =
+            (second.random.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1_442_695_040_888_963_407);
+        let is_drawn = (second.random >> 48) & (one_in - 1) == 0;
+        second.counted += u32::from(is_drawn && one_in < FEW_IN);
+        SECOND.set(second);
+        u64::from(is_drawn) * one_in
     }
-    // Knuth's linear congruential generator: a fixed stride could miss one of two clients that take turns.
-    RANDOM.set(
-        RANDOM
-            .get()
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407),
-    );
-    u64::from(RANDOM.get() < u64::MAX / ONE_IN) * ONE_IN
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,14 +101,6 @@ impl Counts {
         self.bytes += other.bytes;
     }
 
-    fn of(load: &pb::Load) -> Counts {
-        Counts {
-            calls: load.calls,
-            writes: load.writes,
-            bytes: load.bytes,
-        }
-    }
-
     fn named(self, name: &[u8]) -> pb::Load {
         pb::Load {
             name: Bytes::copy_from_slice(name),
@@ -88,15 +111,61 @@ impl Counts {
     }
 }
 
+/// What was counted for one name.
+#[derive(Clone, Copy, Debug, Default)]
+struct Row {
+    seen: Counts,
+    /// What the requests that were drawn stand for beside themselves, and how many were drawn.
+    estimated: Counts,
+    draws: u64,
+}
+
+impl Row {
+    /// A request that stands for `weight` of its kind.
+    fn of(seen: Counts, weight: u64) -> Row {
+        let estimated = Counts {
+            calls: seen.calls * (weight - 1),
+            writes: seen.writes * (weight - 1),
+            bytes: seen.bytes * (weight - 1),
+        };
+        Row {
+            seen,
+            estimated,
+            draws: u64::from(weight > 1),
+        }
+    }
+
+    fn reported(load: &pb::Load) -> Row {
+        let pb::Load {
+            calls, writes, bytes, ..
+        } = *load;
+        Row::of(Counts { calls, writes, bytes }, 1)
+    }
+
+    fn add(&mut self, other: Row) {
+        self.seen.add(other.seen);
+        self.estimated.add(other.estimated);
+        self.draws += other.draws;
+    }
+
+    fn counts(&self) -> Counts {
+        let mut counts = self.seen;
+        if self.draws >= DRAWS_MIN {
+            counts.add(self.estimated);
+        }
+        counts
+    }
+}
+
 /// An ordered map, because clients choose the names, and could make hashes collide.
 #[derive(Debug, Default)]
-struct Table(BTreeMap<Box<[u8]>, Counts>);
+struct Table(BTreeMap<Box<[u8]>, Row>);
 
 impl Table {
-    fn add(&mut self, name: &[u8], counts: Counts) {
+    fn add(&mut self, name: &[u8], row: Row) {
         match self.0.get_mut(name) {
-            Some(row) => row.add(counts),
-            None => drop(self.0.insert(name.into(), counts)),
+            Some(known) => known.add(row),
+            None => drop(self.0.insert(name.into(), row)),
         }
     }
 
@@ -109,19 +178,23 @@ impl Table {
             .into_iter()
             .map(|row| (row, false))
             .collect();
-        all.select_nth_unstable_by_key(rows, |((_, counts), _)| Reverse(counts.calls));
+        all.select_nth_unstable_by_key(rows, |((_, row), _)| Reverse(row.counts().calls));
         all[..rows].iter_mut().for_each(|(_, is_kept)| *is_kept = true);
-        all.select_nth_unstable_by_key(rows, |((_, counts), _)| Reverse(counts.bytes));
-        let all = all.into_iter().enumerate();
-        self.0 = all
-            .filter(|(at, (_, is_kept))| *at < rows || *is_kept)
-            .map(|(_, (row, _))| row)
-            .collect();
+        all.select_nth_unstable_by_key(rows, |((_, row), _)| Reverse(row.counts().bytes));
+        let kept = all
+            .into_iter()
+            .enumerate()
+            .filter(|(at, (_, is_kept))| *at < rows || *is_kept);
+        self.0 = kept.map(|(_, (row, _))| row).collect();
     }
 
     fn into_loads(mut self, rows: usize) -> Vec<pb::Load> {
         self.keep(rows);
-        let mut loads: Vec<_> = self.0.iter().map(|(name, counts)| counts.named(name)).collect();
+        let mut loads: Vec<_> = self
+            .0
+            .iter()
+            .map(|(name, row)| row.counts().named(name))
+            .collect();
         loads.sort_by_key(|load| Reverse((load.calls, load.bytes)));
         loads
     }
@@ -131,14 +204,14 @@ impl Table {
 #[derive(Debug, Default)]
 struct Tables {
     tables: [Table; 5],
-    total: Counts,
+    total: Row,
 }
 
 impl Tables {
     fn into_response(self, rows: usize) -> pb::TopResponse {
         let [clients, connections, users, prefixes, keys] = self.tables.map(|table| table.into_loads(rows));
         pb::TopResponse {
-            total: Some(self.total.named(b"")),
+            total: Some(self.total.counts().named(b"")),
             clients,
             connections,
             users,
@@ -174,9 +247,11 @@ impl Top {
         }
     }
 
-    pub fn add(&mut self, names: Names<'_>, counts: Counts) {
+    /// Counts a request that stands for `weight` of its kind.
+    pub fn add(&mut self, names: Names<'_>, counts: Counts, weight: u64) {
+        let row = Row::of(counts, weight);
         let (_, open) = self.slots.back_mut().expect("one slot is open");
-        open.total.add(counts);
+        open.total.add(row);
         let key = &names.key[..names.key.len().min(NAME_BYTES_MAX)];
         let [client, connection, user] = [names.client, names.connection, names.user].map(str::as_bytes);
         for (table, name) in open
@@ -185,7 +260,7 @@ impl Top {
             .zip([client, connection, user, prefix_of(key), key])
         {
             if !name.is_empty() {
-                table.add(&name[..name.len().min(NAME_BYTES_MAX)], counts);
+                table.add(&name[..name.len().min(NAME_BYTES_MAX)], row);
             }
             if table.0.len() > ROWS_MAX {
                 table.keep(ROWS_KEPT);
@@ -213,7 +288,7 @@ impl Top {
         for (_, slot) in &self.slots {
             sum.total.add(slot.total);
             for (sum, table) in sum.tables.iter_mut().zip(&slot.tables) {
-                table.0.iter().for_each(|(name, counts)| sum.add(name, *counts));
+                table.0.iter().for_each(|(name, row)| sum.add(name, *row));
             }
         }
         pb::TopResponse {
@@ -234,7 +309,7 @@ pub fn merge_top(parts: Vec<pb::TopResponse>, rows: usize) -> pb::TopResponse {
     let (mut sum, mut window_ms) = (Tables::default(), 0);
     let (mut slow_watchers, mut slow_requests) = (Vec::new(), Vec::new());
     for part in parts {
-        sum.total.add(Counts::of(&part.total.unwrap_or_default()));
+        sum.total.add(Row::reported(&part.total.unwrap_or_default()));
         let tables = [
             part.clients,
             part.connections,
@@ -245,7 +320,7 @@ pub fn merge_top(parts: Vec<pb::TopResponse>, rows: usize) -> pb::TopResponse {
         for (sum, loads) in sum.tables.iter_mut().zip(tables) {
             loads
                 .iter()
-                .for_each(|load| sum.add(&load.name, Counts::of(load)));
+                .for_each(|load| sum.add(&load.name, Row::reported(load)));
         }
         window_ms = part.window_ms.max(window_ms);
         slow_watchers.extend(part.slow_watchers);
@@ -267,13 +342,21 @@ pub fn merge_top(parts: Vec<pb::TopResponse>, rows: usize) -> pb::TopResponse {
 mod tests {
     use super::*;
 
-    fn add(top: &mut Top, key: &str, calls: u64, bytes: u64) {
+    fn add(top: &mut Top, key: &str, weight: u64, bytes: u64) {
         let (key, writes) = (key.as_bytes(), 0);
         let names = Names {
             key,
             ..Names::default()
         };
-        top.add(names, Counts { calls, writes, bytes });
+        top.add(
+            names,
+            Counts {
+                calls: 1,
+                writes,
+                bytes,
+            },
+            weight,
+        );
     }
 
     #[test]
@@ -325,14 +408,24 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_counts_few_requests_exactly_and_many_closely() {
-        let (now, mut sums) = (Instant::now(), [0u64; 2]);
-        assert!((0..EXACT_PER_SECOND).all(|_| weight(0, now) == 1));
-        (0..2_000_000).for_each(|number| sums[number % 2] += weight(0, now));
+    fn a_busy_connection_is_estimated_closely_and_hides_no_quiet_one() {
+        let (now, busy, quiet, mut sums) = (Instant::now(), Recent::default(), Recent::default(), [0u64; 2]);
+        (0..2_000_000).for_each(|number| sums[number % 2] += busy.weight(0, now));
         assert!(
             sums.iter().all(|sum| sum.abs_diff(1_000_000) < 50_000),
             "{sums:?}"
         );
-        assert_eq!(weight(LARGE_BYTES, now), 1);
+        assert_eq!(busy.weight(LARGE_BYTES, now), 1);
+        assert!((0..EXACT_PER_SECOND).all(|_| quiet.weight(0, now) == 1));
+    }
+
+    #[test]
+    fn a_key_that_was_drawn_by_chance_gets_no_estimate() {
+        let now = Instant::now();
+        let mut top = Top::new(now);
+        add(&mut top, "once", FEW_IN, 1);
+        (0..DRAWS_MIN).for_each(|_| add(&mut top, "often", FEW_IN, 1));
+        let calls: Vec<u64> = top.report(now).keys.iter().map(|load| load.calls).collect();
+        assert_eq!(calls, [DRAWS_MIN * FEW_IN, 1]);
     }
 }

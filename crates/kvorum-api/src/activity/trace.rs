@@ -19,7 +19,7 @@ use kvorum_proto::kvorum::v1 as pb;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::top::{Counts, NAME_BYTES_MAX, Names, weight};
+use super::top::{Counts, NAME_BYTES_MAX, Names, Recent};
 use super::{lock, now_ms, slow};
 use crate::answering::HttpCall;
 use crate::metrics::Metrics;
@@ -37,6 +37,7 @@ pub(crate) struct Client {
     address: Arc<str>,
     /// The host and the user agent.
     name: String,
+    recent: Recent,
 }
 
 impl Client {
@@ -54,10 +55,11 @@ impl Client {
             metrics,
             address,
             name,
+            recent: Recent::default(),
         }
     }
 
-    fn count(&self, user: &str, key: &[u8], counts: Counts, took: Option<Duration>) {
+    fn count(&self, user: &str, key: &[u8], counts: Counts, weight: u64, took: Option<Duration>) {
         let names = Names {
             client: &self.name,
             connection: &self.address,
@@ -65,9 +67,9 @@ impl Client {
             key,
         };
         let mut top = lock(&self.metrics.activity().top);
-        top.add(names, counts);
+        top.add(names, counts, weight);
         if let Some(took) = took {
-            top.add_duration(counts.writes > 0, took, counts.calls);
+            top.add_duration(counts.writes > 0, took, weight);
         }
     }
 }
@@ -147,15 +149,15 @@ impl Drop for Trace {
     fn drop(&mut self) {
         let (now, limit) = (Instant::now(), self.client.metrics.detail().slow_request);
         let took = now - self.started;
-        if let calls @ 1.. = weight(self.bytes, now) {
+        if let weight @ 1.. = self.client.recent.weight(self.bytes, now) {
             let counts = Counts {
-                calls,
-                writes: self.proposed.map_or(0, |_| calls),
-                bytes: calls * self.bytes,
+                calls: 1,
+                writes: u64::from(self.proposed.is_some()),
+                bytes: self.bytes,
             };
             let is_timed = !self.key.is_empty() && !self.waits();
             self.client
-                .count(&self.user, &self.key, counts, is_timed.then_some(took));
+                .count(&self.user, &self.key, counts, weight, is_timed.then_some(took));
         }
         if took > limit && !limit.is_zero() && !self.waits() {
             self.note_slow(now, limit);
@@ -271,13 +273,13 @@ impl HttpBody for Counted {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         if let Some(Ok(frame)) = &frame
             && let Some(bytes) = frame.data_ref().map(|data| data.len() as u64)
-            && let weight @ 1.. = weight(bytes, Instant::now())
+            && let weight @ 1.. = self.client.recent.weight(bytes, Instant::now())
         {
             let counts = Counts {
-                bytes: weight * bytes,
+                bytes,
                 ..Counts::default()
             };
-            self.client.count(&self.user, &self.key, counts, None);
+            self.client.count(&self.user, &self.key, counts, weight, None);
         }
         Poll::Ready(frame)
     }
