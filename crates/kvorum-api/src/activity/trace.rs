@@ -120,7 +120,11 @@ impl Trace {
             _ if 2 * self.barrier > took => slow.stall_during(self.started, now).unwrap_or("read index"),
             Some(at) if 2 * (now - at) > took => slow.stall_during(at, now).unwrap_or("replication"),
             None if !self.key.is_empty() => "read",
-            _ => "other",
+            // After a start, a request waits for a leader before it reaches its handler.
+            _ => slow
+                .stall_during(self.started, now)
+                .filter(|stage| *stage == "election")
+                .unwrap_or("other"),
         };
         let request = pb::SlowRequest {
             member: String::new(),

@@ -161,11 +161,24 @@ impl Core {
         peer_addresses: Vec<String>,
     ) -> Result<(), Status> {
         self.barrier(context).await?;
-        let (configuration, cluster) = self.membership();
         let refuse = |status| Err(Outcome::NotApplied.mark(status));
-        if !configuration.contains(id) || !cluster.members.contains_key(&id) {
-            return refuse(Status::not_found("etcdserver: member not found"));
-        }
+        // An initial member writes its record a moment after the first election.
+        let now = Instant::now();
+        let give_up = now + LEADER_TIMEOUT.min(context.deadline.saturating_duration_since(now) / 2);
+        let cluster = loop {
+            match self.membership() {
+                (configuration, _) if !configuration.contains(id) => {
+                    return refuse(Status::not_found("etcdserver: member not found"));
+                }
+                (_, cluster) if cluster.members.contains_key(&id) => break cluster,
+                _ if Instant::now() < give_up => tokio::time::sleep(PAUSE).await,
+                _ => {
+                    return refuse(Status::not_found(
+                        "etcdserver: member not found: it has not started yet",
+                    ));
+                }
+            }
+        };
         let others = cluster.members.values().filter(|other| other.id != id);
         let mut taken = others.flat_map(|other| &other.peer_addresses);
         if taken.any(|address| peer_addresses.contains(address)) {

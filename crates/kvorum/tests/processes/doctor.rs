@@ -232,7 +232,11 @@ async fn troubles_of_settings_and_clients_are_found() {
         &certs,
     ])
     .await;
-    let mut member = Member::new("one", dir.path(), &["--history=0", "--quota-bytes=24MiB"]);
+    let mut member = Member::new(
+        "one",
+        dir.path(),
+        &["--history=0", "--quota-bytes=24MiB", "--allow-plaintext"],
+    );
     let files = [("cert", "one.crt"), ("key", "one.key"), ("trusted-ca", "ca.crt")];
     member
         .settings

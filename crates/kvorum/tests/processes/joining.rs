@@ -304,3 +304,41 @@ async fn a_token_adds_one_member_to_a_cluster_with_users() {
         assert!(!log.contains(secret), "{} has the secret in its log", member.name);
     }
 }
+
+/// Right after the first election, a member that ran was "not found", because it had not written its record yet.
+#[tokio::test]
+async fn update_of_an_initial_member_waits_for_its_record() {
+    let (_turn, dir) = (
+        turn().await,
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
+    );
+    let mut members =
+        ["n1", "n2", "n3"].map(|name| Member::new(name, dir.path(), &["--election-timeout=300ms"]));
+    let initial = members
+        .each_ref()
+        .map(|member| format!("{}={}", member.name, member.peer))
+        .join(",");
+    for member in &mut members[..2] {
+        member.start_as(member.command(&["--initial-cluster", &initial]));
+        member.wait_for_status().await;
+    }
+    members[0].client().put("key", "value").await.unwrap();
+    let update = [
+        "member",
+        "update",
+        "n3",
+        "--peer",
+        &members[2].peer,
+        "--timeout=2s",
+        "--endpoints",
+        &members[0].client,
+    ];
+    let is_explained = async || {
+        try_run(&update)
+            .await
+            .stderr
+            .contains("not started yet")
+            .then_some(())
+    };
+    eventually("the refusal names its cause", PATIENCE, is_explained).await;
+}
