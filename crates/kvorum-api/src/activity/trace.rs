@@ -28,7 +28,8 @@ use crate::metrics::Metrics;
 const AGENT_BYTES_MAX: usize = 80;
 
 tokio::task_local! {
-    static TRACE: RefCell<Trace>;
+    /// Boxed, because it is moved twice for each poll.
+    static TRACE: Box<RefCell<Trace>>;
 }
 
 /// One connection of a client.
@@ -105,7 +106,7 @@ impl Trace {
 
     /// Runs `answering` with this trace. It must pass its response through [`answered`].
     pub fn over<F: Future>(self, answering: F) -> impl Future<Output = F::Output> {
-        TRACE.scope(RefCell::new(self), answering)
+        TRACE.scope(Box::new(RefCell::new(self)), answering)
     }
 
     /// Whether the time of the call is the client's choice.
