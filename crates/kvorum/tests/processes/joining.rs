@@ -313,7 +313,7 @@ async fn update_of_an_initial_member_waits_for_its_record() {
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
     );
     let mut members =
-        ["n1", "n2", "n3"].map(|name| Member::new(name, dir.path(), &["--election-timeout=300ms"]));
+        ["n1", "n2", "n3"].map(|name| Member::new(name, dir.path(), &crate::replacement::SETTINGS));
     let initial = members
         .each_ref()
         .map(|member| format!("{}={}", member.name, member.peer))
