@@ -26,7 +26,7 @@ pub(super) const NAME_BYTES_MAX: usize = 256;
 /// further ones, and once a thread has counted [`COUNTED_PER_SECOND`], one in [`FEW_IN`] is. So a busy client does not hide a quiet one.
 const EXACT_PER_SECOND: u32 = 20;
 const SOME_PER_SECOND: u32 = 250;
-const COUNTED_PER_SECOND: u32 = 200;
+const COUNTED_PER_SECOND: u32 = 100;
 const SOME_IN: u64 = 8;
 const FEW_IN: u64 = 128;
 /// Among many keys that are used once, some are drawn by chance. A row is estimated only if it was drawn this often.
@@ -74,7 +74,8 @@ impl Recent {
         let one_in = match before {
             _ if second.counted >= COUNTED_PER_SECOND => FEW_IN,
             ..EXACT_PER_SECOND => 1,
-            EXACT_PER_SECOND..SOME_PER_SECOND => SOME_IN,
+            // Half is left for the first requests of other connections.
+            EXACT_PER_SECOND..SOME_PER_SECOND if second.counted < COUNTED_PER_SECOND / 2 => SOME_IN,
             _ => FEW_IN,
         };
         // Knuth's linear congruential generator: a fixed stride could miss one of two keys that take turns.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::{Extensions, HeaderMap, HeaderName};
+use http::{Extensions, HeaderMap, HeaderValue};
 use kvorum_model::{CommandLimits, SessionRef};
 use kvorum_port::Secured;
 use kvorum_proto::Outcome;
@@ -12,12 +12,13 @@ use tonic::{Request, Status};
 use crate::audit::{Proof, RequestAudit};
 use crate::handle::{ReadError, ReplicaHandle, WriteError};
 
-// Every request looks up these headers. Static `HeaderName`s avoid parsing the name for each lookup.
-static SESSION: HeaderName = HeaderName::from_static("kvorum-session");
-static CONSISTENCY: HeaderName = HeaderName::from_static("kvorum-consistency");
-static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
-static TOKEN: HeaderName = HeaderName::from_static("token");
-static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+/// The first value of a header. `name` is in lower case. A request has few headers, and is asked for many that it lacks, so
+/// comparing their lengths is faster than hashing each name.
+#[inline]
+pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &'static str) -> Option<&'a HeaderValue> {
+    let known = headers.keys().find(|known| known.as_str() == name)?;
+    headers.get(known)
+}
 
 /// The metadata of a request.
 #[derive(Clone)]
@@ -73,11 +74,11 @@ impl Context {
         handle: &ReplicaHandle,
     ) -> Result<Context, Status> {
         let wanted = timeout_of(headers);
-        let session = match headers.get(&SESSION) {
+        let session = match header(headers, "kvorum-session") {
             Some(session) => Some(parse_session(session.as_bytes()).ok_or_else(bad_session)?),
             None => None,
         };
-        let local = match headers.get(&CONSISTENCY).map(|value| value.as_bytes()) {
+        let local = match header(headers, "kvorum-consistency").map(|value| value.as_bytes()) {
             None | Some(b"linearizable") => false,
             Some(b"local") => true,
             Some(_) => {
@@ -135,17 +136,13 @@ impl Context {
 
 /// Whether the caller requires a leader (etcd's `clientv3.WithRequireLeader`).
 pub fn requires_leader(headers: &HeaderMap) -> bool {
-    headers
-        .get(&HAS_LEADER)
-        .is_some_and(|value| value.as_bytes() == b"true")
+    header(headers, "hasleader").is_some_and(|value| value.as_bytes() == b"true")
 }
 
 /// Reads the token from the `token` header, or else from `authorization`, and strips any `Bearer` prefix. If the header
 /// is not valid text, returns an empty token, which fails authentication.
 fn token(headers: &HeaderMap) -> Option<Arc<str>> {
-    let value = headers
-        .get(&TOKEN)
-        .or_else(|| headers.get(http::header::AUTHORIZATION))?;
+    let value = header(headers, "token").or_else(|| header(headers, "authorization"))?;
     let value = value.to_str().unwrap_or_default();
     Some(value.strip_prefix("Bearer ").unwrap_or(value).into())
 }
@@ -172,7 +169,7 @@ fn parse_session(text: &[u8]) -> Option<SessionRef> {
 
 /// The caller's timeout, if it sets one.
 pub fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
-    parse_timeout(headers.get(&TIMEOUT)?.as_bytes())
+    parse_timeout(header(headers, "grpc-timeout")?.as_bytes())
 }
 
 /// Parses gRPC's `grpc-timeout`: at most eight digits and a unit. Returns `None` for a malformed value.

@@ -24,7 +24,7 @@ use crate::activity::trace::{self, Client, Trace};
 use crate::answering::normalize_error;
 pub use crate::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::audit::{self, Audit, RequestAudit};
-use crate::context::{requires_leader, timeout_of};
+use crate::context::{header, requires_leader, timeout_of};
 use crate::errors::{ReadError, WriteError, not_by_learner};
 use crate::handle::ReplicaHandle;
 use crate::memory::ClientMemory;
@@ -182,7 +182,7 @@ impl Services {
             return Ok(());
         }
         if let Some(metrics) = &self.0.metrics {
-            let version = headers.get("client-api-version");
+            let version = header(headers, "client-api-version");
             let version = version.and_then(|version| version.to_str().ok());
             metrics
                 .client_requests

@@ -18,6 +18,7 @@ use tonic::body::Body;
 use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
+use crate::context::header;
 use crate::memory::PIECE_BYTES;
 use crate::received::Received;
 
@@ -69,10 +70,7 @@ pub(crate) fn announced_bytes(start: &[u8]) -> Option<usize> {
 }
 
 pub(crate) fn refuse_compression(headers: &HeaderMap) -> Result<(), Status> {
-    let Some(encoding) = headers
-        .get("grpc-encoding")
-        .filter(|encoding| *encoding != "identity")
-    else {
+    let Some(encoding) = header(headers, "grpc-encoding").filter(|encoding| *encoding != "identity") else {
         return Ok(());
     };
     let mut status = Status::unimplemented(format!("grpc: compression with {encoding:?} is not supported"));
