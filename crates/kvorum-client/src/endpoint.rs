@@ -99,7 +99,10 @@ impl Endpoint {
     }
 
     fn new(name: String, transport: Transport, secure: Option<Connector>) -> Self {
+        // `kvorum top` shows it.
         let transport = transport
+            .user_agent(concat!("kvorum/", env!("CARGO_PKG_VERSION")))
+            .expect("a version is a valid header")
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)

@@ -124,8 +124,8 @@ impl Inspect {
             }
         }
         let message = format!(
-            "only etcd or an older version of kvorum answers at {}; upgrade the members, or use the endpoint of an \
-             upgraded one",
+            "only etcd or an older version of kvorum answers at {}; this needs a member that runs kvorum 0.3.0 or \
+             newer",
             self.client.endpoints().join(", ")
         );
         Err(Error::Rejected { code, message })

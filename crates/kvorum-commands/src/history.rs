@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::Write;
+use std::time::Duration;
 
 use clap::Args;
 use kvorum_cli::escape::KeySyntax;
@@ -16,6 +17,9 @@ use crate::inspect::changes::{self, Span, Times};
 use crate::record::revision;
 use crate::watch::to_json;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key};
+
+/// After this time without an answer, the watch is asked for its progress again.
+const PROGRESS_PAUSE: Duration = Duration::from_millis(200);
 
 /// Arguments of `history`.
 #[derive(Args)]
@@ -164,7 +168,12 @@ async fn events(
         ..Default::default()
     });
     loop {
-        match watcher.next().await {
+        // etcd ignores a request for progress while the watcher catches up.
+        let Ok(item) = tokio::time::timeout(PROGRESS_PAUSE, watcher.next()).await else {
+            watcher.request_progress();
+            continue;
+        };
+        match item {
             Ok(WatchItem::Created { .. }) => watcher.request_progress(),
             Ok(WatchItem::Interrupted { .. }) => {}
             Ok(WatchItem::Progress { revision }) if revision < now => watcher.request_progress(),

@@ -21,6 +21,7 @@ mod ctl;
 mod gateway;
 mod gateway_users;
 mod generate;
+mod history;
 #[path = "../processes/http.rs"]
 mod http;
 mod intended;
