@@ -2,6 +2,7 @@
 
 import { time } from "../lib/format.js";
 import { read, write } from "./gateway.js";
+import { failureOf } from "./member.js";
 import { Changes, Moment, Undo, Versions } from "./messages.js";
 
 /**
@@ -10,12 +11,20 @@ import { Changes, Moment, Undo, Versions } from "./messages.js";
  * @typedef {{ revision: number, time_ms: number, puts: number, deletes: number, examples: Version[] }} Change
  * @typedef {{ prefix: string, to: number, until: number, revision?: number, force?: boolean,
  *   is_key?: boolean }} UndoJob
- * @typedef {{ revision: number, counts: Record<string, number>, reverts: UndoStep[], others: UndoStep[] }} UndoResult
+ * @typedef {object} UndoResult
+ * @property {number} revision
+ * @property {Record<string, number>} counts by verdict
+ * @property {Record<string, Record<string, number>>} actions counts by action, then by verdict
+ * @property {UndoStep[]} reverts
+ * @property {UndoStep[]} others
+ * @property {boolean} [isRepeated] a page was sent again; keys that its first attempt reverted are not counted
  */
 
 const CHANGES_SHOWN = 50;
 const EXAMPLES_MAX = 3;
 const STEPS_SHOWN = 50;
+/** For how long a page of an undo is tried again, and the pause between two attempts, in ms. */
+const [RETRY_FOR, RETRY_PAUSE] = [15000, 300];
 /** How much of a value a list shows. */
 const PREVIEW_BYTES = 80;
 /** @type {Record<string, number>} */
@@ -115,6 +124,36 @@ export async function recentChanges(prefix, upTo, known, signal) {
 }
 
 /**
+ * What an undo does to a key.
+ * @param {UndoStep} step
+ */
+export function actionOf({ difference: { before, after } }) {
+  if (!before || before.deleted) return "delete";
+  return after && !after.deleted ? "revert" : "restore";
+}
+
+/**
+ * Applies a page of a plan, through another member if one fails. With the revision of the plan, a repetition is safe.
+ *
+ * @param {object} request
+ * @param {AbortSignal} signal
+ * @param {() => void} onRepeat
+ */
+async function applyPage(request, signal, onRepeat) {
+  for (let deadline = 0; ; ) {
+    try {
+      return await write("kvorum/undo", request, Undo);
+    } catch (error) {
+      deadline ||= Date.now() + RETRY_FOR;
+      if (!["unreachable", "unavailable"].includes(failureOf(error) ?? "") || Date.now() >= deadline) throw error;
+      await new Promise((resolve) => setTimeout(resolve, RETRY_PAUSE));
+      if (signal.aborted) throw error;
+      onRepeat();
+    }
+  }
+}
+
+/**
  * Plans an undo, or applies it, page by page. Counts all steps by verdict, and keeps the first ones.
  *
  * @param {"plan" | "apply"} mode
@@ -124,7 +163,8 @@ export async function recentChanges(prefix, upTo, known, signal) {
  */
 export async function undo(mode, job, signal, onProgress) {
   /** @type {UndoResult} */
-  const result = { revision: job.revision ?? 0, counts: {}, reverts: [], others: [] };
+  const result = { revision: job.revision ?? 0, counts: {}, actions: { restore: {}, revert: {}, delete: {} },
+    reverts: [], others: [] };
   let start = "";
   do {
     if (signal.aborted) throw new Error("stopped");
@@ -137,10 +177,14 @@ export async function undo(mode, job, signal, onProgress) {
     };
     const page = await (mode === "plan"
       ? read("kvorum/plan-undo", request, Undo, signal)
-      : write("kvorum/undo", request, Undo));
+      : job.revision && !job.is_key
+        ? applyPage(request, signal, () => (result.isRepeated = true))
+        : write("kvorum/undo", request, Undo));
     result.revision ||= page.revision;
     for (const step of page.steps) {
       result.counts[step.verdict] = (result.counts[step.verdict] ?? 0) + 1;
+      const ofAction = result.actions[actionOf(step)];
+      ofAction[step.verdict] = (ofAction[step.verdict] ?? 0) + 1;
       const shown = step.verdict === "REVERT" ? result.reverts : result.others;
       if (shown.length < STEPS_SHOWN) shown.push(step);
     }

@@ -32,9 +32,15 @@ def test_login_survives_a_reload_and_shows_only_permitted_keys(blank, guarded):
 
     blank.go("keys", key="secret/a")
     blank.sees("No permission to see this key")
+    blank.go("keys", path="own/")
+    blank.sees("Delete", ".detail header")
+    blank.go("keys", path="secret/")
+    blank.sees("No permission to see these keys")
+    assert "Delete" not in blank.text(".detail header")
     blank.go("overview")
     blank.sees("No permission to see")
     blank.sees("Keys\n1\nthat you may read", ".tiles")
+    assert "The store is empty" not in blank.text("main")
     blank.audit("no-permission")
     blank.go("access")
     blank.lists("All users", ["me"])
@@ -44,6 +50,15 @@ def test_login_survives_a_reload_and_shows_only_permitted_keys(blank, guarded):
     blank.click("Log out")
     blank.sees("Log in to see this cluster", ".summary")
     assert "token" not in blank.run("return JSON.stringify({ ...sessionStorage })")
+
+    guarded.call("auth/user/add", name="roleless", password=ME[1])
+    try:
+        blank.go("overview")
+        blank.log_in("roleless", ME[1])
+        blank.sees("Keys\n–\nthat you may read", ".tiles")
+        assert "The store is empty" not in blank.text("main")
+    finally:
+        guarded.call("auth/user/delete", name="roleless")
 
 
 def test_ended_login_asks_again_and_keeps_the_edit(blank, guarded):

@@ -121,6 +121,7 @@ def test_page_outlives_its_member_and_explains_a_lost_majority(blank, store):
         blank.sees(f"n{leader} does not answer.", ".findings")
         assert "kvorum " in blank.text(".findings .command")
         blank.sees("became the leader in term", ".events")
+        blank.sees("on 2 of 3 members", ".tiles")
         blank.audit("member-down")
 
         store.kill(second)
@@ -172,6 +173,8 @@ def test_overview_shows_members_charts_and_the_busiest(page, store):
     page.wait("the reports", lambda: all(row[3] == version and "–" not in row for row in page.rows("Members")))
     page.click("prefixes")
     page.wait("the noisy prefix", lambda: "noisy/client/" in page.column("Busiest prefixes"))
+    page.sees("The counts of busy connections are estimates.")
+    page.sees("See their Raft logs")
     page.click("clients")
     page.wait("the client", lambda: any(name.startswith("127.0.0.1") for name in page.column("Busiest clients")))
     page.wait("a sample", lambda: re.search(r"n0 [\d.]+ \w?i?B", page.text(".legend")))

@@ -27,6 +27,11 @@ def test_tree_opens_lazily_with_counts_and_sizes(page, store):
     page.lists("Contents", [f"{n:03}" for n in range(100, 130)])
     page.click("Next 100")
     page.sees("129", ".tree")
+    store.put({"tree/" + "long-" * 20 + "0001": "1"})
+    page.sees("long-0001", ".tree")
+    is_inside = """const right = element => element.getBoundingClientRect().right;
+        return right(arguments[0]) <= right(arguments[0].parentNode)"""
+    assert page.run(is_inside, page.element(".tree a[title$='long-0001'] .end"))
 
 
 def test_search_finds_keys_and_values_and_resumes(page, store):
@@ -142,6 +147,13 @@ def test_map_shows_what_fills_a_folder(page, store):
     page.audit("map")
     page.element(".treemap a").click()
     page.lists("Sizes", ["a", "b"])
+    store.put({"thin/wide": "x" * 6000, "thin/narrow-tile": "x" * 300})
+    page.go("keys", path="thin/", tab="map")
+    page.lists("Sizes", ["wide", "narrow-tile"])
+    page.sees("narrow-tile", ".treemap")
+    clipped = """return [...document.querySelectorAll('.treemap a > :not(i)')]
+        .filter(e => e.scrollWidth > e.clientWidth || e.scrollHeight > e.clientHeight).map(e => e.innerText)"""
+    assert page.run(clipped) == []
 
 
 def test_lease_counts_down(page, store):

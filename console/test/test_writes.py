@@ -148,11 +148,13 @@ def test_deleted_folder_comes_back_after_an_interrupted_undo(page, store):
     page.sees("1,200 keys deleted", ".detail")
     assert store.values("oops/") == {}
     page.click("Undo", ".toast")
-    page.lose_answer("/kvorum/undo")
+    page.sees("1,200 keys to revert (1,200 will be restored)")
+    page.intercept("/kvorum/undo", "return new Response('refused', { status: 400 });", skip=1)
     page.click("Revert 1,200 keys")
-    page.sees("It is safe to run it again.", "[role=alert]")
-    page.click("Revert 1,200 keys")
-    page.sees("Reverted ")
+    page.sees("The undo stopped after 1,000 of 1,200 keys.", "[role=alert]")
+    page.lose_answer("/kvorum/undo", skip=1)
+    page.click("Revert 200 keys")
+    page.sees("Reverted 200 keys: 200 restored.")
     assert store.values("oops/") == before
 
 
@@ -162,17 +164,18 @@ def test_live_change_is_undone_without_overwriting_conflicts(page, store):
     store.put({"live/leased": "good"}, lease)
     page.go("keys", path="live/", tab="changes")
     page.wait("the earlier changes", lambda: len(page.rows("Changes")) == 2)
-    mistake = store.put({"live/a": "bad", "live/b": "bad", "live/leased": "bad"})
+    mistake = store.put({"live/a": "bad", "live/b": "bad", "live/leased": "bad", "live/new": "bad"})
     store.put({"live/b": "later"})
     store.call("lease/revoke", ID=lease)
     page.sees("later", ".detail")
     page.audit("changes")
     page.click(f"Undo revision {mistake}")
-    page.sees("1 key to revert, 2 to keep")
-    assert page.column("Keys to undo", 3) == ["keep it changed again later", "keep its lease has ended", "revert"]
+    page.sees("2 keys to revert (1 will be changed back, 1 will be deleted), 2 to keep")
+    kept = ["keep it changed again later", "keep its lease has ended"]
+    assert page.column("Keys to undo", 3) == [*kept, "revert", "delete"]
     page.audit("undo")
-    page.click("Revert 1 key")
-    page.sees("Reverted 1 key. Kept 2")
+    page.click("Revert 2 keys")
+    page.sees("Reverted 2 keys: 1 changed back, 1 deleted. Kept 2")
     assert store.values("live/") == {b"live/a": b"good", b"live/b": b"later", b"live/leased": b"bad"}
     page.click("Preview")
     page.click("Also overwrite 1 conflict")

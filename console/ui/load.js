@@ -12,6 +12,7 @@ import { notice, skeleton, unavailable } from "./parts.js";
  * @property {string} what in words, for error messages
  * @property {(signal: AbortSignal, known: T | undefined) => Promise<T>} load
  * @property {number} [every] refresh intervals between two loads; 0: load once
+ * @property {boolean} [isQuiet] no placeholder shows while it loads
  */
 
 /** The longest pause after a slow load, in ms. */
@@ -68,7 +69,7 @@ class Load extends Component {
 
   render() {
     const { data, error } = this.state;
-    if (data === undefined) return error ? unavailable(error, this.props.what) : skeleton();
+    if (data === undefined) return error ? unavailable(error, this.props.what) : !this.props.isQuiet && skeleton();
     return html`${error ? notice("warn", `This may be out of date: ${messageOf(error)}.`) : null}
       ${this.props.show(data)}`;
   }

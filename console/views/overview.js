@@ -45,6 +45,8 @@ function Tiles() {
     calls === undefined ? "–" : rounded(calls / (SAMPLE_MS / 1000));
   // Members tell the number of all keys only to administrators.
   const isHidden = newest.keys === 0 && state.checkup?.is_auth_enabled;
+  const all = members().length;
+  const counted = reports.length < all ? `on ${reports.length} of ${all} members` : "on all members";
   const quota = fullest.quota_bytes;
   return html`
     ${newest.keys === 0 && !isHidden && notice("info", html`<div class="bar">
@@ -58,7 +60,7 @@ function Tiles() {
         : "no quota")}
       ${tile("Reads per second", rate(last?.reads), "in the last 10 s")}
       ${tile("Writes per second", rate(last?.writes), "in the last 10 s")}
-      ${tile("Watchers", count(reports.reduce((sum, { watchers }) => sum + watchers, 0)), "on all members")}
+      ${tile("Watchers", count(reports.reduce((sum, { watchers }) => sum + watchers, 0)), counted)}
     </dl>`;
 }
 

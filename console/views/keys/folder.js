@@ -1,7 +1,10 @@
 // A folder, or any other prefix: its contents, and the tabs and buttons that work on all its keys.
 
+import { read } from "../../api/gateway.js";
 import { countKeys, deleteFolder, isOnlySlash, listFolder } from "../../api/keys.js";
-import { isReadOnly } from "../../api/state.js";
+import { failureOf } from "../../api/member.js";
+import { List } from "../../api/messages.js";
+import { isReadOnly, state } from "../../api/state.js";
 import { count, plural, size } from "../../lib/format.js";
 import { link } from "../../lib/route.js";
 import { Confirm, openDialog } from "../../ui/dialog.js";
@@ -37,6 +40,26 @@ function confirmDelete(path) {
         <p>This deletes <strong>${plural(keys, "key")}</strong> below ${keyText(path)}.</p>`)}
       <p class="note">You can undo it until the history is compacted.</p>
     <//>`);
+}
+
+/**
+ * The buttons that work on all keys, unless the user may not see the folder.
+ * @param {string} path
+ */
+function buttons(path) {
+  const bar = html`
+    <div class="bar">
+      ${transferButtons(path, true)}
+      <button type="button" class="risky" onClick=${() => confirmDelete(path)}>Delete</button>
+    </div>`;
+  if (!state.session) return bar;
+  const load = (/** @type {AbortSignal} */ signal) =>
+    read("kvorum/list", { prefix: btoa(path), limit: 1 }, List, signal).then(
+      () => true,
+      (error) => failureOf(error) !== "denied",
+    );
+  const source = { id: [path, state.session.user], what: "the permission", every: 10, isQuiet: true, load };
+  return loaded(source, (isPermitted) => isPermitted && bar);
 }
 
 /** @param {string} path */
@@ -98,11 +121,7 @@ export function FolderView({ path, params }) {
   return html`
     <header>
       ${pathTitle(path, true)}
-      ${path && !isReadOnly() && html`
-        <div class="bar">
-          ${transferButtons(path, true)}
-          <button type="button" class="risky" onClick=${() => confirmDelete(path)}>Delete</button>
-        </div>`}
+      ${path && !isReadOnly() && buttons(path)}
     </header>
     ${tabs("Folder", params.q ? [...links, ["Search results", link("keys", params), true]] : links)}
     <${View} key=${link("", params)} path=${path} params=${params} />`;

@@ -36,14 +36,16 @@ function treemap(prefix, { total, children }) {
     const style = { left: percent(box.x / WIDTH), top: percent(box.y / HEIGHT), width: percent(box.width / WIDTH),
       height: percent(box.height / HEIGHT) };
     const part = parts.at(at);
-    if (!part) return html`<div class="rest" style=${style}><span>others</span><small>${size(rest)}</small></div>`;
+    if (!part) return html`<div class="rest" style=${style} title="others: ${size(rest)}">
+      <span>others</span><small>${size(rest)}</small></div>`;
     const href = link("keys", part.is_folder ? { path: part.path, tab: "map" } : { key: part.path });
     return html`
       <a class="series-${at % 6}" href=${href} style=${style}
         title="${toEscaped(part.path)}: ${size(part.live_bytes)} live, ${size(part.history_bytes)} history">
         <i style=${{ height: percent(part.history_bytes / bytesOf(part)) }}></i>
         ${keyText(part.path.slice(prefix.length) || part.path)}
-          <small>${size(bytesOf(part))}${part.is_folder && ` · ${plural(part.keys, "key")}`}</small>
+          <small>${size(bytesOf(part))}${part.is_folder &&
+            html`<span class="keys"> · ${plural(part.keys, "key")}</span>`}</small>
       </a>`;
   })}</div>`;
 }

@@ -12,6 +12,19 @@ import { keyText } from "../../ui/parts.js";
 const PAGE = 100;
 /** A key may consist of thousands of slashes. Deeper folders open only in the detail view. */
 const DEPTH_MAX = 16;
+/** How many characters at the end of a name stay visible. The style sheet leaves room for them. */
+const END = 8;
+
+/**
+ * A name that is shortened in its middle, because siblings often differ only at their end.
+ * @param {string} name
+ */
+function shortened(name) {
+  const characters = [...toEscaped(name)];
+  if (characters.length <= END) return keyText(name);
+  const [start, end] = [characters.slice(0, -END).join(""), characters.slice(-END).join("")];
+  return html`<bdi class="key"><span class="start">${start}</span><span class="end">${end}</span></bdi>`;
+}
 
 /**
  * Arrow keys move through the tree, and open and close folders.
@@ -69,7 +82,7 @@ export class Tree extends Component {
           ${canOpen && html`<button type="button" aria-expanded=${isOpen} aria-label="Folder ${toEscaped(name)}"
             onClick=${() => this.set(this.toggled, path, !isOpen)}>${icon("chevron")}</button>`}
           <a href=${pathLink(path, is_folder)} aria-current=${isCurrent ? "true" : undefined} title=${toEscaped(path)}>
-            ${icon(is_folder ? "folder" : "file")}${keyText(name)}
+            ${icon(is_folder ? "folder" : "file")}${shortened(name)}
             ${is_folder && html`<span class="count">${count(keys)}${page.is_partial && "+"}</span>`}
             <span class="size">${bytes >= 0 && size(bytes)}</span>
           </a>

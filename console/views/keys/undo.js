@@ -1,6 +1,6 @@
 // Takes the keys below a prefix back to an earlier moment: first the plan, then the writes.
 
-import { describeMoment, momentOf, undo } from "../../api/history.js";
+import { actionOf, describeMoment, momentOf, undo } from "../../api/history.js";
 import { isReadOnly, refreshes } from "../../api/state.js";
 import { fromText, toText } from "../../lib/bytes.js";
 import { count, plural } from "../../lib/format.js";
@@ -14,7 +14,8 @@ import { preview } from "./changes.js";
 /**
  * @typedef {import("../../api/history.js").UndoResult} UndoResult
  * @typedef {import("../../api/history.js").UndoJob} UndoJob
- * @typedef {{ force?: boolean, progress?: number, result?: UndoResult, error?: unknown }} PlanState
+ * @typedef {{ force?: boolean, progress?: number, result?: UndoResult }} PlanState
+ * @typedef {{ error: unknown, done: number, wanted: number }} Stop
  * @typedef {{ round?: number, found?: number }} UndoState
  */
 
@@ -27,13 +28,56 @@ export const VERDICTS = {
   NOT_PERMITTED: "you may not write it",
 };
 
+/** @type {Record<string, string>} */
+const ACTIONS = { restore: "restored", revert: "changed back", delete: "deleted" };
+const TONES = { restore: "good", revert: "info", delete: "bad" };
+
+/** @param {Record<string, number>} counts */
+const sum = (counts) => Object.values(counts).reduce((a, b) => a + b, 0);
+
 /** @param {UndoResult} result */
-const totalOf = ({ counts }) => Object.values(counts).reduce((a, b) => a + b, 0);
+const totalOf = ({ counts }) => sum(counts);
+
+/**
+ * How many keys an undo writes.
+ * @param {Record<string, number>} counts by verdict
+ * @param {boolean} [force]
+ */
+const wantedOf = ({ REVERT = 0, CHANGED_MORE_THAN_ONCE = 0, CHANGED_AFTER_UNTIL = 0 }, force) =>
+  REVERT + (force ? CHANGED_MORE_THAN_ONCE + CHANGED_AFTER_UNTIL : 0);
+
+/**
+ * Such as `2 restored, 1 deleted`.
+ * @param {(action: string) => number} keysOf
+ * @param {string} [verb]
+ */
+const byAction = (keysOf, verb = "") =>
+  Object.keys(ACTIONS)
+    .filter((action) => keysOf(action) > 0)
+    .map((action) => `${count(keysOf(action))} ${verb}${ACTIONS[action]}`)
+    .join(", ");
+
+/**
+ * @param {UndoResult} plan
+ * @param {UndoResult} result
+ */
+function outcome(plan, result) {
+  const keptOf = (/** @type {Record<string, number>} */ counts) => sum(counts) - wantedOf(counts);
+  // The answer to a repeated page leaves out what its first attempt reverted.
+  const reverted = (/** @type {Record<string, number>} */ planned, /** @type {Record<string, number>} */ answered) =>
+    result.isRepeated ? sum(planned) - keptOf(answered) : wantedOf(answered);
+  const kept = keptOf(result.counts);
+  const parts = byAction((action) => reverted(plan.actions[action], result.actions[action]));
+  const text = `Reverted ${plural(reverted(plan.counts, result.counts), "key")}${parts && `: ${parts}`}.`;
+  return html`${notice(kept ? "warn" : "good", kept ? `${text} Kept ${count(kept)}:` : text)}
+    ${stepTable(result.others, kept)}`;
+}
 
 /** @param {import("../../api/history.js").UndoStep} step */
-function row({ difference: { key, before, after }, verdict }) {
+function row(step) {
+  const { difference: { key, before, after }, verdict } = step;
   const [old, now] = [before, after].map((version) => (version && !version.deleted ? version : null));
-  const action = !old ? badge("bad", "delete") : now ? badge("info", "revert") : badge("good", "restore");
+  const action = badge(TONES[actionOf(step)], actionOf(step));
   const absent = html`<span class="note">absent</span>`;
   return [
     html`<a href=${link("keys", { key, tab: "history" })}>${keyText(key)}</a>`,
@@ -51,7 +95,8 @@ const stepTable = (steps, total) => html`
   ${steps.length > 0 && table("Keys to undo", ["Key", "Then", "Now", "Action"], steps.map(row))}
   ${total > steps.length && html`<p class="note">and ${count(total - steps.length)} more</p>`}`;
 
-/** @extends {Component<{ job: UndoJob, plan: UndoResult }, PlanState>} */
+/** @extends {Component<{ job: UndoJob, plan: UndoResult, onStart: () => void, onStop: (stop: Stop) => void },
+ *   PlanState>} */
 class Plan extends Component {
   controller = new AbortController();
 
@@ -62,36 +107,35 @@ class Plan extends Component {
 
   apply = async () => {
     this.controller = new AbortController();
-    this.setState({ progress: 0, error: null });
+    this.setState({ progress: 0 });
+    this.props.onStart();
+    let done = 0;
     const job = { ...this.props.job, revision: this.props.plan.revision, force: this.state.force };
     try {
-      const result = await undo("apply", job, this.controller.signal, (sofar) =>
-        this.setState({ progress: totalOf(sofar) }),
-      );
+      const result = await undo("apply", job, this.controller.signal, (sofar) => {
+        done = wantedOf(sofar.counts);
+        this.setState({ progress: totalOf(sofar) });
+      });
       this.setState({ result, progress: undefined });
     } catch (error) {
-      this.setState({ error, progress: undefined });
+      const stop = { error, done, wanted: wantedOf(this.props.plan.counts, job.force) };
+      this.setState({ progress: undefined }, () => this.props.onStop(stop));
     }
     refreshes.send("now");
   };
 
   render() {
     const { plan } = this.props;
-    const { force, progress, result, error } = this.state;
-    if (result) {
-      const kept = totalOf(result) - (result.counts.REVERT ?? 0);
-      const text = `Reverted ${plural(result.counts.REVERT ?? 0, "key")}.${kept ? ` Kept ${count(kept)}:` : ""}`;
-      return html`${notice(kept ? "warn" : "good", text)}${stepTable(result.others, kept)}`;
-    }
+    const { force, progress, result } = this.state;
+    if (result) return outcome(plan, result);
     if (!totalOf(plan)) return empty("good", "Nothing to undo", "The keys have the values of that moment.");
-    const { REVERT = 0, CHANGED_MORE_THAN_ONCE = 0, CHANGED_AFTER_UNTIL = 0 } = plan.counts;
-    const conflicts = CHANGED_MORE_THAN_ONCE + CHANGED_AFTER_UNTIL;
-    const wanted = REVERT + (force ? conflicts : 0);
+    const conflicts = wantedOf(plan.counts, true) - wantedOf(plan.counts);
+    const wanted = wantedOf(plan.counts, force);
+    const parts = byAction((action) => wantedOf(plan.actions[action], force), "will be ");
     return html`
-      ${error ? notice("bad",
-        `${writeFailure(error, "Some keys may be reverted already.")} It is safe to run it again.`) : null}
       <div class="bar spread plan">
-        <p><strong>${plural(wanted, "key")} to revert</strong>, ${count(totalOf(plan) - wanted)} to keep</p>
+        <p><strong>${plural(wanted, "key")} to revert</strong>${parts && ` (${parts})`},
+          ${" "}${count(totalOf(plan) - wanted)} to keep</p>
         ${conflicts > 0 && !isReadOnly() && html`
           <label class="check"><input type="checkbox" name="force" checked=${force} disabled=${progress !== undefined}
             onChange=${changed(({ checked }) => this.setState({ force: checked }))} />
@@ -105,6 +149,25 @@ class Plan extends Component {
       ${stepTable([...plan.others, ...plan.reverts].map((step) =>
         force && /MORE_THAN_ONCE|AFTER_UNTIL/.test(step.verdict) ? { ...step, verdict: "REVERT" } : step),
           totalOf(plan))}`;
+  }
+}
+
+/**
+ * A plan, and after a stop what is left of it. The revisions stay the same, although `10 minutes ago` moves on.
+ * @extends {Component<{ job: UndoJob, plan: UndoResult }, { stops?: number, stop?: Stop }>}
+ */
+class Attempts extends Component {
+  render() {
+    const { job, plan } = this.props;
+    const { stops = 0, stop } = this.state;
+    const show = (/** @type {UndoResult} */ left) => html`
+      <${Plan} job=${job} plan=${left} onStart=${() => this.setState({ stop: undefined })}
+        onStop=${(/** @type {Stop} */ next) => this.setState({ stop: next, stops: stops + 1 })} />`;
+    const load = (/** @type {AbortSignal} */ signal) => undo("plan", { ...job, revision: plan.revision }, signal);
+    return html`
+      ${stop && notice("bad", `The undo stopped after ${count(stop.done)} of ${plural(stop.wanted, "key")}. ${
+        writeFailure(stop.error, "More keys may be reverted already.")} It is safe to run it again.`)}
+      ${stops ? loaded({ id: [stops], what: "the rest of the plan", every: 0, load }, show) : show(plan)}`;
   }
 }
 
@@ -142,7 +205,7 @@ export class Undo extends Component {
         ? loaded({ id: [this.state.round], what: "the plan", every: 0, load }, ({ first, last, job, plan }) => html`
             <p class="note">
               Back to ${describeMoment(first)}${last && `, undoing the changes up to ${describeMoment(last)}`}.</p>
-            <${Plan} job=${job} plan=${plan} />`)
+            <${Attempts} job=${job} plan=${plan} />`)
         : empty("clock", "Go back to an earlier moment",
           html`The preview compares that moment with now, and writes nothing.
             ${" "}<a href=${link("keys", { path, tab: "changes" })}>Changes</a> helps to find the moment.`)}`;

@@ -74,7 +74,7 @@ function row(member, all) {
 
 /** @param {{ all: Member[] }} props */
 export const Members = ({ all }) => html`
-  <${Card} title="Members" note=${html`<a href="#/raft">See their logs</a>`}>
+  <${Card} title="Members" note=${html`<a href="#/raft">See their Raft logs</a>`}>
     ${table("Members", ["Member", "Role", "Lag", "Version", "#Fsync p99", "#Store", "#Disk free", "#Uptime"],
       all.map((member) => row(member, all)))}
   <//>`;

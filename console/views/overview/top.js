@@ -70,7 +70,9 @@ export class Top extends Component {
             <span class="note">last ${duration(top.window_ms)}</span>
           </div>
           ${top.missing.length > 0 && notice("warn", `Not counted: ${listed(top.missing)}.`)}
-          ${busiest(top, name)}${slow(top)}`)}
+          ${busiest(top, name)}
+          ${top[name].length > 0 && html`<p class="note">The counts of busy connections are estimates.</p>`}
+          ${slow(top)}`)}
       <//>`;
   }
 }
