@@ -24,7 +24,7 @@ async fn a_member_of_the_last_release_is_named_as_the_cause() {
         "undo a/ --to 1 --yes",
     ] {
         let ran = shell.try_run(&format!("kvorum {line}")).await;
-        ran.failed(1, &["older version of kvorum", shell.endpoint(), "upgrade"]);
+        ran.failed(1, &["older version of kvorum", shell.endpoint(), "0.3.0"]);
     }
     assert_eq!(shell.run("kvorum get a/b --at 2").await, "v\n");
     assert_eq!(shell.run("kvorum tree").await, "a/\n  b\n");
