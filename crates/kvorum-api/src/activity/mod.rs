@@ -6,6 +6,7 @@
 mod durations;
 mod journal;
 mod report;
+mod sampling;
 mod slow;
 mod top;
 pub(crate) mod trace;

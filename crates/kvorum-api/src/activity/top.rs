@@ -3,11 +3,8 @@
 //! Time is divided into slots. A table that is full keeps its busiest rows and forgets the others, so a row can be too low,
 //! but only by what did not make it one of the busiest.
 
-use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -22,71 +19,8 @@ const ROWS_MAX: usize = 1024;
 const ROWS_KEPT: usize = 128;
 /// Longer names are cut, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 256;
-/// In each second, the first requests of a connection are counted one by one, and of the next ones one in [`SOME_IN`]. Of
-/// further ones, and once a thread has counted [`COUNTED_PER_SECOND`], one in [`FEW_IN`] is. So a busy client does not hide a quiet one.
-const EXACT_PER_SECOND: u32 = 20;
-const SOME_PER_SECOND: u32 = 250;
-const COUNTED_PER_SECOND: u32 = 100;
-const SOME_IN: u64 = 8;
-const FEW_IN: u64 = 128;
 /// Among many keys that are used once, some are drawn by chance. A row is estimated only if it was drawn this often.
 const DRAWS_MIN: u64 = 4;
-/// A request of this size is always counted, in bytes.
-const LARGE_BYTES: u64 = 32 * 1024;
-
-/// The requests of one connection in the present second: the number of that second, and their count.
-#[derive(Debug, Default)]
-pub(super) struct Recent(AtomicU32, AtomicU32);
-
-/// What a thread has counted in the present second.
-#[derive(Clone, Copy)]
-struct Second {
-    end: Option<Instant>,
-    number: u32,
-    counted: u32,
-    random: u64,
-}
-
-thread_local! {
-    static SECOND: Cell<Second> = const { Cell::new(Second { end: None, number: 0, counted: 0, random: 0 }) };
-}
-
-impl Recent {
-    /// How many requests this one stands for; 0 if it is not counted.
-    #[inline]
-    pub fn weight(&self, bytes: u64, now: Instant) -> u64 {
-        if bytes >= LARGE_BYTES {
-            return 1;
-        }
-        let mut second = SECOND.get();
-        if second.end.is_none_or(|end| now >= end) {
-            second.end = Some(now + Duration::from_secs(1));
-            (second.number, second.counted) = (second.number.wrapping_add(1), 0);
-        }
-        // A connection stays on one thread, so a load and a store are enough.
-        let before = if self.0.load(Relaxed) == second.number {
-            self.1.load(Relaxed)
-        } else {
-            0
-        };
-        self.0.store(second.number, Relaxed);
-        self.1.store(before.saturating_add(1), Relaxed);
-        let one_in = match before {
-            _ if second.counted >= COUNTED_PER_SECOND => FEW_IN,
-            ..EXACT_PER_SECOND => 1,
-            // Half is left for the first requests of other connections.
-            EXACT_PER_SECOND..SOME_PER_SECOND if second.counted < COUNTED_PER_SECOND / 2 => SOME_IN,
-            _ => FEW_IN,
-        };
-        // Knuth's linear congruential generator: a fixed stride could miss one of two keys that take turns.
-        second.random =
-            (second.random.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1_442_695_040_888_963_407);
-        let is_drawn = (second.random >> 48) & (one_in - 1) == 0;
-        second.counted += u32::from(is_drawn && one_in < FEW_IN);
-        SECOND.set(second);
-        u64::from(is_drawn) * one_in
-    }
-}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
@@ -409,24 +343,12 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_connection_is_estimated_closely_and_hides_no_quiet_one() {
-        let (now, busy, quiet, mut sums) = (Instant::now(), Recent::default(), Recent::default(), [0u64; 2]);
-        (0..2_000_000).for_each(|number| sums[number % 2] += busy.weight(0, now));
-        assert!(
-            sums.iter().all(|sum| sum.abs_diff(1_000_000) < 50_000),
-            "{sums:?}"
-        );
-        assert_eq!(busy.weight(LARGE_BYTES, now), 1);
-        assert!((0..EXACT_PER_SECOND).all(|_| quiet.weight(0, now) == 1));
-    }
-
-    #[test]
     fn a_key_that_was_drawn_by_chance_gets_no_estimate() {
         let now = Instant::now();
         let mut top = Top::new(now);
-        add(&mut top, "once", FEW_IN, 1);
-        (0..DRAWS_MIN).for_each(|_| add(&mut top, "often", FEW_IN, 1));
+        add(&mut top, "once", 128, 1);
+        (0..DRAWS_MIN).for_each(|_| add(&mut top, "often", 128, 1));
         let calls: Vec<u64> = top.report(now).keys.iter().map(|load| load.calls).collect();
-        assert_eq!(calls, [DRAWS_MIN * FEW_IN, 1]);
+        assert_eq!(calls, [DRAWS_MIN * 128, 1]);
     }
 }

@@ -19,9 +19,11 @@ use kvorum_proto::kvorum::v1 as pb;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::top::{Counts, NAME_BYTES_MAX, Names, Recent};
+use super::sampling::Recent;
+use super::top::{Counts, NAME_BYTES_MAX, Names};
 use super::{lock, now_ms, slow};
 use crate::answering::HttpCall;
+use crate::methods::Traced;
 use crate::metrics::Metrics;
 
 /// More of a user agent is not kept, in bytes.
@@ -79,6 +81,7 @@ impl Client {
 pub(crate) struct Trace {
     client: Arc<Client>,
     call: HttpCall,
+    traced: Traced,
     started: Instant,
     user: String,
     key: Bytes,
@@ -90,10 +93,11 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    pub fn new(client: Arc<Client>, call: HttpCall) -> Trace {
+    pub fn new(client: Arc<Client>, call: HttpCall, traced: Traced) -> Trace {
         Trace {
             client,
             call,
+            traced,
             started: Instant::now(),
             user: String::new(),
             key: Bytes::new(),
@@ -111,7 +115,7 @@ impl Trace {
 
     /// Whether the time of the call is the client's choice.
     fn waits(&self) -> bool {
-        matches!(self.call, HttpCall::Method(_, "Lock" | "Campaign"))
+        self.traced == Traced::Untimed
     }
 
     #[cold]
@@ -171,7 +175,7 @@ impl Drop for Trace {
 }
 
 /// A copy of the start of a key, which keeps no request in memory.
-fn cut(key: &[u8]) -> Bytes {
+pub(crate) fn cut(key: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&key[..key.len().min(NAME_BYTES_MAX)])
 }
 

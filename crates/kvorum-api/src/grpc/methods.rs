@@ -1,4 +1,4 @@
-//! The table of the gRPC methods that clients can call. Routing, metrics, the audit log and the JSON gateway read it.
+//! The table of the gRPC methods that clients can call. Routing, metrics, traces, the audit log and the JSON gateway read it.
 //!
 //! A new method needs a row here and a handler in its service. Tests compare the table with `proto/`, and call each
 //! method as five kinds of callers to check its [`Permission`].
@@ -7,6 +7,7 @@ use self::Audited::{ByContent, Never};
 use self::Permission::{Admin, Anyone, Keys, User};
 use self::Shape::{Bidirectional, ServerStream};
 use self::Start::{Always, AtOnce, Confirmed};
+use self::Traced::Untimed;
 use crate::metrics::Method as M;
 
 /// The description of one gRPC method.
@@ -29,6 +30,7 @@ pub struct MethodInfo {
     pub(crate) metric: M,
     pub(crate) audited: Audited,
     pub(crate) start: Start,
+    pub(crate) traced: Traced,
     /// Whether requests pass the checks of etcd's interceptors: learner, `hasleader` and the client's version.
     pub(crate) is_etcd: bool,
     /// Whether a learner accepts the method. The handlers of ranges also require a serializable request.
@@ -75,6 +77,16 @@ pub(crate) enum Audited {
     ByContent,
     /// Never: it accesses no stored data, or it comes from another member.
     Never,
+}
+
+/// How a request counts for `top` and for the log of slow requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Traced {
+    Timed,
+    /// It is never slow, because it waits for as long as its client wants.
+    Untimed,
+    /// It does not count. An open console must not fill the tables that it shows.
+    No,
 }
 
 /// What a request waits for after the start of this member.
@@ -158,10 +170,10 @@ pub static METHODS: &[MethodInfo] = &[
     write(AUTH, "RoleGrantPermission", Admin, M::RoleGrantPermission).gateway(&["auth/role/grant"]),
     write(AUTH, "RoleRevokePermission", Admin, M::RoleRevokePermission).gateway(&["auth/role/revoke"]),
 
-    write(LOCK, "Lock", Keys, M::Lock).gateway(&["lock/lock"]),
+    write(LOCK, "Lock", Keys, M::Lock).traced(Untimed).gateway(&["lock/lock"]),
     write(LOCK, "Unlock", Keys, M::Unlock).gateway(&["lock/unlock"]),
 
-    write(ELECTION, "Campaign", Keys, M::Campaign).gateway(&["election/campaign"]),
+    write(ELECTION, "Campaign", Keys, M::Campaign).traced(Untimed).gateway(&["election/campaign"]),
     write(ELECTION, "Proclaim", Keys, M::Proclaim).gateway(&["election/proclaim"]),
     read(ELECTION, "Leader", Keys, M::Leader).gateway(&["election/leader"]),
     read(ELECTION, "Observe", Keys, M::Observe).shape(ServerStream).start(Confirmed).gateway(&["election/observe"]),
@@ -202,8 +214,8 @@ pub static METHODS: &[MethodInfo] = &[
     read(INSPECT, "PlanUndo", Keys, M::Kvorum).gateway(&["kvorum/plan-undo"]),
     write(INSPECT, "Undo", Keys, M::Kvorum).on_followers(false).gateway(&["kvorum/undo"]),
     read(INSPECT, "Permits", User, M::Kvorum).gateway(&["kvorum/permits"]),
-    read(INSPECT, "Top", Admin, M::Kvorum).start(AtOnce).gateway(&["kvorum/top"]),
-    read(INSPECT, "Checkup", User, M::Kvorum).start(AtOnce).gateway(&["kvorum/checkup"]),
+    read(INSPECT, "Top", Admin, M::Kvorum).start(AtOnce).traced(Traced::No).gateway(&["kvorum/top"]),
+    read(INSPECT, "Checkup", User, M::Kvorum).start(AtOnce).traced(Traced::No).gateway(&["kvorum/checkup"]),
 
     write(KV_STORE, "Put", Keys, M::KvPut),
     read(KV_STORE, "Get", Keys, M::KvGet),
@@ -271,6 +283,7 @@ const fn operate(service: &'static str, name: &'static str, permission: Permissi
         metric,
         audited: Audited::Change,
         start: Start::Local,
+        traced: Traced::Timed,
         is_etcd,
         on_learners: !is_etcd,
         on_followers: true,
@@ -298,6 +311,10 @@ impl MethodInfo {
 
     const fn start(self, start: Start) -> Self {
         MethodInfo { start, ..self }
+    }
+
+    const fn traced(self, traced: Traced) -> Self {
+        MethodInfo { traced, ..self }
     }
 
     const fn on_learners(mut self) -> Self {

@@ -28,7 +28,7 @@ use crate::context::{header, requires_leader, timeout_of};
 use crate::errors::{ReadError, WriteError, not_by_learner};
 use crate::handle::ReplicaHandle;
 use crate::memory::ClientMemory;
-use crate::methods::{MethodInfo, Shape, Start, describe};
+use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::metrics::Metrics;
 use crate::received::Received;
 use crate::service::{Service, Table};
@@ -415,14 +415,23 @@ impl Routes {
         self.listener.grpc.0.entries.iter().map(|entry| entry.name)
     }
 
-    /// The method or route of a request; `None` for those that access no data, such as `/metrics`.
-    fn call_of(&self, request: &Request<Incoming>, row: Option<&MethodInfo>) -> Option<HttpCall> {
-        let call = match row {
-            Some(row) => HttpCall::Method(row.service, row.name),
-            None => (self.listener.rest.as_ref()?).asked(request.method().as_str(), request.uri().path())?,
+    /// Begins the trace of a request; `None` if it is not traced. Routes that access no data, such as `/metrics`, are not.
+    fn trace(
+        &self,
+        client: &Arc<Client>,
+        request: &Request<Incoming>,
+        row: Option<&MethodInfo>,
+    ) -> Option<Trace> {
+        let (call, traced) = match row {
+            Some(row) => (HttpCall::Method(row.service, row.name), row.traced),
+            None => {
+                match (self.listener.rest.as_ref()?).asked(request.method().as_str(), request.uri().path())? {
+                    call @ HttpCall::Method(service, name) => (call, describe(service, name, false).traced),
+                    call @ HttpCall::Route(..) => (call, Traced::Timed),
+                }
+            }
         };
-        // An open console must not fill the tables that it shows.
-        (!matches!(call, HttpCall::Method(_, "Checkup" | "Top"))).then_some(call)
+        (traced != Traced::No).then(|| Trace::new(client.clone(), call, traced))
     }
 
     /// Begins the audit record of a request; `None` if the request is not recorded.
@@ -478,7 +487,7 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
         let Some(admitted) = memory.admit(&self.open, is_stream) else {
             return Routed::Done(Some(too_many_requests(is_grpc)));
         };
-        let trace = client.and_then(|client| Some(Trace::new(client.clone(), self.call_of(&request, row)?)));
+        let trace = client.and_then(|client| self.trace(client, &request, row));
         let (memory, routed) = (memory.clone(), self.audited(request, is_grpc, found));
         let answering = async move {
             let Ok(response) = routed.await;

@@ -579,7 +579,7 @@ impl<S: Store> WatchDriver<S> {
                 member: String::new(),
                 client: outlet.client.to_string(),
                 user: outlet.user.clone(),
-                key: Bytes::copy_from_slice(&key[..key.len().min(256)]),
+                key: trace::cut(key),
                 revisions_behind: behind as u64,
             })
         };

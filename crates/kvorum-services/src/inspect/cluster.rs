@@ -8,6 +8,7 @@ use kvorum_api::audit::Subject;
 use kvorum_api::member_list::members;
 use kvorum_api::names::member_name;
 use kvorum_api::shared::Core;
+use kvorum_model::ROOT_ROLE;
 use kvorum_node::{NodeStatus, Upgrade};
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::kvorum::v1::member_report::Reach;
@@ -105,7 +106,7 @@ fn hide_keys(report: &mut pb::MemberReport) {
 
 async fn is_admin(core: &Core, context: &Context) -> bool {
     match core.user(context, Subject::Nothing).await {
-        Ok(Some(user)) => core.handle.state().auth().has_role(&user, "root"),
+        Ok(Some(user)) => core.handle.state().auth().has_role(&user, ROOT_ROLE),
         other => other.is_ok(),
     }
 }

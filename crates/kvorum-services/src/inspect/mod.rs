@@ -10,7 +10,7 @@ use kvorum_api::audit::Subject;
 use kvorum_api::metrics::Method;
 use kvorum_api::service::Service;
 use kvorum_api::shared::Core;
-use kvorum_model::{Access, Error, KeyRange};
+use kvorum_model::{Access, Error, ROOT_ROLE};
 use kvorum_mvcc::inspect::{Difference, Part, Query, Scope, Size, Span, Version};
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::status_of;
@@ -279,13 +279,13 @@ async fn permits(
         let allows = |role: &&&str| {
             let permissions = auth.role(role).unwrap_or_default();
             let mut ranges = permissions.iter().filter(|granted| granted.access.allows(access));
-            **role == "root" || ranges.any(|granted| KeyRange::contains(&granted.range, &request.key))
+            **role == ROOT_ROLE || ranges.any(|granted| granted.range.contains(&request.key))
         };
         let roles = roles.iter().filter(|_| !request.key.is_empty()).filter(allows);
         roles.map(|role| (*role).to_owned()).collect()
     };
     (response.read_by, response.write_by) = (allowing(Access::Read), allowing(Access::Write));
-    response.is_admin = roles.contains(&"root");
+    response.is_admin = roles.contains(&ROOT_ROLE);
     Ok(pb::PermitsResponse { user, ..response })
 }
 

@@ -305,9 +305,8 @@ async fn a_token_adds_one_member_to_a_cluster_with_users() {
     }
 }
 
-/// Right after the first election, a member that ran was "not found", because it had not written its record yet.
 #[tokio::test]
-async fn update_of_an_initial_member_waits_for_its_record() {
+async fn update_of_an_initial_member_that_never_started_says_so() {
     let (_turn, dir) = (
         turn().await,
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
