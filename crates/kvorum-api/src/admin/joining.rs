@@ -110,7 +110,7 @@ async fn forward(
 ) -> Result<JoinResponse, Status> {
     let timeout = FORWARD_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
     match tokio::time::timeout(timeout, (core.forward_join)(leader, request)).await {
-        Ok(result) => result,
+        Ok(result) => result.map_err(super::operations::of_forwarded),
         Err(_) => Err(Outcome::Unknown.mark(Status::unavailable("etcdserver: request timed out"))),
     }
 }

@@ -231,10 +231,44 @@ pub async fn change(core: &Core, request: AdminRequest, deadline: Instant) -> Re
             Ok(Ok(answer)) => return Ok((answer.added != 0).then_some(answer.added)),
             // Leadership has moved. Retry after a pause, when the new leader should be known.
             Ok(Err(status)) if may_wait && is_not_leader(&status) => tokio::time::sleep(PAUSE).await,
-            Ok(Err(status)) => return Err(status),
+            Ok(Err(status)) => {
+                let status = of_forwarded(status);
+                let is_unknown = Outcome::of(&status) == Some(Outcome::Unknown);
+                return match is_unknown && is_removal_done(core, &request, deadline).await {
+                    true => Ok(None),
+                    false => Err(status),
+                };
+            }
             Err(_) => return Err(Outcome::Unknown.mark(Status::unavailable("etcdserver: request timed out"))),
         }
     }
+}
+
+/// The error of a forwarded change. If the connection to the leader broke, the leader may have made the change. Without a mark,
+/// the router would report it as not applied.
+pub(crate) fn of_forwarded(status: Status) -> Status {
+    let is_lost = std::error::Error::source(&status).is_some()
+        || matches!(
+            status.code(),
+            Code::Unknown | Code::Unavailable | Code::Cancelled | Code::Internal | Code::DeadlineExceeded
+        );
+    match Outcome::of(&status) {
+        None if is_lost => Outcome::Unknown.mark(status),
+        _ => status,
+    }
+}
+
+/// Whether a request removes a member that is now gone. A leader that removes itself may end before its answer has left.
+async fn is_removal_done(core: &Core, request: &AdminRequest, deadline: Instant) -> bool {
+    let request = match request {
+        AdminRequest::Checked { request, .. } => &**request,
+        request => request,
+    };
+    let AdminRequest::Remove(id) = request else {
+        return false;
+    };
+    let deadline = deadline.min(Instant::now() + LEADER_TIMEOUT);
+    core.handle.read_barrier(deadline).await.is_ok() && core.handle.state().cluster().removed.contains(id)
 }
 
 fn is_not_leader(status: &Status) -> bool {

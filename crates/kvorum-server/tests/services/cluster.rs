@@ -179,3 +179,28 @@ async fn another_leader_makes_the_change() {
     let status = client.member_remove(request).await.unwrap_err();
     assert_eq!(status.code(), Code::NotFound);
 }
+
+/// A leader that removed itself ended before it had answered. The client was told "not applied", tried again, and got "member
+/// not found".
+#[tokio::test]
+async fn a_change_whose_answer_is_lost_is_never_reported_as_not_applied() {
+    let server = Server::with(Setting {
+        operations: Operations {
+            forward_change: Arc::new(|_, _| Box::pin(async { Err(Status::unknown("transport error")) })),
+            ..Operations::default()
+        },
+        ..Setting::default()
+    });
+    server.publish(|status| status.leader = OTHER);
+    let mut client = ClusterClient::new(server.channel().await);
+    let request = etcd::MemberRemoveRequest { id: 77 };
+    let status = client.member_remove(request).await.unwrap_err();
+    assert_eq!(Outcome::of(&status), Some(Outcome::Unknown));
+
+    let (removal, deadline) = (
+        kvorum_model::Command::RemoveMember(77),
+        server.handle.deadline(None),
+    );
+    server.handle.write(removal, None, None, deadline).await.unwrap();
+    client.member_remove(request).await.unwrap();
+}
