@@ -2,7 +2,7 @@ const js = require("@eslint/js");
 const globals = require("globals");
 
 module.exports = [
-  { ignores: ["target/", "console/vendor/"] },
+  { ignores: ["target/", "crates/", "console/vendor/"] },
   js.configs.recommended,
   { ignores: ["console/**"], languageOptions: { globals: globals.node } },
   { files: ["console/**"], languageOptions: { globals: globals.browser } },

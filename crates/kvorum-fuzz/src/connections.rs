@@ -118,7 +118,7 @@ fn authority(input: &[u8]) -> bool {
 
 fn certificate_examples() -> Vec<Vec<u8>> {
     // Ed25519 signs without randomness, so the example is the same in each run.
-    let key = rcgen::KeyPair::from_pem(include_str!("../../kvorum-api/tests/keys/ed25519.key")).unwrap();
+    let key = rcgen::KeyPair::from_pem(include_str!("../included/ed25519.key")).unwrap();
     let hosts = ["a.example", "127.0.0.1", "::1"].map(str::to_owned);
     let certificate = rcgen::CertificateParams::new(hosts)
         .unwrap()

@@ -19,28 +19,28 @@ mod stored;
 mod text;
 
 #[allow(dead_code)]
-#[path = "../../kvorum-port/src/authority.rs"]
+#[path = "../included/authority.rs"]
 mod authority;
 #[allow(dead_code)]
-#[path = "../../kvorum-runtime/src/peers/handshake.rs"]
+#[path = "../included/handshake.rs"]
 mod handshake;
 #[allow(dead_code)]
-#[path = "../../kvorum-bench/src/hpack.rs"]
+#[path = "../included/hpack.rs"]
 mod hpack;
 #[allow(dead_code)]
-#[path = "../../kvorum-bench/src/http2.rs"]
+#[path = "../included/http2.rs"]
 mod http2;
 #[allow(dead_code)]
-#[path = "../../kvorum-runtime/src/directory/identity.rs"]
+#[path = "../included/identity.rs"]
 pub(crate) mod identity;
 #[allow(dead_code)]
-#[path = "../../kvorum-bench/src/message.rs"]
+#[path = "../included/message.rs"]
 mod message;
 #[allow(dead_code)]
-#[path = "../../kvorum-runtime/src/peers/refusals.rs"]
+#[path = "../included/refusals.rs"]
 mod refusals;
 #[allow(dead_code, deprecated)]
-#[path = "../../kvorum-server/tests/services/replica.rs"]
+#[path = "../included/replica.rs"]
 mod replica;
 
 /// Where the included files look for each other.

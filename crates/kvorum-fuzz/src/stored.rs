@@ -72,7 +72,7 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
 
 /// The commands in a log of version 0.1.0, and some of later feature levels.
 pub(crate) fn entry_examples() -> Vec<Vec<u8>> {
-    let mut rest = &include_bytes!("../../kvorum-mvcc/src/machine/tests/level-1.log")[..];
+    let mut rest = &include_bytes!("../included/level-1.log")[..];
     let mut examples = Vec::new();
     while !rest.is_empty() {
         let [command, configuration] = [(); 2].map(|()| {
@@ -392,7 +392,7 @@ fn manifest(input: &[u8]) -> bool {
 
 /// An input is the file `identity` without its last line.
 fn identity_examples() -> Vec<Vec<u8>> {
-    let file = include_bytes!("../../kvorum/tests/released/5153b51/member/identity");
+    let file = include_bytes!("../included/identity");
     vec![split(file, b"checksum ").0.to_vec()]
 }
 

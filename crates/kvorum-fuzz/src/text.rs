@@ -310,7 +310,7 @@ fn toml(input: &[u8]) -> bool {
 
 fn env_file_examples() -> Vec<Vec<u8>> {
     texts(&[
-        include_str!("../../../.env2"),
+        include_str!("../included/env2"),
         "export A='x y' # c\nB=\"é\\n${A}$OUTSIDE\nz\"\nKVORUM_NAME=n${OUTSIDE}\nKVORUM_HISTORY=5m\n",
         "RAFT_ID=1\nRAFT_CLUSTER=1@localhost:8000,2@localhost:8001\nRAFT_ELECTION_TIMEOUT=2000\n\
          BADGER_KV_PATH=/d/kv\nBADGER_ENTRY_PATH=/d/entry\nBADGER_STATE_PATH=/d/state\n",
@@ -361,10 +361,10 @@ fn hosts_examples() -> Vec<Vec<u8>> {
 
 fn key_file_examples() -> Vec<Vec<u8>> {
     texts(&[
-        include_str!("../../kvorum-api/tests/keys/ed25519.key"),
-        include_str!("../../kvorum-api/tests/keys/p256.key"),
-        include_str!("../../kvorum-api/tests/keys/p256.pub"),
-        include_str!("../../kvorum-api/tests/keys/rsa.pub"),
+        include_str!("../included/ed25519.key"),
+        include_str!("../included/p256.key"),
+        include_str!("../included/p256.pub"),
+        include_str!("../included/rsa.pub"),
     ])
 }
 

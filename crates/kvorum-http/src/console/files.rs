@@ -1,8 +1,10 @@
 //! The files of `console/` that are embedded in the program.
+//!
+//! They are read through the link `console` in this crate, so that `cargo package` packs them.
 
 macro_rules! files {
     ($($path:literal,)*) => {
-        &[$(($path, include_bytes!(concat!("../../../../console/", $path)).as_slice()),)*]
+        &[$(($path, include_bytes!(concat!("../../console/", $path)).as_slice()),)*]
     };
 }
 

@@ -1,0 +1,1 @@
+../../kvorum-bench/src/http2.rs

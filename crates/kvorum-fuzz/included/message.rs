@@ -1,0 +1,1 @@
+../../kvorum-bench/src/message.rs

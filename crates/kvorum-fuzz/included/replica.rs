@@ -1,0 +1,1 @@
+../../kvorum-server/tests/services/replica.rs
