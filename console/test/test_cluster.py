@@ -45,7 +45,8 @@ def test_raft_shows_what_each_member_says(blank, store, ui):
         return metrics(blank, f"n{n}") == expected and roles(blank)[f"n{n}"] == info["state"]
 
     blank.wait("the metrics of all members", lambda: all(agrees(n) for n in range(3)))
-    assert re.fullmatch(r"3 of 3 members up · n\d leads in term \d+", blank.text(".summary"))
+    summary = re.compile(r"3 of 3 members up · n\d leads in term \d+")
+    blank.wait("the summary", lambda: summary.fullmatch(blank.text(".summary")))
     blank.wait("an applied entry", lambda: "Every member has applied it." in blank.column("Log entries", 4))
     assert re.match(r"n\d won with its own vote and", blank.column("Votes by term", 3)[0])
     assert "Kill" not in blank.text("main")
@@ -137,7 +138,7 @@ def test_page_outlives_its_member_and_explains_a_lost_majority(blank, store):
         store.wait_until_ready()
     blank.is_healthy()
     assert send(blank, f"n{leader}", "Get", key="outage/key").endswith("after")
-    assert roles(blank)[f"n{third}"] in ("leader", "follower")
+    blank.wait("the survivor's role", lambda: roles(blank)[f"n{third}"] in ("leader", "follower"))
 
 
 def test_demo_buttons_disturb_members_and_load_data(blank):
