@@ -24,6 +24,7 @@ pub use grpc::{answering, context, methods, received, routes, service, streamed,
 pub use join_token::JoinToken;
 pub use memory::{budget, write_budget};
 pub use options::etcd as etcd_options;
+pub use options::formation as formation_options;
 pub use options::{Address, CompatOptions, InitialMember, OptionsError, ServeOptions};
 #[allow(deprecated)]
 pub use options::{Founder, SurfaceOptions};

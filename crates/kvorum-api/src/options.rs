@@ -12,6 +12,7 @@ use std::time::Duration;
 mod audit;
 mod auth_token;
 pub mod etcd;
+pub mod formation;
 mod memory;
 
 use kvorum_model::limits::KEY_BYTES_CEILING;
@@ -496,6 +497,14 @@ impl ServeOptions {
     /// Fails if an option is invalid or conflicts with another. The error describes the first such option and how to
     /// fix it, in one line.
     pub fn validate(&self) -> Result<(), OptionsError> {
+        self.validate_allowing(false)
+    }
+
+    /// Like [`Self::validate`]. With `plaintext_clients`, client ports need no certificate.
+    ///
+    /// # Errors
+    /// See [`Self::validate`].
+    pub fn validate_allowing(&self, plaintext_clients: bool) -> Result<(), OptionsError> {
         check_name("name", &self.name)?;
         self.validate_token()?;
         self.etcd.validate()?;
@@ -504,7 +513,7 @@ impl ServeOptions {
         if !self.has_peer_tls_only_for_calls() {
             self.peer_tls.validate().map_err(OptionsError)?;
         }
-        self.validate_listeners()?;
+        self.validate_listeners(plaintext_clients)?;
         self.validate_timing()?;
         require(!self.auth.token_ttl.is_zero(), || {
             "auth-token-ttl must be greater than 0, for example 5m".to_owned()
@@ -613,7 +622,7 @@ impl ServeOptions {
         self.initial_cluster.len() <= 1 && !self.join
     }
 
-    fn validate_listeners(&self) -> Result<(), OptionsError> {
+    fn validate_listeners(&self, plaintext_clients: bool) -> Result<(), OptionsError> {
         let is_nowhere = self.listen_client.is_empty() && self.etcd.listeners.is_empty();
         require(!is_nowhere, || "listen-client is empty; write host:port".into())?;
         let listeners = self.listen_client.iter().map(|a| ("listen-client", a));
@@ -628,7 +637,7 @@ impl ServeOptions {
                 "listen-peer" => (self.peer_tls.is_on(), "peer-cert-file"),
                 // Metrics contain no keys or values, so plaintext is permitted.
                 "listen-metrics" => (true, ""),
-                _ => (self.tls.is_on(), "cert-file"),
+                _ => (self.tls.is_on() || plaintext_clients, "cert-file"),
             };
             // A member started with etcd's flags needs no `allow-plaintext`: an `http://` URL already asks for
             // plaintext.

@@ -53,6 +53,7 @@ mod auth;
 mod call;
 mod claim;
 mod cluster;
+mod discovery;
 mod endpoint;
 mod error;
 mod export;

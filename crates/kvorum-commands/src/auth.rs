@@ -11,6 +11,7 @@ use kvorum_client::proto::etcd;
 use kvorum_client::{Client, permission, prefix_range};
 use serde_json::{Value, json};
 
+use crate::accounts::{self, ApplyArgs};
 use crate::record::{ExportLine, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key};
 
@@ -33,6 +34,8 @@ enum AuthAction {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Create the users and roles of a file, and require authentication
+    Apply(ApplyArgs),
     /// Show whether authentication is enabled
     Status {
         #[command(flatten)]
@@ -209,6 +212,7 @@ impl AuthArgs {
         match &self.action {
             AuthAction::Enable { client }
             | AuthAction::Disable { client }
+            | AuthAction::Apply(ApplyArgs { client, .. })
             | AuthAction::Status { client } => client,
         }
     }
@@ -273,6 +277,7 @@ pub async fn auth(args: AuthArgs) -> Result<(), Failure> {
     let json = args.client().json();
     let client = args.client().client(TIMEOUT)?;
     match args.action {
+        AuthAction::Apply(args) => accounts::apply(&args, &client).await,
         AuthAction::Enable { .. } => {
             let answer = client.auth_enable(etcd::AuthEnableRequest {}).await?;
             done(json, answer.header.as_ref())

@@ -8,8 +8,10 @@
 #[macro_use(println, eprintln)]
 extern crate kvorum_cli;
 
+mod accounts;
 pub mod auth;
 pub mod cert;
+pub mod cluster;
 mod command;
 pub mod concurrency;
 mod diagnosis;
@@ -22,6 +24,7 @@ pub mod kv;
 pub mod lease;
 pub mod member;
 mod member_text;
+mod patience;
 mod progress;
 mod restore;
 pub mod send;

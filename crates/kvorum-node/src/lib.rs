@@ -10,13 +10,14 @@
 //! `membership` (changes, records, promotion), `upgrade` (when the feature level rises),
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
 //! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `damage` (a
-//! damaged store), `health`,
+//! damaged store), `preference` (who should lead), `health`, [`discovery`] (a cluster that looks after itself),
 //! [`peers`] (what members decide about each other, beside the replica), [`adoption`] (whose etcd data they take over).
 
 pub mod adoption;
 mod apply_driver;
 mod clock;
 mod damage;
+pub mod discovery;
 mod health;
 mod housekeeping;
 mod installs;
@@ -28,6 +29,7 @@ mod membership;
 mod node;
 mod pacing;
 pub mod peers;
+mod preference;
 mod readiness;
 mod reads;
 pub mod recovery;

@@ -16,7 +16,7 @@ mod tokens;
 
 #[derive(Debug)]
 struct Pending {
-    /// The caller's number; none for a promotion that the leader does by itself.
+    /// The caller's number; none for a change that the leader makes by itself.
     id: Option<u64>,
     added: Option<MemberId>,
     index: Option<Index>,
@@ -218,32 +218,36 @@ impl Node {
             promote_when_ready: true,
             ..record
         };
+        let wanted = self.wanted.as_ref();
+        let wanted = wanted.filter(|wanted| wanted.ordinal(&record.name).is_some());
+        if wanted.is_some_and(|wanted| !wanted.now(&self.cluster).contains(&record.name)) {
+            let why = "the cluster is too small for this member; see `kvorum cluster resize`";
+            return Registration::Done(Err(AdminError::Invalid(why.to_owned())));
+        }
         let configuration = self.raft.latest_configuration();
         let mut members = self.cluster.members.values();
         let known = members.find(|known| known.name == record.name && configuration.contains(known.id));
-        let Some(known) = known else {
-            let incarnation = 0; // it says so itself as soon as it has started
-            return Registration::Change(AdminRequest::AddLearner(MemberRecord {
-                incarnation,
-                ..record
-            }));
-        };
-        if tokens::is_known_as(known, &record) {
+        if let Some(known) = known.filter(|known| tokens::is_known_as(known, &record)) {
             return Registration::Done(Ok(AdminReply::Known(known.id)));
         }
-        if let Err(error) = self.check_silent(context, known.id) {
-            return Registration::Done(Err(error));
-        }
-        let (old, incarnation) = (known.id, 0);
+        // Other members publish their incarnation when they have started. One that discovers its cluster is bound to its directory
+        // at once, so that it gets a new ID whenever it loses that directory.
+        let incarnation = wanted.map_or(0, |_| record.incarnation);
         let new = MemberRecord {
             incarnation,
             ..record
         };
-        Registration::Change(AdminRequest::Replace {
-            old,
-            new,
-            force: true,
-        })
+        let Some(old) = known.map(|known| known.id) else {
+            return Registration::Change(AdminRequest::AddLearner(new));
+        };
+        match self.check_silent(context, old) {
+            Ok(()) => Registration::Change(AdminRequest::Replace {
+                old,
+                new,
+                force: true,
+            }),
+            Err(error) => Registration::Done(Err(error)),
+        }
     }
 
     /// With the ID that it has, or else the next one of the replicated counter, that no member has or had.
@@ -363,7 +367,8 @@ impl Node {
     }
 
     fn transfer(&mut self, context: &mut Context<'_>, id: u64, target: MemberId) {
-        let result = match self.raft.check_transfer(target) {
+        let chosen = if target == 0 { self.successor() } else { target };
+        let result = match self.raft.check_transfer(chosen) {
             Ok(target) => {
                 self.step_raft(context, kvorum_raft::Input::TransferTo(target));
                 Ok(AdminReply::TransferStarted)
@@ -441,29 +446,43 @@ impl Node {
 
     /// The leader makes voters of the replacements that are in sync; the core refuses those that are not.
     pub(crate) fn promote_ready(&mut self, context: &mut Context<'_>) {
-        if !self.raft.is_leader()
-            || !self.membership.pending.is_empty()
-            || self.applied < self.raft.configuration_index()
-        {
+        if !self.raft.is_leader() || self.is_changing() {
             return;
         }
         let learners = &self.raft.latest_configuration().learners;
         let ready = learners.iter().copied().find(|id| {
-            self.cluster
-                .members
-                .get(id)
-                .is_some_and(|record| record.promote_when_ready && record.incarnation != 0)
+            let record = self.cluster.members.get(id);
+            record.is_some_and(|record| record.promote_when_ready && record.incarnation != 0)
+                && self.is_connected(*id)
+                && !self.is_leaving(*id)
         });
         if let Some(id) = ready {
-            let deadline = context.now + self.options.raft.election_timeout;
-            let pending = Pending {
-                id: None,
-                added: None,
-                index: None,
-                deadline,
-            };
-            self.change(context, vec![MemberChange::Promote(id)], None, pending);
+            self.change_by_itself(context, MemberChange::Promote(id), None);
         }
+    }
+
+    /// Whether a change is not applied yet.
+    pub(crate) fn is_changing(&self) -> bool {
+        !self.membership.pending.is_empty() || self.applied < self.raft.configuration_index()
+    }
+
+    pub(crate) fn remove_by_itself(&mut self, context: &mut Context<'_>, id: MemberId) {
+        self.change_by_itself(context, MemberChange::Remove(id), Some(Command::RemoveMember(id)));
+    }
+
+    fn change_by_itself(
+        &mut self,
+        context: &mut Context<'_>,
+        change: MemberChange,
+        command: Option<Command>,
+    ) {
+        let pending = Pending {
+            id: None,
+            added: None,
+            index: None,
+            deadline: context.now + self.options.raft.election_timeout,
+        };
+        self.change(context, vec![change], command, pending);
     }
 
     /// Proposes commands of this member's own, in order.

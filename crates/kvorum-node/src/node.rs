@@ -8,6 +8,7 @@ use kvorum_raft::{Index, LogId, MemberId, MessageBody, Micros, Raft, Role, Seq, 
 
 use crate::clock::{ClusterClock, WallClock};
 use crate::damage::Damage;
+use crate::discovery::Wanted;
 use crate::housekeeping::Keeping;
 use crate::installs::Installs;
 use crate::interface::{
@@ -16,6 +17,7 @@ use crate::interface::{
 use crate::leases::LeaseRoom;
 use crate::membership::Membership;
 use crate::pacing::Pacing;
+use crate::preference::Preference;
 use crate::readiness::CatchUp;
 use crate::reads::Reads;
 use crate::retention::Retention;
@@ -80,6 +82,10 @@ pub struct Node {
     pub(crate) leases: LeaseRoom,
     pub(crate) membership: Membership,
     pub(crate) upgrading: Upgrading,
+    pub(crate) preference: Preference,
+    /// Set if the cluster looks after itself.
+    pub(crate) wanted: Option<Wanted>,
+    pub(crate) record_size_at: Micros,
     pub(crate) keeping: Keeping,
     pub(crate) cluster: Arc<ClusterState>,
     pub(crate) now: Micros,
@@ -157,6 +163,9 @@ impl Node {
             leases,
             membership: Membership::default(),
             upgrading: Upgrading::default(),
+            preference: Preference::default(),
+            wanted: None,
+            record_size_at: 0,
             keeping: Keeping::default(),
             cluster,
             now,
@@ -419,6 +428,9 @@ impl Node {
         }
         (self.known, self.known_since) = (role, self.now);
         self.slowness.forget_leader();
+        if role.1 != 0 && role.1 != self.id() {
+            self.preference.predecessor = role.1;
+        }
         self.leaderless_since = if role.1 == 0 {
             self.leaderless_since.or(Some(self.now))
         } else {
@@ -447,7 +459,9 @@ impl Node {
         self.expire_changes(context);
         if !self.raft.is_damaged() {
             self.introduce(context);
+            self.adjust_size(context);
             self.promote_ready(context);
+            self.follow_preference(context);
             self.follow_upgrade(context);
             self.look_after(context);
             self.catch_up(context);

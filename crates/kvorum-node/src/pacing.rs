@@ -67,6 +67,10 @@ impl Pacing {
         self.peers.insert(from, Report { lag, at: now });
     }
 
+    pub(crate) fn lag_of(&self, peer: MemberId, now: Micros) -> Micros {
+        self.peers.get(&peer).map_or(0, |report| report.lag_at(now))
+    }
+
     /// When [`Node::release_delayed`] has work to do next.
     pub(crate) fn next_deadline(&self) -> Micros {
         if self.delayed.is_empty() {

@@ -117,7 +117,7 @@ impl Node {
         if is_slow && is_due && !self.is_transferring() && self.raft.check_transfer(0).is_ok() {
             self.slowness.hand_over_from = now + HANDOVER_PAUSE;
             self.slowness.handovers += 1;
-            self.step_raft(context, kvorum_raft::Input::TransferTo(0));
+            self.step_raft(context, kvorum_raft::Input::TransferTo(self.successor()));
         }
     }
 }

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
@@ -19,6 +19,7 @@ const FILES: [&str; 13] = [
     "kvorum/v1/upgrade.proto",
     "kvorum/v1/follow.proto",
     "kvorum/v1/inspect.proto",
+    "kvorum/v1/discovery.proto",
     "grpc/health/v1/health.proto",
 ];
 

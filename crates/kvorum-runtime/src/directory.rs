@@ -88,37 +88,7 @@ impl Directory {
         if founds && matches!(Identity::load(&disk, &path), Ok(None)) {
             placement::refuse_nested_cluster(&path).map_err(directory_error)?;
         }
-        // Reject a directory with another program's files before changing its mode or creating the lock file.
-        let is_known = ["lock", "identity"].iter().any(|own| path.join(own).exists());
-        if !is_known && std::fs::read_dir(&path).is_ok() {
-            refuse_strange_content(options, &path).map_err(directory_error)?;
-        }
-        disk.create_dir(&path).map_err(|error| match error.kind() {
-            std::io::ErrorKind::PermissionDenied => directory_error(
-                "this user may not create it; choose another --data-dir, or change the owner of its \
-                         parent"
-                    .into(),
-            ),
-            std::io::ErrorKind::AlreadyExists | std::io::ErrorKind::NotADirectory => {
-                directory_error("it is a file; choose another --data-dir".into())
-            }
-            _ => directory_error(format!("cannot create it: {error}; choose another --data-dir")),
-        })?;
-        // The log and the store have their own restrictions.
-        if !placement::is_used_by_others(options) {
-            restrict(&path).map_err(|error| {
-                directory_error(format!(
-                    "{error}; make this user its owner, or choose another --data-dir"
-                ))
-            })?;
-        }
-        for part in ["lock", "identity", "log", "store"] {
-            ownership::check(&path.join(part)).map_err(directory_error)?;
-        }
-        for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
-            ownership::check(elsewhere).map_err(directory_error)?;
-        }
-        let lock = lock(&path)?;
+        let lock = prepare(options)?;
         let known = Identity::load(&disk, &path).map_err(|error| directory_error(error.to_string()))?;
         let identity = match known {
             // Reuses the stored identity. Exception: a joining member whose first start was interrupted joins again.
@@ -298,6 +268,46 @@ impl Directory {
     }
 }
 
+/// Creates the data directory if it is missing, checks its owner, and locks it.
+pub(crate) fn prepare(options: &ServeOptions) -> Result<RealLock, StartError> {
+    let (disk, path) = (RealDisk, options.data_dir.clone());
+    let directory_error = |why: String| StartError::Directory {
+        dir: path.clone(),
+        why,
+    };
+    // Reject a directory with another program's files before changing its mode or creating the lock file.
+    let is_known = ["lock", "identity"].iter().any(|own| path.join(own).exists());
+    if !is_known && std::fs::read_dir(&path).is_ok() {
+        refuse_strange_content(options, &path).map_err(directory_error)?;
+    }
+    disk.create_dir(&path).map_err(|error| match error.kind() {
+        std::io::ErrorKind::PermissionDenied => directory_error(
+            "this user may not create it; choose another --data-dir, or change the owner of its \
+                         parent"
+                .into(),
+        ),
+        std::io::ErrorKind::AlreadyExists | std::io::ErrorKind::NotADirectory => {
+            directory_error("it is a file; choose another --data-dir".into())
+        }
+        _ => directory_error(format!("cannot create it: {error}; choose another --data-dir")),
+    })?;
+    // The log and the store have their own restrictions.
+    if !placement::is_used_by_others(options) {
+        restrict(&path).map_err(|error| {
+            directory_error(format!(
+                "{error}; make this user its owner, or choose another --data-dir"
+            ))
+        })?;
+    }
+    for part in ["lock", "identity", "log", "store"] {
+        ownership::check(&path.join(part)).map_err(directory_error)?;
+    }
+    for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
+        ownership::check(elsewhere).map_err(directory_error)?;
+    }
+    lock(&path)
+}
+
 /// Keeps other processes away from a data directory.
 pub(crate) fn lock(dir: &Path) -> Result<RealLock, StartError> {
     let dir = dir.to_owned();
@@ -342,7 +352,7 @@ pub(crate) fn store_error(dir: &Path, error: StoreError) -> StartError {
     }
 }
 
-fn identity_error(dir: &Path, error: IdentityError) -> StartError {
+pub(crate) fn identity_error(dir: &Path, error: IdentityError) -> StartError {
     match error {
         IdentityError::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => StartError::NoSpace {
             dir: dir.to_owned(),
@@ -441,7 +451,7 @@ pub(crate) fn incarnation() -> Result<u128, StartError> {
     Ok(u128::from_le_bytes(bytes))
 }
 
-pub(super) fn found(options: &ServeOptions) -> Result<Identity, StartError> {
+pub(crate) fn found(options: &ServeOptions) -> Result<Identity, StartError> {
     let token = &options.cluster_token;
     let mut initial_members: Vec<u64> = options
         .initial_members()

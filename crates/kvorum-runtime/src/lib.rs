@@ -12,6 +12,7 @@
 
 mod adoption;
 mod directory;
+mod discovery;
 mod ending;
 mod following;
 mod listeners;
@@ -33,4 +34,4 @@ pub use restore::{
     Progress, Rescued, RestoreError, RestoreOptions, RestoreReport, Restored, SnapshotFormat, SnapshotStatus,
     SnapshotSummary, Source, inspect, inspect_from, restore, restore_from, restore_member, save_directory,
 };
-pub use serve::{run, run_and_report, run_following};
+pub use serve::{Extensions, run, run_and_report, run_extended};

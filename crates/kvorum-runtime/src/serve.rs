@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Audit;
+use kvorum_api::formation_options::FormationOptions;
 use kvorum_api::jwt::Jwt;
 use kvorum_api::options::{AuthToken, ServeOptions};
 use kvorum_follow::FollowOptions;
+use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::adoption;
 use crate::directory::Directory;
+use crate::discovery::Discovery;
 use crate::ending::End;
 use crate::ending::{ServeError, StartError};
 use crate::following;
@@ -31,6 +34,18 @@ const HANDOVER: Duration = Duration::from_secs(2);
 /// How long a stopping member waits until the audit log is written.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Options of a member beside [`ServeOptions`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// The running etcd that the member follows. An empty directory is filled from its snapshot.
+    pub follow: Option<FollowOptions>,
+    /// How the cluster forms, and who leads it.
+    pub formation: FormationOptions,
+    /// Client ports without a certificate may be reached from other machines. Ports with a certificate still require TLS.
+    pub allow_plaintext_clients: bool,
+}
+
 /// Runs a member until `stop` resolves or the member ends by itself. Calls `served` as soon as all sockets serve
 /// clients.
 ///
@@ -42,7 +57,7 @@ pub fn run(
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     served: Box<dyn FnOnce() + '_>,
 ) -> Result<(), ServeError> {
-    run_with(options, None, make_routes, stop, served, None)
+    run_with(options, &Extensions::default(), make_routes, stop, served, None)
 }
 
 /// Like [`run`], but calls `report` at least every few seconds while the member serves clients.
@@ -55,39 +70,35 @@ pub fn run_and_report(
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     report: &mut dyn FnMut(&Availability),
 ) -> Result<(), ServeError> {
-    run_with(options, None, make_routes, stop, Box::new(|| {}), Some(report))
+    run_extended(options, &Extensions::default(), make_routes, stop, Some(report))
 }
 
-/// Like [`run_and_report`], for a member that follows a running etcd. An empty directory is filled from etcd's snapshot.
+/// Like [`run_and_report`], with more options.
 ///
 /// # Errors
 /// See [`run`].
-pub fn run_following(
+pub fn run_extended(
     options: ServeOptions,
-    source: FollowOptions,
+    extensions: &Extensions,
     make_routes: MakeRoutes,
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
-    report: &mut dyn FnMut(&Availability),
+    report: Option<&mut dyn FnMut(&Availability)>,
 ) -> Result<(), ServeError> {
-    run_with(
-        options,
-        Some(source),
-        make_routes,
-        stop,
-        Box::new(|| {}),
-        Some(report),
-    )
+    run_with(options, extensions, make_routes, stop, Box::new(|| {}), report)
 }
 
 fn run_with(
     mut options: ServeOptions,
-    source: Option<FollowOptions>,
+    extensions: &Extensions,
     make_routes: MakeRoutes,
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     served: Box<dyn FnOnce() + '_>,
-    report: Option<&mut dyn FnMut(&Availability)>,
+    mut report: Option<&mut dyn FnMut(&Availability)>,
 ) -> Result<(), ServeError> {
-    options.validate().map_err(StartError::other)?;
+    let discovery = Discovery::configure(&mut options, extensions)?;
+    options
+        .validate_allowing(extensions.allow_plaintext_clients)
+        .map_err(StartError::other)?;
     let jwt = match &options.auth_token {
         AuthToken::Simple => None,
         AuthToken::Jwt(jwt) => Some(Arc::new(Jwt::open(jwt).map_err(StartError::Other)?)),
@@ -109,44 +120,18 @@ fn run_with(
     if runtime.block_on(delay(options.start_delay, &stopped))? {
         return Ok(());
     }
-    let has_adopted = match adoption::run(&options, &mut listeners, &runtime, &stopped) {
-        Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
-        adopted => adopted?,
+    let mut tell = |now: &Availability| report.iter_mut().for_each(|report| report(now));
+    let start = Start {
+        extensions,
+        discovery: discovery.as_ref(),
+        runtime: &runtime,
+        stopped: &stopped,
     };
-    if let Some(source) = &source {
-        match following::begin(&options, source, &mut listeners, &runtime, &stopped) {
-            Err(StartError::Stopped) => return Ok(()),
-            begun => begun?,
-        }
-    }
-    if name_discovery::is_needed(&options)? {
-        match runtime.block_on(name_discovery::learn_names(&options, &listeners, &stopped)) {
-            Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
-            learned => options.initial_cluster = learned?,
-        }
-    }
-    let mut callers = Vec::new();
-    if running_cluster::are_awaited(&options)? {
-        match runtime.block_on(running_cluster::listen(&options, &listeners, &stopped)) {
-            Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
-            response => callers = response?,
-        }
-    }
-    let directory = match Directory::open(&options, &listeners.calls(&options), &runtime, &stopped, callers) {
-        Err(StartError::Stopped) => return Ok(()),
-        directory => directory?,
-    };
-    let member = match Member::start(
-        &options,
-        listeners.calls(&options),
-        &runtime,
-        std::mem::take(&mut listeners.peers),
-        directory,
-    ) {
+    let member = match start.member(&mut options, &mut listeners, &mut tell) {
         Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
         member => member?,
     };
-    adoption::serve_when_ready(&options, has_adopted, &member, &mut listeners, &runtime, &stopped)?;
+    let calls = listeners.calls(&options);
     if options.serve_when_voter && !member.is_voter() {
         // Closes the client sockets until this member is a voter, so that connection attempts fail at once instead of
         // hanging.
@@ -176,11 +161,18 @@ fn run_with(
             }
             std::future::pending().await
         };
+        let removal = async {
+            match &discovery {
+                Some(discovery) => discovery.removal(calls, &member.handle).await,
+                None => std::future::pending().await,
+            }
+        };
         tokio::select! {
             end = reporting => end,
             _ = stopped.wait_for(|stopped| *stopped) => End::Stopped,
             end = member.ended() => end,
-            why = following::run(&options, source, member.handle.clone()) => End::Stranger(why),
+            () = removal => End::Removed,
+            why = following::run(&options, extensions.follow.clone(), member.handle.clone()) => End::Stranger(why),
         }
     });
     let result = match end {
@@ -223,6 +215,69 @@ fn run_with(
     }
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
+}
+
+/// What the steps before a member serves clients share.
+struct Start<'a> {
+    extensions: &'a Extensions,
+    discovery: Option<&'a Discovery<'a>>,
+    runtime: &'a Runtime,
+    stopped: &'a watch::Receiver<bool>,
+}
+
+impl Start<'_> {
+    /// Gives the data directory an identity in one of the ways that the options allow, and starts the member on it.
+    fn member(
+        &self,
+        options: &mut ServeOptions,
+        listeners: &mut Listeners,
+        report: &mut dyn FnMut(&Availability),
+    ) -> Result<Member, ServeError> {
+        let Start {
+            extensions,
+            discovery,
+            runtime,
+            stopped,
+        } = *self;
+        let has_adopted = adoption::run(options, listeners, runtime, stopped)?;
+        if let Some(source) = &extensions.follow {
+            following::begin(options, source, listeners, runtime, stopped)?;
+        }
+        let lobby = discovery.map(|own| own.enter(options, listeners, runtime, stopped, report));
+        let lobby = lobby.transpose()?;
+        if name_discovery::is_needed(options)? {
+            options.initial_cluster =
+                runtime.block_on(name_discovery::learn_names(options, listeners, stopped))?;
+        }
+        let callers = match running_cluster::are_awaited(options)? {
+            true => runtime.block_on(running_cluster::listen(options, listeners, stopped))?,
+            false => Vec::new(),
+        };
+        let directory = Directory::open(options, &listeners.calls(options), runtime, stopped, callers)?;
+        let member = Member::start(
+            options,
+            listeners.calls(options),
+            runtime,
+            std::mem::take(&mut listeners.peers),
+            directory,
+            &extensions.formation,
+            discovery.map(Discovery::wanted),
+        )?;
+        adoption::serve_when_ready(options, has_adopted, &member, listeners, runtime, stopped)?;
+        if let Some((discovery, lobby)) = discovery.zip(lobby) {
+            let formed = discovery.formed(&lobby, listeners.calls(options), &member, stopped, report);
+            match runtime.block_on(formed) {
+                Ok(()) => {}
+                Err(End::Removed) => {
+                    member.stop();
+                    return Err(ServeError::Removed);
+                }
+                // The caller finds the same reason, and ends the member.
+                Err(_) => listeners.clients.clear(),
+            }
+        }
+        Ok(member)
+    }
 }
 
 /// Sleeps for a random time between `at_least` and twice that. Returns true if `stopped` ended the sleep early.

@@ -4,7 +4,7 @@ use std::future::Future;
 
 use kvorum_api::options::ServeOptions;
 pub use kvorum_runtime::{
-    Availability, ETCD_VERSION, End, FollowOptions, Rescued, RestoreError, Restored, ServeError,
+    Availability, ETCD_VERSION, End, Extensions, FollowOptions, Rescued, RestoreError, Restored, ServeError,
     SnapshotSummary, StartError, choose_data_dir, force_new_cluster, has_data, inspect, is_initialized,
     restore, restore_member,
 };
@@ -47,17 +47,17 @@ pub fn serve_and_report(
     kvorum_runtime::run_and_report(options, routes_of, Box::pin(stop), &mut report)
 }
 
-/// Like [`serve_and_report`], for a member that follows a running etcd.
+/// Like [`serve_and_report`], with more options.
 ///
 /// # Errors
 /// See [`serve`].
-pub fn serve_following(
+pub fn serve_extended(
     options: ServeOptions,
-    source: FollowOptions,
+    extensions: &Extensions,
     stop: impl Future<Output = ()> + Send + 'static,
-    mut report: impl FnMut(&Availability),
+    report: Option<&mut dyn FnMut(&Availability)>,
 ) -> Result<(), ServeError> {
-    kvorum_runtime::run_following(options, source, routes_of, Box::pin(stop), &mut report)
+    kvorum_runtime::run_extended(options, extensions, routes_of, Box::pin(stop), report)
 }
 
 /// The former name of [`serve_and_notify`].

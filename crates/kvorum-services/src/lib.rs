@@ -10,6 +10,7 @@ mod answer_encoding;
 mod auth;
 mod cluster;
 mod concurrency;
+mod discovery;
 mod election;
 mod etcd_kv;
 mod etcd_lease;

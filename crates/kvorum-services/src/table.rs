@@ -39,6 +39,7 @@ pub fn add(builder: RoutesBuilder, core: &Core, watch: &WatchHandle) -> RoutesBu
         .service(auth(AuthService::new(core())).message_bytes_max(bytes_max))
         .service(upgrade(UpgradeService(core())).message_bytes_max(bytes_max))
         .service(follow(FollowService(core())).message_bytes_max(bytes_max))
+        .service(crate::discovery::service(core()).message_bytes_max(bytes_max))
         .service(crate::inspect::service(core()).message_bytes_max(bytes_max))
         .service(health(HealthService::new(core())).message_bytes_max(bytes_max))
 }

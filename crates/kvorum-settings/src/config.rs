@@ -23,9 +23,10 @@ use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use kvorum_api::ServeOptions;
+use kvorum_api::formation_options::FormationOptions;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::text;
-use settings::{COMMON, GROUPS, Kind, TABLE};
+use settings::{COMMON, GROUPS, Kind, TABLE, Values};
 pub use settings::{LogFormat, LogOptions, LogOutput};
 
 pub use crate::assignment::{Assignment, Flags, Origin};
@@ -40,6 +41,16 @@ pub struct Settings {
     pub log: LogOptions,
     /// Keep all data in a temporary directory that is deleted at exit.
     pub in_memory: bool,
+}
+
+/// The settings beside [`Settings`], which gets no new fields because programs construct it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MoreSettings {
+    /// How the cluster forms, and who leads it.
+    pub formation: FormationOptions,
+    /// Client ports need no certificate.
+    pub allow_plaintext_clients: bool,
 }
 
 /// The sources of the configuration, besides the defaults.
@@ -78,6 +89,8 @@ pub struct GivenNames {
     /// The flag that supplied each address, as `(setting, address, flag)`. One setting, such as `listen-client`, can
     /// hold addresses from several flags.
     called: Vec<(&'static str, String, &'static str)>,
+    /// See [`Config::more`]. It is here because [`Config`] gets no new fields.
+    more: MoreSettings,
 }
 
 /// The former name of [`GivenNames`].
@@ -198,15 +211,27 @@ impl Config {
         for layer in layers {
             config.apply(layer)?;
         }
-        config
-            .settings
-            .serve
-            .validate()
-            .map_err(|e| Failure::usage(config.words.substitute(&e.to_string())))?;
+        let (serve, more) = (&config.settings.serve, config.more());
+        let checked = serve.validate_allowing(more.allow_plaintext_clients);
+        let checked = checked.and_then(|()| more.formation.roster(serve));
+        checked.map_err(|e| Failure::usage(config.words.substitute(&e.to_string())))?;
         Ok(config)
     }
 
+    /// The other effective values.
+    pub fn more(&self) -> &MoreSettings {
+        &self.words.more
+    }
+
+    fn values(&self) -> Values {
+        Values {
+            settings: self.settings.clone(),
+            more: self.more().clone(),
+        }
+    }
+
     fn apply(&mut self, assignments: Vec<Assignment>) -> Result<(), Failure> {
+        let mut values = self.values();
         for Assignment { key, value, origin } in assignments {
             let setting = settings::find(key).expect("each assignment has a key of the table");
             let odd = match &origin {
@@ -214,7 +239,7 @@ impl Config {
                 _ => None,
             };
             let odd = odd.map(|c| format!("the value has the invisible character {}", text::code(c)));
-            (setting.set)(&mut self.settings, value.trim()).map_err(|error| {
+            (setting.set)(&mut values, value.trim()).map_err(|error| {
                 let why: Vec<&str> = [error.as_str()].into_iter().chain(odd.as_deref()).collect();
                 Failure::usage(format!("{key} ({origin}): {}", why.join("; ")))
             })?;
@@ -227,13 +252,15 @@ impl Config {
             }
             self.words.origins.insert(key, origin);
         }
+        (self.settings, self.words.more) = (values.settings, values.more);
         Ok(())
     }
 
     fn rows(&self) -> impl Iterator<Item = (&'static str, String, String)> {
-        TABLE.iter().map(|setting| {
+        let values = self.values();
+        TABLE.iter().map(move |setting| {
             let origin = self.words.origins.get(setting.key).unwrap_or(&Origin::Default);
-            (setting.key, (setting.show)(&self.settings), origin.to_string())
+            (setting.key, (setting.show)(&values), origin.to_string())
         })
     }
 
@@ -276,7 +303,7 @@ fn toml_string(text: &str) -> String {
 
 impl clap::Args for Flags {
     fn augment_args(command: Command) -> Command {
-        let defaults = Settings::default();
+        let defaults = Values::default();
         let all = GROUPS
             .iter()
             .flat_map(|(heading, keys)| keys.iter().map(move |key| (*heading, *key)));
@@ -458,6 +485,13 @@ mod tests {
         }
         let is_about_name = |note: &String| note.contains("--name overrides") && note.contains("line 8");
         assert!(config.notes.iter().any(is_about_name), "{:?}", config.notes);
+    }
+
+    #[test]
+    fn plaintext_for_clients_does_not_open_the_peer_port() {
+        let clients = ["--allow-plaintext-clients", "--listen-client", "0.0.0.0:1"];
+        assert!(!load("", &[], &clients).unwrap().settings.serve.allow_plaintext);
+        fails("listen-peer = '0.0.0.0:2'", &[], &clients, "set peer-cert-file");
     }
 
     #[test]

@@ -42,6 +42,8 @@ pub enum Command {
     Bench(kvorum_bench::BenchArgs),
     /// Show, hold or finish the upgrade of a cluster
     Upgrade(kvorum_commands::upgrade::UpgradeArgs),
+    /// Found or resize a cluster that looks after itself
+    Cluster(kvorum_commands::cluster::ClusterArgs),
     /// Let a cluster that follows etcd take over from it
     Promote(kvorum_commands::follow::PromoteArgs),
     /// Print the version
@@ -69,8 +71,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Operate a cluster",
         &[
-            "status", "member", "upgrade", "snapshot", "restore", "compact", "defrag", "alarm", "auth",
-            "user", "role", "cert", "bench", "send",
+            "status", "member", "cluster", "upgrade", "snapshot", "restore", "compact", "defrag", "alarm",
+            "auth", "user", "role", "cert", "bench", "send",
         ],
     ),
     ("Replace etcd", &["etcd", "etcdctl", "etcdutl", "promote"]),
@@ -276,6 +278,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Bench(args) => kvorum_bench::run(args),
         Command::Demo(args) => in_background(demo::run(args)),
         Command::Upgrade(args) => kvorum_commands::upgrade::run(args),
+        Command::Cluster(args) => kvorum_commands::cluster::run(args),
         Command::Promote(args) => kvorum_commands::follow::promote(args),
         Command::Version => {
             println!("kvorum {}", version());

@@ -46,7 +46,7 @@ pub fn run(args: &EtcdArgs) -> Result<(), Failure> {
                 notes: plan.notes,
                 until_stdin_closes: plan.until_stdin_closes,
                 forces_new_cluster: Some(forces_new_cluster),
-                follows: None,
+                extensions: Default::default(),
             });
             ended.inspect_err(|failure| log_end(&failure.to_string(), format, &data_dir))
         }

@@ -17,8 +17,7 @@ use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
 use kvorum_server::runtime::{
-    FollowOptions, ServeError, choose_data_dir, force_new_cluster, has_data, serve, serve_and_report,
-    serve_following,
+    Availability, Extensions, ServeError, choose_data_dir, force_new_cluster, has_data, serve_extended,
 };
 use kvorum_settings::config::{Config, Flags, GivenNames, Settings, Sources, memory};
 use kvorum_settings::etcd::read_file;
@@ -141,12 +140,16 @@ fn print_remarks(warnings: &[String], notes: &[String]) {
 
 /// Runs `serve` until the member is stopped.
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
+    let config = args.source.load()?;
+    let mut extensions = Extensions::default();
+    (extensions.follow, extensions.formation) = (args.follow.options()?, config.more().formation.clone());
+    extensions.allow_plaintext_clients = config.more().allow_plaintext_clients;
     let Config {
         mut settings,
         warnings,
         mut notes,
         words,
-    } = args.source.load()?;
+    } = config;
     if let Some(former) = &args.former_data_dir
         && !settings.in_memory
     {
@@ -163,7 +166,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         notes,
         until_stdin_closes: args.until_stdin_closes,
         forces_new_cluster: None,
-        follows: args.follow.options()?,
+        extensions,
     })
 }
 
@@ -180,8 +183,7 @@ pub struct Run {
     pub until_stdin_closes: bool,
     /// The value of `--force-new-cluster`, for a member with etcd's flags.
     pub forces_new_cluster: Option<bool>,
-    /// The etcd that the member follows.
-    pub follows: Option<FollowOptions>,
+    pub extensions: Extensions,
 }
 
 /// Runs a member until it is stopped by a signal or by the end of standard input.
@@ -219,16 +221,13 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
     if run.until_stdin_closes {
         stop.on_stdin_closed(options.stop_delay + options.drain_timeout);
     }
-    let stopped = match (run.follows, notify::Supervisor::find()) {
-        (Some(source), mut supervisor) => serve_following(options, source, stop.requested(), |now| {
-            supervisor
-                .iter_mut()
-                .for_each(|supervisor| supervisor.report(now));
-        }),
-        (None, Some(mut supervisor)) => {
-            serve_and_report(options, stop.requested(), |now| supervisor.report(now))
-        }
-        (None, None) => serve(options, stop.requested()),
-    };
+    let mut supervisor = notify::Supervisor::find();
+    let mut report = supervisor
+        .as_mut()
+        .map(|supervisor| |now: &Availability| supervisor.report(now));
+    let report = report
+        .as_mut()
+        .map(|report| report as &mut dyn FnMut(&Availability));
+    let stopped = serve_extended(options, &run.extensions, stop.requested(), report);
     stopped.map_err(failed)
 }

@@ -113,6 +113,7 @@ const ELECTION: &str = "v3electionpb.Election";
 const KVORUM: &str = "kvorum.v1.Kvorum";
 const UPGRADE: &str = "kvorum.v1.Upgrade";
 const FOLLOW: &str = "kvorum.v1.Follow";
+const DISCOVERY: &str = "kvorum.v1.Discovery";
 const INSPECT: &str = "kvorum.v1.Inspect";
 const KV_STORE: &str = "kv.KVStore";
 const RAFT_KV: &str = "kv_pb.KVService";
@@ -204,6 +205,9 @@ pub static METHODS: &[MethodInfo] = &[
     read(FOLLOW, "Status", User, M::Kvorum),
     write(FOLLOW, "Promote", Admin, M::Kvorum),
 
+    read(DISCOVERY, "Found", Anyone, M::Kvorum).audited(Never).start(Always),
+    write(DISCOVERY, "Resize", Admin, M::Kvorum),
+
     read(INSPECT, "List", Keys, M::Kvorum).gateway(&["kvorum/list"]),
     read(INSPECT, "Search", Keys, M::Kvorum).gateway(&["kvorum/search"]),
     read(INSPECT, "Usage", Keys, M::Kvorum).gateway(&["kvorum/usage"]),
@@ -245,7 +249,7 @@ pub(crate) fn describe(service: &str, name: &str, is_write: bool) -> &'static Me
     let mut rows = METHODS.iter();
     match rows.find(|row| row.name == name && row.service == service) {
         Some(row) => row,
-        None if service == OF_PEERS.service || service == "kvorum.v1.PeerInspect" => &OF_PEERS,
+        None if service.starts_with(OF_PEERS.service) => &OF_PEERS,
         None if is_write => &UNLISTED_WRITE,
         None => &UNLISTED,
     }

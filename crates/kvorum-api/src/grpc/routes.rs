@@ -294,6 +294,7 @@ struct Listener {
     rest: Option<Arc<dyn Rest>>,
     /// Describes what the listener serves. Included in errors for unsupported requests.
     purpose: Option<&'static str>,
+    otherwise: Option<Otherwise>,
     audit: Audit,
     memory: Option<ClientMemory>,
     metrics: Option<Arc<Metrics>>,
@@ -305,12 +306,14 @@ pub struct RoutesBuilder {
     grpc: Offer,
     rest: Option<MakeRest>,
     purpose: Option<&'static str>,
+    otherwise: Option<Otherwise>,
     /// Whether the gRPC services are hidden from clients and available only to the `rest` handler.
     without_grpc: bool,
     audit: Audit,
     memory: Option<ClientMemory>,
 }
 
+type Otherwise = Box<dyn Fn() -> Status + Send + Sync>;
 type MakeRest = Box<dyn FnOnce(Services) -> Arc<dyn Rest>>;
 
 impl RoutesBuilder {
@@ -386,6 +389,12 @@ impl RoutesBuilder {
         self
     }
 
+    /// Sets the error for gRPC services that the listener does not have, in place of `Unimplemented`.
+    pub fn otherwise(mut self, refusal: impl Fn() -> Status + Send + Sync + 'static) -> Self {
+        self.otherwise = Some(Box::new(refusal));
+        self
+    }
+
     /// Builds the routes.
     pub fn build(self) -> Routes {
         let grpc = Services(Arc::new(self.grpc));
@@ -398,6 +407,7 @@ impl RoutesBuilder {
                 grpc
             },
             purpose: self.purpose,
+            otherwise: self.otherwise,
             audit: self.audit,
             memory: self.memory,
         });
@@ -556,6 +566,9 @@ impl Routes {
                 }
             }
             None => {
+                if let Some(refusal) = &self.listener.otherwise {
+                    return Routed::Done(Some(refusal().into_http()));
+                }
                 let why = format!("unknown service {}", method_of(request.uri().path()).0);
                 let text = self
                     .listener

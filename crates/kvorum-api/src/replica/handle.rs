@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_model::{Caller, Command, CommandLimits, Envelope, Origin, SessionRef, SizedCommand};
 use kvorum_mvcc::{Applied, AuthChange, Unread};
+use kvorum_node::discovery::Wanted;
 use kvorum_node::{AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, Readiness};
 use kvorum_proto::Outcome;
 use kvorum_raft::LogId;
@@ -93,6 +94,7 @@ struct Shared {
     tokens: Tokens,
     passwords: Passwords,
     source: OnceLock<AskSource>,
+    wanted: OnceLock<Wanted>,
     // Copies of the fields of `node` that every request needs, readable without a lock.
     term: AtomicU64,
     leader: AtomicU64,
@@ -141,6 +143,7 @@ pub fn replica_handle<X: Send + 'static>(
         tokens: Tokens::new(options.auth.token_ttl),
         passwords: Passwords::new(options.auth.bcrypt_cost),
         source: OnceLock::new(),
+        wanted: OnceLock::new(),
         state,
         answered: <(AtomicU64, AtomicU64)>::default(),
     });
@@ -529,6 +532,16 @@ impl ReplicaHandle {
     /// Lets linearizable reads ask the source of a follower. Only the first call counts.
     pub fn set_source(&self, ask: AskSource) {
         self.0.source.get_or_init(|| ask);
+    }
+
+    /// Notes that the cluster looks after itself. Only the first call counts.
+    pub fn set_wanted(&self, wanted: Wanted) {
+        self.0.wanted.get_or_init(|| wanted);
+    }
+
+    /// The members that the cluster may have, if it looks after itself.
+    pub fn wanted(&self) -> Option<&Wanted> {
+        self.0.wanted.get()
     }
 
     pub(crate) fn source(&self) -> Option<&AskSource> {

@@ -118,7 +118,7 @@ impl Node {
         record.is_some_and(|record| record.incarnation != 0)
     }
 
-    pub(super) fn is_connected(&self, id: MemberId) -> bool {
+    pub(crate) fn is_connected(&self, id: MemberId) -> bool {
         id == self.id() || self.raft.peers().iter().any(|peer| peer.id == id && peer.active)
     }
 }

@@ -116,6 +116,35 @@ fn other_entries(options: &ServeOptions, dir: &Path) -> std::io::Result<Vec<Path
     Ok(entries)
 }
 
+/// Deletes the log, the vote and the store. Their directories stay, because they may be mount points.
+pub(crate) fn delete_data(options: &ServeOptions) -> std::io::Result<()> {
+    let dir = &options.data_dir;
+    let [log, store, vote] = DATA.map(|name| dir.join(name));
+    let parts = [
+        options.log_dir.as_ref().unwrap_or(&log),
+        options.store_dir.as_ref().unwrap_or(&store),
+    ];
+    for part in parts.into_iter().filter(|part| part.exists()) {
+        for entry in std::fs::read_dir(part)? {
+            let entry = entry?.path();
+            let stays = entry.ends_with("lost+found")
+                || parts.iter().chain([&dir]).any(|other| other.starts_with(&entry))
+                || part == dir
+                    && (holds_nothing(&entry) || PRELIMINARY.iter().any(|own| entry.ends_with(own)));
+            match entry.is_dir() {
+                _ if stays => {}
+                true => std::fs::remove_dir_all(entry)?,
+                false => std::fs::remove_file(entry)?,
+            }
+        }
+        std::fs::File::open(part)?.sync_all()?;
+    }
+    match vote.exists() {
+        true => std::fs::remove_file(vote),
+        false => Ok(()),
+    }
+}
+
 /// Whether the data directory also holds files of other programs, which may depend on its mode.
 pub(crate) fn is_used_by_others(options: &ServeOptions) -> bool {
     let is_other = |entry: &PathBuf| !DATA.iter().any(|own| entry.ends_with(own));

@@ -5,6 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use kvorum_api::etcd_options::WATCH_PROGRESS_MIN;
+use kvorum_api::formation_options::FormationOptions;
 use kvorum_api::handle::{
     HandleOptions, Identity as Shown, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
 };
@@ -16,6 +17,7 @@ use kvorum_api::write_budget::WriteBudget;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{LsmStore, OpenError, StateMachine, StoreError, lsm};
+use kvorum_node::discovery::Wanted;
 use kvorum_node::peers::Links;
 use kvorum_node::recovery::{Replica, assemble, assemble_damaged};
 use kvorum_port::Share;
@@ -62,9 +64,20 @@ impl Member {
         runtime: &tokio::runtime::Runtime,
         peer_listeners: Vec<Socket>,
         directory: Directory,
+        formation: &FormationOptions,
+        wanted: Option<Wanted>,
     ) -> Result<Member, ServeError> {
-        let recovered = Recovered::open(options, directory)?;
+        let mut recovered = Recovered::open(options, directory)?;
         let wiring = Wiring::new(options, &recovered, runtime.handle());
+        let node = &mut recovered.replica.node;
+        node.prefer_leaders(
+            formation.preferred_leaders.clone(),
+            formation.last_resort_leaders.clone(),
+        );
+        if let Some(wanted) = wanted {
+            node.keep_size(wanted.clone());
+            wiring.handle.set_wanted(wanted);
+        }
         let network = Network::open(options, &recovered, &wiring, calls, peer_listeners)?;
         run_threads(options, recovered, wiring, network)
     }
@@ -316,8 +329,9 @@ impl Network {
             sender.clone(),
             metrics.clone(),
             handle.clone(),
-            drain,
+            identity.clone(),
         )
+        .with_drain(drain)
         .open_to_joiners(options.surfaces.open_join)
         .with_write_budget(writes.clone())
         .with_adoption(adoption::outcome(options));

@@ -91,7 +91,7 @@ impl Calls {
         self.channel(address).await.map(client_on)
     }
 
-    pub(super) async fn channel(&self, address: &str) -> Result<Channel, Status> {
+    pub(crate) async fn channel(&self, address: &str) -> Result<Channel, Status> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Status::invalid_argument(format!("peer address {address}: {error}")))?;
         let endpoint = endpoint
@@ -264,7 +264,7 @@ pub(crate) fn speaks_tls(status: &Status) -> bool {
 }
 
 /// Converts a transport error to an `Unavailable` status that names the root cause. Other errors are unchanged.
-fn explained(status: Status) -> Status {
+pub(crate) fn explained(status: Status) -> Status {
     let Some(why) = status.source().map(cause) else {
         return status;
     };

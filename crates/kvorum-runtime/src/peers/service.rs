@@ -30,6 +30,8 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::directory::identity::Identity;
+use crate::discovery;
 use crate::peers::PeerNet;
 use crate::peers::dial::FRAME_BYTES_MAX;
 use crate::peers::handshake::{decode, encode};
@@ -60,6 +62,10 @@ pub(crate) fn routes(service: &PeerService) -> RoutesBuilder {
     RoutesBuilder::default()
         .service(methods(service.clone()))
         .service(inspection)
+        .service(discovery::service(
+            service.handle.clone(),
+            service.identity.clone(),
+        ))
 }
 
 /// Serves the peers of one member.
@@ -76,6 +82,7 @@ pub struct PeerService {
     writes: WriteBudget,
     /// How this member has taken over a directory of etcd, if it has.
     adoption: Option<wire::Adoption>,
+    identity: Identity,
 }
 
 /// Tells a draining member when to close the peer streams on a port that peers share with clients.
@@ -134,7 +141,7 @@ impl PeerService {
         sender: SnapshotSender,
         metrics: Arc<Metrics>,
         handle: ReplicaHandle,
-        drain: Option<DrainSignal>,
+        identity: Identity,
     ) -> Self {
         PeerService {
             inbox,
@@ -143,11 +150,17 @@ impl PeerService {
             sender,
             metrics,
             handle,
-            drain,
+            identity,
+            drain: None,
             open_join: false,
             writes: WriteBudget::new(usize::MAX),
             adoption: None,
         }
+    }
+
+    /// Sets the signal of a port that peers share with clients.
+    pub(crate) fn with_drain(self, drain: Option<DrainSignal>) -> Self {
+        PeerService { drain, ..self }
     }
 
     /// Sets the memory limit for forwarded writes.

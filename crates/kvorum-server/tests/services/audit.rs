@@ -143,8 +143,8 @@ async fn each_method_has_one_line_and_each_denial_too() {
             let _ = call(&guarded, "root", method, &message).await;
             let lines = log.lines();
             let inspects = method.starts_with("kvorum.v1.Inspect/") && !method.ends_with("/Undo");
-            let expected =
-                usize::from(!READS.contains(&method) && !inspects && !method.starts_with("grpc.health."));
+            let has_no_data = method.starts_with("grpc.health.") || method == "kvorum.v1.Discovery/Found";
+            let expected = usize::from(!READS.contains(&method) && !inspects && !has_no_data);
             assert_eq!(lines.len(), expected, "{method} by root: {lines:#?}");
             for line in lines {
                 assert_eq!((&line["method"], &line["user"]), (&method.into(), &"root".into()));

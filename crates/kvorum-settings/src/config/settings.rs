@@ -1,16 +1,18 @@
 //! The table of settings: name, help text, parser and formatter of each.
 
 use std::fmt::Display;
+use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use kvorum_api::Address;
 use kvorum_api::etcd_options::{Endpoint, Listener, Serves};
+use kvorum_api::formation_options::Discover;
 pub use kvorum_api::options::LogOutput;
 use kvorum_api::options::OnAuditFailure;
 use kvorum_cli::units::{format_duration, format_size, parse_bool, parse_duration_in, parse_size};
 
-use super::{Settings, auth_token};
+use super::{MoreSettings, Settings, auth_token};
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,6 +58,27 @@ pub(super) enum Kind {
     Number,
 }
 
+/// The values of all settings.
+#[derive(Default)]
+pub(super) struct Values {
+    pub(super) settings: Settings,
+    pub(super) more: MoreSettings,
+}
+
+impl Deref for Values {
+    type Target = Settings;
+
+    fn deref(&self) -> &Settings {
+        &self.settings
+    }
+}
+
+impl DerefMut for Values {
+    fn deref_mut(&mut self) -> &mut Settings {
+        &mut self.settings
+    }
+}
+
 /// One setting.
 pub(super) struct Setting {
     /// The setting's name, used both as the flag and as the key in the configuration file.
@@ -66,9 +89,9 @@ pub(super) struct Setting {
     /// Help text.
     pub(super) help: &'static str,
     /// Formats the current value so that [`Setting::set`] accepts it; empty if unset.
-    pub(super) show: fn(&Settings) -> String,
+    pub(super) show: fn(&Values) -> String,
     /// Parses and stores a value.
-    pub(super) set: fn(&mut Settings, &str) -> Result<(), String>,
+    pub(super) set: fn(&mut Values, &str) -> Result<(), String>,
 }
 
 /// The setting with this name.
@@ -142,7 +165,7 @@ fn metrics_addresses(listeners: &[Listener]) -> Vec<Address> {
     addresses.collect()
 }
 
-/// A setting whose value is one field of [`Settings`]. `$show` formats the field, and `$parse` parses its new value.
+/// A setting whose value is one field of [`Values`]. `$show` formats the field, and `$parse` parses its new value.
 macro_rules! setting {
     ($key:literal, $hint:literal, $kind:ident, $help:literal, $($field:ident).+, $show:expr, $parse:expr) => {
         Setting {
@@ -218,7 +241,7 @@ macro_rules! optional_path {
 }
 
 /// The settings grouped by purpose, in the order of the help text.
-pub(super) const GROUPS: [(&str, &[&str]); 11] = [
+pub(super) const GROUPS: [(&str, &[&str]); 12] = [
     (
         "Cluster",
         &[
@@ -235,6 +258,18 @@ pub(super) const GROUPS: [(&str, &[&str]); 11] = [
             "join-timeout",
             "open-join",
             "serve-when-voter",
+            "preferred-leaders",
+            "last-resort-leaders",
+        ],
+    ),
+    (
+        "A cluster that looks after itself",
+        &[
+            "discover",
+            "cluster-size",
+            "founded-file",
+            "initial-snapshot",
+            "initial-revision-bump",
         ],
     ),
     (
@@ -244,6 +279,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 11] = [
             "listen-peer",
             "listen-metrics",
             "allow-plaintext",
+            "allow-plaintext-clients",
             "advertise-client",
             "advertise-peer",
             "listen-client-optional",
@@ -359,9 +395,10 @@ pub(super) const GROUPS: [(&str, &[&str]); 11] = [
 ];
 
 /// The settings that most members need: `serve -h` shows only these.
-pub(super) const COMMON: [&str; 12] = [
+pub(super) const COMMON: [&str; 13] = [
     "name",
     "initial-cluster",
+    "discover",
     "join",
     "listen-client",
     "listen-peer",
@@ -417,6 +454,50 @@ pub(super) static TABLE: &[Setting] = &[
         "Names and peer addresses of the initial members, including this one; used only if the data directory is \
          empty",
         serve.initial_cluster
+    ),
+    setting!(
+        "discover",
+        "DOMAIN:PORT|NAME=HOST:PORT,...",
+        List,
+        "Find out whether to found, join or return: from the peers in this list, or below this domain, where the member STEM-N is \
+         at STEM-N.DOMAIN:PORT",
+        more.formation.discover,
+        |discover: &Option<Discover>| discover.as_ref().map_or(String::new(), ToString::to_string),
+        |text: &str| (!text.is_empty()).then(|| parsed(text)).transpose()
+    ),
+    number!(
+        "cluster-size",
+        "Number of members at the founding; `kvorum cluster resize` changes it later [default: all in the list, or 3]",
+        more.formation.size
+    ),
+    optional_path!(
+        "founded-file",
+        "FILE",
+        "File outside data-dir in which this member remembers its cluster. Without it, founding needs `kvorum cluster found`",
+        more.formation.founded_file
+    ),
+    optional_path!(
+        "initial-snapshot",
+        "FILE",
+        "Snapshot or data directory of kvorum or etcd from which the first member founds the cluster",
+        more.formation.initial_snapshot
+    ),
+    number!(
+        "initial-revision-bump",
+        "Add this to the revision of initial-snapshot and drop its history, so that watchers start over",
+        more.formation.initial_revision_bump
+    ),
+    list!(
+        "preferred-leaders",
+        "NAME,...",
+        "Members that lead whenever one of them is healthy; the same on all members",
+        more.formation.preferred_leaders
+    ),
+    list!(
+        "last-resort-leaders",
+        "NAME,...",
+        "Members that lead only if no other can; the same on all members",
+        more.formation.last_resort_leaders
     ),
     text!(
         "cluster-token",
@@ -596,6 +677,11 @@ pub(super) static TABLE: &[Setting] = &[
         "allow-plaintext",
         "Allow unencrypted connections from other machines; ports with a certificate then accept both TLS and plaintext",
         serve.allow_plaintext
+    ),
+    switch!(
+        "allow-plaintext-clients",
+        "Allow client ports without a certificate, but no plaintext on ports that have one, such as the peer port",
+        more.allow_plaintext_clients
     ),
     optional_path!(
         "cert-file",

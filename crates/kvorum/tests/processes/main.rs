@@ -16,6 +16,7 @@ mod damage;
 mod dashboards;
 mod demo;
 mod descriptors;
+mod discovery;
 #[cfg(target_os = "linux")]
 mod doctor;
 mod etcd_place;

@@ -117,6 +117,7 @@ const WITHOUT_KEYS: &[(&str, &str, &str)] = &[
         "Status Hold Finish",
     ),
     ("administers the cluster", "kvorum.v1.Follow", "Status Promote"),
+    ("administers the cluster", "kvorum.v1.Discovery", "Found Resize"),
     (
         "returns only the ID of a session",
         "kvorum.v1.Kvorum",

@@ -1,0 +1,286 @@
+//! Options of a cluster that looks after itself, and of the choice of its leader.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use kvorum_node::discovery::SIZE_MAX;
+
+use super::{Address, InitialMember, OptionsError, ServeOptions, check_name, require};
+
+/// The size of a cluster that is found through a domain, unless the options have another one.
+const SIZE: usize = 3;
+
+/// Where the members of a cluster are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Discover {
+    /// The member `STEM-N` has the ordinal N, and its peer port is at `STEM-N.DOMAIN:PORT`.
+    Domain(Address),
+    /// Names and peer addresses, in the order of their ordinals.
+    List(Vec<InitialMember>),
+}
+
+impl FromStr for Discover {
+    type Err = OptionsError;
+
+    fn from_str(text: &str) -> Result<Self, OptionsError> {
+        if !text.contains(['=', ',']) {
+            return text.parse().map(Discover::Domain);
+        }
+        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        parts
+            .map(str::parse)
+            .collect::<Result<_, _>>()
+            .map(Discover::List)
+    }
+}
+
+impl fmt::Display for Discover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Discover::Domain(domain) => domain.fmt(f),
+            Discover::List(members) => {
+                let members: Vec<String> = members.iter().map(ToString::to_string).collect();
+                f.write_str(&members.join(","))
+            }
+        }
+    }
+}
+
+/// How a cluster forms, and who leads it. By default operators change the members, and any voter may lead.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FormationOptions {
+    /// If set, the member finds out by itself whether to found, join or return.
+    pub discover: Option<Discover>,
+    /// The size with which the cluster is founded; 0: the length of the list, or 3.
+    pub size: usize,
+    /// A file outside the data directory in which the member remembers that it was in a cluster. Without it, founding needs an
+    /// operator's permission.
+    pub founded_file: Option<PathBuf>,
+    /// The snapshot with which the cluster is founded.
+    pub initial_snapshot: Option<PathBuf>,
+    /// Added to the revision of that snapshot.
+    pub initial_revision_bump: usize,
+    /// The names of the members that should lead.
+    pub preferred_leaders: Vec<String>,
+    /// The names of the members that lead only if no other can.
+    pub last_resort_leaders: Vec<String>,
+}
+
+/// The members that a cluster may have, as one of them sees them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Roster {
+    /// In the order of their ordinals.
+    pub members: Vec<InitialMember>,
+    /// The ordinal of this member.
+    pub own: usize,
+    /// The size with which the cluster is founded.
+    pub size: usize,
+    /// Whether the members were listed. Most names below a domain do not exist.
+    pub is_listed: bool,
+}
+
+impl FormationOptions {
+    /// Checks these options together with `serve`. Returns the roster if `discover` is set.
+    ///
+    /// # Errors
+    /// An option is invalid or conflicts with another. The message says which, and what to do.
+    pub fn roster(&self, serve: &ServeOptions) -> Result<Option<Roster>, OptionsError> {
+        self.validate_leaders()?;
+        let Some(discover) = &self.discover else {
+            let given = [
+                ("cluster-size", self.size != 0),
+                ("founded-file", self.founded_file.is_some()),
+                ("initial-snapshot", self.initial_snapshot.is_some()),
+                ("initial-revision-bump", self.initial_revision_bump != 0),
+            ];
+            return refuse_first(&given, "needs discover; set that, or remove it").map(|()| None);
+        };
+        let members = match discover {
+            Discover::Domain(domain) => below(domain, &serve.name)?,
+            Discover::List(members) => listed(members)?,
+        };
+        let own = members.iter().position(|member| member.name == serve.name);
+        let own = own.ok_or_else(|| {
+            OptionsError(format!(
+                "discover does not list `{}`; add it, or correct name",
+                serve.name
+            ))
+        })?;
+        let is_listed = matches!(discover, Discover::List(_));
+        let size = match self.size {
+            0 if is_listed => members.len(),
+            0 => SIZE,
+            size => size,
+        };
+        require(size <= members.len(), || {
+            format!(
+                "cluster-size is {size}, but discover names only {} members",
+                members.len()
+            )
+        })?;
+        self.validate_with(serve, &members[own].address)?;
+        Ok(Some(Roster {
+            members,
+            own,
+            size,
+            is_listed,
+        }))
+    }
+
+    fn validate_leaders(&self) -> Result<(), OptionsError> {
+        for name in &self.last_resort_leaders {
+            check_name("a name in last-resort-leaders", name)?;
+        }
+        self.preferred_leaders.iter().try_for_each(|name| {
+            check_name("a name in preferred-leaders", name)?;
+            require(!self.last_resort_leaders.contains(name), || {
+                format!("`{name}` is in preferred-leaders and in last-resort-leaders; remove it from one")
+            })
+        })
+    }
+
+    fn validate_with(&self, serve: &ServeOptions, address: &Address) -> Result<(), OptionsError> {
+        let is_elsewhere = serve.advertise_peer.as_ref().is_some_and(|own| own != address);
+        let given = [
+            ("initial-cluster", !serve.initial_cluster.is_empty()),
+            ("unnamed-founders", !serve.unnamed_founders.is_empty()),
+            ("join", serve.join),
+            ("join-through", !serve.join_through.is_empty()),
+            ("advertise-peer", is_elsewhere),
+        ];
+        let why = "conflicts with discover, with which a member finds its cluster by itself; remove it";
+        refuse_first(&given, why)?;
+        require(!serve.shares_peer_port(), || {
+            "with discover, listen-peer needs a port of its own".to_owned()
+        })?;
+        require(
+            self.initial_snapshot.is_none() || serve.store_dir.is_none(),
+            || "initial-snapshot is restored into data-dir; remove store-dir".to_owned(),
+        )?;
+        require(
+            self.initial_snapshot.is_some() || self.initial_revision_bump == 0,
+            || "initial-revision-bump needs initial-snapshot".to_owned(),
+        )?;
+        let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        let file = self.founded_file.as_ref().map(absolute);
+        require(
+            !file.is_some_and(|file| file.starts_with(absolute(&serve.data_dir))),
+            || {
+                "founded-file would be lost with data-dir; put it elsewhere, on another disk if there is one"
+                    .to_owned()
+            },
+        )
+    }
+}
+
+fn refuse_first(given: &[(&str, bool)], why: &str) -> Result<(), OptionsError> {
+    let mut given = given.iter();
+    given.try_for_each(|(option, is_given)| require(!is_given, || format!("{option} {why}")))
+}
+
+fn below(domain: &Address, own: &str) -> Result<Vec<InitialMember>, OptionsError> {
+    require(
+        domain.host.parse::<std::net::IpAddr>().is_err() && domain.port != 0,
+        || {
+            format!(
+                "discover: {domain} is no domain with a port; write DOMAIN:PORT, or NAME=HOST:PORT for each member"
+            )
+        },
+    )?;
+    let (stem, _) = own.rsplit_once('-').unwrap_or_default();
+    let member = |ordinal| InitialMember {
+        name: format!("{stem}-{ordinal}"),
+        address: Address::new(format!("{stem}-{ordinal}.{}", domain.host), domain.port),
+    };
+    let members: Vec<InitialMember> = (0..SIZE_MAX).map(member).collect();
+    require(members.iter().any(|member| member.name == own), || {
+        let last = SIZE_MAX - 1;
+        format!("name `{own}` must end in an ordinal from -0 to -{last}, because discover is a domain")
+    })?;
+    Ok(members)
+}
+
+fn listed(members: &[InitialMember]) -> Result<Vec<InitialMember>, OptionsError> {
+    require(members.len() <= SIZE_MAX, || {
+        format!(
+            "discover lists {} members; the limit is {SIZE_MAX}",
+            members.len()
+        )
+    })?;
+    for (ordinal, InitialMember { name, address }) in members.iter().enumerate() {
+        require(!address.is_unspecified() && address.port != 0, || {
+            format!("discover: peers cannot reach {address}; give an address that they can reach")
+        })?;
+        let mut earlier = members[..ordinal].iter();
+        require(
+            earlier.all(|other| other.name != *name && other.address != *address),
+            || format!("discover has the name or address of {name}={address} twice; remove one"),
+        )?;
+    }
+    Ok(members.to_vec())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn roster(
+        name: &str,
+        discover: &str,
+        change: fn(&mut FormationOptions, &mut ServeOptions),
+    ) -> Result<Roster, String> {
+        let mut serve = ServeOptions {
+            name: name.to_owned(),
+            ..ServeOptions::default()
+        };
+        let mut formation = FormationOptions {
+            discover: Some(discover.parse().unwrap()),
+            ..FormationOptions::default()
+        };
+        change(&mut formation, &mut serve);
+        let roster = formation.roster(&serve).map_err(|error| error.to_string());
+        roster.map(Option::unwrap)
+    }
+
+    #[test]
+    fn a_domain_or_a_list_gives_ordinals_and_addresses() {
+        let below = roster("my-db-4", "peers.shop:2380", |_, _| {}).unwrap();
+        assert_eq!((below.own, below.size), (4, 3));
+        assert_eq!(below.members[0].to_string(), "my-db-0=my-db-0.peers.shop:2380");
+        let listed = roster("a", "b=h:1, a=h:2,", |_, _| {}).unwrap();
+        assert_eq!((listed.own, listed.size), (1, 2));
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        let refuses = |name, discover, change, part| {
+            let error = roster(name, discover, change).unwrap_err();
+            assert!(error.contains(part), "{error}");
+        };
+        for name in ["db", "db-9", "db-01"] {
+            refuses(name, "peers:1", |_, _| {}, "must end in an ordinal");
+        }
+        refuses("db-0", "10.0.0.1:1", |_, _| {}, "is no domain");
+        refuses("c", "a=h:1,b=h:2", |_, _| {}, "does not list `c`");
+        refuses("a", "a=h:1,b=h:1", |_, _| {}, "twice");
+        refuses("a", "a=h:1", |own, _| own.size = 2, "only 1 members");
+        refuses("a", "a=h:1", |_, serve| serve.join = true, "join conflicts");
+        refuses(
+            "a",
+            "a=h:1",
+            |own, _| own.founded_file = Some("./data/f".into()),
+            "would be lost",
+        );
+        refuses(
+            "a",
+            "a=h:1",
+            |own, _| (own.discover, own.size) = (None, 3),
+            "needs discover",
+        );
+    }
+}

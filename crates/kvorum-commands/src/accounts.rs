@@ -1,0 +1,220 @@
+//! `auth apply`: makes the users and roles of a file exist as they stand there, and turns authentication on.
+//!
+//! Only differences are written, because each change makes the JSON Web Tokens of all users too old.
+
+mod file;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use kvorum_cli::failure::Failure;
+use kvorum_client::proto::auth::{Permission, UserAddOptions};
+use kvorum_client::proto::etcd;
+use kvorum_client::{Client, Code, Credentials, Error};
+use serde_json::json;
+
+use self::file::{Accounts, ROOT, User};
+use crate::patience::Patience;
+use crate::{ClientArgs, Output, TIMEOUT};
+
+#[derive(Args)]
+#[command(
+    after_help = "Users and roles that the file does not name stay as they are. Without --user, the command logs in as root with \
+                  the password from the file."
+)]
+pub(crate) struct ApplyArgs {
+    /// TOML file with the tables [users.NAME] and [roles.NAME]
+    file: PathBuf,
+    #[command(flatten)]
+    patience: Patience,
+    #[command(flatten)]
+    pub(crate) client: ClientArgs,
+}
+
+struct Applying<'a> {
+    args: &'a ClientArgs,
+    identity: kvorum_cli::args::Identity,
+    endpoints: Vec<String>,
+    /// What was changed, one line each.
+    changes: Vec<String>,
+}
+
+pub(crate) async fn apply(args: &ApplyArgs, client: &Client) -> Result<(), Failure> {
+    let accounts = file::read(&args.file)?;
+    let mut applying = Applying {
+        args: &args.client,
+        identity: args.client.identity()?,
+        endpoints: client.endpoints(),
+        changes: Vec::new(),
+    };
+    let applied = args
+        .patience
+        .repeat(async || Ok(applying.all(&accounts).await?))
+        .await;
+    let mut out = Output::start();
+    if args.client.json() {
+        out.json(&json!({"changes": applying.changes}))?;
+    } else {
+        applying
+            .changes
+            .iter()
+            .try_for_each(|line| out.line(line.as_bytes()))?;
+        if applied.is_ok() && applying.changes.is_empty() {
+            out.line(b"nothing to change")?;
+        }
+    }
+    out.end().and(applied)
+}
+
+impl Applying<'_> {
+    fn client(&self, credentials: Option<Credentials>) -> Result<Client, Error> {
+        let mut identity = self.identity.clone();
+        identity.credentials = credentials;
+        identity.client(self.endpoints.clone(), self.args.timeout.unwrap_or(TIMEOUT))
+    }
+
+    async fn all(&mut self, accounts: &Accounts) -> Result<(), Error> {
+        let root = accounts.users.get(ROOT).and_then(|root| credentials(ROOT, root));
+        let admin = self.client(self.identity.credentials.clone().or(root))?;
+        let is_on = admin.auth_status(etcd::AuthStatusRequest {}).await?.enabled;
+        let roles = admin.role_list(etcd::AuthRoleListRequest {}).await?.roles;
+        for (name, permissions) in &accounts.roles {
+            if !roles.contains(name) {
+                admin
+                    .role_add(etcd::AuthRoleAddRequest { name: name.clone() })
+                    .await?;
+                self.changes.push(format!("added the role {name}"));
+            }
+            self.permissions(&admin, name, permissions).await?;
+        }
+        let users = admin.user_list(etcd::AuthUserListRequest {}).await?.users;
+        // The caller comes last, because a new password ends its login.
+        let caller = self
+            .identity
+            .credentials
+            .as_ref()
+            .map_or(ROOT, |own| &own.user)
+            .to_owned();
+        let mut ordered: Vec<_> = accounts.users.iter().collect();
+        ordered.sort_by_key(|(name, _)| **name == caller);
+        for (name, user) in ordered {
+            let exists = users.contains(name);
+            if !exists {
+                self.add(&admin, name, user).await?;
+            }
+            self.roles(&admin, name, &user.roles).await?;
+            if let Some(wanted) = credentials(name, user).filter(|_| exists) {
+                self.password(&admin, wanted, is_on).await?;
+            }
+        }
+        if !is_on {
+            admin.auth_enable(etcd::AuthEnableRequest {}).await?;
+            self.changes.push("turned authentication on".to_owned());
+        }
+        Ok(())
+    }
+
+    async fn permissions(&mut self, admin: &Client, role: &str, wanted: &[Permission]) -> Result<(), Error> {
+        let present = admin
+            .role_get(etcd::AuthRoleGetRequest {
+                role: role.to_owned(),
+            })
+            .await?
+            .perm;
+        let mut is_changed = false;
+        // A grant replaces the access to the same keys.
+        for permission in wanted.iter().filter(|wanted| !present.contains(wanted)) {
+            let (name, perm) = (role.to_owned(), Some(permission.clone()));
+            admin
+                .role_grant_permission(etcd::AuthRoleGrantPermissionRequest { name, perm })
+                .await?;
+            is_changed = true;
+        }
+        for Permission { key, range_end, .. } in present {
+            if !wanted
+                .iter()
+                .any(|wanted| wanted.key == key && wanted.range_end == range_end)
+            {
+                let role = role.to_owned();
+                admin
+                    .role_revoke_permission(etcd::AuthRoleRevokePermissionRequest { role, key, range_end })
+                    .await?;
+                is_changed = true;
+            }
+        }
+        self.changes
+            .extend(is_changed.then(|| format!("set the permissions of the role {role}")));
+        Ok(())
+    }
+
+    async fn add(&mut self, admin: &Client, name: &str, user: &User) -> Result<(), Error> {
+        let no_password = user.password.is_none();
+        let request = etcd::AuthUserAddRequest {
+            name: name.to_owned(),
+            password: user.password.clone().unwrap_or_default(),
+            options: Some(UserAddOptions { no_password }),
+            ..Default::default()
+        };
+        admin.user_add(request).await?;
+        self.changes.push(format!("added the user {name}"));
+        Ok(())
+    }
+
+    async fn roles(&mut self, admin: &Client, name: &str, wanted: &[String]) -> Result<(), Error> {
+        let present = admin
+            .user_get(etcd::AuthUserGetRequest {
+                name: name.to_owned(),
+            })
+            .await?
+            .roles;
+        for role in wanted.iter().filter(|role| !present.contains(role)) {
+            let request = etcd::AuthUserGrantRoleRequest {
+                user: name.to_owned(),
+                role: role.clone(),
+            };
+            admin.user_grant_role(request).await?;
+            self.changes.push(format!("granted the role {role} to {name}"));
+        }
+        for role in present.iter().filter(|role| !wanted.contains(role)) {
+            let request = etcd::AuthUserRevokeRoleRequest {
+                name: name.to_owned(),
+                role: role.clone(),
+            };
+            admin.user_revoke_role(request).await?;
+            self.changes.push(format!("revoked the role {role} from {name}"));
+        }
+        Ok(())
+    }
+
+    /// Only a login tells whether a password is the wanted one, and that needs authentication to be on.
+    async fn password(&mut self, admin: &Client, wanted: Credentials, is_on: bool) -> Result<(), Error> {
+        let Credentials { user: name, password } = wanted.clone();
+        if is_on {
+            let own = etcd::AuthUserGetRequest { name: name.clone() };
+            match self.client(Some(wanted))?.user_get(own).await {
+                Err(Error::Rejected {
+                    code: Code::InvalidArgument | Code::Unauthenticated,
+                    ..
+                }) => {}
+                other => return other.map(drop),
+            }
+        }
+        let change = format!("set the password of {name}");
+        let request = etcd::AuthUserChangePasswordRequest {
+            name,
+            password,
+            ..Default::default()
+        };
+        admin.user_change_password(request).await?;
+        self.changes.push(change);
+        Ok(())
+    }
+}
+
+fn credentials(name: &str, user: &User) -> Option<Credentials> {
+    let password = user.password.clone()?;
+    Some(Credentials {
+        user: name.to_owned(),
+        password,
+    })
+}

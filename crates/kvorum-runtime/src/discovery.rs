@@ -1,0 +1,209 @@
+//! Carries out what [`kvorum_node::discovery`] decides: a member waits in the *lobby* until it can found, join or return.
+
+mod advice;
+mod lobby;
+mod service;
+mod survey;
+mod volume;
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use kvorum_api::formation_options::{FormationOptions, Roster};
+use kvorum_api::handle::ReplicaHandle;
+use kvorum_api::options::ServeOptions;
+use kvorum_node::discovery::{Holding, Standing, Step, Wanted, is_formed, next};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+
+use self::lobby::Lobby;
+pub(crate) use self::service::service;
+use self::survey::Survey;
+use self::volume::Volume;
+use crate::directory::incarnation;
+use crate::ending::{End, StartError};
+use crate::listeners::Listeners;
+use crate::member::Member;
+use crate::member::availability::Availability;
+use crate::peers::dial::Calls;
+use crate::serve::Extensions;
+
+/// The pause between two surveys of a waiting member.
+const PAUSE: Duration = Duration::from_millis(250);
+/// The same for a running member without a leader.
+const RUNNING_PAUSE: Duration = Duration::from_secs(2);
+/// How often a started member checks whether it may serve.
+const POLL: Duration = Duration::from_millis(20);
+
+/// Tells a supervisor how the member is.
+type Report<'a> = &'a mut dyn FnMut(&Availability);
+
+/// A member that finds its cluster by itself.
+pub(crate) struct Discovery<'a> {
+    formation: &'a FormationOptions,
+    roster: Roster,
+    token: String,
+    /// The UUID in the identity with which the member has started.
+    uuid: Cell<u128>,
+}
+
+impl Discovery<'_> {
+    /// Checks the options, and completes them for a member with `discover`. `None` for other members.
+    pub(crate) fn configure<'a>(
+        options: &mut ServeOptions,
+        extensions: &'a Extensions,
+    ) -> Result<Option<Discovery<'a>>, StartError> {
+        let formation = &extensions.formation;
+        let Some(roster) = formation.roster(options).map_err(StartError::other)? else {
+            return Ok(None);
+        };
+        if extensions.follow.is_some() || options.etcd.identity.is_some() {
+            return Err(StartError::other(
+                "discover works neither with --follow nor with etcd's flags; set it after the move",
+            ));
+        }
+        if roster.size % 2 == 0 {
+            tracing::warn!(
+                "cluster-size is {}: an even number of members survives no more failures than one member less",
+                roster.size
+            );
+        }
+        options.advertise_peer = Some(roster.members[roster.own].address.clone());
+        // Only the lobby founds.
+        options.bootstrap = false;
+        let token = options.cluster_token.clone();
+        Ok(Some(Discovery {
+            formation,
+            roster,
+            token,
+            uuid: Cell::new(0),
+        }))
+    }
+
+    pub(crate) fn wanted(&self) -> Wanted {
+        let names = self.roster.members.iter().map(|member| member.name.clone());
+        Wanted::new(names.collect(), self.roster.size)
+    }
+
+    /// Returns when the data directory has an identity with which the member can start. Waits without a time limit. The lobby goes
+    /// on answering clients until it is dropped.
+    ///
+    /// # Errors
+    /// The directory or the snapshot cannot be used, or the member is asked to stop.
+    pub(crate) fn enter(
+        &self,
+        options: &ServeOptions,
+        listeners: &Listeners,
+        runtime: &Runtime,
+        stopped: &watch::Receiver<bool>,
+        report: Report<'_>,
+    ) -> Result<Lobby, StartError> {
+        let mut volume = Volume::open(options, self.formation)?;
+        let mut holding = volume.holding();
+        let lobby = Lobby::open(options, self, holding, listeners)?;
+        let _peer_port = lobby.serve_peers(listeners)?;
+        let mut survey = Survey::new(&self.token, &self.roster, listeners.calls(options));
+        let incarnation = incarnation()?;
+        loop {
+            let answers = unless_stopped(runtime, stopped, survey.ask(volume.member(), lobby.standing()))?;
+            let why = match (next(self.roster.own, &answers), holding) {
+                (Step::Return, _) => break,
+                (Step::Found, _) => {
+                    lobby.wait_for("this member founds the cluster", report);
+                    volume.found()?;
+                    break;
+                }
+                (Step::Join(leader, uuid), _) => {
+                    match unless_stopped(runtime, stopped, survey.admission(leader, uuid, incarnation))? {
+                        Ok(identity) => break volume.join(identity)?,
+                        Err(status) => advice::not_admitted(&self.roster.members[leader].name, &status),
+                    }
+                }
+                (Step::Retire, Holding::Data(uuid)) => {
+                    holding = Holding::Obsolete(uuid);
+                    lobby.hold(holding);
+                    continue;
+                }
+                (Step::Wait(obstacle), _) => advice::advice(&obstacle, &self.roster, &survey, &volume),
+                (step, _) => unreachable!("{step:?} for a member with {holding:?}"),
+            };
+            lobby.wait_for(&why, report);
+            unless_stopped(runtime, stopped, async { tokio::time::sleep(PAUSE).await })?;
+        }
+        volume.remember()?;
+        lobby.hold(volume.holding());
+        if let Holding::Data(uuid) = volume.holding() {
+            self.uuid.set(uuid);
+        }
+        Ok(lobby)
+    }
+
+    /// Waits until the started member may serve clients. Fails if it ends or is stopped first.
+    pub(crate) async fn formed(
+        &self,
+        lobby: &Lobby,
+        calls: Calls,
+        member: &Member,
+        stopped: &watch::Receiver<bool>,
+        report: Report<'_>,
+    ) -> Result<(), End> {
+        let (wanted, mut stopped) = (self.wanted(), stopped.clone());
+        let formed = async {
+            loop {
+                let status = member.handle.status();
+                if is_formed(&wanted, &status) {
+                    break;
+                }
+                lobby.wait_for(&advice::not_formed(&wanted, &status), report);
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        tokio::select! {
+            () = formed => Ok(()),
+            // Admissions wait for answers of the replica, which the threads of the client port deliver later on.
+            () = member.port.pending().dispatch(0) => unreachable!("the dispatcher does not end"),
+            () = self.removal(calls, &member.handle) => Err(End::Removed),
+            _ = stopped.wait_for(|stopped| *stopped) => Err(End::Stopped),
+            end = member.ended() => Err(end),
+        }
+    }
+
+    /// Returns if the cluster has removed this running member. Its peers may all have been replaced since, and then cannot tell it
+    /// through Raft's connections.
+    pub(crate) async fn removal(&self, calls: Calls, handle: &ReplicaHandle) {
+        let mut survey = Survey::new(&self.token, &self.roster, calls);
+        let (wanted, mut is_told) = (self.wanted(), false);
+        loop {
+            tokio::time::sleep(RUNNING_PAUSE).await;
+            let status = handle.status();
+            if status.connected {
+                is_told = false;
+                continue;
+            }
+            let own = Standing::of(&status, &wanted, &self.token, self.uuid.get(), 0);
+            let answers = survey.ask(status.id, own).await;
+            if next(self.roster.own, &answers) == Step::Retire {
+                return;
+            }
+            if let Some(text) = advice::lost_majority(&self.roster, &status, &answers).filter(|_| !is_told) {
+                tracing::warn!("{text}");
+                is_told = true;
+            }
+        }
+    }
+}
+
+fn unless_stopped<T>(
+    runtime: &Runtime,
+    stopped: &watch::Receiver<bool>,
+    work: impl Future<Output = T>,
+) -> Result<T, StartError> {
+    let mut stopped = stopped.clone();
+    runtime.block_on(async {
+        tokio::select! {
+            biased;
+            _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped),
+            done = work => Ok(done),
+        }
+    })
+}

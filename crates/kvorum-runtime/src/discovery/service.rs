@@ -1,0 +1,85 @@
+//! The service `kvorum.v1.PeerDiscovery` of a running member.
+
+use std::time::Duration;
+
+use kvorum_api::handle::ReplicaHandle;
+use kvorum_api::joining;
+use kvorum_api::service::Service;
+use kvorum_node::discovery::{Standing, Wanted};
+use kvorum_proto::kvorum::v1::{AdmitRequest, AdmitResponse, JoinRequest, SurveyRequest, SurveyResponse};
+use tonic::{Request, Response, Status};
+
+use super::survey::{encode, number};
+use crate::directory::identity::Identity;
+
+/// How long the leader works on an admission.
+pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(crate) struct Answers {
+    handle: ReplicaHandle,
+    identity: Identity,
+}
+
+/// Members that were not started with `discover` refuse both methods.
+pub(crate) fn service(handle: ReplicaHandle, identity: Identity) -> Service<Answers> {
+    Service::new("kvorum.v1.PeerDiscovery", Answers { handle, identity })
+        .unary("Survey", |own, request| {
+            Box::pin(async { own.survey(request).map(Response::new) })
+        })
+        .unary("Admit", |own, request| {
+            Box::pin(async { own.admit(request).await.map(Response::new) })
+        })
+}
+
+impl Answers {
+    fn wanted(&self) -> Result<&Wanted, Status> {
+        let refusal = || Status::failed_precondition("it was not started with --discover");
+        self.handle.wanted().ok_or_else(refusal)
+    }
+
+    /// What this member tells the member `caller`.
+    fn standing(&self, caller: u64) -> Result<Standing, Status> {
+        let Identity {
+            token, cluster_uuid, ..
+        } = &self.identity;
+        Ok(Standing::of(
+            &self.handle.status(),
+            self.wanted()?,
+            token,
+            *cluster_uuid,
+            caller,
+        ))
+    }
+
+    fn survey(&self, request: Request<SurveyRequest>) -> Result<SurveyResponse, Status> {
+        Ok(encode(
+            self.identity.name.clone(),
+            self.standing(request.get_ref().member_id)?,
+        ))
+    }
+
+    /// Needs no user: whoever may use the peer port can act as a member.
+    async fn admit(&self, request: Request<AdmitRequest>) -> Result<AdmitResponse, Status> {
+        let request = request.into_inner();
+        let is_own = request.cluster_token == self.identity.token
+            && number(&request.cluster_uuid) == self.handle.status().cluster.uuid;
+        if !is_own || !self.wanted()?.names().contains(&request.name) || number(&request.incarnation) == 0 {
+            return Err(Status::permission_denied(
+                "it has another cluster, cluster-token or discover",
+            ));
+        }
+        let request = JoinRequest {
+            name: request.name,
+            peer_addresses: vec![request.peer_address],
+            incarnation: request.incarnation,
+            token: String::new(),
+        };
+        let deadline = self.handle.deadline(Some(ADMISSION_TIMEOUT));
+        let joined = joining::at_leader(&self.handle, &request, deadline).await?;
+        Ok(AdmitResponse {
+            member_id: joined.member.map_or(0, |member| member.id),
+            token_hash: self.identity.token_hash.to_be_bytes().to_vec().into(),
+        })
+    }
+}

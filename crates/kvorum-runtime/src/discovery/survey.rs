@@ -1,0 +1,178 @@
+//! A member's questions to the others in its roster.
+
+use std::time::Duration;
+
+use kvorum_api::formation_options::Roster;
+use kvorum_api::options::InitialMember;
+use kvorum_node::discovery::{Holding, Standing};
+use kvorum_proto::kvorum::v1::peer_discovery_client::PeerDiscoveryClient;
+use kvorum_proto::kvorum::v1::{self as wire, AdmitRequest, SurveyRequest, SurveyResponse};
+use tokio::task::JoinSet;
+use tonic::Status;
+
+use super::service::ADMISSION_TIMEOUT;
+use crate::directory::identity::Identity;
+use crate::peers::dial::{Calls, explained};
+
+/// How long to wait for the answer of one member.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Survey<'a> {
+    roster: &'a Roster,
+    token: String,
+    calls: Calls,
+    /// For each ordinal that is asked: why it did not answer last time.
+    failures: Vec<String>,
+}
+
+impl Survey<'_> {
+    pub(super) fn new<'a>(token: &str, roster: &'a Roster, calls: Calls) -> Survey<'a> {
+        // Name servers remember that a name does not exist, so asking for unwanted ones would delay growth.
+        let asked = match roster.is_listed {
+            true => roster.members.len(),
+            false => roster.size.max(roster.own + 1),
+        };
+        Survey {
+            roster,
+            token: token.to_owned(),
+            calls,
+            failures: vec![String::new(); asked],
+        }
+    }
+
+    /// Asks all others at once. The result has the standings by ordinal, with `own` in its place.
+    pub(super) async fn ask(&mut self, member_id: u64, own: Standing) -> Vec<Option<Standing>> {
+        self.include(own.wanted.len());
+        let mut questions = JoinSet::new();
+        for ordinal in (0..self.failures.len()).filter(|ordinal| *ordinal != self.roster.own) {
+            let (calls, peer) = (self.calls.clone(), self.roster.members[ordinal].clone());
+            questions.spawn(async move {
+                (
+                    ordinal,
+                    within(ANSWER_TIMEOUT, ask(&calls, &peer, member_id)).await,
+                )
+            });
+        }
+        let mut answers = vec![None; self.failures.len()];
+        answers[self.roster.own] = Some(own);
+        for (ordinal, answer) in questions.join_all().await {
+            match answer {
+                Ok(standing) => {
+                    self.include(standing.wanted.len());
+                    answers[ordinal] = Some(standing);
+                }
+                Err(status) => status.message().clone_into(&mut self.failures[ordinal]),
+            }
+        }
+        answers
+    }
+
+    /// The cluster may have grown beyond the size in this member's settings.
+    fn include(&mut self, size: usize) {
+        let asked = size.clamp(self.failures.len(), self.roster.members.len());
+        self.failures.resize(asked, String::new());
+    }
+
+    pub(super) fn failure(&self, ordinal: usize) -> &str {
+        &self.failures[ordinal]
+    }
+
+    /// Asks the leader to admit this member with a new data directory. Returns the identity for that directory.
+    pub(super) async fn admission(
+        &self,
+        leader: usize,
+        uuid: u128,
+        incarnation: u128,
+    ) -> Result<Identity, Status> {
+        let own = &self.roster.members[self.roster.own];
+        let request = AdmitRequest {
+            cluster_uuid: uuid.to_be_bytes().to_vec().into(),
+            cluster_token: self.token.clone(),
+            name: own.name.clone(),
+            peer_address: own.address.to_string(),
+            incarnation: incarnation.to_be_bytes().to_vec().into(),
+        };
+        let answer = within(ADMISSION_TIMEOUT + ANSWER_TIMEOUT, async {
+            let address = self.roster.members[leader].address.to_string();
+            PeerDiscoveryClient::new(self.calls.channel(&address).await?)
+                .admit(request)
+                .await
+        });
+        let answer = answer.await?.into_inner();
+        Ok(Identity {
+            member: answer.member_id,
+            name: own.name.clone(),
+            token: self.token.clone(),
+            token_hash: number(&answer.token_hash),
+            cluster_uuid: uuid,
+            incarnation,
+            initial_members: Vec::new(),
+            started: false,
+        })
+    }
+}
+
+async fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let answer = tokio::time::timeout(timeout, call).await;
+    answer.map_or_else(
+        |_| Err(Status::unavailable("timed out")),
+        |answer| answer.map_err(explained),
+    )
+}
+
+async fn ask(calls: &Calls, peer: &InitialMember, member_id: u64) -> Result<Standing, Status> {
+    let mut client = PeerDiscoveryClient::new(calls.channel(&peer.address.to_string()).await?);
+    let answer = client.survey(SurveyRequest { member_id }).await?.into_inner();
+    // A stale name may lead to another member, whose answer must not count twice.
+    match answer.name == peer.name {
+        true => Ok(decode(answer)),
+        false => Err(Status::unavailable(format!(
+            "{} answers at {}",
+            answer.name, peer.address
+        ))),
+    }
+}
+
+/// A number of 16 bytes; 0 for any other length.
+pub(super) fn number(bytes: &[u8]) -> u128 {
+    bytes.try_into().map_or(0, u128::from_be_bytes)
+}
+
+pub(super) fn encode(name: String, standing: Standing) -> SurveyResponse {
+    let (holding, uuid) = match standing.holding {
+        Holding::Nothing => (wire::Holding::Nothing, 0),
+        Holding::Memory => (wire::Holding::Memory, 0),
+        Holding::Obsolete(uuid) => (wire::Holding::Obsolete, uuid),
+        Holding::Data(uuid) => (wire::Holding::Data, uuid),
+        _ => (wire::Holding::Foreign, 0),
+    };
+    SurveyResponse {
+        name,
+        cluster_token: standing.token,
+        wanted: standing.wanted,
+        holding: holding.into(),
+        cluster_uuid: uuid.to_be_bytes().to_vec().into(),
+        has_leader: standing.has_leader,
+        leads_in: standing.leads_in,
+        can_remember: standing.can_remember,
+        is_permitted: standing.is_permitted,
+        has_removed_caller: standing.has_removed_caller,
+    }
+}
+
+fn decode(answer: SurveyResponse) -> Standing {
+    let (mut standing, uuid) = (Standing::default(), number(&answer.cluster_uuid));
+    standing.holding = match wire::Holding::try_from(answer.holding) {
+        Ok(wire::Holding::Nothing) => Holding::Nothing,
+        Ok(wire::Holding::Memory) => Holding::Memory,
+        Ok(wire::Holding::Obsolete) => Holding::Obsolete(uuid),
+        Ok(wire::Holding::Data) => Holding::Data(uuid),
+        // What a newer version holds must not count as nothing.
+        Ok(wire::Holding::Foreign) | Err(_) => Holding::Foreign,
+    };
+    (standing.token, standing.wanted) = (answer.cluster_token, answer.wanted);
+    (standing.has_leader, standing.leads_in) = (answer.has_leader, answer.leads_in);
+    (standing.can_remember, standing.is_permitted) = (answer.can_remember, answer.is_permitted);
+    standing.has_removed_caller = answer.has_removed_caller;
+    standing
+}

@@ -1,0 +1,174 @@
+//! The data directory and the founded-file of a member in the lobby.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use kvorum_api::formation_options::FormationOptions;
+use kvorum_api::options::ServeOptions;
+use kvorum_node::discovery::Holding;
+use kvorum_wal::disk::{RealDisk, RealLock, replace_file_durably};
+
+use crate::directory::identity::Identity;
+use crate::directory::placement::{self, refuse_nested_cluster, refuse_strange_content};
+use crate::directory::{self, identity_error};
+use crate::ending::StartError;
+use crate::restore::{RestoreOptions, Source, discard_partial, restore_from};
+
+/// While this file exists beside an identity that has not started, log and store are those of an earlier identity.
+const OBSOLETE: &str = ".obsolete";
+
+pub(super) struct Volume<'a> {
+    options: &'a ServeOptions,
+    formation: &'a FormationOptions,
+    identity: Option<Identity>,
+    remembers: bool,
+    lock: Option<RealLock>,
+}
+
+impl<'a> Volume<'a> {
+    /// Locks the directory. Refuses one that the member could not use, before the cluster replaces anybody for it.
+    pub(super) fn open(
+        options: &'a ServeOptions,
+        formation: &'a FormationOptions,
+    ) -> Result<Volume<'a>, StartError> {
+        let dir = &options.data_dir;
+        let lock = Some(directory::prepare(options)?);
+        let identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
+        let remembers = formation.founded_file.as_deref().map_or(Ok(false), is_founded)?;
+        let volume = Volume {
+            options,
+            formation,
+            identity,
+            remembers,
+            lock,
+        };
+        if volume.identity.is_none() {
+            for used in [dir]
+                .into_iter()
+                .chain(&options.log_dir)
+                .chain(&options.store_dir)
+            {
+                refuse_strange_content(options, used).map_err(|why| volume.unusable(why))?;
+            }
+        }
+        volume.discard_obsolete()?;
+        Ok(volume)
+    }
+
+    pub(super) fn holding(&self) -> Holding {
+        match &self.identity {
+            Some(identity) if identity.token != self.options.cluster_token => Holding::Foreign,
+            Some(identity) => Holding::Data(identity.cluster_uuid),
+            None if self.remembers => Holding::Memory,
+            None => Holding::Nothing,
+        }
+    }
+
+    pub(super) fn member(&self) -> u64 {
+        self.identity.as_ref().map_or(0, |identity| identity.member)
+    }
+
+    /// The cluster token of the data.
+    pub(super) fn token(&self) -> &str {
+        self.identity.as_ref().map_or("", |identity| &identity.token)
+    }
+
+    /// Makes the directory that of a new cluster of one.
+    pub(super) fn found(&mut self) -> Result<(), StartError> {
+        let dir = &self.options.data_dir;
+        refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
+        let Some(snapshot) = &self.formation.initial_snapshot else {
+            tracing::info!("founding a new, empty cluster");
+            return self.store(directory::found(self.options)?);
+        };
+        // A restore needs an empty directory.
+        std::fs::remove_file(dir.join("lock")).map_err(|error| self.unusable(error.to_string()))?;
+        self.lock = None;
+        discard_partial(dir);
+        let how = RestoreOptions {
+            bump_revision: self.formation.initial_revision_bump as u64,
+            ..RestoreOptions::default()
+        };
+        let refused = |error| StartError::Other(format!("initial-snapshot {}: {error}", snapshot.display()));
+        let report =
+            restore_from(self.options, Source::Path(snapshot), &how, &mut |_, _, _| {}).map_err(refused)?;
+        report.notes.iter().for_each(|note| tracing::warn!("{note}"));
+        let (revision, keys) = (report.restored.revision, report.restored.keys);
+        tracing::info!(revision, keys, "founding a cluster from {}", snapshot.display());
+        self.identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
+        Ok(())
+    }
+
+    /// Makes the directory that of the admitted member. The cluster has agreed that earlier data in it is not needed.
+    pub(super) fn join(&mut self, identity: Identity) -> Result<(), StartError> {
+        tracing::info!(member = %format_args!("{:016x}", identity.member), "joining the cluster");
+        if self.identity.is_some() {
+            // Until the new identity is stored, the old one must not look like it.
+            let old = self.identity.clone().map(|old| Identity { started: true, ..old });
+            old.map_or(Ok(()), |old| self.store(old))?;
+            replace_file_durably(&RealDisk, &self.marker(), b"")
+                .map_err(|error| self.unusable(error.to_string()))?;
+        }
+        self.store(identity)?;
+        self.discard_obsolete()
+    }
+
+    /// Writes the founded-file. The member must not start before.
+    pub(super) fn remember(&self) -> Result<(), StartError> {
+        let Some(path) = self.formation.founded_file.as_ref().filter(|_| !self.remembers) else {
+            return Ok(());
+        };
+        let text = b"This member has been in a kvorum cluster. While this file exists, it founds no other one by itself.\n";
+        let written = std::path::absolute(path).and_then(|path| replace_file_durably(&RealDisk, &path, text));
+        written.map_err(|error| unusable_file(path, &error))
+    }
+
+    fn store(&mut self, identity: Identity) -> Result<(), StartError> {
+        let dir = &self.options.data_dir;
+        identity
+            .store(&RealDisk, dir)
+            .map_err(|error| identity_error(dir, error))?;
+        self.identity = Some(identity);
+        Ok(())
+    }
+
+    fn marker(&self) -> PathBuf {
+        self.options.data_dir.join(OBSOLETE)
+    }
+
+    fn discard_obsolete(&self) -> Result<(), StartError> {
+        let discard = || {
+            if self.identity.as_ref().is_some_and(|identity| !identity.started) {
+                tracing::info!("deleting the data that this member had before its removal");
+                placement::delete_data(self.options)?;
+            }
+            std::fs::remove_file(self.marker())?;
+            std::fs::File::open(&self.options.data_dir)?.sync_all()
+        };
+        match self.marker().exists() {
+            true => discard().map_err(|error| self.unusable(format!("cannot delete obsolete data: {error}"))),
+            false => Ok(()),
+        }
+    }
+
+    fn unusable(&self, why: String) -> StartError {
+        let dir = self.options.data_dir.clone();
+        StartError::Directory { dir, why }
+    }
+}
+
+/// A missing directory may be a disk that is not mounted, so it does not count as a missing file.
+fn is_founded(path: &Path) -> Result<bool, StartError> {
+    let look = || {
+        std::fs::metadata(std::path::absolute(path)?.parent().unwrap_or(path))?;
+        path.try_exists()
+    };
+    look().map_err(|error| unusable_file(path, &error))
+}
+
+fn unusable_file(path: &Path, error: &io::Error) -> StartError {
+    StartError::Other(format!(
+        "founded-file {}: {error}; its directory must exist, and this user must be able to write there",
+        path.display()
+    ))
+}

@@ -1,0 +1,67 @@
+//! The service `kvorum.v1.Discovery` on a member that serves clients: the size of a cluster that looks after itself.
+
+use kvorum_api::audit::Subject;
+use kvorum_api::metrics::Method;
+use kvorum_api::service::Service;
+use kvorum_api::shared::Core;
+use kvorum_node::discovery::{Size, Wanted};
+use kvorum_proto::kvorum::v1::{FoundRequest, FoundResponse, ResizeRequest, ResizeResponse};
+use kvorum_proto::{Outcome, refused};
+use tonic::{Request, Response, Status};
+
+use crate::Context;
+
+pub(crate) fn service(core: Core) -> Service<Core> {
+    Service::new("kvorum.v1.Discovery", core)
+        .unary("Found", |_, _: Request<FoundRequest>| {
+            Box::pin(async { Ok(Response::new(FoundResponse::default())) })
+        })
+        .unary("Resize", |core, request| {
+            Box::pin(core.counted(Method::Kvorum, resize(core, request)))
+        })
+}
+
+async fn resize(core: &Core, request: Request<ResizeRequest>) -> Result<ResizeResponse, Status> {
+    let context = Context::of(&request, &core.handle)?;
+    let size = request.get_ref().size as usize;
+    let wanted = check(core, &context, size).await;
+    let wanted = wanted.map_err(|status| Outcome::NotApplied.mark(status))?;
+    let (_, cluster) = core.membership();
+    if size != 0 && Size::of(&cluster).map(Size::get) != Some(size) {
+        let applied = core.write(&context, Size::change(&cluster, size)).await?;
+        applied.result.map_err(|error| refused(&error))?;
+        tracing::info!(size, "set the size of the cluster");
+    }
+    let (configuration, cluster) = core.membership();
+    let leaving = wanted.leaving(&cluster).into_iter();
+    let mut leaving: Vec<String> = leaving.map(|known| known.name.clone()).collect();
+    // A removed member has no record, but its vote counts until the joint configuration is left.
+    let outgoing = configuration
+        .outgoing
+        .iter()
+        .filter(|id| cluster.removed.contains(id));
+    leaving.extend(outgoing.map(|id| format!("{id:016x}")));
+    Ok(ResizeResponse {
+        size: wanted.now(&cluster).len() as u32,
+        leaving,
+        awaited: wanted.awaited(&cluster, &configuration),
+    })
+}
+
+async fn check<'a>(core: &'a Core, context: &Context, size: usize) -> Result<&'a Wanted, Status> {
+    core.require_token(context, Subject::Nothing)?;
+    core.require_admin(context, Subject::Nothing).await?;
+    let wanted = core.handle.wanted().ok_or_else(|| {
+        Status::failed_precondition(
+            "kvorum: this member was not started with --discover; change its cluster with `kvorum member add` and `remove`",
+        )
+    })?;
+    let known = wanted.names().len();
+    if size > known {
+        return Err(Status::invalid_argument(format!(
+            "kvorum: the size can be at most {known}, the number of members that --discover names"
+        )));
+    }
+    core.barrier(context).await?;
+    Ok(wanted)
+}

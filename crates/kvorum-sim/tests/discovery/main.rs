@@ -1,0 +1,300 @@
+//! Lives of clusters that look after themselves (`kvorum_node::discovery`), with whole replicas. An operator installs, resizes and
+//! installs anew; pods crash, start late, cannot be reached, and lose their volumes. `KVORUM_SIM_LIVES` sets the number of worlds.
+//!
+//! In all worlds only one cluster serves, and a leader has every acknowledged write. In *gentle* ones a volume is lost only while
+//! the cluster can bear it, and the cluster must reach its size and its best leader without help.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod pod;
+mod world;
+
+use kvorum_node::discovery::Size;
+use kvorum_testkit::Random;
+
+use self::pod::{NAMES, Settings};
+use self::world::{Bug, SECOND, World};
+
+struct Life {
+    world: World,
+    is_gentle: bool,
+}
+
+impl Life {
+    fn new(seed: u64, bug: Option<Bug>) -> Life {
+        let mut random = Random::new(seed);
+        let mut marks = [Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new()];
+        NAMES
+            .iter()
+            .for_each(|name| marks[random.below(5) as usize].push((*name).to_owned()));
+        let [preferred, last_resort, ..] = marks;
+        let settings = Settings {
+            token: "first".to_owned(),
+            size: 1,
+            can_remember: random.one_in(2),
+            preferred,
+            last_resort,
+        };
+        let world = World::new(random, bug, settings);
+        Life {
+            world,
+            is_gentle: seed.is_multiple_of(2),
+        }
+    }
+
+    fn size(&mut self) -> usize {
+        *self.world.random.pick(&[1, 2, 3, 3, 3, 4, 5, 5])
+    }
+
+    fn install(&mut self) {
+        let (size, world) = (self.size(), &mut self.world);
+        (world.settings.size, world.replicas, world.served) = (size, size, None);
+        world.acknowledged.clear();
+        // Without an answer from every listed member, founding needs a permission.
+        world.is_permitting = !world.settings.can_remember || size < NAMES.len();
+        for pod in &mut world.pods {
+            let late = *world.random.pick(&[1, SECOND, 20 * SECOND]);
+            pod.stop(world.now + world.random.below(late));
+        }
+    }
+
+    /// The volumes of the members that the new installation begins with are deleted; the others come back when it grows.
+    fn install_anew(&mut self) {
+        self.install();
+        let world = &mut self.world;
+        if world.bug != Some(Bug::SameToken) {
+            world.settings.token.push('+');
+        }
+        world.pods[..world.replicas]
+            .iter_mut()
+            .for_each(|pod| pod.volume = None);
+        world.is_permitting = true;
+    }
+
+    /// As the chart does it: pods are started or stopped after the command has succeeded.
+    fn resize(&mut self, size: usize) -> bool {
+        let wanted = self.world.settings.wanted();
+        let is_done = self.world.until(40 * SECOND, |world| {
+            let Some((at, status)) = world.leader() else {
+                return false;
+            };
+            if !world.pods[at].running.as_ref().unwrap().serves {
+                return false;
+            }
+            if Size::of(&status.cluster).map(Size::get) != Some(size) {
+                world.propose(at, Size::change(&status.cluster, size));
+                return false;
+            }
+            world.bug == Some(Bug::StopsEarly)
+                || wanted.leaving(&status.cluster).is_empty() && !status.configuration.is_joint()
+        });
+        if is_done {
+            self.world.replicas = size;
+            // Operators of servers may leave the setting as it was.
+            self.world.settings.size = if self.world.settings.can_remember {
+                self.world.settings.size
+            } else {
+                size
+            };
+        }
+        is_done
+    }
+
+    fn lose_volumes(&mut self) {
+        let world = &mut self.world;
+        let can_bear = world.leader().is_some_and(|(_, status)| {
+            let (voters, size) = (
+                &status.configuration.voters,
+                Size::of(&status.cluster).map(Size::get),
+            );
+            let has_volume = |id: &u64| {
+                world
+                    .pods
+                    .iter()
+                    .any(|pod| pod.volume.as_ref().is_some_and(|own| own.id == *id))
+            };
+            size == Some(voters.len())
+                && voters.len() == world.replicas
+                && voters.len() >= 3
+                && !status.configuration.is_joint()
+                && voters.iter().all(has_volume)
+        });
+        // A permission that is still being given is the operator's word that nothing is lost.
+        let is_vouched_for = world.is_permitting && world.served.is_some() && world.bug.is_none();
+        let count = match self.is_gentle {
+            true if can_bear => world.random.between(1, (world.replicas as u64 - 1) / 2),
+            false if !is_vouched_for => world.random.between(1, 5),
+            _ => 0,
+        };
+        let first = world.random.below(world.replicas as u64);
+        for at in (first..first + count).map(|at| at as usize % world.replicas) {
+            world.pods[at].stop(world.now + world.random.below(10 * SECOND));
+            world.pods[at].volume = None;
+            // The whole machine may be lost, unless it is the last one that remembers.
+            if world.random.one_in(3) && world.pods.iter().filter(|pod| pod.remembers).count() > 1 {
+                world.pods[at].remembers = false;
+            }
+        }
+        // A cluster that shrinks while voters lack their data may be left without a majority.
+        if self.is_gentle && count > 0 {
+            self.settle(false);
+        }
+    }
+
+    fn disturb(&mut self) {
+        let world = &mut self.world;
+        let at = world.random.below(NAMES.len() as u64) as usize;
+        let end = world.now + world.random.below(12 * SECOND);
+        match world.random.below(16) {
+            0..=3 => world.pods[at].stop(end),
+            4..=6 => world.pods[at].cut_until = end,
+            7 => world.pods.iter_mut().for_each(|pod| pod.stop(end)),
+            8..=11 => {
+                let size = self.size();
+                self.resize(size);
+            }
+            12..=14 => self.lose_volumes(),
+            _ if world.served.is_some() => self.install_anew(),
+            _ => {}
+        }
+    }
+
+    /// Waits until the wanted members are the voters. An operator deletes the volumes of earlier installations.
+    fn settle(&mut self, has_best_leader: bool) -> bool {
+        let Settings {
+            token,
+            preferred,
+            last_resort,
+            ..
+        } = self.world.settings.clone();
+        let rank = |at: usize| {
+            let name = NAMES[at].to_owned();
+            i8::from(preferred.contains(&name)) - i8::from(last_resort.contains(&name))
+        };
+        for pod in &mut self.world.pods {
+            if pod.volume.take_if(|volume| volume.token != token).is_some() {
+                pod.stop(self.world.now);
+            }
+        }
+        let wanted = self.world.settings.wanted();
+        self.world
+            .until(if has_best_leader { 700 } else { 60 } * SECOND, |world| {
+                world.leader().is_some_and(|(at, status)| {
+                    let serves = |at: usize| {
+                        world.pods[at]
+                            .running
+                            .as_ref()
+                            .is_some_and(|running| running.serves)
+                    };
+                    wanted.awaited(&status.cluster, &status.configuration).is_empty()
+                        && status.configuration.members().len() == world.replicas
+                        && (0..world.replicas).all(serves)
+                        && (!has_best_leader || (0..world.replicas).all(|other| rank(other) <= rank(at)))
+                })
+            })
+    }
+
+    fn play(&mut self) -> Result<(), String> {
+        self.install();
+        for _ in 0..16 {
+            let pause = *self.world.random.pick(&[SECOND / 2, 3 * SECOND, 15 * SECOND]);
+            let pause = self.world.random.below(pause);
+            self.world.until(pause, |_| false);
+            self.disturb();
+        }
+        self.world.until(25 * SECOND, |_| false);
+        self.settle(false);
+        // A resize that was given up may have taken effect.
+        let is_healed = self.resize(self.world.replicas) && self.settle(self.is_gentle);
+        self.world.failure.take().map_or(Ok(()), Err)?;
+        if let Some((at, _)) = self.world.leader() {
+            let machine = self.world.pods[at]
+                .running
+                .as_ref()
+                .unwrap()
+                .replica
+                .apply
+                .machine();
+            let is_lost = |key: &&u64| {
+                machine
+                    .reader()
+                    .view()
+                    .get(key.to_string().as_bytes())
+                    .unwrap()
+                    .is_none()
+            };
+            if let Some(key) = self.world.acknowledged.iter().find(is_lost) {
+                return Err(format!("the acknowledged write {key} is lost"));
+            }
+        }
+        match is_healed || !self.is_gentle {
+            true => Ok(()),
+            false => Err(format!(
+                "the cluster does not reach its size and leader\n{}",
+                self.describe()
+            )),
+        }
+    }
+
+    fn describe(&self) -> String {
+        let lines =
+            self.world
+                .pods
+                .iter()
+                .enumerate()
+                .map(|(at, pod)| match (self.world.status(at), &pod.lobby) {
+                    (Some(status), _) => {
+                        let size = Size::of(&status.cluster).map(Size::get);
+                        format!(
+                            "{} follows {} at size {size:?} in {:?}",
+                            status.id, status.leader, status.configuration
+                        )
+                    }
+                    (_, lobby) => format!(
+                        "in the lobby with {:?}",
+                        lobby.as_ref().map(|lobby| lobby.holding)
+                    ),
+                });
+        format!(
+            "{} pods:\n{}",
+            self.world.replicas,
+            lines.collect::<Vec<_>>().join("\n")
+        )
+    }
+}
+
+#[test]
+fn one_cluster_serves_and_heals_itself() {
+    let worlds = std::env::var("KVORUM_SIM_LIVES").map_or(30, |text| text.parse().unwrap());
+    let (mut rejoined, mut writes) = (0, 0);
+    for seed in 0..worlds {
+        let mut life = Life::new(seed, None);
+        life.play().unwrap_or_else(|why| panic!("world {seed}: {why}"));
+        (rejoined, writes) = (
+            rejoined + life.world.rejoined,
+            writes + life.world.acknowledged.len() as u64,
+        );
+    }
+    assert!(
+        rejoined > worlds / 10,
+        "only {rejoined} members came back with old volumes"
+    );
+    assert!(writes > worlds * 10, "only {writes} writes were acknowledged");
+}
+
+#[test]
+fn planted_bugs_are_found() {
+    for (bug, finding) in [
+        (Bug::PermissionStays, "two clusters"),
+        (Bug::Forgets, "two clusters"),
+        (Bug::SameToken, "two clusters"),
+        (Bug::StopsEarly, "does not reach its size"),
+    ] {
+        let finds = |seed| {
+            Life::new(seed, Some(bug))
+                .play()
+                .is_err_and(|why| why.contains(finding))
+        };
+        assert!((0..500).any(finds), "{bug:?} was not found");
+    }
+}

@@ -1,0 +1,201 @@
+//! Members with `--discover`: what they do to real directories, and what they tell operators. The simulator tests their decisions.
+
+use std::path::Path;
+
+use crate::cluster::{Cluster, Member, PATIENCE, client, turn};
+use crate::program::{eventually, run, try_run};
+
+/// Members `n0`, `n1`, ... that know each other, and are not started.
+async fn roster(count: usize, settings: &[&str]) -> Cluster {
+    let (turn, dir) = (
+        turn().await,
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
+    );
+    let mut members: Vec<Member> = (0..count)
+        .map(|n| Member::new(&format!("n{n}"), dir.path(), settings))
+        .collect();
+    let list: Vec<String> = members
+        .iter()
+        .map(|member| format!("{}={}", member.name, member.peer))
+        .collect();
+    members
+        .iter_mut()
+        .for_each(|member| member.settings.push(format!("--discover={}", list.join(","))));
+    Cluster::of(members, dir, turn)
+}
+
+async fn lose_volume(member: &mut Member) {
+    member.kill().await;
+    std::fs::remove_dir_all(&member.data_dir).unwrap();
+    std::fs::remove_file(&member.log).unwrap();
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+#[tokio::test]
+async fn members_found_replace_themselves_leave_and_come_back() {
+    let mut cluster = roster(3, &["--preferred-leaders", "n2"]).await;
+    let all = cluster.endpoints(0).join(",");
+    let operate = async |words: &[&str]| run(&[words, &["--endpoints", &all]].concat()).await;
+    cluster.members[0].start();
+    cluster.members[1].start();
+    let early = try_run(&["cluster", "found", "--wait", "1s", "--endpoints", &all]).await;
+    assert_ne!(early.code, Some(0), "{early:?}");
+    cluster.members[0].wait_for_log("no answer from n2").await;
+    let refused = try_run(&[
+        "put",
+        "k",
+        "v",
+        "--timeout",
+        "1s",
+        "--endpoints",
+        &cluster.members[0].client,
+    ])
+    .await;
+    assert!(
+        refused.error().contains("n0 is waiting: no answer from n2"),
+        "{refused:?}"
+    );
+    cluster.members[2].start();
+    operate(&["cluster", "found"]).await;
+    operate(&["put", "k", "v"]).await;
+
+    let former = cluster.members[1].wait_for_status().await.member_id;
+    lose_volume(&mut cluster.members[1]).await;
+    cluster.members[1].start();
+    assert_ne!(cluster.members[1].wait_for_status().await.member_id, former);
+    let members = &mut cluster.members;
+    eventually("n2 leads", PATIENCE, async || {
+        let status = members[2].status().await?;
+        (status.leader_id == status.member_id).then_some(())
+    })
+    .await;
+
+    assert_eq!(operate(&["cluster", "resize", "1"]).await, "The size is 1.\n");
+    for member in &mut cluster.members[1..] {
+        assert_eq!(member.ended(PATIENCE).await.code(), Some(1));
+    }
+    operate(&["put", "alone", "v"]).await;
+    for member in &mut cluster.members[1..] {
+        member.start();
+        member.wait_for_log("the size of the cluster is 1").await;
+    }
+    let too_many = try_run(&["cluster", "resize", "4", "--endpoints", &all]).await;
+    too_many.failed(1, &["at most 3"]);
+    operate(&["cluster", "resize", "3"]).await;
+    for member in &mut cluster.members {
+        member.wait_for_status().await;
+    }
+    assert_eq!(cluster.check_agreement().await[0].keys, 2);
+
+    for member in &mut cluster.members[1..] {
+        lose_volume(member).await;
+    }
+    cluster.members[1..].iter_mut().for_each(Member::start);
+    cluster.members[1]
+        .wait_for_log("the cluster has no leader; its data is on n0")
+        .await;
+    cluster.members[0]
+        .wait_for_log("no majority is left, because these members have no data: n1, n2")
+        .await;
+}
+
+#[tokio::test]
+async fn members_that_remember_a_cluster_found_another_only_on_request() {
+    let mut cluster = roster(2, &[]).await;
+    let (all, snapshot) = (cluster.endpoints(0).join(","), cluster.dir.path().join("backup"));
+    for member in &mut cluster.members {
+        let file = member.data_dir.with_extension("founded");
+        member.settings.push(format!("--founded-file={}", text(&file)));
+        member.start();
+    }
+    let store = client(&cluster.endpoints(0));
+    store.put("k", "v").await.unwrap();
+    cluster.members[0].wait_for_log("an even number of members").await;
+    run(&["snapshot", "save", text(&snapshot), "--endpoints", &all]).await;
+
+    // The second volume is from an earlier installation, and stays until the operator deletes it.
+    lose_volume(&mut cluster.members[0]).await;
+    cluster.members[1].kill().await;
+    for member in &mut cluster.members {
+        let anew = [
+            "--cluster-token=new",
+            "--initial-revision-bump=1000",
+            "--initial-snapshot",
+            text(&snapshot),
+        ];
+        member.settings.extend(anew.map(str::to_owned));
+        member.start();
+    }
+    cluster.members[0]
+        .wait_for_log("n1 has the data of another installation")
+        .await;
+    cluster.members[1]
+        .wait_for_log("with the cluster-token `kvorum`")
+        .await;
+    lose_volume(&mut cluster.members[1]).await;
+    cluster.members[1].start();
+    cluster.members[0]
+        .wait_for_log("a cluster existed, but no member has its data")
+        .await;
+    run(&["cluster", "found", "--endpoints", &all]).await;
+    cluster.members[1].wait_for_status().await;
+    let status = &cluster.check_agreement().await[0];
+    assert_eq!((status.keys, status.revision), (1, 1002));
+}
+
+#[tokio::test]
+async fn auth_apply_writes_only_differences() {
+    let cluster = Cluster::start(1, &["--bcrypt-cost", "4"]).await;
+    let (dir, endpoint) = (cluster.dir.path(), cluster.endpoints(0)[0]);
+    let apply = async |password: &str, access: &str| {
+        let accounts = format!(
+            "[users.root]\npassword-file = 'root'\n[users.app]\npassword-file = 'app'\nroles = ['r']\n\
+             [roles.r]\npermissions = [{access}]\n"
+        );
+        for (name, content) in [("root", "secret\n"), ("app", password), ("users.toml", &accounts)] {
+            std::fs::write(dir.join(name), content).unwrap();
+        }
+        run(&[
+            "auth",
+            "apply",
+            text(&dir.join("users.toml")),
+            "--endpoints",
+            endpoint,
+        ])
+        .await
+    };
+    let puts = async |user: &str, key: &str| {
+        try_run(&["put", key, "v", "--user", user, "--endpoints", endpoint])
+            .await
+            .code
+            == Some(0)
+    };
+    let of_prefix = "{ access = 'readwrite', prefix = 'app/' }";
+    assert!(
+        apply("one", of_prefix)
+            .await
+            .ends_with("turned authentication on\n")
+    );
+    assert!(puts("app:one", "app/k").await && !puts("app:one", "k").await);
+    assert_eq!(apply("one", of_prefix).await, "nothing to change\n");
+    let changes = apply("two", "{ access = 'write', key = 'k' }").await;
+    assert_eq!(
+        changes,
+        "set the permissions of the role r\nset the password of app\n"
+    );
+    assert!(puts("app:two", "k").await && !puts("app:two", "app/k").await && !puts("app:one", "k").await);
+    let by_hand = try_run(&[
+        "cluster",
+        "resize",
+        "3",
+        "--user",
+        "root:secret",
+        "--endpoints",
+        endpoint,
+    ])
+    .await;
+    by_hand.failed(1, &["not started with --discover"]);
+}
