@@ -118,7 +118,7 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
         if args.dry_run {
             return Err(failure);
         }
-        // `records` counts only confirmed writes. Batches that were still in flight may also have been written.
+        // `records` counts only confirmed writes.
         let perhaps = match import.in_doubt {
             true => ", perhaps more",
             false => "",
@@ -254,7 +254,8 @@ impl Import {
             Ok(batch) => batch,
             Err(Stopped { failure, written }) => {
                 self.records += written;
-                self.in_doubt = failure.is_unknown() || !self.running.is_empty();
+                self.in_doubt = failure.is_unknown();
+                self.count_the_rest().await;
                 return Err(failure);
             }
         };
@@ -264,6 +265,20 @@ impl Import {
             self.keys.remove(key);
         }
         Ok(())
+    }
+
+    /// After a failure, waits for the batches in flight. They were sent, so the report must count them.
+    async fn count_the_rest(&mut self) {
+        while let Some(finished) = self.running.join_next().await {
+            match finished {
+                Ok(Ok(batch)) => self.records += batch.records.len() as u64,
+                Ok(Err(Stopped { failure, written })) => {
+                    self.records += written;
+                    self.in_doubt |= failure.is_unknown();
+                }
+                Err(_) => self.in_doubt = true,
+            }
+        }
     }
 
     async fn drain(&mut self) -> Result<(), Failure> {

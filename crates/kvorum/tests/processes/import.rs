@@ -9,7 +9,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, PATIENCE};
-use crate::program::{command, eventually, run};
+use crate::program::{Ran, command, eventually, run};
 
 const LINES: usize = 30_000;
 
@@ -93,6 +93,27 @@ async fn an_import_survives_the_death_of_the_leader() {
             member.name
         );
     }
+}
+
+#[tokio::test]
+async fn a_stopped_import_counts_the_batches_that_were_in_flight() {
+    let mut cluster = Cluster::start(1, &["--key-bytes-max", "100B"]).await;
+    cluster.wait_for_setup().await;
+    let (file, endpoint) = (
+        cluster.dir.path().join("import.jsonl"),
+        &cluster.members[0].client,
+    );
+    let keys = ["a", &"b".repeat(101), "c", "d"];
+    fs::write(
+        &file,
+        keys.map(|key| json!({"key": key, "value": ""}).to_string())
+            .join("\n"),
+    )
+    .unwrap();
+    let mut import = command(["import", "--batch", "1", "--endpoints", endpoint]);
+    import.arg(&file);
+    Ran::of(import).await.failed(2, &["3 records written: line 2"]);
+    assert_eq!(run(&["ls", "--endpoints", endpoint]).await, "a\nc\nd\n");
 }
 
 fn parse(line: &str) -> (String, String) {
