@@ -228,7 +228,14 @@ pub async fn revision_at(inspect: Inspect, at: Option<Moment>) -> Result<Option<
     Ok(match at {
         None => None,
         Some(Moment::Revision(revision)) => Some(revision),
-        Some(time) => Some(Resolver::new(inspect).resolve("--at", time).await?.revision),
+        Some(time) => {
+            let found = Resolver::new(inspect).resolve("--at", time).await?;
+            // Revision 1 is the empty store.
+            if found.revision <= 1 && found.newest_revision > 1 {
+                eprintln!("--at: this time is before the first write, when the store was empty");
+            }
+            Some(found.revision)
+        }
     })
 }
 

@@ -172,6 +172,13 @@ pub async fn revisions_have_times(shell: &Shell) {
         );
     }
     assert_eq!(shell.run("kvorum get h/a --at '0 seconds ago'").await, "2\n");
+    let early = shell.try_run("kvorum ls --at 1h").await;
+    assert_eq!((early.code, early.stdout.as_str()), (Some(0), ""));
+    assert!(early.stderr.contains("before the first write"), "{early:?}");
+    assert_eq!(
+        shell.try_run(&format!("kvorum ls h/ --at {utc}")).await.stderr,
+        ""
+    );
     assert!(
         shell
             .run(&format!("kvorum export --prefix h/ --at {utc}"))
