@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use kvorum_client::{Client, Credentials, Error, Options, TlsOptions};
 
+use crate::context;
 use crate::escape::shell_word;
 use crate::failure::Failure;
 use crate::password::{UserArg, parse_user};
@@ -168,15 +169,23 @@ impl ClientArgs {
     }
 
     /// The options that another command needs to reach the same cluster as the same user, as words of a shell. They
-    /// lack the password, and all that the environment already gives.
+    /// lack the password, and all that the environment or the context already gives.
     pub fn connection_words(&self) -> Vec<String> {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
-        let endpoints = variable("KVORUM_ENDPOINTS").unwrap_or(DEFAULT_ENDPOINT.to_owned());
+        let context = context::in_use();
+        let endpoints = match context {
+            Some(_) => None,
+            None => variable("KVORUM_ENDPOINTS")
+                .or_else(|| (!context::may_apply()).then(|| DEFAULT_ENDPOINT.to_owned())),
+        };
+        let is_supplied = |flag: &str| context.is_some_and(|context| context.supplied.contains(&&flag[2..]));
         let user = variable("KVORUM_USER").and_then(|user| parse_user(&user).ok());
         let name = |user: &Option<UserArg>| user.as_ref().map(|user| user.name().to_owned());
         let options = [
-            ("--endpoints", Some(self.endpoints.join(",")), Some(endpoints)),
+            // Also for the current context, which may change before the command runs.
+            ("--context", context.map(|context| context.name.clone()), None),
+            ("--endpoints", Some(self.endpoints.join(",")), endpoints),
             ("--user", name(&self.user), name(&user)),
             ("--cacert", path(&self.tls.cacert), variable("KVORUM_CACERT")),
             ("--cert", path(&self.tls.cert), variable("KVORUM_CERT")),
@@ -184,11 +193,11 @@ impl ClientArgs {
         ];
         let mut words = Vec::new();
         for (flag, given, implied) in options {
-            if let Some(given) = given.filter(|given| Some(given) != implied.as_ref()) {
+            if let Some(given) = given.filter(|given| Some(given) != implied.as_ref() && !is_supplied(flag)) {
                 words.extend([flag.to_owned(), shell_word(&given)]);
             }
         }
-        if self.tls.insecure_skip_tls_verify {
+        if self.tls.insecure_skip_tls_verify && !is_supplied("--insecure-skip-tls-verify") {
             words.push("--insecure-skip-tls-verify".to_owned());
         }
         words

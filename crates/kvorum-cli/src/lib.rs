@@ -7,6 +7,7 @@
 pub mod output;
 
 pub mod args;
+pub mod context;
 pub mod escape;
 pub mod failure;
 pub mod moment;

@@ -9,7 +9,7 @@ use kvorum_client::Credentials;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use crate::failure::{Failure, os};
-use crate::text;
+use crate::{context, text};
 
 /// Maximum length of a password on standard input, in bytes.
 const PASSWORD_BYTES_MAX: usize = 64 << 10;
@@ -48,12 +48,17 @@ impl UserArg {
         &self.name
     }
 
+    /// Whether the password was given, or has been read.
+    pub fn has_password(&self) -> bool {
+        self.password.get().is_some()
+    }
+
     /// The password. Reads it from standard input if it was not given.
     pub fn password(&self) -> Result<String, Failure> {
         if let Some(password) = self.password.get() {
             return Ok(password.clone());
         }
-        let password = read_password(&format!("Password of {}: ", self.name))?;
+        let password = read_password(&format!("Password of {}{}: ", self.name, context::remark()))?;
         Ok(self.password.get_or_init(|| password).clone())
     }
 

@@ -49,6 +49,12 @@ pub(crate) const TARGETS: &[Target] = &[
         rounds: 3000,
     },
     Target {
+        name: "completed-line",
+        examples: completed_line_examples,
+        check: kvorum_commands::completion::fuzz,
+        rounds: 1000,
+    },
+    Target {
         name: "flags",
         examples: flags_examples,
         check: flags,
@@ -217,6 +223,10 @@ fn escaped_key(input: &[u8]) -> bool {
         None => assert_eq!(shown.as_bytes(), input),
     }
     escape::unescape(input).is_ok()
+}
+
+fn completed_line_examples() -> Vec<Vec<u8>> {
+    texts(&[r#"kvorum get --cert=~/a "${B}!" $(c (d)) `e` 2>f 'g h'\ é"#])
 }
 
 fn value_examples() -> Vec<Vec<u8>> {

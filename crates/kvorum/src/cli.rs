@@ -8,7 +8,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use kvorum_cli::failure::{self, Code, Failure};
 use kvorum_commands::etcdctl::utl;
-use kvorum_commands::in_background;
+use kvorum_commands::{completion, context, in_background};
 use kvorum_mvcc::FEATURE_LEVEL;
 
 use crate::{arguments, demo, etcd, serve};
@@ -46,6 +46,10 @@ pub enum Command {
     Cluster(kvorum_commands::cluster::ClusterArgs),
     /// Let a cluster that follows etcd take over from it
     Promote(kvorum_commands::follow::PromoteArgs),
+    /// Save the endpoints, certificates and user of clusters, and switch between them
+    Context(context::ContextArgs),
+    /// Print the script that completes commands and keys in a shell
+    Completion(completion::CompletionArgs),
     /// Print the version
     Version,
     #[command(flatten)]
@@ -55,7 +59,7 @@ pub enum Command {
 }
 
 /// The commands grouped by purpose, in the order of the help.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Start a cluster", &["demo", "serve", "config", "ui"]),
     (
         "Read and write keys",
@@ -76,10 +80,16 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Replace etcd", &["etcd", "etcdctl", "etcdutl", "promote"]),
+    ("Set up the shell", &["context", "completion"]),
 ];
 
 /// Examples for the help of commands.
-const EXAMPLES: [(&str, &str); 36] = [
+const EXAMPLES: [(&str, &str); 38] = [
+    (
+        "context",
+        "kvorum context add prod --endpoints 10.0.0.1:2379,10.0.0.2:2379 --cacert certs/ca.crt\n  kvorum context use prod",
+    ),
+    ("completion", "kvorum completion bash"),
     (
         "cert",
         "kvorum cert member a --host 10.0.0.1\n  kvorum cert client alice",
@@ -165,15 +175,20 @@ fn version() -> &'static str {
     &TEXT
 }
 
-/// The definition of the command line, with its help.
-pub fn definition() -> clap::Command {
-    let command = Cli::command();
-    let overview = overview(&command);
-    let command = EXAMPLES.iter().fold(command, |command, (name, example)| {
+/// The commands with their options and examples. Unlike [`definition`], it names each variable, even an empty one.
+fn commands() -> clap::Command {
+    let command = context::with_option(Cli::command());
+    EXAMPLES.iter().fold(command, |command, (name, example)| {
         command.mut_subcommand(name, |command| {
             command.before_help(format!("Example:\n  {example}"))
         })
-    });
+    })
+}
+
+/// The definition of the command line, with its help.
+pub fn definition() -> clap::Command {
+    let command = commands();
+    let overview = overview(&command);
     fn finished(command: clap::Command) -> clap::Command {
         // An empty variable counts as unset, as for settings.
         let is_empty = |arg: &clap::Arg| {
@@ -198,7 +213,7 @@ fn overview(command: &clap::Command) -> String {
         for name in names {
             let command = command.find_subcommand(name).expect("groups name commands");
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            text.push_str(&format!("  {name:<9} {about}\n"));
+            text.push_str(&format!("  {name:<10} {about}\n"));
         }
     }
     text.push_str(
@@ -208,18 +223,26 @@ fn overview(command: &clap::Command) -> String {
     text + failure::HELP
 }
 
-/// Parses the command line. Prints help and version itself.
+/// Parses the command line, and completes it with its context. Prints help and version itself.
 ///
 /// # Errors
 /// The exit code: success after help or version, else that of a usage error, which is already printed.
 pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
     let mut definition = definition();
-    let args = arguments::arguments(args, &definition, kvorum_settings::start::is_set);
-    let parsed = definition.try_get_matches_from_mut(&args).or_else(|error| {
-        let shorter = arguments::without_granted_ttl(&args);
-        let parsed = shorter.and_then(|args| definition.try_get_matches_from_mut(args).ok());
-        parsed.ok_or(error)
-    });
+    let mut args = arguments::arguments(args, &definition, kvorum_settings::start::is_set);
+    let mut parsed = definition.try_get_matches_from_mut(&args);
+    if parsed.is_err()
+        && let Some(shorter) = arguments::without_granted_ttl(&args)
+        && let Ok(matches) = definition.try_get_matches_from_mut(&shorter)
+    {
+        (args, parsed) = (shorter, Ok(matches));
+    }
+    if let Ok(matches) = &parsed {
+        let completed = context::complete_arguments(&definition, matches, &args);
+        if let Some(completed) = completed.map_err(|failure| failure.report())? {
+            parsed = definition.try_get_matches_from_mut(completed);
+        }
+    }
     let error = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => return Ok(cli.command),
         Err(error) => error,
@@ -280,6 +303,8 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Upgrade(args) => kvorum_commands::upgrade::run(args),
         Command::Cluster(args) => kvorum_commands::cluster::run(args),
         Command::Promote(args) => kvorum_commands::follow::promote(args),
+        Command::Context(args) => context::run(args),
+        Command::Completion(args) => completion::run(&args, definition()),
         Command::Version => {
             println!("kvorum {}", version());
             Ok(())

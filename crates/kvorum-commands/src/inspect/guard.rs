@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
+use kvorum_cli::{context, escape};
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::v1::{MomentRequest, moment_request};
 use kvorum_client::{Client, Code, Error, prefix_range};
@@ -23,7 +23,7 @@ pub fn can_ask() -> bool {
 
 /// Asks on the terminal. Every answer but yes means no.
 pub async fn ask(question: &str) -> Result<bool, Failure> {
-    write!(io::stdout(), "{question} [y/N] ")?;
+    write!(io::stdout(), "{question}{} [y/N] ", context::remark())?;
     io::stdout().flush()?;
     // On another thread, so that connections answer the server's pings while the user thinks.
     let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await;

@@ -27,8 +27,9 @@ pub fn command(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
     command
 }
 
-/// Keeps the settings of this shell from a command.
+/// Keeps the settings of this shell, and the saved contexts of this user, from a command.
 pub fn clean(command: &mut Command) {
+    command.env("XDG_CONFIG_HOME", "/dev/null");
     const PREFIXES: [&str; 7] = [
         "KVORUM_", "RAFT_", "BADGER_", "SERVER_", "SERVICE_", "ROUTER_", "ETCD_",
     ];

@@ -1,88 +1,11 @@
 //! Commands on a pseudo-terminal: their questions, and keys that try to control it.
 
-use std::fs::File;
-use std::io::{Read, Write};
-
-use rustix::fs::{Mode, OFlags};
-use rustix::io::{Errno, FdFlags, fcntl_setfd, ioctl_fionbio};
-use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-use tokio::process::Child;
-
 use super::{Shell, suggested};
-use crate::cluster::PATIENCE;
-use crate::program::eventually;
-
-/// A command whose input, output and errors are a terminal.
-struct Terminal {
-    process: Child,
-    controller: File,
-    screen: Vec<u8>,
-}
-
-impl Terminal {
-    fn start(shell: &Shell, line: &str) -> Terminal {
-        let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
-        fcntl_setfd(&controller, FdFlags::CLOEXEC).unwrap();
-        grantpt(&controller).unwrap();
-        unlockpt(&controller).unwrap();
-        let name = ptsname(&controller, Vec::new()).unwrap();
-        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
-        let device = rustix::fs::open(name, flags, Mode::empty()).unwrap();
-        ioctl_fionbio(&controller, true).unwrap();
-        let (mut command, copy) = (shell.command(line), || device.try_clone().unwrap());
-        // Progress bars, which have control sequences of their own, stay off.
-        command
-            .env("TERM", "dumb")
-            .stdin(copy())
-            .stdout(copy())
-            .stderr(copy());
-        Terminal {
-            process: command.spawn().unwrap(),
-            controller: controller.into(),
-            screen: Vec::new(),
-        }
-    }
-
-    /// All output so far.
-    fn read(&mut self) -> String {
-        if let Err(error) = self.controller.read_to_end(&mut self.screen) {
-            // Linux reports the end as EIO.
-            assert!(
-                matches!(Errno::from_io_error(&error), Some(Errno::AGAIN | Errno::IO)),
-                "{error}"
-            );
-        }
-        String::from_utf8_lossy(&self.screen).replace("\r\n", "\n")
-    }
-
-    async fn wait_for(&mut self, words: &str) {
-        eventually(words, PATIENCE, async || {
-            self.read().contains(words).then_some(())
-        })
-        .await;
-    }
-
-    async fn answer(mut self, answer: &str) -> (Option<i32>, String) {
-        self.wait_for("[y/N]").await;
-        writeln!(self.controller, "{answer}").unwrap();
-        self.end().await
-    }
-
-    async fn end(mut self) -> (Option<i32>, String) {
-        let status = eventually("the command ends", PATIENCE, async || {
-            self.read();
-            self.process.try_wait().unwrap()
-        })
-        .await;
-        self.read();
-        let screen = String::from_utf8(self.screen).expect("a terminal gets only UTF-8");
-        (status.code(), screen.replace("\r\n", "\n"))
-    }
-}
+use crate::terminal::Terminal;
 
 /// The exit code and the screen.
 pub async fn run(shell: &Shell, line: &str) -> (Option<i32>, String) {
-    Terminal::start(shell, line).end().await
+    Terminal::start(shell.command(line)).end().await
 }
 
 pub async fn odd_keys_stay_text_and_can_be_typed(shell: &Shell) {
@@ -140,20 +63,24 @@ pub async fn odd_keys_stay_text_and_can_be_typed(shell: &Shell) {
 pub async fn deleting_a_prefix_asks_and_offers_the_way_back(shell: &Shell) {
     shell.fill((0..12).map(|n| format!("p\0 q/{n}")), "v").await;
     let delete = r"kvorum del --prefix --escaped 'p\x00 q/'";
-    let (code, screen) = Terminal::start(shell, delete).answer("").await;
+    let (code, screen) = Terminal::start(shell.command(delete)).answer("").await;
     assert!(
         code == Some(1) && screen.contains(r"Delete 12 keys with the prefix 'p\x00 q/'?"),
         "{screen}"
     );
     assert_eq!(shell.run("kvorum get --prefix p --count").await, "12\n");
 
-    let (code, screen) = Terminal::start(shell, delete).answer("y").await;
+    let (code, screen) = Terminal::start(shell.command(delete)).answer("y").await;
     assert!(code == Some(0) && screen.contains("\n12\n"), "{screen}");
     let (_, history) = run(shell, "kvorum history --prefix p").await;
     assert!(history.contains("DELETE\t… and 7 more"), "{history}");
-    let (code, _) = Terminal::start(shell, suggested(&screen)).answer("no").await;
+    let (code, _) = Terminal::start(shell.command(suggested(&screen)))
+        .answer("no")
+        .await;
     assert_eq!((code, shell.run("kvorum ls p").await.as_str()), (Some(1), ""));
-    let (code, screen) = Terminal::start(shell, suggested(&screen)).answer("yes").await;
+    let (code, screen) = Terminal::start(shell.command(suggested(&screen)))
+        .answer("yes")
+        .await;
     assert!(
         code == Some(0) && screen.contains("Reverted 12 keys."),
         "{screen}"
@@ -173,7 +100,7 @@ pub async fn deleting_a_prefix_asks_and_offers_the_way_back(shell: &Shell) {
 pub async fn undo_keeps_what_changes_during_the_question(shell: &Shell) {
     let good = shell.fill(["m/a", "m/b"], "good").await;
     shell.fill(["m/a", "m/b"], "bad").await;
-    let mut terminal = Terminal::start(shell, &format!("kvorum undo m/ --to {good} --force"));
+    let mut terminal = Terminal::start(shell.command(&format!("kvorum undo m/ --to {good} --force")));
     terminal.wait_for("Revert 2 keys?").await;
     shell.fill(["m/b", "m/new"], "later").await;
     let (code, screen) = terminal.answer("y").await;

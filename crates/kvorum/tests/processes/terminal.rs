@@ -1,0 +1,84 @@
+//! Runs a command on a pseudo-terminal.
+
+use std::fs::File;
+use std::io::{Read, Write};
+
+use rustix::fs::{Mode, OFlags};
+use rustix::io::{Errno, FdFlags, fcntl_setfd, ioctl_fionbio};
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+use tokio::process::{Child, Command};
+
+use crate::cluster::PATIENCE;
+use crate::program::eventually;
+
+/// A command whose input, output and errors are a terminal.
+pub struct Terminal {
+    process: Child,
+    controller: File,
+    screen: Vec<u8>,
+}
+
+impl Terminal {
+    pub fn start(mut command: Command) -> Terminal {
+        let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+        fcntl_setfd(&controller, FdFlags::CLOEXEC).unwrap();
+        grantpt(&controller).unwrap();
+        unlockpt(&controller).unwrap();
+        let name = ptsname(&controller, Vec::new()).unwrap();
+        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let device = rustix::fs::open(name, flags, Mode::empty()).unwrap();
+        ioctl_fionbio(&controller, true).unwrap();
+        let copy = || device.try_clone().unwrap();
+        // Progress bars, which have control sequences of their own, stay off.
+        command
+            .env("TERM", "dumb")
+            .stdin(copy())
+            .stdout(copy())
+            .stderr(copy());
+        Terminal {
+            process: command.spawn().unwrap(),
+            controller: controller.into(),
+            screen: Vec::new(),
+        }
+    }
+
+    /// All output so far.
+    pub fn read(&mut self) -> String {
+        if let Err(error) = self.controller.read_to_end(&mut self.screen) {
+            // Linux reports the end as EIO.
+            assert!(
+                matches!(Errno::from_io_error(&error), Some(Errno::AGAIN | Errno::IO)),
+                "{error}"
+            );
+        }
+        String::from_utf8_lossy(&self.screen).replace("\r\n", "\n")
+    }
+
+    pub async fn wait_for(&mut self, words: &str) {
+        eventually(words, PATIENCE, async || {
+            self.read().contains(words).then_some(())
+        })
+        .await;
+    }
+
+    pub fn type_in(&mut self, keys: &str) {
+        self.controller.write_all(keys.as_bytes()).unwrap();
+    }
+
+    pub async fn answer(mut self, answer: &str) -> (Option<i32>, String) {
+        self.wait_for("[y/N]").await;
+        self.type_in(&format!("{answer}\n"));
+        self.end().await
+    }
+
+    pub async fn end(mut self) -> (Option<i32>, String) {
+        let status = eventually("the command ends", PATIENCE, async || {
+            self.read();
+            self.process.try_wait().unwrap()
+        })
+        .await;
+        self.read();
+        let screen = String::from_utf8(self.screen).expect("a terminal gets only UTF-8");
+        (status.code(), screen.replace("\r\n", "\n"))
+    }
+}
