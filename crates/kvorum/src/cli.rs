@@ -316,6 +316,8 @@ pub fn run(command: Command) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    mod reference;
+
     use super::*;
 
     #[test]
