@@ -1,6 +1,6 @@
-# The image of one member: `make docker-build` makes raft-kv-store:latest. The build needs Docker's BuildKit (its
-# default) or buildah, and no protoc. The final image holds the C library, the program under its five names, and an
-# empty /data that belongs to an unprivileged user; it has no shell.
+# The images of one member; `make docker-build` builds all three targets. The build needs Docker's BuildKit (its default)
+# or buildah, and no protoc. Each image holds the C library, the program under its six names, and an empty /data that
+# belongs to an unprivileged user; it has no shell. tools/package/run makes the same images from the static program.
 #
 # There is no HEALTHCHECK here: which port to ask depends on how the member is started. The compose files ask
 # `kvorum status --only`, the Kubernetes manifests /livez and /readyz.
@@ -12,26 +12,36 @@ COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     # Cargo compares times: without this, a cached target of another commit may count as newer.
-    find crates proto -type f -exec touch {} + \
+    find crates console -type f -exec touch {} + \
     && cargo build --release --locked --package kvorum \
-    && mkdir -p /out/bin /out/app /out/data /out/tmp \
-    && objcopy --strip-debug target/release/kvorum /out/bin/kvorum \
-    && ln -s kvorum /out/bin/raft-kv-store \
-    && ln -s kvorum /out/bin/raft-kv \
-    && ln -s kvorum /out/bin/etcd \
-    && ln -s kvorum /out/bin/etcdctl \
-    && ln -s kvorum /out/bin/etcdutl \
-    && ln -s /data /out/tmp/raft-data \
-    && ln -s /usr/local/bin/kvorum /out/app/raft-kv-store
+    && objcopy --strip-debug target/release/kvorum /kvorum \
+    && tools/package/image-files /kvorum /out
 
-FROM gcr.io/distroless/cc-debian12:nonroot
-COPY --from=build /out/bin/ /usr/local/bin/
-# Where manifests written for the replaced store look for it.
+FROM gcr.io/distroless/cc-debian12:nonroot AS files
+COPY --from=build /out/usr/local/bin/ /usr/local/bin/
 COPY --from=build /out/app/ /app/
 # A new volume mounted here takes over the owner.
 COPY --from=build --chown=65532:65532 /out/data /data
-# The default directory of the replaced store leads into the volume.
 COPY --from=build /out/tmp/ /tmp/
+
+FROM files AS kvorum
+USER 65532:65532
+WORKDIR /data
+VOLUME ["/data"]
+# Clients, peers.
+EXPOSE 2379 2380
+ENTRYPOINT ["/usr/local/bin/kvorum"]
+
+# Stands in for etcd's image in kubeadm's manifest. kubeadm's keys and data belong to root.
+FROM files AS etcd
+# hadolint ignore=DL3002
+USER 0:0
+WORKDIR /
+EXPOSE 2379 2380
+CMD ["/usr/local/bin/etcd"]
+
+# The last target, so that a build without --target gives the image that existing manifests expect.
+FROM files AS raft-kv-store
 USER 65532:65532
 WORKDIR /data
 VOLUME ["/data"]

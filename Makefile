@@ -11,7 +11,7 @@ MANIFESTS := --filename deploy/statefulset.yaml --filename deploy/service.yaml -
 
 .DEFAULT_GOAL := help
 .PHONY: help build run run-cluster stop-cluster run1 run2 run3 test run-test ui send \
-	docker-up docker-down docker-build deploy status logs clean clean-k8s
+	docker-up docker-down docker-build packages deploy status logs clean clean-k8s
 
 help: ## list the commands
 	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "%-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -57,8 +57,13 @@ docker-up: docker-build ## start five members in containers: HTTP on 7001-7005, 
 docker-down: ## stop the containers; their data stays in volumes
 	$(COMPOSE) --profile '*' down
 
-docker-build: ## build the image raft-kv-store:latest
+docker-build: ## build the images kvorum:latest, kvorum:etcd and raft-kv-store:latest
 	docker build --tag $(IMAGE) .
+	docker build --target kvorum --tag kvorum:latest .
+	docker build --target etcd --tag kvorum:etcd .
+
+packages: ## make static programs, .deb, .rpm, images and crates in target/packages
+	tools/package/run
 
 deploy: ## deploy three members and Prometheus to the current Kubernetes context
 	kubectl apply $(MANIFESTS)

@@ -47,8 +47,11 @@ tasks:
     desc: "stop the containers; their data stays in volumes"
     cmd: make docker-down
   docker-build:
-    desc: "build the image raft-kv-store:latest"
+    desc: "build the images kvorum:latest, kvorum:etcd and raft-kv-store:latest"
     cmd: make docker-build
+  packages:
+    desc: "make static programs, .deb, .rpm, images and crates in target/packages"
+    cmd: make packages
   deploy:
     desc: "deploy three members and Prometheus to the current Kubernetes context"
     cmd: make deploy
