@@ -1,0 +1,95 @@
+# Publishes a release from a tag such as v0.3.0: the files of tools/package/run, the images and the crates.
+# The repository's environment `release` must have:
+#   variables  IMAGE_PREFIX (REGISTRY/NAMESPACE, in lower case), REGISTRY_USER
+#   secrets    REGISTRY_PASSWORD, CARGO_REGISTRY_TOKEN
+name: release
+
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      # The checks mount file systems and boot a Debian root.
+      options: --privileged
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The checks build the last release.
+          fetch-depth: 0
+          persist-credentials: false
+      - name: The tag names the version
+        run: |
+          git config --global --add safe.directory "$PWD"
+          grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: tools/package/run
+      - run: tools/package/check-full
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: target/packages
+          if-no-files-found: error
+
+  files:
+    needs: packages
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+      - env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          sha256sum --check SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes 'See CHANGELOG.md before you upgrade.' ./*
+
+  images:
+    needs: packages
+    runs-on: ubuntu-24.04
+    environment: release
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: target/packages
+      - env:
+          PREFIX: ${{ vars.IMAGE_PREFIX }}
+          REGISTRY_USER: ${{ vars.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+        run: |
+          buildah login --username "$REGISTRY_USER" --password-stdin "${PREFIX%%/*}" <<<"$REGISTRY_PASSWORD"
+          tools/package/push-images "$PREFIX"
+
+  # Last, because a published crate cannot be replaced.
+  crates:
+    needs: [files, images]
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    environment: release
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - env:
+          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
+        run: |
+          git config --global --add safe.directory "$PWD"
+          cargo publish --locked
