@@ -9,7 +9,7 @@ use crate::start::Variables;
 const PREFIX: &str = "KVORUM_";
 /// The `KVORUM_*` variables that are not member settings. They are options of commands, which read them from the
 /// environment only.
-const ELSEWHERE: [&str; 13] = [
+const ELSEWHERE: [&str; 14] = [
     "KVORUM_CONFIG",
     "KVORUM_FORMER_DATA_DIR",
     "KVORUM_FOLLOW",
@@ -17,6 +17,7 @@ const ELSEWHERE: [&str; 13] = [
     "KVORUM_FOLLOW_CERT",
     "KVORUM_FOLLOW_KEY",
     "KVORUM_FOLLOW_USER",
+    "KVORUM_CONTEXT",
     "KVORUM_ENDPOINTS",
     "KVORUM_USER",
     "KVORUM_CACERT",
