@@ -1,0 +1,101 @@
+{{/* The fields that the pods of members and Jobs share. */}}
+{{- define "kvorum.podSpec" -}}
+automountServiceAccountToken: false
+# A Service called kvorum would set KVORUM_PORT and others, which look like settings.
+enableServiceLinks: false
+securityContext:
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- range $field := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with get $.Values $field }}
+{{ toYaml (dict $field .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "kvorum.container" -}}
+image: {{ include "kvorum.image" . | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+command: [/usr/local/bin/kvorum]
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  {{- toYaml .Values.securityContext | nindent 2 }}
+{{- end }}
+
+{{/* Variables with which client commands pass the TLS of the client port. */}}
+{{- define "kvorum.clientTlsEnv" -}}
+{{- if include "kvorum.clientSecret" . }}
+- {name: KVORUM_CACERT, value: /tls/client/ca.crt}
+{{- if .Values.tls.client.requireCertificate }}
+- {name: KVORUM_CERT, value: /tls/client/tls.crt}
+- {name: KVORUM_KEY, value: /tls/client/tls.key}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The pod of a Job, up to its containers. */}}
+{{- define "kvorum.jobPod" -}}
+metadata:
+  labels:
+    {{- include "kvorum.releaseLabels" . | nindent 4 }}
+    app.kubernetes.io/component: job
+  {{- with .Values.jobs.podAnnotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- include "kvorum.podSpec" . | nindent 2 }}
+{{- end }}
+
+{{/* A container that runs a client command. Takes root, name and args, and optionally more env and mounts. */}}
+{{- define "kvorum.jobContainer" -}}
+{{- $root := .root -}}
+{{- $name := include "kvorum.fullname" $root -}}
+{{- $endpoints := list -}}
+{{- range until (int $root.Values.replicas) -}}
+{{- $url := printf "%s://%s-%d.%s:2379" (include "kvorum.scheme" $root) $name . (include "kvorum.domain" $root) -}}
+{{- $endpoints = append $endpoints $url -}}
+{{- end -}}
+{{- $mounts := .mounts | default list -}}
+{{- if include "kvorum.clientSecret" $root -}}
+{{- $mounts = append $mounts (dict "name" "client-tls" "mountPath" "/tls/client" "readOnly" true) -}}
+{{- end -}}
+- name: {{ .name }}
+  {{- include "kvorum.container" $root | nindent 2 }}
+  args: {{ toJson .args }}
+  env:
+    # The members by name, because the Service leads only to those that are ready.
+    - name: KVORUM_ENDPOINTS
+      value: {{ join "," $endpoints }}
+    {{- include "kvorum.clientTlsEnv" $root | indent 4 }}
+    {{- if $root.Values.auth.enabled }}
+    - name: ROOT_PASSWORD
+      valueFrom:
+        secretKeyRef: {{ $root.Values.auth.rootPasswordSecret | default (dict "name" (printf "%s-root" $name) "key" "password") | toJson }}
+    - name: KVORUM_USER
+      value: root:$(ROOT_PASSWORD)
+    {{- end }}
+    {{- range .env }}
+    - {{ toJson . }}
+    {{- end }}
+  resources:
+    {{- toYaml $root.Values.jobs.resources | nindent 4 }}
+  volumeMounts: {{ toJson $mounts }}
+{{- end }}
+
+{{- define "kvorum.resizeContainer" -}}
+{{- $args := list "cluster" "resize" (toString (int .Values.replicas)) "--wait" .Values.jobs.wait -}}
+{{ include "kvorum.jobContainer" (dict "root" . "name" "resize" "args" $args) }}
+{{- end }}
+
+{{- define "kvorum.clientTlsVolume" -}}
+{{- with include "kvorum.clientSecret" . }}
+- name: client-tls
+  secret: {secretName: {{ quote . }}, defaultMode: 288} # 0440
+{{- end }}
+{{- end }}

@@ -1,0 +1,43 @@
+{{/* Rules that the schema cannot state, or not with a useful message. */}}
+{{- range $port, $tls := .Values.tls }}
+{{- if and $tls.existingSecret $tls.issuerRef }}
+{{- fail (printf "tls.%s has both existingSecret and issuerRef: set only one" $port) }}
+{{- end }}
+{{- end }}
+
+{{- if and .Values.tls.client.requireCertificate (not (include "kvorum.clientSecret" .)) }}
+{{- fail "tls.client.requireCertificate needs TLS for clients: set tls.client.existingSecret or tls.client.issuerRef" }}
+{{- end }}
+
+{{- if and (or .Values.auth.users .Values.auth.roles) (not .Values.auth.enabled) }}
+{{- fail "auth.users and auth.roles have no effect without authentication: set auth.enabled=true" }}
+{{- end }}
+
+{{- range $name, $user := .Values.auth.users }}
+{{- if not (or $user.passwordSecret $.Values.tls.client.requireCertificate) }}
+{{- fail (printf "the user %s could not log in: set its passwordSecret, or tls.client.requireCertificate" $name) }}
+{{- end }}
+{{- end }}
+
+{{- if and .Values.auth.enabled (not .Values.auth.rootPasswordSecret) (include "kvorum.offline" .) }}
+{{- fail "cannot keep a generated password without access to the cluster: set auth.rootPasswordSecret, or use --dry-run=server" }}
+{{- end }}
+
+{{- if and .Values.metrics.alerts.enabled (not .Values.metrics.podMonitor.enabled) }}
+{{- fail "metrics.alerts look at the metrics of the PodMonitor: set metrics.podMonitor.enabled=true" }}
+{{- end }}
+
+{{- range .Values.leaders.preferred }}
+{{- if has (toString (int .)) (toStrings $.Values.leaders.lastResort) }}
+{{- fail (printf "member %d is in both leaders.preferred and leaders.lastResort: keep one" (int .)) }}
+{{- end }}
+{{- end }}
+
+{{- if .Values.initialSnapshot.path }}
+{{- if not .Values.initialSnapshot.volume }}
+{{- fail "initialSnapshot.path needs the volume that has the file: set initialSnapshot.volume" }}
+{{- end }}
+{{- if and (include "kvorum.resumes" .) (not .Values.clusterToken) }}
+{{- fail (printf "cannot start from a snapshot: the claims %s-%s-N of an earlier installation exist (delete them, set another storage.name, or clear initialSnapshot.path to go on with their data)" .Values.storage.name (include "kvorum.fullname" .)) }}
+{{- end }}
+{{- end }}

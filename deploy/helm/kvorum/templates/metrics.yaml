@@ -1,0 +1,49 @@
+{{- $job := printf "%s/%s" .Release.Namespace (include "kvorum.fullname" .) }}
+{{- with .Values.metrics.podMonitor }}
+{{- if .enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  {{- include "kvorum.metadata" (list $ "") | nindent 2 }}
+    {{- with .labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "kvorum.memberLabels" $ | nindent 6 }}
+  podMetricsEndpoints:
+    - port: metrics
+      interval: {{ .interval }}
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: {{ quote $job }}}
+        # A member keeps its name when its address changes.
+        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- end }}
+{{- end }}
+
+{{- with .Values.metrics.alerts }}
+{{- if .enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  {{- include "kvorum.metadata" (list $ "") | nindent 2 }}
+    {{- with .labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  {{- $rules := $.Files.Get "files/alerts.yaml" | replace "job=\"raft-kv-store\"" (printf "job=%q" $job) | fromYaml }}
+  groups:
+    {{- required "files/alerts.yaml is no link to deploy/alerts.yaml: check out with symbolic links" $rules.groups | toYaml | nindent 4 }}
+{{- end }}
+{{- end }}
+
+{{- with .Values.metrics.dashboard }}
+{{- if .enabled }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "kvorum.metadata" (list $ "-dashboard") | nindent 2 }}
+    {{- with .labels }}{{ toYaml . | nindent 4 }}{{ end }}
+data:
+  kvorum.json: {{ $.Files.Get "files/grafana-dashboard.json" | toJson }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,172 @@
+# Number of members, 1 to 9. Three tolerate the loss of one, five the loss of two; an even size tolerates no more than
+# the odd size below it. Change it with `helm upgrade`: `kubectl scale` stops members without removing them first.
+replicas: 3
+
+image:
+  repository: kvorum
+  # Default: the chart's appVersion.
+  tag: ""
+  # sha256:…; takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Name of the StatefulSet and the Service. Default: RELEASE-kvorum, or RELEASE if that contains "kvorum".
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# Kubernetes lets no upgrade change the claims of a StatefulSet. To enlarge volumes, edit the claims themselves.
+storage:
+  # false: an emptyDir. A member then copies the data from the others whenever its pod is replaced.
+  persistent: true
+  # The claims are called NAME-POD. An installation with another name leaves the claims of an earlier one alone.
+  name: store
+  size: 10Gi
+  # Default: the cluster's default class. Each write waits for fsync, so choose one with low latency.
+  className: ""
+  # Retain or Delete: what happens to the claims after shrinking, and after `helm uninstall`.
+  whenScaled: Retain
+  whenDeleted: Retain
+
+# Start a new cluster from a snapshot of kvorum or etcd, or from the data directory of a stopped member.
+initialSnapshot:
+  # Path in the volume. Empty: start without data.
+  path: ""
+  # Any source of a pod's volume, such as {persistentVolumeClaim: {claimName: backups}}. All members mount it, so with
+  # a ReadWriteOnce claim install one replica, and clear `path` when you add the others.
+  volume: {}
+  # Added to the revision; drops the history. Set 1000000000 if clients have seen later revisions than the snapshot.
+  revisionBump: 0
+
+# A Secret has tls.crt, tls.key and ca.crt. Its certificate must be valid for servers and clients, and for the name
+# *.FULLNAME-headless.NAMESPACE.svc.CLUSTERDOMAIN, so that it fits any number of members. Renewals need no restart.
+tls:
+  # Always on. Without existingSecret and issuerRef, Helm generates a certificate for ten years.
+  peer:
+    existingSecret: ""
+    # An issuer of cert-manager that fills in ca.crt, such as {kind: ClusterIssuer, name: internal}.
+    issuerRef: {}
+  # On with existingSecret or issuerRef.
+  client:
+    existingSecret: ""
+    issuerRef: {}
+    # Further names for the certificate from cert-manager. It has those of the Service and the members.
+    extraDnsNames: []
+    # Clients need a certificate that ca.crt verifies. Its common name is their user.
+    requireCertificate: false
+
+# Applied after each installation and upgrade. Nothing is deleted, and `enabled: false` does not turn it off again.
+auth:
+  enabled: false
+  # {name: SECRET, key: KEY}. Default: generated, in the key `password` of the Secret FULLNAME-root.
+  rootPasswordSecret: {}
+  # app: {passwordSecret: {name: app, key: password}, roles: [app]}
+  # A user without passwordSecret logs in with a certificate.
+  users: {}
+  # app: {permissions: [{access: readwrite, prefix: app/}, {access: read, key: motd}]}
+  roles: {}
+
+# Ordinals of members that lead whenever they can, and of members that lead only if no other can.
+leaders:
+  preferred: []
+  lastResort: []
+
+# Further flags of `kvorum serve`, without the dashes, such as {history: 24h}.
+settings:
+  log-format: json
+  # A stopping member serves until the Service has taken it off its list.
+  stop-delay: 5s
+
+service:
+  type: ClusterIP
+  port: 2379
+  annotations: {}
+
+# Only members reach the peer port, and members reach only each other and DNS.
+networkPolicy:
+  enabled: true
+  # Sources, as in `from` of a NetworkPolicy. An empty list admits all. Default: the pods of this namespace.
+  clients:
+    - podSelector: {}
+  # Default: the pods of all namespaces.
+  metrics:
+    - namespaceSelector: {}
+
+disruptionBudget:
+  enabled: true
+
+# Members always serve /metrics on port 2381, without TLS or login.
+metrics:
+  # For the Prometheus operator.
+  podMonitor:
+    enabled: false
+    interval: 15s
+    labels: {}
+  # A PrometheusRule; needs podMonitor.
+  alerts:
+    enabled: false
+    labels: {}
+  # A ConfigMap for Grafana's sidecar.
+  dashboard:
+    enabled: false
+    labels:
+      grafana_dashboard: "1"
+
+# Caches and buffers follow the memory limit. There is no limit of CPU time: a throttled leader misses its heartbeats.
+resources:
+  requests:
+    cpu: 250m
+    memory: 512Mi
+  limits:
+    memory: 1Gi
+
+# ScheduleAnyway prefers different nodes or zones, DoNotSchedule demands an even spread, Ignore does neither.
+spread:
+  nodes: ScheduleAnyway
+  zones: ScheduleAnyway
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+terminationGracePeriodSeconds: 30
+
+# Where the platform assigns the IDs, as OpenShift does, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# The Jobs that found the cluster, change its size and apply the users.
+jobs:
+  # Time limit of a change of size or users. Keep it below Helm's --timeout.
+  wait: 4m
+  podAnnotations: {}
+  resources:
+    requests:
+      cpu: 10m
+      memory: 32Mi
+    limits:
+      memory: 128Mi
+
+# Tells the volumes of this installation from those of others. Default: generated, and kept as long as the claims.
+# A member whose volume has another token waits and logs that token; set it here to take such volumes over.
+clusterToken: ""
+
+# Whether empty members may found a cluster. auto: once, at the installation. Tools that only run `helm template`, such
+# as Argo CD, render an installation each time: with them, set false after the first sync.
+newCluster: auto
