@@ -1,0 +1,65 @@
+"""Paths, commands and waiting."""
+
+import os
+import subprocess
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+ROOT = Path(__file__).resolve().parents[3]
+CHART = ROOT / "deploy/helm/kvorum"
+KVORUM = Path(os.environ["KVORUM"])
+
+Json = dict[str, Any]
+T = TypeVar("T")
+
+# Exceptions of background threads. They fail the next wait.
+crashes: list[str] = []
+
+
+class Failure(Exception):
+    """A test has failed."""
+
+
+def expect(holds: object, otherwise: str) -> None:
+    if not holds:
+        raise Failure(otherwise)
+
+
+def attempt(*command: str | Path, stdin: str = "") -> subprocess.CompletedProcess[str]:
+    return subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=600, check=False)
+
+
+def output(result: subprocess.CompletedProcess[str]) -> str:
+    """The standard output of a command that must have succeeded."""
+    expect(result.returncode == 0, f"{result.args} ended with {result.returncode}:\n{result.stdout}{result.stderr}")
+    return result.stdout
+
+
+def run(*command: str | Path, stdin: str = "") -> str:
+    return output(attempt(*command, stdin=stdin))
+
+
+def until(what: str, condition: Callable[[], T | None], seconds: float = 120) -> T:
+    """Waits for a true result of `condition`, and returns it."""
+    deadline = time.monotonic() + seconds
+    while not (result := condition()):
+        expect(not crashes, "\n".join(crashes))
+        expect(time.monotonic() < deadline, f"waited {seconds:.0f} s for this in vain: {what}")
+        time.sleep(0.1)
+    return result
+
+
+def background(work: Callable[[], object]) -> threading.Thread:
+    def guarded() -> None:
+        try:
+            work()
+        except Exception:  # noqa: BLE001 - the test fails with it
+            crashes.append(traceback.format_exc())
+
+    thread = threading.Thread(target=guarded, daemon=True)
+    thread.start()
+    return thread

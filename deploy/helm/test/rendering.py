@@ -1,0 +1,174 @@
+"""What the chart renders, judged by Helm and by the API server. No pod runs here."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from common import CHART, ROOT, Json, expect, output, until
+from control_plane import Api
+from release import helm
+
+ISSUER = {"issuerRef": {"kind": "ClusterIssuer", "name": "internal"}}
+ON = {"enabled": True}
+USERS = {
+    "users": {"app": {"passwordSecret": {"name": "app", "key": "password"}, "roles": ["app"]}},
+    "roles": {"app": {"permissions": [{"access": "readwrite", "prefix": "app/"}, {"access": "read", "key": 'a "b"'}]}},
+}
+
+# By the name of the release.
+ACCEPTED: dict[str, Json] = {
+    "defaults": {},
+    "laptop": {
+        "replicas": 1,
+        "storage": {"persistent": False},
+        "networkPolicy": {"enabled": False},
+        "disruptionBudget": {"enabled": False},
+        "spread": {"nodes": "Ignore", "zones": "Ignore"},
+        "resources": None,
+    },
+    "zones": {
+        "replicas": 5,
+        "spread": {"nodes": "DoNotSchedule", "zones": "DoNotSchedule"},
+        "storage": {"size": "1.5Ti", "className": "fast", "whenScaled": "Delete", "whenDeleted": "Delete"},
+        "leaders": {"preferred": [0, 1], "lastResort": [4]},
+        "nodeSelector": {"disk": "ssd"},
+        "tolerations": [{"key": "dedicated", "operator": "Exists"}],
+        "priorityClassName": "system-cluster-critical",
+    },
+    "users": {"auth": ON | USERS},
+    "own-secrets": {
+        "tls": {"peer": {"existingSecret": "peers"}, "client": {"existingSecret": "tls", "requireCertificate": True}},
+        "auth": ON | {"rootPasswordSecret": {"name": "root", "key": "password"}, "users": {"by.certificate": {}}},
+    },
+    "cert-manager": {"tls": {"peer": ISSUER, "client": ISSUER | {"extraDnsNames": ["kv.example"]}}},
+    "metrics": {"metrics": {"podMonitor": ON | {"labels": {"release": "prometheus"}}, "alerts": ON, "dashboard": ON}},
+    "snapshot": {
+        "clusterToken": "12345",
+        "initialSnapshot": {
+            "path": "etcd 1.db.gz",
+            "volume": {"persistentVolumeClaim": {"claimName": "backups"}},
+            "revisionBump": 1_000_000_000,
+        },
+    },
+    "exposed": {
+        "replicas": 4,
+        "fullnameOverride": "etcd",
+        "clusterDomain": "k8s.example",
+        "service": {"type": "LoadBalancer", "port": 443, "annotations": {"internal": "true"}},
+        "networkPolicy": {"clients": [{"ipBlock": {"cidr": "192.0.2.0/24"}}], "metrics": []},
+        "image": {"repository": "registry.example/kvorum", "digest": f"sha256:{'0' * 64}", "pullSecrets": ["pull"]},
+    },
+    "1.the-longest-name-that-helm-takes-has-53-characters1": {
+        "replicas": 9,
+        "podSecurityContext": {"runAsUser": None, "runAsGroup": None, "fsGroup": None},
+        "settings": {"quota-bytes": 8_000_000_000, "lease-reads": True, "history": "24h", "stop-delay": None},
+        "podLabels": {"team": "a", "app.kubernetes.io/name": "other"},
+        "podAnnotations": {"note": "a: b"},
+        "extraEnv": [{"name": "RUST_BACKTRACE", "value": "1"}],
+        "extraVolumes": [{"name": "jwt", "secret": {"secretName": "jwt"}}],
+        "extraVolumeMounts": [{"name": "jwt", "mountPath": "/jwt"}],
+    },
+}
+
+# Values, and a part of the message.
+REFUSED: list[tuple[Json, str]] = [
+    ({"replicas": 0}, "replicas"),
+    ({"replicas": 10}, "replicas"),
+    ({"replicas": "three"}, "replicas"),
+    ({"replicaCount": 3}, "replicaCount"),
+    ({"storage": {"size": "10GB"}}, "size"),
+    ({"fullnameOverride": "Etcd"}, "fullnameOverride"),
+    ({"settings": {"cluster-size": 5}}, "cluster-size"),
+    ({"auth": ON | {"roles": {"a": {"permissions": [{"access": "all", "key": "a"}]}}}}, "access"),
+    ({"auth": USERS}, "set auth.enabled=true"),
+    ({"auth": ON}, "set auth.rootPasswordSecret"),
+    ({"auth": ON | {"users": {"app": {}}}}, "could not log in"),
+    ({"tls": {"client": ISSUER | {"existingSecret": "tls"}}}, "set only one"),
+    ({"tls": {"client": {"requireCertificate": True}}}, "needs TLS"),
+    ({"initialSnapshot": {"path": "a.db"}}, "set initialSnapshot.volume"),
+    ({"metrics": {"alerts": ON}}, "set metrics.podMonitor.enabled=true"),
+    ({"leaders": {"preferred": [1], "lastResort": [1]}}, "in both"),
+]
+
+NAMESPACE = "rendering"
+CORE = f"/api/v1/namespaces/{NAMESPACE}"
+JOBS = f"/apis/batch/v1/namespaces/{NAMESPACE}/jobs"
+
+
+def check_without_cluster(api: Api) -> None:
+    output(helm(api, "lint", "--strict", CHART))
+    for values, message in REFUSED:
+        result = helm(api, "template", CHART, values=values)
+        expect(result.returncode != 0 and message in result.stderr, f"{values} gave no {message!r}: {result.stderr}")
+    # Tools such as Argo CD render at each sync, and would restart the members for a difference.
+    values = {"tls": {"peer": ISSUER}}
+    first, second = (output(helm(api, "template", CHART, values=values)) for _ in range(2))
+    expect(first == second, "two renderings differ")
+    expect('"found"' in first and '"resize"' not in first, "the first sync must found, and not wait for a cluster")
+    later = output(helm(api, "template", CHART, values=values | {"newCluster": False}))
+    expect('"found"' not in later and "pre-upgrade" in later, "later syncs must resize, and not found")
+    print(f"    lint passes; {len(REFUSED)} sets of bad values are refused")
+
+
+def check_with_api_server(api: Api) -> None:
+    api.create_namespace(NAMESPACE)
+    _define(api, "cert-manager.io", "Certificate")
+    _define(api, "monitoring.coreos.com", "PodMonitor")
+    _define(api, "monitoring.coreos.com", "PrometheusRule")
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(partial(_install, api), ACCEPTED))
+    # The namespace admits a pod only if it is "restricted".
+    wanted = sum(values.get("replicas", 3) for values in ACCEPTED.values()) + len(api.items(JOBS))
+    until(f"{wanted} pods are admitted", lambda: len(api.items(f"{CORE}/pods")) == wanted)
+    _check_contents(api)
+    privileged = {"securityContext": {"allowPrivilegeEscalation": True}}
+    result = helm(api, "install", "control", CHART, "--namespace", NAMESPACE, values=privileged)
+    expect("PodSecurity" in result.stderr, f"the namespace does not check pods: {result.stderr}")
+    print(f"    the API server accepts {len(ACCEPTED)} sets of values, and their {wanted} pods as restricted")
+
+
+def _define(api: Api, group: str, kind: str) -> None:
+    """A minimal definition: it accepts any `spec`, so the fields of these kinds are not checked."""
+    plural = f"{kind.lower()}s"
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    spec = {
+        "group": group,
+        "scope": "Namespaced",
+        "names": {"kind": kind, "plural": plural},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }
+    definition = {"metadata": {"name": f"{plural}.{group}"}, "spec": spec}
+    api.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+    until(f"{kind} is served", lambda: kind in json.dumps(api.try_call("GET", f"/apis/{group}/v1")))
+
+
+def _install(api: Api, name: str) -> None:
+    options = ["--namespace", NAMESPACE, "--no-hooks", "--output=json"]
+    result = helm(api, "install", name, CHART, *options, values=ACCEPTED[name])
+    release = json.loads(output(result))
+    expect("Warning" not in result.stderr, f"{name}: {result.stderr}")
+    for hook in release["hooks"]:
+        api.call("POST", f"{JOBS}?fieldValidation=Strict", hook["manifest"])
+
+
+def _check_contents(api: Api) -> None:
+    (rule,) = api.items("/apis/monitoring.coreos.com/v1/prometheusrules")
+    (monitor,) = api.items("/apis/monitoring.coreos.com/v1/podmonitors")
+    job = monitor["spec"]["podMetricsEndpoints"][0]["relabelings"][0]["replacement"]
+    alerts = [alert["expr"] for group in rule["spec"]["groups"] for alert in group["rules"]]
+    expect(len(alerts) == (ROOT / "deploy/alerts.yaml").read_text().count("- alert:"), "alerts are missing")
+    expect(all(0 < alert.count("job=") == alert.count(f'job="{job}"') for alert in alerts), f"not all are for {job}")
+
+    dashboard = api.call("GET", f"{CORE}/configmaps/metrics-kvorum-dashboard")["data"]["kvorum.json"]
+    expect(dashboard == (ROOT / "deploy/grafana-dashboard.json").read_text(), "the dashboard differs")
+
+    arguments = {word for pod in api.items(f"{CORE}/pods") for word in pod["spec"]["containers"][0]["args"]}
+    for flag in ("--quota-bytes=8000000000", "--initial-revision-bump=1000000000", "--lease-reads=true"):
+        expect(flag in arguments, f"no pod has {flag}")
+
+    def budgets() -> list[int]:
+        found = api.items(f"/apis/policy/v1/namespaces/{NAMESPACE}/poddisruptionbudgets")
+        return sorted(budget["status"]["expectedPods"] for budget in found)
+
+    sizes = sorted(values.get("replicas", 3) for values in ACCEPTED.values() if "disruptionBudget" not in values)
+    until("each disruption budget covers its members", lambda: budgets() == sizes)
