@@ -145,7 +145,8 @@ spec:
             - {name: client-tls, mountPath: /tls/client, readOnly: true}
             {{- end }}
             {{- if .Values.initialSnapshot.path }}
-            - {name: initial-snapshot, mountPath: /snapshot, readOnly: true}
+            # Not read-only: the directory of a member is locked while it is read.
+            - {name: initial-snapshot, mountPath: /snapshot}
             {{- end }}
             # Snapshots in etcd's format need temporary space.
             - {name: tmp, mountPath: /tmp}
