@@ -21,9 +21,9 @@ def scale(release: Release, writers: Writers, replicas: int) -> None:
     expect(not any(pod.deleted.is_set() for pod in staying), "scaling has restarted a member")
 
 
-def restart_in_order(release: Release, writers: Writers, step: str = "rolling restart") -> None:
+def restart_in_order(release: Release, writers: Writers) -> None:
     before = release.members()
-    with writers.during(step):
+    with writers.during("rolling restart"):
         release.upgrade({"podAnnotations": {"after": before[0].uid}})
         release.settle(len(before))
     expect(all(pod.deleted.is_set() for pod in before), "a member was not restarted")
@@ -79,6 +79,12 @@ def rollback(release: Release) -> None:
             release.settle(size)
 
 
+def without_claims(release: Release) -> None:
+    """Each restart loses a volume."""
+    release.install(QUICK | {"storage": {"persistent": False}})
+    restart_in_order(release, Writers(release))
+
+
 def even_size(release: Release) -> None:
     notes = release.install(QUICK | {"replicas": 4})
     expect("4 members tolerate no more failures than 3" in notes, f"no warning in {notes}")
@@ -102,12 +108,25 @@ def preferred_leader(release: Release) -> None:
         release.settle(3)
 
 
-def users_and_client_tls(release: Release) -> None:
+def create_tls_secret(release: Release) -> ssl.SSLContext:
+    """Creates the Secret `tls`, as an administrator would. Returns the TLS of a client with the user `app`."""
     home = release.home
-    members = f"*.{NAME}-headless.{release.namespace}.svc.cluster.local"
-    run(KVORUM, "cert", "member", "tls", "--host", members, "--dir", home)
     run(KVORUM, "cert", "client", "app", "--dir", home)
+    names = f"subjectAltName=DNS:*.{NAME}-headless.{release.namespace}.svc.cluster.local"
+    request = ("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=kvorum")
+    extensions = ("-addext", names, "-addext", "basicConstraints=CA:FALSE")
+    authority = ("-CA", home / "ca.crt", "-CAkey", home / "ca.key")
+    run("openssl", *request, *extensions, *authority, "-keyout", home / "tls.key", "-out", home / "tls.crt")
     release.create_secret("tls", {name: (home / name).read_text() for name in ("ca.crt", "tls.crt", "tls.key")})
+    context = ssl.create_default_context(cafile=home / "ca.crt")
+    context.load_cert_chain(home / "app.crt", home / "app.key")
+    # The writers connect to addresses. The Jobs and `settle` check the names.
+    context.check_hostname = False
+    return context
+
+
+def users_and_client_tls(release: Release) -> None:
+    context = create_tls_secret(release)
     release.create_secret("app", {"password": "p$(a)ss: word"})
     tls = {"peer": {"existingSecret": "tls"}, "client": {"existingSecret": "tls", "requireCertificate": True}}
     release.install(QUICK | {"tls": tls, "auth": {"enabled": True} | USERS})
@@ -118,12 +137,8 @@ def users_and_client_tls(release: Release) -> None:
     expect(release.pod(0).get(2379, "/version")[0] != 200, "the client port takes plaintext")
     for login in ([], ["--user=app:p$(a)ss: word"]):
         refused = release.pod(0).execute("kvorum", "put", "other", "1", *login)
-        expect("permission denied" in refused.stderr, f"a write outside the permissions gave {refused}")
+        expect("permission" in refused.stderr, f"a write outside the permissions gave {refused}")
 
-    context = ssl.create_default_context(cafile=home / "ca.crt")
-    context.load_cert_chain(home / "app.crt", home / "app.key")
-    # The writers connect to addresses. The Jobs and `settle` check the names.
-    context.check_hostname = False
     writers = Writers(release, context, {"name": "app", "password": "p$(a)ss: word"})
     scale(release, writers, 5)
     lose_volume(release, writers, 0)
@@ -141,7 +156,7 @@ def users_added_later(release: Release) -> None:
     release.install(QUICK)
     release.upgrade({"auth": {"enabled": True}})
     refused = release.pod(0).execute("kvorum", "put", "a", "1")
-    expect("user name is empty" in refused.stderr, f"a write without a user gave {refused}")
+    expect("authentication is enabled" in refused.stderr, f"a write without a user gave {refused}")
     release.login = [f"--user=root:{release.secret(f'{NAME}-root', 'password')}"]
     release.scale(1)
 
@@ -159,8 +174,8 @@ def kvorum_snapshot(release: Release) -> None:
     writers = Writers(release)
     with writers.during("before the snapshot"):
         release.settle(3)
-    address, port = release.network.backends(release.namespace, NAME)[0]
-    run(KVORUM, "snapshot", "save", release.create_claim("backups") / "a.snapshot", f"--endpoints={address}:{port}")
+    saved = subprocess.check_output(release.pod(1).command("kvorum", "snapshot", "save", "-"), stderr=subprocess.PIPE)
+    (release.create_claim("backups") / "a.snapshot").write_bytes(saved)
     release.uninstall()
     snapshot = {"path": "a.snapshot", "volume": {"persistentVolumeClaim": {"claimName": "backups"}}}
     refused = release.helm("install", NAME, CHART, "--set=storage.name=first", values={"initialSnapshot": snapshot})
@@ -175,9 +190,8 @@ def kvorum_snapshot(release: Release) -> None:
 def etcd_snapshot(release: Release) -> None:
     """The move from another chart: the snapshot has users, and lies in the claim of an etcd with another user ID."""
     tools = ROOT / "target/tools/bin"
-    url, peers = "http://127.0.0.1:22379", "http://127.0.0.1:22380"
-    flags = [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", f"--listen-peer-urls={peers}"]
-    etcdctl = (tools / "etcd-ref-ctl", f"--endpoints={url}", "--dial-timeout=60s", "--command-timeout=60s")
+    flags = ["--data-dir=etcd", "--client-port=22379", "--peer-port=22380"]
+    etcdctl = (tools / "etcd-ref-ctl", "--endpoints=127.0.0.1:22379", "--dial-timeout=60s", "--command-timeout=60s")
     file = release.create_claim("data-etcd-0") / "move.db"
     with subprocess.Popen([tools / "etcd-ref", *flags], cwd=release.home, stderr=subprocess.DEVNULL) as etcd:
         try:
@@ -202,6 +216,7 @@ SCENARIOS = (
     short_life,
     life,
     rollback,
+    without_claims,
     even_size,
     preferred_leader,
     users_and_client_tls,

@@ -24,7 +24,7 @@ GATE = ["short-life", "rendering"]
 
 
 def run_scenario(kubelet: Kubelet, name: str) -> None:
-    release = Release(kubelet, name, is_timed=name not in GATE)
+    release = Release(kubelet, name)
     try:
         SCENARIOS[name](release)
     except Exception:
@@ -33,6 +33,7 @@ def run_scenario(kubelet: Kubelet, name: str) -> None:
         raise
     finally:
         release.close()
+    expect(name in GATE or not release.long_pauses, f"writes paused for too long: {release.long_pauses}")
 
 
 def main() -> int:

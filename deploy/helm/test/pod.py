@@ -60,9 +60,12 @@ class Pod:
         self.deleted.wait()
         self.api.try_call("DELETE", self.path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
 
-    def execute(self, *command: str) -> subprocess.CompletedProcess[str]:
-        """As `kubectl exec`."""
-        return attempt(*LAUNCHER, self.home / "container.json", *command)
+    def command(self, *words: str) -> list[str]:
+        """The command line that runs `words` in the container, as `kubectl exec` does."""
+        return [*LAUNCHER, str(self.home / "container.json"), *words]
+
+    def execute(self, *words: str) -> subprocess.CompletedProcess[str]:
+        return attempt(*self.command(*words))
 
     def kill(self) -> None:
         """The node fails: the pod falls silent without closing its connections, and does not start again."""
@@ -211,8 +214,7 @@ class Pod:
         (self.home / "container.json").write_text(json.dumps(description))
         words = [_expand(word, env) for word in container["command"] + container["args"]]
         with self.log.open("a") as log:
-            command = [*LAUNCHER, self.home / "container.json", *words]
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = subprocess.Popen(self.command(*words), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         return self.process
 
     def _wait_for(self, process: subprocess.Popen[bytes]) -> int:

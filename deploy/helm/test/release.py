@@ -23,10 +23,11 @@ def helm(api: Api, *arguments: str | Path, values: Json | None = None) -> subpro
 
 
 class Release:
-    def __init__(self, kubelet: Kubelet, namespace: str, is_timed: bool) -> None:
+    def __init__(self, kubelet: Kubelet, namespace: str) -> None:
         self.kubelet, self.api, self.network = kubelet, kubelet.api, kubelet.network
         self.namespace = namespace
-        self.is_timed = is_timed
+        # The steps in which a writer has waited too long.
+        self.long_pauses: list[str] = []
         self.core = f"/api/v1/namespaces/{namespace}"
         self.stateful_set = f"/apis/apps/v1/namespaces/{namespace}/statefulsets/{NAME}"
         self.home = kubelet.home / "files" / namespace

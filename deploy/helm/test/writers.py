@@ -50,8 +50,8 @@ class Writers:
         count, seconds = sum(map(len, moments)), time.monotonic() - started
         print(f"    {step}: {count} writes in {seconds:.0f} s, longest pause {pause:.2f} s")
         expect(len(self._clusters) == 1, f"{step}: writes went to the clusters {self._clusters}")
-        if self.release.is_timed and not may_pause:
-            expect(pause <= PAUSE_SECONDS_MAX, f"{step}: writes paused for more than {PAUSE_SECONDS_MAX} s")
+        if pause > PAUSE_SECONDS_MAX and not may_pause:
+            self.release.long_pauses.append(step)
 
     def verify(self) -> None:
         """Every ready member has every acknowledged write, with its value and revision."""
