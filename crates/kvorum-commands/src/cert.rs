@@ -165,7 +165,11 @@ fn create_and_compare(
 fn checked(hosts: &[String]) -> Result<Vec<String>, Failure> {
     for host in hosts {
         // Check the host here, because rcgen accepts any ASCII text as a host name.
-        if ServerName::try_from(host.trim()).is_err() {
+        let is_legal = match host.trim().strip_prefix("*.") {
+            Some(domain) => matches!(ServerName::try_from(domain), Ok(ServerName::DnsName(_))),
+            None => ServerName::try_from(host.trim()).is_ok(),
+        };
+        if !is_legal {
             return Err(Failure::usage(format!(
                 "--host: `{host}` is not a host name or IP address; write it without scheme and port"
             )));
@@ -312,6 +316,17 @@ fn failed(error: rcgen::Error) -> Failure {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wildcard_stands_for_the_first_label_of_a_name() {
+        let is_taken = |host: &str| checked(&[host.to_owned()]).is_ok();
+        assert!(is_taken("*.peers.shop"));
+        assert!(
+            !["*", "*.", "*.10.0.0.1", "a.*.shop", "*.*.shop"]
+                .into_iter()
+                .any(is_taken)
+        );
+    }
 
     #[test]
     fn an_authority_signs_only_with_its_own_key() {

@@ -200,6 +200,8 @@ fn run_with(
         // Finish the client requests in progress before exiting. One of them may be the request that removed this
         // member.
         End::Removed => {
+            // The replica has ended. Whoever waits for it must go to another member now.
+            member.port.pending().close();
             server.drain(HANDOVER.min(options.drain_timeout));
             Err(ServeError::Removed)
         }
