@@ -37,8 +37,9 @@ impl Share {
     pub(crate) fn capacity(self) -> Capacity {
         let all = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         // Estimates the number of descriptors in use by opening a file, which gets the lowest free descriptor. If the
-        // open fails, all descriptors count as in use.
-        let next = File::open("/dev/null").map(|file| file.as_raw_fd());
+        // open fails, all descriptors count as in use. A bare root has no /dev, and a confined process may not list /.
+        let next = File::open("/dev/null").or_else(|_| File::open("/"));
+        let next = next.map(|file| file.as_raw_fd());
         let in_use = next.ok().and_then(|number| u64::try_from(number).ok());
         self.of(all, in_use.unwrap_or(all).min(all))
     }
