@@ -63,7 +63,17 @@ pub(crate) async fn apply(args: &ApplyArgs, client: &Client) -> Result<(), Failu
             out.line(b"nothing to change")?;
         }
     }
-    out.end().and(applied)
+    let is_login = |failure: &Failure| {
+        args.client.user.is_none() && failure.to_string().contains("authentication failed")
+    };
+    let advice = "if the file has a new password for root, give the old one with --user";
+    out.end().and(applied.map_err(|failure| {
+        if is_login(&failure) {
+            failure.advise(advice)
+        } else {
+            failure
+        }
+    }))
 }
 
 impl Applying<'_> {
@@ -78,6 +88,19 @@ impl Applying<'_> {
         let admin = self.client(self.identity.credentials.clone().or(root))?;
         let is_on = admin.auth_status(etcd::AuthStatusRequest {}).await?.enabled;
         let roles = admin.role_list(etcd::AuthRoleListRequest {}).await?.roles;
+        let exists =
+            |role: &String| role == ROOT || roles.contains(role) || accounts.roles.contains_key(role);
+        for (name, user) in &accounts.users {
+            if let Some(role) = user.roles.iter().find(|role| !exists(role)) {
+                let message = format!(
+                    "the user {name} has the role `{role}`, which is neither in the file nor in the cluster"
+                );
+                return Err(Error::Rejected {
+                    code: Code::FailedPrecondition,
+                    message,
+                });
+            }
+        }
         for (name, permissions) in &accounts.roles {
             if !roles.contains(name) {
                 admin

@@ -119,9 +119,13 @@ async fn resize(size: u32, patience: Patience, args: &ClientArgs) -> Result<(), 
     match (args.json(), awaited.is_empty()) {
         (true, _) => out.json(&json!({"size": size, "awaited": awaited}))?,
         (false, true) => out.line(format!("The size is {size}.").as_bytes())?,
-        (false, false) => {
-            out.line(format!("The size is {size}. Start {}.", awaited.join(", ")).as_bytes())?
-        }
+        (false, false) => out.line(
+            format!(
+                "The size is {size}. These members join when they run: {}.",
+                awaited.join(", ")
+            )
+            .as_bytes(),
+        )?,
     }
     out.end()
 }

@@ -129,6 +129,28 @@ fn commits(answers: &[Answer]) -> Commits {
     commits
 }
 
+/// Names the endpoints by cluster, if they belong to several.
+pub(crate) fn several_clusters(answers: &[Answer]) -> Option<String> {
+    let mut clusters: BTreeMap<&[u8], Vec<&str>> = BTreeMap::new();
+    for answer in answers {
+        if let Some(status) = answer
+            .status
+            .as_ref()
+            .ok()
+            .filter(|status| status.cluster_uuid.iter().any(|byte| *byte != 0))
+        {
+            clusters
+                .entry(&status.cluster_uuid)
+                .or_default()
+                .push(&answer.endpoint);
+        }
+    }
+    let lists: Vec<String> = clusters.values().map(|endpoints| endpoints.join(", ")).collect();
+    (lists.len() > 1)
+        .then(|| lists.join("; another has "))
+        .map(|lists| format!("one cluster has {lists}"))
+}
+
 fn lag(status: &v1::StatusResponse, commits: &Commits) -> u64 {
     let newest = commits.get(&status.cluster_uuid).copied().unwrap_or(0);
     newest.saturating_sub(status.applied_index)
@@ -215,6 +237,9 @@ pub async fn run(args: StatusArgs) -> Result<(), Failure> {
         }
     }
     out.end()?;
+    if let Some(clusters) = several_clusters(&answers) {
+        eprintln!("warning: these members do not have the same data: {clusters}");
+    }
     let failed = |answer: &Answer| answer.status.is_err();
     if answers.iter().any(failed) {
         // The output already has the error of each server, so this message does not repeat it.

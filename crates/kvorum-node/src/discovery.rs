@@ -11,6 +11,7 @@
 //! - It remembers durably that it has data before it starts the replica, if it can remember.
 //! - A permission ends within seconds, and when the member gets data.
 //! - It serves no client before [`is_formed`].
+//! - It remembers durably that it was removed, and that it has met another cluster ([`Standing::has_met_other`]).
 //! - It discards obsolete data only after the cluster of that data has admitted it again.
 
 mod size;
@@ -58,6 +59,11 @@ pub struct Standing {
     pub is_permitted: bool,
     /// Whether its cluster has removed the member that asks.
     pub has_removed_caller: bool,
+    /// Whether it has a snapshot to found the cluster with.
+    pub has_snapshot: bool,
+    /// Whether it has waited for [`Obstacle::OtherCluster`] since it last ran. That cluster may have succeeded its own, so a pause
+    /// of that cluster must not bring its own back. Only the member itself needs this.
+    pub has_met_other: bool,
 }
 
 impl Standing {
@@ -103,6 +109,10 @@ pub enum Obstacle {
     ForeignData(usize),
     /// This member is in a working cluster, and the own data is of another one.
     OtherCluster(usize),
+    /// The same, while no member of that cluster answers.
+    MetOtherCluster,
+    /// This member has a snapshot, and ordinal 0 has none.
+    SnapshotElsewhere(usize),
     /// These two members lead different clusters.
     TwoClusters(usize, usize),
     /// The cluster has this size, and so does not want this member.
@@ -136,7 +146,7 @@ pub fn next(own: usize, answers: &[Option<Standing>]) -> Step {
         .collect();
     match standing.holding {
         Holding::Foreign => Step::Wait(Obstacle::ForeignData(own)),
-        Holding::Data(uuid) => with_data(uuid, &peers),
+        Holding::Data(uuid) => with_data(uuid, standing.has_met_other, &peers),
         _ => join(own, standing, &peers)
             .or_else(|| obstacle_to_founding(own, standing, answers).map(Step::Wait))
             .unwrap_or(Step::Found),
@@ -144,7 +154,7 @@ pub fn next(own: usize, answers: &[Option<Standing>]) -> Step {
 }
 
 /// A member with data starts without any answer, because all members may be starting.
-fn with_data(uuid: u128, peers: &[(usize, &Standing)]) -> Step {
+fn with_data(uuid: u128, has_met_other: bool, peers: &[(usize, &Standing)]) -> Step {
     if uuid == 0 {
         return Step::Return;
     }
@@ -157,10 +167,10 @@ fn with_data(uuid: u128, peers: &[(usize, &Standing)]) -> Step {
     let is_other =
         |peer: &Standing| matches!(peer.holding, Holding::Data(other) if other != uuid && other != 0);
     match peers.iter().find(|(_, peer)| peer.has_leader && is_other(peer)) {
-        Some((other, _)) if !own_cluster.clone().any(|(_, peer)| peer.has_leader) => {
-            Step::Wait(Obstacle::OtherCluster(*other))
-        }
-        _ => Step::Return,
+        _ if own_cluster.clone().any(|(_, peer)| peer.has_leader) => Step::Return,
+        Some((other, _)) => Step::Wait(Obstacle::OtherCluster(*other)),
+        None if has_met_other => Step::Wait(Obstacle::MetOtherCluster),
+        None => Step::Return,
     }
 }
 
@@ -206,6 +216,9 @@ fn obstacle_to_founding(own: usize, standing: &Standing, answers: &[Option<Stand
         }
         Holding::Foreign => Some(Obstacle::ForeignData(ordinal)),
         Holding::Obsolete(_) => Some(Obstacle::ObsoleteData(ordinal)),
+        _ if peer.has_snapshot && answer(0).is_some_and(|first| !first.has_snapshot) => {
+            Some(Obstacle::SnapshotElsewhere(ordinal))
+        }
         _ => None,
     });
     if let Some(obstacle) = of_wanted.or_else(|| silent(size)) {
@@ -270,6 +283,7 @@ mod tests {
             (with(Obsolete(7)), ObsoleteData(2)),
             (with(Data(7)), NoLeader(vec![2])),
             (changed(|third| third.can_remember = false), NoPermission),
+            (changed(|third| third.has_snapshot = true), SnapshotElsewhere(2)),
             (changed(|third| third.wanted.reverse()), OtherSettings(2)),
             (changed(|third| third.token.push('x')), OtherSettings(2)),
         ] {
@@ -309,5 +323,11 @@ mod tests {
         assert_eq!(step(0, [own(), removing(8)]), Step::Return);
         assert_eq!(step(0, [own(), leading(8, 2)]), Step::Wait(OtherCluster(1)));
         assert_eq!(step(0, [own(), leading(8, 2), leading(7, 2)]), Step::Return);
+        let warned = || Standing {
+            has_met_other: true,
+            ..own()
+        };
+        assert_eq!(step(0, [warned(), own()]), Step::Wait(MetOtherCluster));
+        assert_eq!(step(0, [warned(), leading(7, 2)]), Step::Return);
     }
 }

@@ -12,7 +12,8 @@ use std::time::Duration;
 use kvorum_api::formation_options::{FormationOptions, Roster};
 use kvorum_api::handle::ReplicaHandle;
 use kvorum_api::options::ServeOptions;
-use kvorum_node::discovery::{Holding, Standing, Step, Wanted, is_formed, next};
+use kvorum_node::NodeStatus;
+use kvorum_node::discovery::{Holding, Obstacle, Standing, Step, Wanted, is_formed, next};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
@@ -99,19 +100,23 @@ impl Discovery<'_> {
         report: Report<'_>,
     ) -> Result<Lobby, StartError> {
         let mut volume = Volume::open(options, self.formation)?;
-        let mut holding = volume.holding();
-        let lobby = Lobby::open(options, self, holding, listeners)?;
+        let lobby = Lobby::open(options, self, volume.holding(), listeners)?;
         let _peer_port = lobby.serve_peers(listeners)?;
         let mut survey = Survey::new(&self.token, &self.roster, listeners.calls(options));
         let incarnation = incarnation()?;
         loop {
-            let answers = unless_stopped(runtime, stopped, survey.ask(volume.member(), lobby.standing()))?;
-            let why = match (next(self.roster.own, &answers), holding) {
+            let mut own = lobby.standing();
+            own.has_met_other = volume.met_other().exists();
+            let answers = unless_stopped(runtime, stopped, survey.ask(volume.member(), own))?;
+            let objection = volume.objection().filter(|_| self.roster.own == 0);
+            let why = match (next(self.roster.own, &answers), objection) {
                 (Step::Return, _) => break,
-                (Step::Found, _) => {
+                (Step::Found | Step::Wait(Obstacle::AllLost | Obstacle::NoPermission), Some(objection)) => {
+                    objection
+                }
+                (Step::Found, None) => {
                     lobby.wait_for("this member founds the cluster", report);
-                    volume.found()?;
-                    break;
+                    break volume.found()?;
                 }
                 (Step::Join(leader, uuid), _) => {
                     match unless_stopped(runtime, stopped, survey.admission(leader, uuid, incarnation))? {
@@ -119,17 +124,23 @@ impl Discovery<'_> {
                         Err(status) => advice::not_admitted(&self.roster.members[leader].name, &status),
                     }
                 }
-                (Step::Retire, Holding::Data(uuid)) => {
-                    holding = Holding::Obsolete(uuid);
-                    lobby.hold(holding);
+                (Step::Retire, _) => {
+                    volume.note_removal()?;
+                    lobby.hold(volume.holding());
                     continue;
                 }
-                (Step::Wait(obstacle), _) => advice::advice(&obstacle, &self.roster, &survey, &volume),
-                (step, _) => unreachable!("{step:?} for a member with {holding:?}"),
+                (Step::Wait(obstacle), _) => {
+                    if matches!(obstacle, Obstacle::OtherCluster(_)) {
+                        volume.note_other(true)?;
+                    }
+                    advice::advice(&obstacle, &self.roster, &answers, &survey, &volume)
+                }
+                (step, _) => unreachable!("{step:?} is not carried out"),
             };
             lobby.wait_for(&why, report);
             unless_stopped(runtime, stopped, async { tokio::time::sleep(PAUSE).await })?;
         }
+        volume.note_other(false)?;
         volume.remember()?;
         lobby.hold(volume.holding());
         if let Holding::Data(uuid) = volume.holding() {
@@ -190,6 +201,15 @@ impl Discovery<'_> {
                 is_told = true;
             }
         }
+    }
+}
+
+/// Notes in the data directory that the cluster has removed this member, if its own log agrees. Otherwise a peer tells it at its next start.
+pub(crate) fn note_removal(options: &ServeOptions, status: &NodeStatus) {
+    if !status.configuration.contains(status.id)
+        && let Err(error) = volume::note_removal(&options.data_dir, status.id)
+    {
+        tracing::warn!("cannot note the removal in the data directory: {error}");
     }
 }
 

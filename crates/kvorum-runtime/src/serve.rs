@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::adoption;
 use crate::directory::Directory;
-use crate::discovery::Discovery;
+use crate::discovery::{self, Discovery};
 use crate::ending::End;
 use crate::ending::{ServeError, StartError};
 use crate::following;
@@ -202,6 +202,9 @@ fn run_with(
         End::Removed => {
             // The replica has ended. Whoever waits for it must go to another member now.
             member.port.pending().close();
+            if discovery.is_some() {
+                discovery::note_removal(&options, &member.handle.status());
+            }
             server.drain(HANDOVER.min(options.drain_timeout));
             Err(ServeError::Removed)
         }

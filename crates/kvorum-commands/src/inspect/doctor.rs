@@ -49,12 +49,28 @@ pub async fn run(args: DoctorArgs) -> Result<(), Failure> {
         }
         Err(error) => return Err(error.into()),
     };
+    if client.endpoints().len() > 1 {
+        let answers = status::ask(client.endpoints(), &args.client.identity()?, PROBE_TIMEOUT).await?;
+        findings.splice(..0, status::several_clusters(&answers).map(several_clusters));
+    }
     let all = findings.len();
     findings.retain(|finding| !args.ignore.contains(&finding.code));
     print(&args.client, &members, &findings, all - findings.len())?;
     match findings.is_empty() {
         true => Ok(()),
         false => Err(Failure::error("")),
+    }
+}
+
+fn several_clusters(clusters: String) -> Finding {
+    Finding {
+        code: "several-clusters".to_owned(),
+        severity: Severity::Critical.into(),
+        member: String::new(),
+        problem: format!("The endpoints belong to different clusters: {clusters}."),
+        cause: "An address is wrong, or old data directories were started after a restore.".to_owned(),
+        advice: "Clients with these endpoints write to either. Find out which one has the right data, and stop the other.".to_owned(),
+        command: "kvorum status".to_owned(),
     }
 }
 

@@ -8,17 +8,30 @@ use tonic::Status;
 use super::survey::Survey;
 use super::volume::Volume;
 
-const RESTORE: &str =
-    "found a new cluster whose initial-snapshot is a backup, or the data directory of a stopped member";
+const RESTORE: &str = "found a new cluster with a new cluster-token, from a backup or the data directory of a stopped member \
+                       (initial-snapshot)";
 
 pub(super) fn advice(
     obstacle: &Obstacle,
     roster: &Roster,
+    answers: &[Option<Standing>],
     survey: &Survey<'_>,
     volume: &Volume<'_>,
 ) -> String {
     let name = |ordinal: &usize| roster.members[*ordinal].name.as_str();
     let names = |ordinals: &[usize]| ordinals.iter().map(name).collect::<Vec<_>>().join(", ");
+    let answer = |ordinal: usize| answers[ordinal].clone().unwrap_or_default();
+    let content = || match answer(0).has_snapshot {
+        true => format!("from the initial-snapshot of {}", name(&0)),
+        false => format!("that is empty, unless {} has initial-snapshot", name(&0)),
+    };
+    let choose = || {
+        format!(
+            "find out which of the two has the data that you want; for the other one, empty this directory; for this one, stop \
+             the other cluster and delete {}",
+            volume.met_other().display()
+        )
+    };
     match obstacle {
         Obstacle::ForeignData(ordinal) if *ordinal == roster.own => format!(
             "the data directory belongs to another installation, with the cluster-token `{}`; set that token on all members to \
@@ -30,8 +43,18 @@ pub(super) fn advice(
             name(ordinal)
         ),
         Obstacle::OtherCluster(ordinal) => format!(
-            "the data directory belongs to another cluster than that of {}; empty the directory to join that cluster",
-            name(ordinal)
+            "{} runs another cluster than that of this data directory, with the same cluster-token; {}",
+            name(ordinal),
+            choose()
+        ),
+        Obstacle::MetOtherCluster => format!(
+            "another cluster than that of this data directory has run here, with the same cluster-token; {}",
+            choose()
+        ),
+        Obstacle::SnapshotElsewhere(ordinal) => format!(
+            "{} has initial-snapshot, but only {} can found the cluster with it; set it there",
+            name(ordinal),
+            name(&0)
         ),
         Obstacle::TwoClusters(one, other) => format!(
             "{} and {} lead different clusters; stop the members of the wrong one, and give each cluster its own cluster-token",
@@ -52,26 +75,37 @@ pub(super) fn advice(
             names(ordinals),
             survey.failure(ordinals[0])
         ),
-        Obstacle::OtherSettings(ordinal) => format!(
-            "{} has another cluster-token, cluster-size or discover; restart all members with the same values",
-            name(ordinal)
-        ),
+        Obstacle::OtherSettings(ordinal) => {
+            let (own, other) = (answer(roster.own), answer(*ordinal));
+            let setting = match () {
+                () if own.token != other.token => "cluster-token",
+                () if own.wanted.len() != other.wanted.len() => "cluster-size",
+                () => "list in discover",
+            };
+            format!(
+                "{} has another {setting}; restart all members with the same one",
+                name(ordinal)
+            )
+        }
         Obstacle::ObsoleteData(ordinal) => format!(
             "{} was removed from a cluster that does not answer; start that cluster; if it is lost, empty the data directory of \
              that member",
             name(ordinal)
         ),
-        Obstacle::AllLost => {
-            "a cluster existed, but no member has its data; mount the data directories again, or run `kvorum \
-                              cluster found` for a new cluster, with initial-snapshot if there is a backup"
-                .to_owned()
-        }
-        Obstacle::NoPermission => {
-            "all members are empty; if they have lost their data, mount it again, or set initial-snapshot \
-                                   to a backup; `kvorum cluster found` founds a new cluster"
-                .to_owned()
-        }
-        Obstacle::Founder => format!("{} founds the cluster", name(&0)),
+        Obstacle::AllLost => format!(
+            "a cluster existed, but no member has its data; mount the data directories again, or give all members a new \
+             cluster-token, and `kvorum cluster found` founds a cluster {}",
+            content()
+        ),
+        Obstacle::NoPermission => format!(
+            "all members are empty; if they have lost their data, mount it again, or give them a new cluster-token; `kvorum \
+             cluster found` founds a cluster {}",
+            content()
+        ),
+        Obstacle::Founder => format!(
+            "{0} is to found the cluster; if it does not, the log of {0} says why",
+            name(&0)
+        ),
         other => format!("{other:?}"),
     }
 }

@@ -157,6 +157,7 @@ pub(super) fn encode(name: String, standing: Standing) -> SurveyResponse {
         can_remember: standing.can_remember,
         is_permitted: standing.is_permitted,
         has_removed_caller: standing.has_removed_caller,
+        has_snapshot: standing.has_snapshot,
     }
 }
 
@@ -173,6 +174,6 @@ fn decode(answer: SurveyResponse) -> Standing {
     (standing.token, standing.wanted) = (answer.cluster_token, answer.wanted);
     (standing.has_leader, standing.leads_in) = (answer.has_leader, answer.leads_in);
     (standing.can_remember, standing.is_permitted) = (answer.can_remember, answer.is_permitted);
-    standing.has_removed_caller = answer.has_removed_caller;
+    (standing.has_removed_caller, standing.has_snapshot) = (answer.has_removed_caller, answer.has_snapshot);
     standing
 }

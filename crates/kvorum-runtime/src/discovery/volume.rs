@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use kvorum_api::formation_options::FormationOptions;
 use kvorum_api::options::ServeOptions;
 use kvorum_node::discovery::Holding;
-use kvorum_wal::disk::{RealDisk, RealLock, replace_file_durably};
+use kvorum_wal::disk::{RealDisk, RealLock, read_file, replace_file_durably};
 
 use crate::directory::identity::Identity;
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_strange_content};
@@ -16,12 +16,20 @@ use crate::restore::{RestoreOptions, Source, discard_partial, restore_from};
 
 /// While this file exists beside an identity that has not started, log and store are those of an earlier identity.
 const OBSOLETE: &str = ".obsolete";
+/// Has the ID of a member that was removed.
+const REMOVED: &str = ".removed";
+/// Exists once the member has met another cluster with its token.
+const MET_OTHER: &str = ".met-another-cluster";
+/// The founded-file has this line, and then the token of the member's last cluster.
+const FOUNDED: &str =
+    "This member has been in a kvorum cluster, so it founds no other one by itself. The cluster-token was:\n";
 
 pub(super) struct Volume<'a> {
     options: &'a ServeOptions,
     formation: &'a FormationOptions,
     identity: Option<Identity>,
-    remembers: bool,
+    /// The content of the founded-file.
+    memory: Option<Vec<u8>>,
     lock: Option<RealLock>,
 }
 
@@ -34,12 +42,12 @@ impl<'a> Volume<'a> {
         let dir = &options.data_dir;
         let lock = Some(directory::prepare(options)?);
         let identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
-        let remembers = formation.founded_file.as_deref().map_or(Ok(false), is_founded)?;
+        let memory = formation.founded_file.as_deref().map_or(Ok(None), read_memory)?;
         let volume = Volume {
             options,
             formation,
             identity,
-            remembers,
+            memory,
             lock,
         };
         if volume.identity.is_none() {
@@ -58,8 +66,11 @@ impl<'a> Volume<'a> {
     pub(super) fn holding(&self) -> Holding {
         match &self.identity {
             Some(identity) if identity.token != self.options.cluster_token => Holding::Foreign,
+            Some(identity) if is_removed(&self.options.data_dir, identity.member) => {
+                Holding::Obsolete(identity.cluster_uuid)
+            }
             Some(identity) => Holding::Data(identity.cluster_uuid),
-            None if self.remembers => Holding::Memory,
+            None if self.memory.is_some() => Holding::Memory,
             None => Holding::Nothing,
         }
     }
@@ -71,6 +82,54 @@ impl<'a> Volume<'a> {
     /// The cluster token of the data.
     pub(super) fn token(&self) -> &str {
         self.identity.as_ref().map_or("", |identity| &identity.token)
+    }
+
+    /// The file that says that the member has met another cluster.
+    pub(super) fn met_other(&self) -> PathBuf {
+        self.options.data_dir.join(MET_OTHER)
+    }
+
+    pub(super) fn note_other(&self, is_met: bool) -> Result<(), StartError> {
+        let noted = match (is_met, self.met_other().exists()) {
+            (true, false) => replace_file_durably(&RealDisk, &self.met_other(), b""),
+            (false, true) => std::fs::remove_file(self.met_other()),
+            _ => Ok(()),
+        };
+        noted.map_err(|error| self.unusable(error.to_string()))
+    }
+
+    pub(super) fn note_removal(&self) -> Result<(), StartError> {
+        note_removal(&self.options.data_dir, self.member()).map_err(|error| self.unusable(error.to_string()))
+    }
+
+    pub(super) fn snapshot(&self) -> Option<&Path> {
+        self.formation.initial_snapshot.as_deref()
+    }
+
+    /// Why this member would not found a cluster, even with a permission.
+    pub(super) fn objection(&self) -> Option<String> {
+        let token = &self.options.cluster_token;
+        if let Some((path, Err(error))) = self.snapshot().map(|path| (path, path.metadata())) {
+            return Some(format!(
+                "initial-snapshot {} cannot be read: {error}",
+                path.display()
+            ));
+        }
+        let source = self
+            .snapshot()
+            .and_then(|path| Identity::load(&RealDisk, path).ok()?);
+        let is_used =
+            self.memory == Some(self.text_of_memory()) || source.is_some_and(|source| source.token == *token);
+        is_used.then(|| {
+            format!(
+                "a cluster with the cluster-token `{token}` existed; mount its data again, or restart all members with a new token \
+                 and run `kvorum cluster found`; with the old token, old disks could run a second cluster"
+            )
+        })
+    }
+
+    fn text_of_memory(&self) -> Vec<u8> {
+        format!("{FOUNDED}{}\n", self.options.cluster_token).into()
     }
 
     /// Makes the directory that of a new cluster of one.
@@ -115,11 +174,17 @@ impl<'a> Volume<'a> {
 
     /// Writes the founded-file. The member must not start before.
     pub(super) fn remember(&self) -> Result<(), StartError> {
-        let Some(path) = self.formation.founded_file.as_ref().filter(|_| !self.remembers) else {
+        let text = self.text_of_memory();
+        let Some(path) = self
+            .formation
+            .founded_file
+            .as_ref()
+            .filter(|_| self.memory.as_ref() != Some(&text))
+        else {
             return Ok(());
         };
-        let text = b"This member has been in a kvorum cluster. While this file exists, it founds no other one by itself.\n";
-        let written = std::path::absolute(path).and_then(|path| replace_file_durably(&RealDisk, &path, text));
+        let written =
+            std::path::absolute(path).and_then(|path| replace_file_durably(&RealDisk, &path, &text));
         written.map_err(|error| unusable_file(path, &error))
     }
 
@@ -157,11 +222,20 @@ impl<'a> Volume<'a> {
     }
 }
 
+/// Keeps a removed member from running again, also while no peer tells it.
+pub(super) fn note_removal(dir: &Path, member: u64) -> io::Result<()> {
+    replace_file_durably(&RealDisk, &dir.join(REMOVED), member.to_string().as_bytes())
+}
+
+fn is_removed(dir: &Path, member: u64) -> bool {
+    std::fs::read_to_string(dir.join(REMOVED)).is_ok_and(|id| id == member.to_string())
+}
+
 /// A missing directory may be a disk that is not mounted, so it does not count as a missing file.
-fn is_founded(path: &Path) -> Result<bool, StartError> {
+fn read_memory(path: &Path) -> Result<Option<Vec<u8>>, StartError> {
     let look = || {
         std::fs::metadata(std::path::absolute(path)?.parent().unwrap_or(path))?;
-        path.try_exists()
+        read_file(&RealDisk, path, 64 << 10)
     };
     look().map_err(|error| unusable_file(path, &error))
 }

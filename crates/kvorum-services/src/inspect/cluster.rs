@@ -87,6 +87,7 @@ pub(super) async fn checkup(
         upgrade: Some(Upgrade::of(&status))
             .filter(|upgrade| upgrade.target > upgrade.level)
             .map(|upgrade| (upgrade.older, upgrade.is_held)),
+        wanted: core.handle.wanted().map(|wanted| wanted.now(&status.cluster)),
     };
     Ok(pb::CheckupResponse {
         member_id: status.id,

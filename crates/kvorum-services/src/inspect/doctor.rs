@@ -35,6 +35,8 @@ pub(super) struct Cluster<'a> {
     pub alarms: Vec<(Alarm, u64)>,
     /// Of an unfinished upgrade: the members that run an older version, and whether it is held.
     pub upgrade: Option<(Vec<u64>, bool)>,
+    /// Of a cluster that looks after itself: the names that it wants.
+    pub wanted: Option<&'a [String]>,
 }
 
 fn finding(code: &str, severity: Severity, [problem, cause, advice, command]: [&str; 4]) -> Option<Finding> {
@@ -90,6 +92,7 @@ impl Cluster<'_> {
             self.no_compaction(),
             self.unfinished_upgrade(),
             self.even_voters(),
+            self.absent_members(),
             self.open_access(),
         ];
         let mut findings: Vec<Finding> = of_cluster.into_iter().flatten().collect();
@@ -164,7 +167,14 @@ impl Cluster<'_> {
                     "{own} reaches only {up} of {all} voters, itself included, and a leader needs {}.",
                     all / 2 + 1
                 ),
-                "Start the missing members, or repair the network. If they are lost for good, see `kvorum restore --help`.",
+                match self.wanted {
+                    Some(_) => {
+                        "Start the missing members, or repair the network. Those that run say what they wait for."
+                    }
+                    None => {
+                        "Start the missing members, or repair the network. If they are lost for good, see `kvorum restore --help`."
+                    }
+                },
             ),
         };
         let problem = "There is no leader, so writes and linearizable reads fail.";
@@ -186,13 +196,23 @@ impl Cluster<'_> {
             return finding("idle-learner", Warning, texts);
         }
         let own = self.names(|report| id(report) == self.own_id);
+        let (state, advice) = match self.wanted {
+            Some(_) => (
+                "is stopped, hangs or waits for its cluster",
+                "If it runs, it says what it waits for. If its data is lost, start it with an empty directory.",
+            ),
+            None => (
+                "is stopped or hangs",
+                "Start it, or repair the network. If its data is lost, see `kvorum member replace --help`.",
+            ),
+        };
         let texts = [
             &format!("{name} does not answer."),
             &*format!(
-                "It is stopped or hangs, or {own} cannot reach it at {}.",
+                "It {state}, or {own} cannot reach it at {}.",
                 member.peer_addresses.join(", ")
             ),
-            "Start it, or repair the network. If its data is lost, see `kvorum member replace --help`.",
+            advice,
             "kvorum status",
         ];
         finding(
@@ -370,9 +390,28 @@ impl Cluster<'_> {
                 voters.saturating_sub(1)
             ),
             "Add a voter, or remove one.",
-            "kvorum member list",
+            self.wanted
+                .map_or("kvorum member list", |_| "kvorum cluster resize --help"),
         ];
         finding("even-voters", Warning, texts)
+    }
+
+    fn absent_members(&self) -> Option<Finding> {
+        let wanted = self.wanted?;
+        let absent = wanted
+            .iter()
+            .filter(|wanted| self.reports.iter().all(|report| name(report) != *wanted));
+        let absent = absent.map(String::as_str).collect::<Vec<_>>().join(", ");
+        let texts = [
+            &format!(
+                "The size of the cluster is {}, but these members have not joined: {absent}.",
+                wanted.len()
+            ),
+            "They are not started, or they wait for something.",
+            "Start them and read their logs, or make the cluster smaller.",
+            "kvorum cluster resize --help",
+        ];
+        finding("absent-members", Warning, texts).filter(|_| !absent.is_empty())
     }
 
     fn open_access(&self) -> Option<Finding> {

@@ -37,6 +37,8 @@ pub struct Volume {
     /// The UUID that its cluster has, or will get. Members of different clusters refuse each other's messages.
     pub cluster: u128,
     pub is_named: bool,
+    pub is_removed: bool,
+    pub has_met_other: bool,
     incarnation: u128,
     disk: SimDisk,
 }
@@ -56,6 +58,8 @@ impl Volume {
             token: token.to_owned(),
             cluster,
             is_named: id != FOUNDER,
+            is_removed: false,
+            has_met_other: false,
             incarnation,
             disk,
         }
@@ -112,6 +116,7 @@ impl Pod {
     pub fn enter_lobby(&mut self, settings: &Settings, incarnation: u128, decides_at: Micros) {
         let holding = match &self.volume {
             Some(volume) if volume.token != settings.token => Holding::Foreign,
+            Some(volume) if volume.is_removed => Holding::Obsolete(volume.cluster),
             Some(volume) => Holding::Data(if volume.is_named { volume.cluster } else { 0 }),
             None if self.remembers => Holding::Memory,
             None => Holding::Nothing,
@@ -181,6 +186,7 @@ impl Pod {
             (standing.wanted, standing.holding) = (wanted.names()[..settings.size].to_vec(), lobby.holding);
             (standing.can_remember, standing.is_permitted) =
                 (settings.can_remember, now < lobby.permitted_until);
+            standing.has_met_other = self.volume.as_ref().is_some_and(|volume| volume.has_met_other);
             return Some(standing);
         }
         let (status, volume) = (

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_model::{Command, Envelope, MemberRecord, Origin, PutRequest};
-use kvorum_node::discovery::{Holding, Step, is_formed, next};
+use kvorum_node::discovery::{Holding, Obstacle, Step, is_formed, next};
 use kvorum_node::{AdminReply, AdminRequest, Effect, Input, NodeStatus, PeerMessage, Proposal};
 use kvorum_raft::Micros;
 use kvorum_testkit::Random;
@@ -181,7 +181,13 @@ impl World {
         match (next(at, &answers), lobby.holding) {
             (Step::Found, _) => self.start(at, Some((FOUNDER, incarnation, incarnation))),
             (Step::Return, _) => self.start(at, None),
-            (Step::Retire, Holding::Data(uuid)) => lobby.holding = Holding::Obsolete(uuid),
+            (Step::Retire, Holding::Data(uuid)) => {
+                lobby.holding = Holding::Obsolete(uuid);
+                self.pods[at].volume.as_mut().unwrap().is_removed = true;
+            }
+            (Step::Wait(Obstacle::OtherCluster(_)), _) => {
+                self.pods[at].volume.as_mut().unwrap().has_met_other = true
+            }
             (Step::Join(leader, uuid), _) => self.ask_for_admission(at, incarnation, leader, uuid),
             _ => {}
         }
@@ -224,6 +230,7 @@ impl World {
             pod.volume = Some(Volume::new(id, &settings.token, cluster, incarnation));
         }
         pod.remembers = settings.can_remember && self.bug != Some(Bug::Forgets);
+        pod.volume.as_mut().unwrap().has_met_other = false;
         pod.run(NAMES[at], boot, self.now);
     }
 
@@ -314,7 +321,12 @@ impl World {
                         self.start(joiner, Some((member, cluster, incarnation)));
                     }
                 }
-                Effect::Removed => return self.pods[at].stop(now + SECOND),
+                Effect::Removed => {
+                    let status = self.status(at).unwrap();
+                    self.pods[at].volume.as_mut().unwrap().is_removed =
+                        !status.configuration.contains(status.id);
+                    return self.pods[at].stop(now + SECOND);
+                }
                 Effect::Fatal(why) => self.failure = Some(format!("{} stops: {why}", NAMES[at])),
                 Effect::PeerLostData(id) => {
                     self.failure = Some(format!("member {id} came back without its data"))

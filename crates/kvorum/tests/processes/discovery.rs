@@ -78,8 +78,15 @@ async fn members_found_replace_themselves_leave_and_come_back() {
         assert_eq!(member.ended(PATIENCE).await.code(), Some(1));
     }
     operate(&["put", "alone", "v"]).await;
+    // A removed member knows it without being told again.
+    cluster.members[0].kill().await;
+    cluster.members[1].start();
+    cluster.members[1]
+        .wait_for_log("n1 was removed from a cluster that does not answer")
+        .await;
+    cluster.members[0].start();
+    cluster.members[2].start();
     for member in &mut cluster.members[1..] {
-        member.start();
         member.wait_for_log("the size of the cluster is 1").await;
     }
     let too_many = try_run(&["cluster", "resize", "4", "--endpoints", &all]).await;
@@ -144,6 +151,55 @@ async fn members_that_remember_a_cluster_found_another_only_on_request() {
     cluster.members[1].wait_for_status().await;
     let status = &cluster.check_agreement().await[0];
     assert_eq!((status.keys, status.revision), (1, 1002));
+
+    for member in &mut cluster.members {
+        lose_volume(member).await;
+    }
+    cluster.members.iter_mut().for_each(Member::start);
+    cluster.members[0]
+        .wait_for_log("a cluster with the cluster-token `new` existed")
+        .await;
+}
+
+#[tokio::test]
+async fn an_old_directory_that_has_met_its_successor_stays_out() {
+    let mut cluster = roster(2, &["--cluster-size", "1"]).await;
+    let (first, all) = (cluster.members[0].client.clone(), cluster.endpoints(0).join(","));
+    cluster.members.iter_mut().for_each(Member::start);
+    run(&["cluster", "found", "--endpoints", &first]).await;
+    run(&["cluster", "resize", "2", "--endpoints", &first]).await;
+    cluster.members[1].wait_for_status().await;
+    // After a clean stop with nothing in doubt, it can answer without a leader.
+    cluster.wait_for_setup().await;
+    cluster.members[1].terminate();
+    cluster.members[1].end(PATIENCE).await;
+    lose_volume(&mut cluster.members[0]).await;
+    cluster.members[0].start();
+    run(&["cluster", "found", "--endpoints", &first]).await;
+    run(&["cluster", "resize", "2", "--endpoints", &first]).await;
+    cluster.members[1].start();
+    cluster.members[1].wait_for_log("n0 runs another cluster").await;
+    let doctor = try_run(&["doctor", "--endpoints", &first]).await;
+    assert!(doctor.stdout.contains("have not joined: n1"), "{doctor:?}");
+
+    for member in &mut cluster.members {
+        member.kill().await;
+    }
+    cluster.members[1].start();
+    cluster.members[1]
+        .wait_for_log("has run here, with the same cluster-token")
+        .await;
+    std::fs::remove_file(cluster.members[1].data_dir.join(".met-another-cluster")).unwrap();
+    cluster.members[1].wait_for_status().await;
+    cluster.members[0].start();
+    cluster.members[0].wait_for_status().await;
+    let status = try_run(&["status", "--endpoints", &all]).await;
+    assert!(status.stderr.contains("do not have the same data"), "{status:?}");
+    eventually("doctor finds both clusters", PATIENCE, async || {
+        let doctor = try_run(&["doctor", "--endpoints", &all]).await;
+        doctor.stdout.contains("different clusters").then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
