@@ -256,6 +256,23 @@ def first_line(command: list[str]) -> str:
     return subprocess.run(command, capture_output=True, text=True, timeout=10, check=True).stdout.splitlines()[0]
 
 
+def etcd_program(given: str | None) -> str:
+    if given:
+        return shutil.which(given) or fail(f"--etcd: there is no program {given}")
+    go = shutil.which("go") or fail("building etcd needs Go (https://go.dev/dl); install it, or give --etcd PATH")
+    program = f"{ROOT}/target/tools/bin/etcd-newest"
+    build = [go, "build", "-modfile=newest.mod", "-trimpath", "-buildvcs=false", "-o", program, "./server"]
+    subprocess.run(build, check=True, cwd=f"{ROOT}/tools/etcd-ref", env=os.environ | {"CGO_ENABLED": "0"})
+    return program
+
+
+def etcd_version(given: str | None) -> str:
+    if given:
+        return first_line([given, "--version"]).split(":")[-1].strip()
+    with open(f"{ROOT}/tools/etcd-ref/newest.mod") as module:
+        return re.findall(r"go\.etcd\.io/etcd/server/v3 v(\S+)", module.read())[0]
+
+
 def machine(kind: str) -> str:
     """The machine in a few words, without names and places."""
     model = "unknown processor"

@@ -9,6 +9,7 @@
 mod errors;
 mod hpack;
 mod http2;
+mod kubernetes;
 mod load;
 mod message;
 mod process;
@@ -72,6 +73,9 @@ enum Mode {
     Lease,
     /// Delivery of events to many watchers, with puts at a fixed rate
     Watch,
+    /// Objects that are watched with `prev_kv` on each member: creates them, or with --no-fill updates them by compare-and-swap.
+    /// Compacts the cluster's whole history every 15 s
+    Kubernetes,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -200,13 +204,15 @@ impl BenchArgs {
             Mode::List => (Kind::Put, Kind::Pages),
             Mode::Stream => (Kind::Put, Kind::Stream),
             Mode::Swap => (Kind::PutWithPrevious, Kind::Range),
-            Mode::Put | Mode::Get | Mode::Mixed | Mode::Range | Mode::Watch => (Kind::Put, Kind::Range),
+            Mode::Put | Mode::Get | Mode::Mixed | Mode::Range | Mode::Watch | Mode::Kubernetes => {
+                (Kind::Put, Kind::Range)
+            }
         };
         Plan {
             write,
             read,
             read_percent: match self.mode {
-                Mode::Put | Mode::Swap | Mode::Txn | Mode::Watch => 0,
+                Mode::Put | Mode::Swap | Mode::Txn | Mode::Watch | Mode::Kubernetes => 0,
                 Mode::Get | Mode::Range | Mode::Page | Mode::Count | Mode::List | Mode::Stream => 100,
                 Mode::Mixed | Mode::Lease => self.reads,
             },
@@ -245,6 +251,9 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
             "--keys-only needs the mode `page`, `list` or `stream`",
         ));
     }
+    if args.mode == Mode::Kubernetes {
+        return kubernetes::run(&args);
+    }
     let access = Access::new(&args)?;
     if args.mode == Mode::Watch {
         return watch::run(&args, &access);
@@ -270,7 +279,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         Mode::List => ("put", "list"),
         Mode::Stream => ("put", "stream"),
         Mode::Lease => ("lease_grant", "lease_keep_alive"),
-        Mode::Put | Mode::Swap | Mode::Get | Mode::Mixed | Mode::Watch => ("put", "get"),
+        Mode::Put | Mode::Swap | Mode::Get | Mode::Mixed | Mode::Watch | Mode::Kubernetes => ("put", "get"),
     };
     let mut slots = Vec::new();
     let per_slot = args.in_flight.div_ceil(args.connections.into()) as usize;

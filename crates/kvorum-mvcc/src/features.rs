@@ -53,6 +53,9 @@ pub(crate) const ETCD_SNAPSHOTS: u32 = 5;
 /// that entry.
 pub(crate) const REVISION_TIMES: u32 = 6;
 
+/// From this level on, the store keeps large values in files of their own. Earlier versions cannot open such a store.
+pub(crate) const VALUES_APART: u32 = 6;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

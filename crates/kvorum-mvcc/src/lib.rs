@@ -59,5 +59,7 @@ pub use snapshot::{
 };
 pub use state::{ClusterState, HISTORY_MS, Settings};
 pub use store::work::walk_at_most;
-pub use store::{Batch, MemStore, MemView, SimStore, Store, StoreError, StoreItem, StoreIter, View};
+pub use store::{
+    Batch, LazyIter, LazyValue, MemStore, MemView, SimStore, Store, StoreError, StoreItem, StoreIter, View,
+};
 pub use terms::Terms;

@@ -92,6 +92,8 @@ pub struct Loader<S: Store> {
 impl<S: Store> Loader<S> {
     /// Begins to fill a store that was never written to.
     pub fn new(store: S, extras: Extras) -> Self {
+        // No earlier version has run a cluster that was made from etcd's data.
+        store.allow_level(crate::FEATURE_LEVEL);
         Loader {
             store,
             extras,

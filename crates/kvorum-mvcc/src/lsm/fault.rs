@@ -47,6 +47,14 @@ impl Fault {
         }
     }
 
+    /// Like [`Fault::io`], for a read. `EIO` is damage there: the disk cannot return what was written.
+    pub(super) fn of_read(what: impl std::fmt::Display, error: &io::Error) -> Self {
+        match error.raw_os_error() == Some(Errno::IO.raw_os_error()) {
+            true => Self::Corrupt(format!("{what}: {error}")),
+            false => Self::io(what, error),
+        }
+    }
+
     fn tree(what: &str, error: &lsm_tree::Error) -> Self {
         match error {
             lsm_tree::Error::Io(error) if error.to_string() == STOPPED => Self::Stopped,
@@ -75,13 +83,11 @@ pub(super) fn guarded<T>(what: &str, call: impl FnOnce() -> lsm_tree::Result<T>)
     caught(what, || call().map_err(|error| Fault::tree(what, &error)))
 }
 
-/// Like [`guarded`], for a call that only reads. `EIO` is damage there: the disk cannot return what was written.
+/// Like [`guarded`], for a call that only reads; see [`Fault::of_read`].
 pub(super) fn reading<T>(what: &str, call: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T, Fault> {
     caught(what, || {
         call().map_err(|error| match &error {
-            lsm_tree::Error::Io(io) if io.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
-                Fault::Corrupt(format!("{what}: {io}"))
-            }
+            lsm_tree::Error::Io(io) => Fault::of_read(what, io),
             _ => Fault::tree(what, &error),
         })
     })

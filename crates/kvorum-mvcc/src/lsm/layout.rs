@@ -147,6 +147,9 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+/// The directory of a generation's value files.
+pub(super) const VALUES: &str = "values";
+
 /// Generations that something in this process has open, by absolute path.
 static LIVE: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
@@ -208,6 +211,11 @@ impl Generation {
     /// Where the tree keeps its files.
     pub(super) fn tree(&self) -> PathBuf {
         self.path.join("tree")
+    }
+
+    /// Where the value files are, once there are any.
+    pub(super) fn values(&self) -> PathBuf {
+        self.path.join(VALUES)
     }
 
     /// Where the tree keeps its tables; the name of each is its number.

@@ -11,6 +11,8 @@
 //! ```text
 //! 0 "KVMF" | 4 format u32 | 8 generation u64 | 16 tree version u64 | 24 mark u64 | 32 tables u32 | 36 zero u32
 //! 40 per table: id u64 | bytes u64 | xxh3-128 of the file u128
+//! in format 2: the number of the next value u64
+//!   per value file: id u64 | first number u64 | values u64 | bytes u64 | xxh3-128 of the file u128
 //! end xxh3-64 of all before
 //! ```
 
@@ -19,18 +21,23 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use lsm_tree::{AbstractTree, Tree};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 
 use super::fault::{Fault, guarded};
-use super::layout::{check_format, replace_durably, u32_at, u64_at};
+use super::layout::{VALUES, check_format, replace_durably, u32_at, u64_at};
+use super::values::Values;
+use super::values::file::{Listing, ValueFile};
 
 pub(super) const MANIFEST: &str = "MANIFEST";
 const MAGIC: &[u8; 4] = b"KVMF";
-const FORMAT: u32 = 1;
+/// Format 1 is written until the store has had a value file.
+const FORMAT: u32 = 2;
 const HEAD_BYTES: usize = 40;
 const TABLE_BYTES: usize = 32;
+const VALUE_FILE_BYTES: usize = 48;
 
 /// Changes of the tree that a crash may leave without a manifest: one by the flush, one by the compaction.
 const AHEAD_MAX: u64 = 2;
@@ -49,6 +56,9 @@ pub(super) struct Manifest {
     version: u64,
     pub mark: u64,
     tables: BTreeMap<u64, TableFile>,
+    /// The number that the next value gets, and the value files.
+    pub next_value: u64,
+    pub values: Vec<Listing>,
 }
 
 /// The manifest that was stated last.
@@ -60,6 +70,8 @@ pub(super) struct Stated {
     pub owed: usize,
     /// Every table that was ever part of the tree while this store is open: other files are strays.
     pub known: BTreeSet<u64>,
+    /// Value files that the manifest on disk may still list.
+    pub retired: Vec<Arc<ValueFile>>,
 }
 
 impl Stated {
@@ -70,6 +82,7 @@ impl Stated {
             durable: true,
             owed: 0,
             known,
+            retired: Vec::new(),
         }
     }
 }
@@ -79,8 +92,13 @@ impl Manifest {
         self.tables.keys().copied()
     }
 
-    /// States the tree as it is now, with `mark` known to be durable in it.
-    pub(super) fn of(tree: &Tree, generation: u64, mark: u64) -> Result<Self, Fault> {
+    /// States the tree as it is now, with `mark` known to be durable in it, and the value files of `before`.
+    pub(super) fn of(
+        tree: &Tree,
+        generation: u64,
+        mark: u64,
+        before: Option<&Manifest>,
+    ) -> Result<Self, Fault> {
         guarded("listing the tables", || {
             let version = tree.current_version();
             let mut tables = BTreeMap::new();
@@ -99,6 +117,8 @@ impl Manifest {
                 version: version.id(),
                 mark,
                 tables,
+                next_value: before.map_or(0, |before| before.next_value),
+                values: before.map(|before| before.values.clone()).unwrap_or_default(),
             })
         })
     }
@@ -117,7 +137,8 @@ impl Manifest {
     fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEAD_BYTES + self.tables.len() * TABLE_BYTES + 8);
         bytes.extend_from_slice(MAGIC);
-        bytes.extend_from_slice(&FORMAT.to_le_bytes());
+        let format = if self.next_value == 0 { 1 } else { FORMAT };
+        bytes.extend_from_slice(&format.to_le_bytes());
         bytes.extend_from_slice(&self.generation.to_le_bytes());
         bytes.extend_from_slice(&self.version.to_le_bytes());
         bytes.extend_from_slice(&self.mark.to_le_bytes());
@@ -128,6 +149,17 @@ impl Manifest {
             bytes.extend_from_slice(&id.to_le_bytes());
             bytes.extend_from_slice(&table.bytes.to_le_bytes());
             bytes.extend_from_slice(&table.checksum.to_le_bytes());
+        }
+        if format == FORMAT {
+            bytes.extend_from_slice(&self.next_value.to_le_bytes());
+        }
+        for file in &self.values {
+            bytes.extend(
+                [file.id, file.first, file.values, file.bytes]
+                    .map(u64::to_le_bytes)
+                    .as_flattened(),
+            );
+            bytes.extend_from_slice(&file.checksum.to_le_bytes());
         }
         let checksum = xxh3_64(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
@@ -144,12 +176,22 @@ impl Manifest {
         if xxh3_64(&bytes[..end]) != u64_at(bytes, end) {
             return Err(bad("checksum mismatch"));
         }
-        let listed = &bytes[HEAD_BYTES..end];
-        if !listed.len().is_multiple_of(TABLE_BYTES)
-            || (listed.len() / TABLE_BYTES) as u64 != u32_at(bytes, 32).into()
-        {
-            return Err(bad("wrong length"));
-        }
+        let parts = bytes[HEAD_BYTES..end].split_at_checked(u32_at(bytes, 32) as usize * TABLE_BYTES);
+        let (listed, rest) = parts.ok_or_else(|| bad("wrong length"))?;
+        let (next_value, files) = match (u32_at(bytes, 4), rest.split_first_chunk()) {
+            (1, _) if rest.is_empty() => (0, rest),
+            (2, Some((next, files))) if files.len().is_multiple_of(VALUE_FILE_BYTES) => {
+                (u64::from_le_bytes(*next), files)
+            }
+            _ => return Err(bad("wrong length")),
+        };
+        let values = files.chunks_exact(VALUE_FILE_BYTES).map(|entry| Listing {
+            id: u64_at(entry, 0),
+            first: u64_at(entry, 8),
+            values: u64_at(entry, 16),
+            bytes: u64_at(entry, 24),
+            checksum: u128::from_le_bytes(entry[32..].try_into().expect("the rest is sixteen bytes")),
+        });
         let tables = listed.chunks_exact(TABLE_BYTES).map(|entry| {
             let checksum = u128::from_le_bytes(entry[16..].try_into().expect("the rest is sixteen bytes"));
             (
@@ -165,6 +207,8 @@ impl Manifest {
             version: u64_at(bytes, 16),
             mark: u64_at(bytes, 24),
             tables: tables.collect(),
+            next_value,
+            values: values.collect(),
         })
     }
 
@@ -207,8 +251,47 @@ impl Manifest {
         Ok(())
     }
 
-    /// The files in `tree` that are missing, or differ from what this manifest or the tree's pointer states.
-    pub(super) fn damaged_files(&self, tree: &Path) -> Vec<PathBuf> {
+    /// Checks that the value files in `dir` have their lengths.
+    pub(super) fn check_values(&self, dir: &Path) -> Result<(), Fault> {
+        for Listing { id, bytes, .. } in &self.values {
+            let found = fs::metadata(dir.join(id.to_string()));
+            let found = found
+                .map_err(|error| Fault::io(format_args!("value file {id}"), &error))?
+                .len();
+            if found != *bytes {
+                return Err(Fault::Corrupt(format!(
+                    "value file {id} has {found} bytes, not {bytes}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the value files in `dir`, and removes others: a crash came before they were listed, or after they were replaced.
+    pub(super) fn open_values(&self, dir: &Path) -> Arc<Values> {
+        let files: Vec<_> = self
+            .values
+            .iter()
+            .map(|file| ValueFile::new(dir, *file, true))
+            .collect();
+        let listed: BTreeSet<&Path> = files.iter().map(|file| file.path.as_path()).collect();
+        for path in fs::read_dir(dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+        {
+            if !listed.contains(path.as_path()) {
+                // One that stays is overwritten, or removed at the next start.
+                let _ = fs::remove_file(path);
+            }
+        }
+        Values::default().with(&[], &files)
+    }
+
+    /// The files of a generation that are missing, or differ from what this manifest or the tree's pointer states.
+    pub(super) fn damaged_files(&self, generation: &Path) -> Vec<PathBuf> {
+        let tree = &generation.join("tree");
         let version = checked_version(tree);
         // A further version may have removed tables of this one.
         let is_newest = !matches!(version, Ok(version) if version > self.version);
@@ -221,7 +304,11 @@ impl Manifest {
             is_damaged.then_some(path)
         });
         let pointer = version.is_err().then(|| tree.join("current"));
-        pointer.into_iter().chain(tables).collect()
+        let values = self.values.iter().filter_map(|file| {
+            let path = file.path(&generation.join(VALUES));
+            (checksum(&path, |_| ()).ok() != Some(file.checksum)).then_some(path)
+        });
+        pointer.into_iter().chain(tables).chain(values).collect()
     }
 
     /// Checks what the opened tree holds.
@@ -246,28 +333,33 @@ impl Manifest {
     }
 }
 
-/// Reads every table file of the present state whole and compares it with its checksum; `pace` is told of
+/// Reads every table and value file of the present state whole and compares it with its checksum; `pace` is told of
 /// each piece read, and may sleep. Returns the bytes read.
-pub(super) fn scrub(tree: &Tree, mut pace: impl FnMut(u64)) -> Result<u64, Fault> {
+pub(super) fn scrub(tree: &Tree, values: &Values, mut pace: impl FnMut(u64)) -> Result<u64, Fault> {
     // Holding the tables keeps their files from being removed by a compaction.
     let tables: Vec<lsm_tree::Table> = guarded("listing the tables", || {
         Ok(tree.current_version().iter_tables().cloned().collect())
     })?;
+    let tables = tables
+        .iter()
+        .map(|table| ("table", table.id(), &**table.path, table.checksum().into_u128()));
+    let values = values
+        .files()
+        .map(|file| ("value file", file.listing.id, &*file.path, file.listing.checksum));
     let mut total = 0;
-    for table in &tables {
-        let found = checksum(&table.path, |bytes| {
+    for (kind, id, path, stated) in tables.chain(values) {
+        let found = checksum(path, |bytes| {
             total += bytes;
             pace(bytes);
         });
-        let found = found.map_err(|error| Fault::io(format_args!("table {}", table.id()), &error))?;
-        if found != table.checksum().into_u128() {
-            return Err(Fault::Corrupt(format!("table {}: checksum mismatch", table.id())));
+        if found.map_err(|error| Fault::io(format_args!("{kind} {id}"), &error))? != stated {
+            return Err(Fault::Corrupt(format!("{kind} {id}: checksum mismatch")));
         }
     }
     Ok(total)
 }
 
-/// The checksum of a whole table file; `pace` is told the bytes of each piece read.
+/// The checksum of a whole file; `pace` is told the bytes of each piece read.
 fn checksum(path: &Path, mut pace: impl FnMut(u64)) -> std::io::Result<u128> {
     let (mut file, mut hash) = (File::open(path)?, Xxh3::new());
     let mut buffer = vec![0; 256 * 1024];
@@ -358,9 +450,33 @@ mod tests {
             version: 9,
             mark: 1234,
             tables: BTreeMap::from([(1, table(10)), (7, table(70))]),
+            next_value: 0,
+            values: Vec::new(),
         };
+        check(&manifest, 1);
+        let values = vec![Listing {
+            id: 3,
+            first: 4,
+            values: 5,
+            bytes: 600,
+            checksum: 7 << 70,
+        }];
+        check(
+            &Manifest {
+                next_value: 9,
+                values,
+                ..manifest
+            },
+            2,
+        );
+    }
+
+    fn check(manifest: &Manifest, format: u32) {
         let bytes = manifest.encode();
-        assert_eq!(Manifest::decode(&bytes).unwrap(), manifest);
+        assert_eq!(
+            (&Manifest::decode(&bytes).unwrap(), u32_at(&bytes, 4)),
+            (manifest, format)
+        );
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);

@@ -2,7 +2,7 @@
 //!
 //! It owns the tree (crate `lsm-tree`, one tree for everything), its memtables ([`memtable`]), the directory around it ([`layout`]), what it
 //! must hold ([`manifest`]), the threads that flush and compact ([`workers`]), how what they write reaches the disk
-//! ([`write_behind`]), and the views ([`view`]).
+//! ([`write_behind`]), the files of large values ([`values`]), and the views ([`view`]).
 //! `docs/design/store-format.md` has the files byte by byte and every rule with its reason.
 //!
 //! Invariants:
@@ -30,13 +30,14 @@ mod rebuild;
 mod shape;
 #[cfg(test)]
 mod tests;
+mod values;
 mod view;
 mod workers;
 mod write_behind;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -59,6 +60,7 @@ use self::shape::Tables;
 pub use self::view::LsmView;
 use self::view::Published;
 use self::workers::{Control, Structure};
+use crate::features::VALUES_APART;
 use crate::store::{Batch, STORE_KEY_BYTES_MAX, Store, StoreError};
 
 /// Where the mark of the last batch is kept. Keys from here on are the store's own.
@@ -127,7 +129,7 @@ pub struct LsmStore {
 
 /// What the store, its workers and nobody else share.
 ///
-/// Locks are taken in this order: `writer`, `tables_busy`, `adopting`, `structure`, the published state's, `manifest`,
+/// Locks are taken in this order: `writer`, `collecting`, `tables_busy`, `adopting`, `structure`, the published state's, `manifest`,
 /// `control`.
 struct Shared {
     tree: Tree,
@@ -150,6 +152,15 @@ struct Shared {
     /// Something was done that the applier may be waiting for.
     progress: Condvar,
     flushed_mark: AtomicU64,
+    /// Values from this size on go into value files.
+    apart_bytes_min: AtomicUsize,
+    /// The number of the next value, and the one below which each pointer is in the published tables or never will be.
+    next_value: AtomicU64,
+    settled_values: AtomicU64,
+    value_file_ids: AtomicU64,
+    /// Held by the one who replaces value files.
+    collecting: Mutex<()>,
+    signals: Arc<workers::Signals>,
     graveyard: Arc<Graveyard>,
     home: Arc<Generation>,
 }
@@ -198,6 +209,7 @@ impl LsmStore {
         let home = Generation::claim(dir, current.generation)?;
         let stated = Manifest::read(home.path())?;
         stated.check_files(home.number, &home.tree())?;
+        stated.check_values(&home.values())?;
         let store = Self::start(home, options, Some(&stated))?;
         layout::remove_leftovers(dir, Some(current.generation))?;
         match store.shared.wait_for_room() {
@@ -218,15 +230,15 @@ impl LsmStore {
         let numbers = SequenceNumberCounter::default();
         let control = Mutex::new(Control::default());
         let signals = lock(&control).signals();
-        let tree = open_tree(&home, &options, &numbers, signals)?;
+        let tree = open_tree(&home, &options, &numbers, signals.clone())?;
         let newest = guarded("reading the tree's numbers", || Ok(tree.get_highest_seqno()))?;
         // Numbers begin at 1, so that the first read number has something below it.
         numbers.set(newest.map_or(1, |newest| newest + 1));
 
         let active = Arc::<Memtable>::default();
-        let structure = Structure::new(active.clone(), Tables::capture(&tree)?);
-        let shape = structure.shape();
-        let mark = match shape.get(MARK_KEY, SeqNo::MAX)? {
+        let tables = Tables::capture(&tree)?;
+        let bare = Structure::new(active.clone(), tables.clone(), Arc::default());
+        let mark = match bare.shape().get(MARK_KEY, SeqNo::MAX)? {
             None => 0,
             Some(bytes) => u64::from_le_bytes(
                 bytes
@@ -235,11 +247,14 @@ impl LsmStore {
                     .map_err(|_| Fault::Corrupt("the mark is malformed".into()))?,
             ),
         };
-        let found = Manifest::of(&tree, home.number, mark)?;
+        let found = Manifest::of(&tree, home.number, mark, stated)?;
         match stated {
             Some(stated) => stated.check_tree(&found)?,
             None => found.write(home.path())?,
         }
+        let structure = Structure::new(active.clone(), tables, found.open_values(&home.values()));
+        let (shape, next_value) = (structure.shape(), found.next_value);
+        let next_file = found.values.iter().map(|file| file.id + 1).max().unwrap_or(0);
         let (graveyard, freer) = Graveyard::start()?;
         let shared = Arc::new(Shared {
             published: Published::new(numbers.get(), shape, home.clone(), graveyard.clone()),
@@ -259,6 +274,12 @@ impl LsmStore {
             work: Condvar::new(),
             progress: Condvar::new(),
             flushed_mark: AtomicU64::new(mark),
+            apart_bytes_min: AtomicUsize::new(usize::MAX),
+            next_value: next_value.into(),
+            settled_values: next_value.into(),
+            value_file_ids: next_file.into(),
+            collecting: Mutex::default(),
+            signals,
             tree,
             numbers,
             options,
@@ -290,10 +311,11 @@ impl LsmStore {
         Ok(cleared.write(self.shared.home.dir())?)
     }
 
-    /// Reads every table file whole and compares it with its checksum; `pace` is told of each piece read and
+    /// Reads every table and value file whole and compares it with its checksum; `pace` is told of each piece read and
     /// may sleep. For a background thread; returns the bytes read.
     pub fn scrub(&self, pace: impl FnMut(u64)) -> Result<u64, StoreError> {
-        let result = manifest::scrub(&self.shared.tree, pace);
+        let (_, values) = lock(&self.shared.structure).files();
+        let result = manifest::scrub(&self.shared.tree, &values, pace);
         if let Err(fault @ Fault::Corrupt(_)) = &result {
             self.shared.latch(fault);
         }
@@ -387,7 +409,7 @@ impl Shared {
 }
 
 impl LsmStore {
-    /// What writes all tables anew, without what was deleted or replaced, on whatever thread runs it; nothing waits
+    /// What writes all tables and value files anew, without what was deleted or replaced, on whatever thread runs it; nothing waits
     /// for it but its caller. What only memory holds is not in it: flush before.
     pub fn rewrite(&self) -> impl FnOnce() -> Result<(), StoreError> + Send + 'static {
         let shared = self.shared.clone();
@@ -459,12 +481,20 @@ impl Store for LsmStore {
         shared.check()?;
         let mut writer = lock(&shared.writer);
         // In tables, the compaction's thread merges them away. A few may stay in memory.
-        if writer.deletions >= workers::LITTER_MIN / 8
-            && shared.would_be_littered(writer.deletions, writer.active.len() as u64)
-        {
+        let is_littered = writer.deletions >= workers::LITTER_MIN / 8
+            && shared.would_be_littered(writer.deletions, writer.active.len() as u64);
+        if is_littered || shared.may_free_values(writer.deletions) {
             shared.rotate(&mut writer);
         }
         Ok(())
+    }
+
+    fn allow_level(&self, feature_level: u32) {
+        if feature_level >= VALUES_APART {
+            self.shared
+                .apart_bytes_min
+                .fetch_min(values::APART_BYTES_MIN, Ordering::Relaxed);
+        }
     }
 
     fn flush(&self) -> Result<(), StoreError> {

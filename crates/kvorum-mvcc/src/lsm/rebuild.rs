@@ -17,14 +17,14 @@ const ASIDE_PREFIX: &str = "damaged-";
 /// How many damaged stores are kept. Without a limit, a disk that damages data again and again would fill up.
 const ASIDE_MAX: usize = 2;
 
-/// The files of the store in `dir` that are missing or differ from their checksums. Reads all tables, and changes nothing.
+/// The files of the store in `dir` that are missing or differ from their checksums. Reads all of them, and changes nothing.
 pub fn damaged_files(dir: &Path) -> Vec<PathBuf> {
     let Ok(Some(current)) = Current::read(dir) else {
         return vec![dir.join(CURRENT)];
     };
     let generation = layout::generation_path(dir, current.generation);
     match Manifest::read(&generation) {
-        Ok(manifest) => manifest.damaged_files(&generation.join("tree")),
+        Ok(manifest) => manifest.damaged_files(&generation),
         Err(_) => vec![generation.join(MANIFEST)],
     }
 }

@@ -16,12 +16,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lsm_tree::merge::{BoxedIterator, Merger};
 use lsm_tree::mvcc_stream::MvccStream;
-use lsm_tree::{AbstractTree, InternalValue, SeqNo, Slice, Tree, UserKey};
+use lsm_tree::{AbstractTree, InternalValue, SeqNo, Slice, Table, Tree, UserKey, ValueType};
 
 use super::fault::{Fault, guarded, reading};
 use super::memtable::{MemRange, Memtable};
+use super::values::{Pointer, Values};
 
 /// The newest entry of each key in key order, from both ends. Deletions are among them: they cost as much as others.
+/// A [`Pointer`] has the type `Indirection`.
 pub(super) type Entries = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<InternalValue>> + Send>;
 
 type Interval = (Bound<UserKey>, Bound<UserKey>);
@@ -32,6 +34,8 @@ pub(super) struct Shape {
     /// Newest first; the active one is the first.
     pub(super) memtables: Vec<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
+    /// Has every value that the newest entries of `tables` point to.
+    pub(super) values: Arc<Values>,
 }
 
 /// The table files of one version of the tree.
@@ -39,6 +43,7 @@ pub(super) struct Tables {
     // The types behind these two are public in the tree's crate but cannot be named outside it.
     lookup: Box<Lookup>,
     scan: Box<Scan>,
+    runs: Vec<Vec<Table>>,
     bytes: u64,
 }
 
@@ -48,6 +53,8 @@ impl Tables {
         guarded("reading the tree's state", || {
             let version = tree.current_version();
             let bytes = version.iter_levels().map(|level| level.size()).sum();
+            let runs = version.iter_levels().flat_map(|level| level.iter());
+            let runs = runs.map(|run| run.iter().cloned().collect()).collect();
             let scanned = version.clone();
             let lookup = move |key: &[u8], number| {
                 let hash = lsm_tree::table::filter::standard_bloom::Builder::get_hash(key);
@@ -76,29 +83,57 @@ impl Tables {
             Ok(Arc::new(Self {
                 lookup: Box::new(lookup),
                 scan: Box::new(scan),
+                runs,
                 bytes,
             }))
         })
     }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Visits the newest value of each key that is not deleted. The blocks do not pass through the cache.
+    pub(super) fn each_newest(&self, mut visit: impl FnMut(&[u8]) -> Result<(), Fault>) -> Result<(), Fault> {
+        let entries = |table: &Table| {
+            let (entries, error) = table
+                .scan()
+                .map_or_else(|error| (None, Some(Err(error))), |all| (Some(all), None));
+            entries.into_iter().flatten().chain(error)
+        };
+        let sources = self.runs.iter().map(|run| run.iter().flat_map(entries));
+        let (mut merged, mut last) = (Merger::new(sources.collect()), None);
+        while let Some(entry) = reading("reading the tables", || merged.next().transpose())? {
+            if last.as_ref() != Some(&entry.key.user_key) && !entry.is_tombstone() {
+                visit(&entry.value)?;
+            }
+            last = Some(entry.key.user_key);
+        }
+        Ok(())
+    }
 }
 
 impl Shape {
-    /// Bytes in memtables, as they have grown until now, and in tables.
+    /// Bytes in memtables, as they have grown until now, and in files.
     pub(super) fn bytes(&self) -> u64 {
         let memtables: u64 = self.memtables.iter().map(|memtable| memtable.size()).sum();
-        memtables + self.tables.bytes
+        memtables + self.tables.bytes + self.values.bytes()
     }
 
     /// The newest version of `key` below `number`.
     pub(super) fn get(&self, key: &[u8], number: SeqNo) -> Result<Option<Bytes>, Fault> {
-        reading("reading a key", || {
-            for memtable in &self.memtables {
-                if let Some(value) = memtable.get(key, number) {
-                    return Ok(value);
-                }
-            }
-            Ok((self.tables.lookup)(key, number)?.and_then(live))
-        })
+        if let Some(value) = self
+            .memtables
+            .iter()
+            .find_map(|memtable| memtable.get(key, number))
+        {
+            return Ok(value);
+        }
+        let stored = reading("reading a key", || (self.tables.lookup)(key, number))?.and_then(live);
+        match stored.as_deref().and_then(Pointer::decode) {
+            Some(pointer) => self.values.read(pointer).map(Some),
+            None => Ok(stored),
+        }
     }
 
     /// The newest entries below `number` of the keys in a range, none of whose bounds is an empty key.
@@ -113,8 +148,16 @@ impl Shape {
             let mut sources = (self.tables.scan)(&range);
             for source in &mut sources {
                 let entries = std::mem::replace(source, Box::new(std::iter::empty()));
-                let is_newer = move |entry: &InternalValue| entry.key.seqno >= number;
-                *source = Box::new(entries.filter(move |entry| !entry.as_ref().is_ok_and(is_newer)));
+                *source = Box::new(entries.filter_map(move |mut entry| {
+                    match &mut entry {
+                        Ok(entry) if entry.key.seqno >= number => return None,
+                        Ok(entry) if Pointer::decode(&entry.value).is_some() => {
+                            entry.key.value_type = ValueType::Indirection
+                        }
+                        _ => {}
+                    }
+                    Some(entry)
+                }));
             }
             for memtable in &self.memtables {
                 sources.push(Box::new(MemRange::new(memtable.clone(), &range, number)));

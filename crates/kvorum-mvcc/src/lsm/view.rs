@@ -16,15 +16,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lsm_tree::SeqNo;
+use lsm_tree::{SeqNo, ValueType};
 
 use super::MARK_KEY;
 use super::fault::{Fault, reading};
 use super::graveyard::Graveyard;
 use super::layout::Generation;
 use super::shape::{Entries, Shape};
+use super::values::Pointer;
 use crate::store::work;
-use crate::store::{StoreError, StoreItem, StoreIter, View};
+use crate::store::{LazyIter, LazyValue, StoreError, StoreItem, StoreIter, View};
 
 /// What all views of one published state share.
 pub(super) struct ViewState {
@@ -233,6 +234,19 @@ impl LsmView {
     pub(super) fn new(state: Arc<ViewState>) -> Self {
         Self { state }
     }
+
+    fn open(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> Result<LsmRange, StoreError> {
+        let opened = clamp(from, to).map(|(from, to)| {
+            let shape = self.state.shape()?;
+            Ok::<_, Fault>((shape.range(from, to, self.state.number)?, shape))
+        });
+        Ok(LsmRange {
+            opened: opened
+                .transpose()
+                .inspect_err(|fault| self.state.home.note(fault))?,
+            state: self.state.clone(),
+        })
+    }
 }
 
 impl View for LsmView {
@@ -244,19 +258,16 @@ impl View for LsmView {
     }
 
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
-        let Some((from, to)) = clamp(from, to) else {
-            return Box::new(std::iter::empty());
-        };
-        let opened = self.state.shape().and_then(|shape| {
-            let entries = shape.range(from, to, self.state.number)?;
-            Ok((entries, shape))
-        });
-        match opened.inspect_err(|fault| self.state.home.note(fault)) {
-            Ok(opened) => Box::new(LsmRange {
-                opened: Some(opened),
-                state: self.state.clone(),
-            }),
-            Err(fault) => Box::new(std::iter::once(Err(fault.into()))),
+        match self.open(from, to) {
+            Ok(range) => Box::new(range),
+            Err(error) => Box::new(std::iter::once(Err(error))),
+        }
+    }
+
+    fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
+        match self.open(from, to) {
+            Ok(mut range) => Box::new(std::iter::from_fn(move || range.step(|entries| entries.next()))),
+            Err(error) => Box::new(std::iter::once(Err(error))),
         }
     }
 
@@ -307,8 +318,8 @@ impl LsmRange {
     fn step(
         &mut self,
         take: impl Fn(&mut Entries) -> Option<lsm_tree::Result<lsm_tree::InternalValue>>,
-    ) -> Option<StoreItem> {
-        let (entries, _) = self.opened.as_mut()?;
+    ) -> Option<Result<(Bytes, LazyValue), StoreError>> {
+        let (entries, shape) = self.opened.as_mut()?;
         let mut walked = Ok(());
         let step = if self.state.ended() {
             Err(Fault::Expired)
@@ -331,12 +342,24 @@ impl LsmRange {
             .map_err(StoreError::from)
             .and_then(|item| walked.map(|()| item))
         {
-            Ok(Some(item)) => return Some(Ok((item.key.user_key.into(), item.value.into()))),
+            Ok(Some(item)) => {
+                let (key, stored) = (item.key.user_key.into(), Bytes::from(item.value));
+                let value = match item.key.value_type {
+                    ValueType::Indirection => unread(stored, shape, self.state.home.clone()),
+                    _ => stored.into(),
+                };
+                return Some(Ok((key, value)));
+            }
             Ok(None) => None,
             Err(error) => Some(Err(error)),
         };
         self.close();
         item
+    }
+
+    fn whole(&mut self, item: Result<(Bytes, LazyValue), StoreError>) -> StoreItem {
+        let whole = item.and_then(|(key, value)| Ok((key, value.read()?)));
+        whole.inspect_err(|_| self.close())
     }
 
     fn close(&mut self) {
@@ -345,6 +368,16 @@ impl LsmRange {
             self.state.let_go(shape);
         }
     }
+}
+
+/// The value behind an encoded pointer.
+fn unread(stored: Bytes, shape: &Shape, home: Arc<Generation>) -> LazyValue {
+    let pointer = Pointer::decode(&stored).expect("only pointers have this type");
+    let file = shape.values.file_of(pointer.number).cloned();
+    LazyValue::unread(Pointer::head(stored), move || {
+        let value = file.and_then(|file| file.read(pointer));
+        Ok(value.inspect_err(|fault| home.note(fault))?)
+    })
 }
 
 impl Drop for LsmRange {
@@ -357,13 +390,14 @@ impl Iterator for LsmRange {
     type Item = StoreItem;
 
     fn next(&mut self) -> Option<StoreItem> {
-        self.step(|entries| entries.next())
+        self.step(|entries| entries.next()).map(|item| self.whole(item))
     }
 }
 
 impl DoubleEndedIterator for LsmRange {
     fn next_back(&mut self) -> Option<StoreItem> {
         self.step(|entries| entries.next_back())
+            .map(|item| self.whole(item))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The threads that flush and compact, and how the applier waits for them.
 //!
-//! One thread flushes sealed memtables, oldest first, one at a time; one compacts. A full disk is reported and
-//! the work is tried again; any other failure latches and ends both. Neither touches the memtable that takes
+//! One thread flushes sealed memtables, oldest first, one at a time; one compacts; one collects large values. A full disk is reported and
+//! the work is tried again; any other failure latches and ends all. None touches the memtable that takes
 //! writes.
 
 use std::collections::VecDeque;
@@ -22,6 +22,9 @@ use super::fault::{Fault, STOPPED, caught, guarded};
 use super::manifest::{self, Manifest};
 use super::memtable::{MemRange, Memtable};
 use super::shape::{Shape, Tables};
+use super::values::collect::{BYTES_MIN, collect_loop};
+use super::values::file::{ValueFile, Writer};
+use super::values::{Pointer, Values};
 use super::write_behind::WriteBehind;
 use super::{L0_RUNS_MAX, SEALED_MAX, Shared, lock, shape};
 
@@ -62,15 +65,21 @@ pub(super) struct Structure {
     /// Oldest first, each with the mark of its last batch.
     sealed: VecDeque<(Arc<Memtable>, u64)>,
     tables: Arc<Tables>,
+    values: Arc<Values>,
 }
 
 impl Structure {
-    pub(super) fn new(active: Arc<Memtable>, tables: Arc<Tables>) -> Self {
+    pub(super) fn new(active: Arc<Memtable>, tables: Arc<Tables>, values: Arc<Values>) -> Self {
         Self {
             active,
             sealed: VecDeque::new(),
             tables,
+            values,
         }
+    }
+
+    pub(super) fn files(&self) -> (Arc<Tables>, Arc<Values>) {
+        (self.tables.clone(), self.values.clone())
     }
 
     /// Seals the active memtable, whose last batch has this mark. Returns the new active one.
@@ -84,6 +93,7 @@ impl Structure {
         Shape {
             memtables: std::iter::once(self.active.clone()).chain(sealed).collect(),
             tables: self.tables.clone(),
+            values: self.values.clone(),
         }
     }
 
@@ -110,6 +120,8 @@ pub(super) struct Control {
     deletions: u64,
     /// The tree has changed since the compaction looked at it.
     compact: bool,
+    /// There was a flush since the last survey of the values.
+    pub(super) collect: bool,
     /// How often all tables were to be written anew, and how often they were.
     rewrites_wanted: u64,
     rewrites_done: u64,
@@ -119,7 +131,7 @@ pub(super) struct Control {
 #[derive(Default)]
 pub(super) struct Signals {
     /// The store closes.
-    stop: AtomicBool,
+    pub(super) stop: AtomicBool,
     /// The merge that runs is for the sake of deletions: it can wait.
     pub(super) reclaims: AtomicBool,
     /// Level 0 needs the compaction.
@@ -138,8 +150,12 @@ impl Control {
         self.signals.clone()
     }
 
-    fn ended(&self) -> bool {
+    pub(super) fn ended(&self) -> bool {
         self.latched.is_some() || self.signals.stop.load(Ordering::Relaxed)
+    }
+
+    fn has_room(&self) -> bool {
+        self.unflushed < SEALED_MAX && self.l0_runs < CROWDED_L0_RUNS
     }
 
     /// Whether so many more deletions and entries are worth a merge of all tables.
@@ -211,9 +227,11 @@ const BACKGROUND_NICE: i32 = 10;
 /// Starts the threads of a store.
 pub(super) fn start(shared: &Arc<Shared>, workers: &mut Vec<JoinHandle<()>>) -> Result<(), Fault> {
     shared.note_l0_runs()?;
+    lock(&shared.control).collect = true;
     for (name, body) in [
         ("store-flush", flush_loop as fn(&Shared)),
         ("store-compact", compact_loop),
+        ("store-values", collect_loop),
     ] {
         let shared = shared.clone();
         let worker = thread::Builder::new()
@@ -282,7 +300,11 @@ fn compact_loop(shared: &Shared) {
         if control.rewrites_done < control.rewrites_wanted {
             let wanted = control.rewrites_wanted;
             drop(control);
-            let result = caught("rewriting all tables", || shared.rewrite_step());
+            let result = caught("rewriting all tables", || {
+                shared.rewrite_step()?;
+                while shared.collect(true, &mut Duration::default())? {}
+                Ok(())
+            });
             if result.is_ok() {
                 lock(&shared.control).rewrites_done = wanted;
                 shared.progress.notify_all();
@@ -311,6 +333,8 @@ impl Shared {
         {
             let _busy = self.tables_busy.read().unwrap_or_else(PoisonError::into_inner);
             let mut behind = WriteBehind::new(self.home.tables());
+            let mut values = Writer::new(self.home.values(), &self.value_file_ids);
+            let apart_bytes_min = self.apart_bytes_min.load(Ordering::Relaxed);
             let tables = guarded("flushing a memtable", || {
                 // Only the newest version of each key: every view that will read the table sees all of these batches.
                 let all = MemRange::new(
@@ -319,7 +343,11 @@ impl Shared {
                     SeqNo::MAX,
                 );
                 let items = all.map(|item| {
-                    let item = item?;
+                    let mut item = item?;
+                    if item.value.len() >= apart_bytes_min || Pointer::decode(&item.value).is_some() {
+                        let number = self.next_value.fetch_add(1, Ordering::Relaxed);
+                        item.value = values.write(number, &item.value, self.options.compress)?.into();
+                    }
                     behind.wrote(item.key.user_key.len() + item.value.len())?;
                     Ok(item)
                 });
@@ -328,6 +356,8 @@ impl Shared {
             let tables = tables
                 .expect("a tree that keeps its values together writes tables")
                 .0;
+            // The manifest lists a value before any table points to it.
+            self.change_values(Vec::new(), values.finish()?)?;
             let watermark = self.published.number();
             // This syncs files, so it runs without the lock that the applier needs to seal a memtable. For a moment,
             // views then find the same entries in the memtable and in the new tables.
@@ -340,7 +370,38 @@ impl Shared {
             self.published.reshape(structure.shape());
         }
         drop(memtable);
+        self.settled_values
+            .store(self.next_value.load(Ordering::Relaxed), Ordering::Release);
+        lock(&self.control).collect = true;
         self.changed(Some(mark))
+    }
+
+    /// Replaces value files, for readers and in the manifest. Retired ones are removed when no manifest lists them and no view
+    /// holds them.
+    pub(super) fn change_values(
+        &self,
+        mut retired: Vec<Arc<ValueFile>>,
+        added: Vec<Arc<ValueFile>>,
+    ) -> Result<(), Fault> {
+        if retired.is_empty() && added.is_empty() {
+            return self.settle();
+        }
+        added.iter().for_each(|file| file.keep(true));
+        let adopting = lock(&self.adopting);
+        let mut structure = lock(&self.structure);
+        let values = structure.values.with(&retired, &added);
+        structure.values = values.clone();
+        self.published.reshape(structure.shape());
+        drop(structure);
+        let mut stated = lock(&self.manifest);
+        // With the present tables: an older version of the tree may point into the retired files.
+        stated.manifest = Manifest::of(&self.tree, self.home.number, stated.manifest.mark, None)?;
+        stated.manifest.next_value = self.next_value.load(Ordering::Relaxed);
+        stated.manifest.values = values.files().map(|file| file.listing).collect();
+        stated.durable = false;
+        stated.retired.append(&mut retired);
+        drop((stated, adopting));
+        self.settle()
     }
 
     /// Has the compaction's thread merge all tables, and waits until it has.
@@ -384,8 +445,19 @@ impl Shared {
     /// and there is room to seal it.
     pub(super) fn would_be_littered(&self, deletions: u64, entries: u64) -> bool {
         let control = lock(&self.control);
-        let has_room = control.unflushed < SEALED_MAX && control.l0_runs < CROWDED_L0_RUNS;
-        has_room && control.is_littered(deletions, entries)
+        control.has_room() && control.is_littered(deletions, entries)
+    }
+
+    /// Whether so many deletions in the active memtable may free an eighth of the store, and there is room to seal it. Each may
+    /// delete a value as large as the largest mean of a file.
+    pub(super) fn may_free_values(&self, deletions: u64) -> bool {
+        let (tables, values) = lock(&self.structure).files();
+        let largest = values
+            .files()
+            .map(|file| file.listing.bytes / file.listing.values)
+            .max();
+        let freed = (deletions * largest.unwrap_or(0)).min(values.bytes());
+        freed >= BYTES_MIN.max((tables.bytes() + values.bytes()) / 8) && lock(&self.control).has_room()
     }
 
     pub(super) fn rewrite_step(&self) -> Result<(), Fault> {
@@ -453,7 +525,7 @@ impl Shared {
     fn changed(&self, mark: Option<u64>) -> Result<(), Fault> {
         let mut stated = lock(&self.manifest);
         let flushed = mark.unwrap_or(stated.manifest.mark);
-        stated.manifest = Manifest::of(&self.tree, self.home.number, flushed)?;
+        stated.manifest = Manifest::of(&self.tree, self.home.number, flushed, Some(&stated.manifest))?;
         stated.durable = false;
         stated.owed += usize::from(mark.is_some());
         drop(stated);
@@ -470,9 +542,14 @@ impl Shared {
         }
         stated.manifest.write(self.home.path())?;
         stated.durable = true;
+        let retired = std::mem::take(&mut stated.retired);
+        retired.iter().for_each(|file| file.keep(false));
         self.flushed_mark.store(stated.manifest.mark, Ordering::Release);
         lock(&self.control).unflushed -= std::mem::take(&mut stated.owed);
         self.progress.notify_all();
+        // The last reference to a file removes it.
+        drop(stated);
+        drop(retired);
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use std::io;
 use std::path::PathBuf;
 
 /// What is handed to the disk at a time.
-const PIECE_BYTES: usize = 1 << 20;
+pub(super) const PIECE_BYTES: usize = 1 << 20;
 
 /// Counts what one writer of tables has written.
 pub(super) struct WriteBehind {

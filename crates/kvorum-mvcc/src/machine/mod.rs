@@ -291,6 +291,7 @@ impl<S: Store> StateMachine<S> {
                 known: options.feature_level_max,
             });
         }
+        store.allow_level(feature_level);
         parts::roll_back(&store, &state)?;
         let view = store.view();
         let configuration = view.get(&CONFIGURATION_KEY)?.unwrap_or_default();
@@ -503,6 +504,7 @@ impl<S: Store> StateMachine<S> {
     /// limit, gathers what makes look-ups fast, and renews the readers' view. `now_ms` is any monotonic clock; what it does influences no digest and
     /// no answer. An error of [`StoreError::NoSpace`] is not fatal: call again later.
     pub fn maintenance(&mut self, now_ms: u64) -> Result<Maintenance, StoreError> {
+        self.store.allow_level(self.core.cluster.feature_level);
         self.store.maintain()?;
         let records_max = self.removal.allowance(now_ms, self.options.removals_per_second);
         let compacted = self.core.state.compacted;

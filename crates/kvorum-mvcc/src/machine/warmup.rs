@@ -102,7 +102,7 @@ impl Warmup {
     ) -> Result<bool, StoreError> {
         let end = Bound::Excluded(vec![DATA + 1].into());
         let from = Bound::Included(self.from.clone().into());
-        for (records, item) in view.range(from, end).enumerate() {
+        for (records, item) in view.lazy_range(from, end).enumerate() {
             if records == records_max {
                 return Ok(false);
             }
@@ -117,7 +117,7 @@ impl Warmup {
                 filter.add(hash_of(&raw_key(&stored)?));
             }
             if let Some(gathering) = &mut core.gathering
-                && let Some(kv) = read_record(&stored, &record)?
+                && let Some(kv) = read_record(&stored, record.head())?
             {
                 gathering.found(&kv.key, Metadata::of(&kv));
             }

@@ -10,7 +10,7 @@ use crate::cache::{Head, hash_of};
 use crate::keys::{Metadata, Packed};
 use crate::layout::{DATA, corrupt, data_key, push_data_prefix, read_record, split_data_key};
 use crate::store::work;
-use crate::store::{Store, StoreError, StoreIter, View};
+use crate::store::{LazyIter, Store, StoreError, View};
 
 /// Records that are walked over on the way to one key before it is searched for, see `STEPS_BEFORE_SEEK`.
 const STEPS_MAX: usize = 96;
@@ -139,7 +139,7 @@ impl<S: Store> ReadView<S> {
 struct Walk<'a, V> {
     view: &'a V,
     at: Revision,
-    iter: Option<StoreIter<'a>>,
+    iter: Option<LazyIter<'a>>,
     steps: usize,
     /// What the versions of the present key begin with.
     prefix: Vec<u8>,
@@ -166,7 +166,7 @@ impl<'a, V: View> Walk<'a, V> {
                 iter => {
                     steps = 0;
                     let from = Bound::Included(data_key(key, self.at));
-                    iter.insert(self.view.range(from, Bound::Excluded(vec![DATA + 1].into())))
+                    iter.insert(self.view.lazy_range(from, Bound::Excluded(vec![DATA + 1].into())))
                 }
             };
             let Some(item) = iter.next() else {
@@ -179,7 +179,7 @@ impl<'a, V: View> Walk<'a, V> {
                 return Ok(None);
             }
             if *other == *self.prefix && main <= self.at {
-                return read_record(&stored, &record);
+                return read_record(&stored, &record.read()?);
             }
         }
     }

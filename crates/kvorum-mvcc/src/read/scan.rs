@@ -9,7 +9,7 @@ use crate::cache::KeyFilter;
 use crate::keys::Metadata;
 use crate::layout::{after, data_bounds, data_key, data_prefix, is_live, read_record, split_data_key};
 use crate::store::work;
-use crate::store::{StoreError, StoreIter, View};
+use crate::store::{LazyIter, StoreError, View};
 
 /// Versions of one key that are walked over before the rest of them is jumped over. A jump opens the range anew, which
 /// costs as much as about this many steps (measured: 70 us against 0.75 us): at worst, twice the better of the two.
@@ -110,7 +110,7 @@ pub(crate) fn scan_between<V: View>(view: &V, from: Bytes, to: Bytes, at: Revisi
     let to = Bound::Excluded(to);
     RawScan {
         view,
-        iter: view.range(Bound::Included(from), to.clone()),
+        iter: view.lazy_range(Bound::Included(from), to.clone()),
         to,
         at,
         key: Vec::new(),
@@ -125,7 +125,7 @@ pub(crate) fn scan_between<V: View>(view: &V, from: Bytes, to: Bytes, at: Revisi
 /// Yields the newest version at or before `at` of each key, if it is live.
 pub(crate) struct RawScan<'a, V> {
     view: &'a V,
-    iter: StoreIter<'a>,
+    iter: LazyIter<'a>,
     to: Bound<Bytes>,
     at: Revision,
     /// The prefix of the key that is being walked over.
@@ -162,11 +162,14 @@ impl<V: View> RawScan<'_, V> {
                 continue;
             }
             self.answered = true;
-            if is_live(&record)? {
+            if is_live(record.head())? {
                 self.live = true;
                 self.in_vain = work::walked() - self.left_live;
                 self.left_live = work::walked();
-                return Ok(Some(Found::Stored { key, record }));
+                return Ok(Some(Found::Stored {
+                    key,
+                    record: record.read()?,
+                }));
             }
         }
         self.in_vain = work::walked() - self.left_live;
@@ -183,7 +186,9 @@ impl<V: View> RawScan<'_, V> {
             version.extend_from_slice(&(!(self.at as u64)).to_be_bytes());
             version
         };
-        self.iter = self.view.range(Bound::Included(from.into()), self.to.clone());
+        self.iter = self
+            .view
+            .lazy_range(Bound::Included(from.into()), self.to.clone());
     }
 }
 

@@ -138,7 +138,8 @@ impl<S: Store> SnapshotSink<S> {
     /// Takes one frame in; see [`SnapshotCheck::push`].
     pub fn push(&mut self, frame: Bytes) -> Result<(), SnapshotError> {
         let records = self.check.push(frame)?;
-        if !records.is_empty() {
+        if let Some(header) = self.header().filter(|_| !records.is_empty()) {
+            self.store.allow_level(header.feature_level);
             self.store.ingest(records)?;
         }
         Ok(())

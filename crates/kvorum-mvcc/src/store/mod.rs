@@ -64,6 +64,46 @@ pub type StoreItem = Result<(Bytes, Bytes), StoreError>;
 /// Records in key order, from either end.
 pub type StoreIter<'a> = Box<dyn DoubleEndedIterator<Item = StoreItem> + Send + 'a>;
 
+/// So many bytes of a value are known without reading it. The metadata of a version fits.
+pub(crate) const HEAD_BYTES: usize = 32;
+
+/// A value that may not have been read from the disk yet.
+pub struct LazyValue {
+    head: Bytes,
+    read: Option<Box<dyn FnOnce() -> Result<Bytes, StoreError> + Send>>,
+}
+
+impl LazyValue {
+    pub(crate) fn unread(
+        head: Bytes,
+        read: impl FnOnce() -> Result<Bytes, StoreError> + Send + 'static,
+    ) -> Self {
+        LazyValue {
+            head,
+            read: Some(Box::new(read)),
+        }
+    }
+
+    /// The whole value, or at least its first 32 bytes.
+    pub fn head(&self) -> &Bytes {
+        &self.head
+    }
+
+    /// The whole value.
+    pub fn read(self) -> Result<Bytes, StoreError> {
+        self.read.map_or(Ok(self.head), |read| read())
+    }
+}
+
+impl From<Bytes> for LazyValue {
+    fn from(head: Bytes) -> Self {
+        LazyValue { head, read: None }
+    }
+}
+
+/// Records in key order, whose values are read on demand.
+pub type LazyIter<'a> = Box<dyn Iterator<Item = Result<(Bytes, LazyValue), StoreError>> + Send + 'a>;
+
 /// An ordered key-value engine. See the module's documentation for what its user relies on.
 pub trait Store: Send + Sync + 'static {
     /// A consistent picture of it.
@@ -90,6 +130,9 @@ pub trait Store: Send + Sync + 'static {
     fn reclaim(&self) -> Result<(), StoreError> {
         Ok(())
     }
+
+    /// The cluster has reached this feature level, so the engine may write the formats of that level.
+    fn allow_level(&self, _feature_level: u32) {}
 
     /// Makes everything written durable, and returns when it is.
     fn flush(&self) -> Result<(), StoreError>;
@@ -122,6 +165,14 @@ pub trait View: Clone + Send + Sync + 'static {
     /// The records in an interval. An interval whose start is not below its end is empty, never a panic. Each record
     /// that it walks over, deleted ones included, counts against the bound of [`crate::walk_at_most`].
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_>;
+
+    /// Like [`View::range`], for a caller that needs only some of the values, or only their beginnings.
+    fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
+        Box::new(
+            self.range(from, to)
+                .map(|item| item.map(|(key, value)| (key, value.into()))),
+        )
+    }
 
     /// Asks the engine not to end this view for its age yet, because its reader makes progress.
     fn renew(&self) {}

@@ -188,21 +188,21 @@ fn flip(path: &Path) {
     file.write_all_at(&[bytes[at] ^ 4], at as u64).unwrap();
 }
 
-/// Writes a few tables, too few for a compaction to replace them, and damages the first. Returns its path.
-async fn damage_a_table(member: &Member) -> PathBuf {
+/// Writes a few files of large values, and damages the first. Returns its path.
+async fn damage_a_file(member: &Member) -> PathBuf {
     fill(member, "key", 40).await;
-    let tables = member.data_dir.join("store/g-1/tree/tables");
-    eventually("tables are written", PATIENCE, async || {
+    let values = member.data_dir.join("store/g-1/values");
+    eventually("files are written", PATIENCE, async || {
         (member.status().await?.flushed_index > 20).then_some(())
     })
     .await;
-    let names = fs::read_dir(&tables)
+    let names = fs::read_dir(&values)
         .unwrap()
         .map(|entry| entry.unwrap().file_name());
     let first = names
         .map(|name| name.to_str().unwrap().parse::<u64>().unwrap())
         .min();
-    let path = tables.join(first.unwrap().to_string());
+    let path = values.join(first.unwrap().to_string());
     flip(&path);
     path
 }
@@ -308,15 +308,15 @@ async fn a_leader_that_finds_its_store_damaged_hands_over_and_rebuilds_it() {
     let mut cluster = Cluster::start(3, &SETTINGS).await;
     let at = cluster.leader().await;
     let damaged = &cluster.members[at];
-    let table = damage_a_table(damaged).await;
-    let content = fs::read(&table).unwrap();
+    let file = damage_a_file(damaged).await;
+    let content = fs::read(&file).unwrap();
     let term = damaged.status().await.unwrap().term;
     back_up_in_vain(&cluster, damaged).await;
     // Writes go on, also through the rebuild.
     fill(&cluster.members[(at + 1) % 3], "meanwhile", 20).await;
 
     let log = damaged.wait_for_log("rebuilt the damaged store").await;
-    assert!(log.contains(&format!("damaged in {}", table.display())), "{log}");
+    assert!(log.contains(&format!("damaged in {}", file.display())), "{log}");
     let kept = files(&damaged.data_dir.join("store/damaged-2"));
     assert!(kept.values().any(|bytes| *bytes == content), "{:?}", kept.keys());
     assert!(cluster.check_agreement().await[at].term > term);
@@ -409,13 +409,13 @@ async fn a_moved_member_whose_store_does_not_open_finds_the_peers_in_its_options
 }
 
 #[tokio::test]
-async fn a_sole_member_with_a_damaged_table_stays_up_and_advises_a_restore() {
+async fn a_sole_member_with_a_damaged_file_stays_up_and_advises_a_restore() {
     let mut cluster = Cluster::start(1, &SETTINGS).await;
-    let table = damage_a_table(&cluster.members[0]).await;
+    let file = damage_a_file(&cluster.members[0]).await;
     back_up_in_vain(&cluster, &cluster.members[0]).await;
     let member = &mut cluster.members[0];
     let log = member.wait_for_log("kvorum restore").await;
-    assert!(log.contains(table.to_str().unwrap()), "{log}");
+    assert!(log.contains(file.to_str().unwrap()), "{log}");
     assert_eq!(get(member, "/health").await.0, 503);
-    assert!(member.is_running() && table.exists());
+    assert!(member.is_running() && file.exists());
 }

@@ -14,7 +14,7 @@ use kvorum_client::proto::v1::Suffrage;
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::cluster::{Cluster, PATIENCE, client};
+use crate::cluster::{Cluster, Member, PATIENCE, client};
 use crate::program::{Ran, clean, command, eventually, run, try_run};
 
 /// The log is short, so a member that misses a few rounds of large requests needs a snapshot.
@@ -199,6 +199,13 @@ impl Upgrade {
     }
 }
 
+fn has_value_files(member: &Member) -> bool {
+    let generations = std::fs::read_dir(member.data_dir.join("store")).unwrap();
+    generations
+        .flatten()
+        .any(|generation| generation.path().join("values").exists())
+}
+
 fn txn(ops: impl IntoIterator<Item = Request>) -> TxnRequest {
     TxnRequest {
         success: ops
@@ -260,6 +267,7 @@ async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     }
     upgrade.shows("can go back.\nIt is held").await;
     assert_eq!(upgrade.levels().await, (old_level, new_level));
+    assert!(!upgrade.cluster.members.iter().any(has_value_files));
     assert!(
         upgrade
             .ask("finish")
@@ -276,11 +284,15 @@ async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     // There is no way back: the released version stops, and says why.
     let mut cluster = upgrade.cluster;
     let member = &mut cluster.members[0];
+    eventually("large values have files", PATIENCE, async || {
+        has_value_files(member).then_some(())
+    })
+    .await;
     member.terminate();
     assert!(member.ended(PATIENCE).await.success());
     member.start_as(released(&member.command(&[])));
     assert!(!member.ended(PATIENCE).await.success());
-    member.wait_for_log("upgrade this member").await;
+    member.wait_for_log("use the newer version").await;
     member.start();
     member.wait_for_status().await;
 

@@ -22,7 +22,10 @@ const PATIENCE: Duration = Duration::from_secs(120);
 #[ignore = "runs only as the child of the tests below"]
 fn child() {
     let Some(dir) = std::env::var_os(DIR) else { return };
-    let store = LsmStore::open(Path::new(&dir), small()).unwrap();
+    let store = apart(LsmStore::open(Path::new(&dir), small()).unwrap());
+    let shared = store.shared.clone();
+    // Value files are replaced all the time, so that kills hit each step of that.
+    std::thread::spawn(move || while shared.collect(true, &mut Duration::default()).is_ok() {});
     let mut said = 0;
     let mut out = std::io::stdout().lock();
     for mark in mark(&store) + 1.. {

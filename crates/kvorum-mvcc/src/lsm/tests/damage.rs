@@ -5,10 +5,12 @@ use std::path::PathBuf;
 
 use super::*;
 
-/// A closed store with tables in several levels and both kinds of entries.
+/// A closed store with tables in several levels both kinds of entries, and value files.
 fn sample(dir: &Path) -> Model {
     let store = LsmStore::create(dir, small()).unwrap();
-    fill(&store, 1..=700);
+    fill(&store, 1..=600);
+    let store = apart(store);
+    fill(&store, 601..=700);
     store.flush().unwrap();
     let mut model = Model::new();
     replay(&mut model, 1..=700);

@@ -5,6 +5,7 @@ mod crash;
 mod damage;
 mod install;
 mod space;
+mod values;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -32,6 +33,12 @@ pub(super) fn small() -> Options {
         cache_bytes: 1 << 20,
         ..Options::default()
     }
+}
+
+/// Makes the store keep about a third of the values of [`batch`] apart.
+pub(super) fn apart(store: LsmStore) -> LsmStore {
+    store.shared.apart_bytes_min.store(200, Ordering::Relaxed);
+    store
 }
 
 pub(super) fn all(store: &LsmStore) -> Result<Model, StoreError> {

@@ -46,7 +46,7 @@ fn on_a_small_disk() {
         return kvorum_testkit::skip("only its parent starts it");
     };
     let dir = Path::new(&dir);
-    let store = LsmStore::create(&dir.join("store"), small()).unwrap();
+    let store = apart(LsmStore::create(&dir.join("store"), small()).unwrap());
     let ballast = dir.join("ballast");
     fill(&store, 1..=100);
     store.flush().unwrap();

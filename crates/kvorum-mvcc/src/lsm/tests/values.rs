@@ -1,0 +1,164 @@
+//! Large values in files of their own: when that begins, and when their space is freed.
+
+use std::fs;
+
+use super::*;
+use crate::features::VALUES_APART;
+use crate::lsm::values::Pointer;
+
+/// A value that does not compress.
+fn large(n: u64, bytes: usize) -> Bytes {
+    let mut random = Random::new(n);
+    (0..bytes.div_ceil(8))
+        .flat_map(|_| random.next().to_le_bytes())
+        .take(bytes)
+        .collect()
+}
+
+fn write(store: &LsmStore, writes: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
+    let (writes, mark) = (writes.into_iter().collect(), mark(store) + 1);
+    store.write(Batch { writes, mark }).unwrap();
+}
+
+fn bytes_on_disk(store: &LsmStore) -> u64 {
+    let files = fs::read_dir(store.shared.home.values()).into_iter().flatten();
+    files
+        .filter_map(|file| Some(file.ok()?.metadata().ok()?.len()))
+        .sum()
+}
+
+fn format_of_manifest(store: &LsmStore) -> u8 {
+    fs::read(store.shared.home.path().join("MANIFEST")).unwrap()[4]
+}
+
+fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !holds() {
+        assert!(Instant::now() < deadline, "{what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn the_format_changes_with_the_feature_level_and_both_are_read_together() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::create(dir.path(), small()).unwrap();
+    let mut model = Model::new();
+    for (n, level, format) in [(1, VALUES_APART - 1, 1), (2, VALUES_APART, 2)] {
+        store.allow_level(level);
+        let values = [
+            (key(n), large(n, 5_000)),
+            (key(10 + n), vec![n as u8; 100_000].into()),
+        ];
+        model.extend(values.clone());
+        write(&store, values.map(|(key, value)| (key, Some(value))));
+        store.flush().unwrap();
+        assert_eq!(
+            (format_of_manifest(&store), bytes_on_disk(&store) > 0),
+            (format, format == 2)
+        );
+    }
+    assert!(
+        (5_000..7_000).contains(&bytes_on_disk(&store)),
+        "one value compresses, the other does not"
+    );
+    drop(store);
+    let store = LsmStore::open(dir.path(), small()).unwrap();
+    assert_eq!(all(&store).unwrap(), model);
+    for item in store.view().lazy_range(Bound::Unbounded, Bound::Unbounded) {
+        let (key, value) = item.unwrap();
+        assert_eq!(value.head()[..32], model[&key][..32]);
+        assert_eq!(value.read().unwrap(), model[&key]);
+    }
+}
+
+#[test]
+fn a_value_that_looks_like_a_pointer_stays_itself() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::create(dir.path(), small()).unwrap();
+    let value = Bytes::from([&b"\xff\xffkvorum-value\xff\xff"[..], &[1; 48]].concat());
+    assert!(Pointer::decode(&value).is_some());
+    write(&store, [(key(1), Some(value.clone()))]);
+    for _ in ["in memory", "in a file"] {
+        assert_eq!(store.get(&key(1)).unwrap().as_ref(), Some(&value));
+        assert_eq!(all(&store).unwrap(), Model::from([(key(1), value.clone())]));
+        store.flush().unwrap();
+    }
+}
+
+#[test]
+fn deleted_values_leave_the_disk_by_themselves_once_no_view_reads_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::create(dir.path(), Options::default()).unwrap();
+    store.allow_level(VALUES_APART);
+    for first in (0..200).step_by(50) {
+        write(
+            &store,
+            (first..first + 50).map(|n| (key(n), Some(large(n, 50_000)))),
+        );
+        store.flush().unwrap();
+    }
+    let (before, old) = (all(&store).unwrap(), store.view());
+    // One file dies whole, and a tenth of each other one stays.
+    let stays = |n: &u64| *n >= 50 && n.is_multiple_of(10);
+    write(&store, (0..200).filter(|n| !stays(n)).map(|n| (key(n), None)));
+    store.reclaim().unwrap();
+    wait_until("the store shrinks", || store.disk_bytes() < 1_500_000);
+    let read: Result<Model, _> = old.range(Bound::Unbounded, Bound::Unbounded).collect();
+    assert!(read.unwrap() == before && bytes_on_disk(&store) > 10_000_000);
+    drop(old);
+    wait_until("the files are removed", || bytes_on_disk(&store) < 1_500_000);
+    let live: Model = (0..200)
+        .filter(stays)
+        .map(|n| (key(n), large(n, 50_000)))
+        .collect();
+    drop(store);
+    assert!(all(&LsmStore::open(dir.path(), small()).unwrap()).unwrap() == live);
+}
+
+#[test]
+fn a_rewrite_leaves_no_dead_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = apart(LsmStore::create(dir.path(), small()).unwrap());
+    fill(&store, 1..=3_000);
+    store.flush().unwrap();
+    store.rewrite()().unwrap();
+    let mut model = Model::new();
+    replay(&mut model, 1..=3_000);
+    assert_eq!(all(&store).unwrap(), model);
+    let (_, values) = lock(&store.shared.structure).files();
+    let stored: u64 = values.files().map(|file| file.listing.values).sum();
+    assert_eq!(
+        stored as usize,
+        model.values().filter(|value| value.len() >= 200).count()
+    );
+}
+
+/// Without the scrub, which would find the damage by the checksum of the whole file.
+#[test]
+fn no_flipped_bit_in_a_value_file_gives_another_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = apart(LsmStore::create(dir.path(), small()).unwrap());
+    let model = Model::from([
+        (key(1), large(1, 200)),
+        (key(2), vec![2; 300].into()),
+        (key(3), vec![3; 300].into()),
+    ]);
+    write(
+        &store,
+        model.clone().into_iter().map(|(key, value)| (key, Some(value))),
+    );
+    store.flush().unwrap();
+    let (view, path) = (store.view(), store.shared.home.values().join("0"));
+    let intact = fs::read(&path).unwrap();
+    // Only a copy reads the last entry of the index.
+    for bit in 0..(intact.len() - 16) * 8 {
+        let mut bytes = intact.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        fs::write(&path, bytes).unwrap();
+        let read: Result<Model, _> = view.range(Bound::Unbounded, Bound::Unbounded).collect();
+        assert!(matches!(read, Err(StoreError::Corrupt(_))), "bit {bit}");
+    }
+    assert_eq!(crate::lsm::damaged_files(dir.path()).len(), 1);
+    assert!(store.damage().is_some());
+}

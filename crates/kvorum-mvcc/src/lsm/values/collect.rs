@@ -1,0 +1,274 @@
+//! Frees the space of values that no table points to any more.
+//!
+//! A deletion does not say what it deletes, so a *survey* walks the tables, which are small beside the values. It sees only durable
+//! deletions. Views keep the files of their own moment.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::file::{FILE_BYTES, ValueFile, Writer};
+use super::{Pointer, Values};
+use crate::lsm::fault::{Fault, caught};
+use crate::lsm::shape::Tables;
+use crate::lsm::workers::step_back;
+use crate::lsm::{Shared, lock};
+
+/// Files are rewritten while more than one in so many of their bytes is dead. Under random updates that copies about 0.7 bytes
+/// for each new one.
+const DEAD_PART: u64 = 3;
+/// Fewer bytes than this, or than a sixteenth of the tables, are not worth a survey.
+pub(in crate::lsm) const BYTES_MIN: u64 = 4 << 20;
+/// Files below this size are merged with their like when there are more than [`SMALL_FILES_MAX`].
+const SMALL_FILE_BYTES: u64 = 1 << 20;
+const SMALL_FILES_MAX: usize = 64;
+/// The next survey waits this many times as long as the last one took, and at least [`PAUSE_MIN`].
+const PAUSE_FACTOR: u32 = 20;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// An attempt on a nearly full disk fills it for a moment, so it is not repeated soon.
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(30);
+/// One round copies at most about this many values. Memory holds their numbers.
+const VALUES_MAX: u64 = 1 << 20;
+
+/// The records of one file: the bytes of all, and the bytes and the number of live ones.
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    bytes: u64,
+    live_bytes: u64,
+    live_values: u64,
+}
+
+/// The runs of neighbouring files that are each rewritten as one. With `is_thorough`, no dead value stays.
+fn plan(files: &[Usage], is_thorough: bool) -> Vec<Range<usize>> {
+    let is_small = |file: &Usage| file.bytes < SMALL_FILE_BYTES;
+    let merges_small = files.iter().filter(|file| is_small(file)).count() > SMALL_FILES_MAX;
+    let mut chosen: Vec<bool> = files.iter().map(|file| merges_small && is_small(file)).collect();
+    let mut order: Vec<usize> = (0..files.len())
+        .filter(|at| files[*at].live_bytes < files[*at].bytes)
+        .collect();
+    order.sort_by_key(|at| files[*at].live_bytes * 1024 / files[*at].bytes);
+    let live: u64 = files.iter().map(|file| file.live_bytes).sum();
+    let (mut total, mut values): (u64, u64) = (files.iter().map(|file| file.bytes).sum(), 0);
+    for at in order {
+        let is_due = is_thorough || (total - live) * DEAD_PART > total;
+        if files[at].live_values == 0 || is_due && values < VALUES_MAX {
+            (total, values) = (
+                total - (files[at].bytes - files[at].live_bytes),
+                values + files[at].live_values,
+            );
+            chosen[at] = true;
+        }
+    }
+    let (mut runs, mut run_bytes): (Vec<Range<usize>>, u64) = (Vec::new(), 0);
+    for at in (0..files.len()).filter(|at| chosen[*at]) {
+        run_bytes += files[at].live_bytes;
+        match runs.last_mut() {
+            Some(run) if run.end == at && run_bytes <= FILE_BYTES => run.end += 1,
+            _ => {
+                runs.push(at..at + 1);
+                run_bytes = files[at].live_bytes;
+            }
+        }
+    }
+    runs.retain(|run| run.len() > 1 || files[run.start].live_bytes < files[run.start].bytes);
+    runs
+}
+
+/// The thread that collects, whenever the tables have changed and its pause is over.
+pub(in crate::lsm) fn collect_loop(shared: &Shared) {
+    step_back();
+    let mut due_at = Instant::now();
+    loop {
+        let mut control = lock(&shared.control);
+        while !control.ended() && (!control.collect || Instant::now() < due_at) {
+            let pause = if control.collect {
+                due_at.saturating_duration_since(Instant::now())
+            } else {
+                Duration::MAX
+            };
+            control = shared
+                .work
+                .wait_timeout(control, pause)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
+        }
+        if control.ended() {
+            return;
+        }
+        control.collect = false;
+        drop(control);
+        let (mut survey_took, mut pause) = (Duration::ZERO, PAUSE_MIN);
+        match caught("collecting values", || shared.collect(false, &mut survey_took)) {
+            Ok(is_unfinished) => lock(&shared.control).collect |= is_unfinished,
+            // Writes need not wait for this. There may be room after the pause.
+            Err(Fault::NoSpace(_)) => (lock(&shared.control).collect, pause) = (true, NO_SPACE_PAUSE),
+            Err(Fault::Stopped) => {}
+            Err(fault) => shared.latch(&fault),
+        }
+        due_at = Instant::now() + pause.max(survey_took * PAUSE_FACTOR);
+    }
+}
+
+/// The tables of one moment, and the files whose pointers have all reached those tables.
+struct Survey<'a> {
+    shared: &'a Shared,
+    tables: Arc<Tables>,
+    files: Vec<Arc<ValueFile>>,
+    /// Numbers from here on may belong to a flush that is under way.
+    end: u64,
+}
+
+impl Survey<'_> {
+    fn goes_on(&self) -> Result<(), Fault> {
+        match self.shared.signals.stop.load(Ordering::Relaxed) {
+            true => Err(Fault::Stopped),
+            false => Ok(()),
+        }
+    }
+
+    /// Visits each live value with the position of its file.
+    fn each_live(&self, mut visit: impl FnMut(usize, Pointer)) -> Result<(), Fault> {
+        self.tables.each_newest(|value| {
+            if let Some(pointer) = Pointer::decode(value).filter(|pointer| pointer.number < self.end) {
+                let after = self
+                    .files
+                    .partition_point(|file| file.listing.first <= pointer.number);
+                let missing = || Fault::Corrupt(format!("no file has the value {}", pointer.number));
+                visit(after.checked_sub(1).ok_or_else(missing)?, pointer);
+            }
+            self.goes_on()
+        })
+    }
+
+    fn usage(&self) -> Result<Vec<Usage>, Fault> {
+        let unused = |file: &Arc<ValueFile>| Usage {
+            bytes: file.listing.record_bytes(),
+            ..Usage::default()
+        };
+        let mut usage: Vec<Usage> = self.files.iter().map(unused).collect();
+        self.each_live(|at, pointer| {
+            usage[at].live_bytes += u64::from(pointer.record_bytes);
+            usage[at].live_values += 1;
+        })?;
+        Ok(usage)
+    }
+
+    /// For each file in `runs`, the ascending numbers of its live values.
+    fn live_numbers(&self, runs: &[Range<usize>]) -> Result<Vec<Option<Vec<u64>>>, Fault> {
+        let mut live = vec![None; self.files.len()];
+        runs.iter()
+            .for_each(|run| live[run.clone()].fill(Some(Vec::new())));
+        self.each_live(|at, pointer| {
+            live[at]
+                .iter_mut()
+                .for_each(|numbers| numbers.push(pointer.number))
+        })?;
+        live.iter_mut()
+            .flatten()
+            .for_each(|numbers| numbers.sort_unstable());
+        Ok(live)
+    }
+}
+
+impl Shared {
+    /// One round. Returns whether another one may find more to do. With `is_thorough`, it works on small stores, too, and leaves
+    /// no dead value in the files that it rewrites.
+    pub(in crate::lsm) fn collect(
+        &self,
+        is_thorough: bool,
+        survey_took: &mut Duration,
+    ) -> Result<bool, Fault> {
+        let (_alone, began) = (lock(&self.collecting), Instant::now());
+        // Read first: the tables that follow have all pointers below it.
+        let end = self.settled_values.load(Ordering::Acquire);
+        let (tables, values) = lock(&self.structure).files();
+        if values.files().len() == 0 || !is_thorough && !is_worth_a_survey(&tables, &values) {
+            return Ok(false);
+        }
+        let files = values
+            .files()
+            .filter(|file| file.listing.first < end)
+            .cloned()
+            .collect();
+        let mut survey = Survey {
+            shared: self,
+            tables,
+            files,
+            end,
+        };
+        drop(values);
+        let mut usage = survey.usage()?;
+        // Dead files go first: that needs no room on the disk.
+        let dead = survey
+            .files
+            .iter()
+            .zip(&usage)
+            .filter(|(_, used)| used.live_values == 0);
+        let dead: Vec<Arc<ValueFile>> = dead.map(|(file, _)| file.clone()).collect();
+        survey
+            .files
+            .retain(|file| !dead.iter().any(|dead| Arc::ptr_eq(dead, file)));
+        usage.retain(|used| used.live_values != 0);
+        self.change_values(dead, Vec::new())?;
+        let runs = plan(&usage, is_thorough);
+        let live = if runs.is_empty() {
+            Vec::new()
+        } else {
+            survey.live_numbers(&runs)?
+        };
+        *survey_took = began.elapsed();
+        let mut files: Vec<Option<Arc<ValueFile>>> =
+            std::mem::take(&mut survey.files).into_iter().map(Some).collect();
+        for run in &runs {
+            let retired: Vec<Arc<ValueFile>> =
+                files[run.clone()].iter_mut().filter_map(Option::take).collect();
+            let mut writer = Writer::new(self.home.values(), &self.value_file_ids);
+            for (file, numbers) in retired.iter().zip(live[run.clone()].iter().flatten()) {
+                file.copy(numbers, &mut writer, || survey.goes_on())?;
+            }
+            self.change_values(retired, writer.finish()?)?;
+        }
+        Ok(live.iter().flatten().map(Vec::len).sum::<usize>() as u64 >= VALUES_MAX)
+    }
+}
+
+fn is_worth_a_survey(tables: &Tables, values: &Values) -> bool {
+    values.bytes() >= BYTES_MIN.max(tables.bytes() / 16) || values.files().len() > SMALL_FILES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Files of `mib` MiB, each with so many per cent of live bytes.
+    fn files(mib: u64, live: &[u64]) -> Vec<Usage> {
+        let bytes = (mib << 20).max(1000);
+        live.iter()
+            .map(|part| Usage {
+                bytes,
+                live_bytes: bytes * part / 100,
+                live_values: *part,
+            })
+            .collect()
+    }
+
+    #[test]
+    fn the_emptiest_files_are_rewritten_until_a_third_is_dead() {
+        assert_eq!(plan(&files(8, &[70, 70, 100]), false), []);
+        assert_eq!(
+            plan(&files(8, &[10, 20, 100, 60, 5, 90, 30]), false),
+            [0..2, 4..5]
+        );
+        assert_eq!(plan(&files(8, &[70, 70, 100, 99]), true), [0..2, 3..4]);
+        assert_eq!(plan(&files(64, &[40, 40, 40]), true), [0..2, 2..3]);
+    }
+
+    #[test]
+    fn many_small_files_are_merged_but_a_lone_one_stays() {
+        let mut all = [files(0, &[100; SMALL_FILES_MAX]), files(8, &[100])].concat();
+        assert_eq!(plan(&all, false), []);
+        all.extend(files(0, &[100]));
+        assert_eq!(plan(&all, false), vec![0..SMALL_FILES_MAX; 1]);
+    }
+}

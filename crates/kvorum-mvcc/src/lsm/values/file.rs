@@ -1,0 +1,348 @@
+//! One value file. It is written once, and read without a descriptor of its own: a store has thousands.
+//!
+//! ```text
+//! records, by ascending number: codec u8 (0 none, 1 LZ4) | the value | xxh3-64 of both, with the number as its seed
+//! index, for each record: number u64 | offset u64; then ff ff ff ff ff ff ff ff | the offset of the index u64
+//! ```
+//!
+//! The index needs no checksum: a record that is read from a wrong place or for another number fails its own.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
+
+use super::Pointer;
+use crate::lsm::fault::Fault;
+use crate::lsm::layout::{sync_dir, u64_at};
+use crate::lsm::write_behind::PIECE_BYTES;
+
+/// A writer begins another file at this size.
+pub(super) const FILE_BYTES: u64 = 64 << 20;
+const ENTRY_BYTES: usize = 16;
+/// Memory holds the first number of so many entries of the index; they are read together.
+const PAGE_ENTRIES: usize = 64;
+const PLAIN: u8 = 0;
+const LZ4: u8 = 1;
+
+/// What the manifest says of a value file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::lsm) struct Listing {
+    /// Its name.
+    pub id: u64,
+    /// The number of its first value.
+    pub first: u64,
+    pub values: u64,
+    pub bytes: u64,
+    pub checksum: u128,
+}
+
+impl Listing {
+    pub(in crate::lsm) fn path(&self, dir: &Path) -> PathBuf {
+        dir.join(self.id.to_string())
+    }
+
+    /// The bytes before the index.
+    pub(super) fn record_bytes(&self) -> u64 {
+        self.bytes.saturating_sub((self.values + 1) * ENTRY_BYTES as u64)
+    }
+}
+
+pub(in crate::lsm) struct ValueFile {
+    pub listing: Listing,
+    pub path: PathBuf,
+    pages: OnceLock<Vec<u64>>,
+    /// While no manifest on disk may list the file, its last holder removes it.
+    is_kept: AtomicBool,
+}
+
+impl ValueFile {
+    pub(in crate::lsm) fn new(dir: &Path, listing: Listing, is_kept: bool) -> Arc<ValueFile> {
+        Arc::new(ValueFile {
+            path: listing.path(dir),
+            listing,
+            pages: OnceLock::new(),
+            is_kept: is_kept.into(),
+        })
+    }
+
+    pub(in crate::lsm) fn keep(&self, is_kept: bool) {
+        self.is_kept.store(is_kept, Ordering::Relaxed);
+    }
+
+    fn fault(&self, error: &io::Error) -> Fault {
+        Fault::of_read(format_args!("value file {}", self.listing.id), error)
+    }
+
+    pub(in crate::lsm) fn read(&self, pointer: Pointer) -> Result<Bytes, Fault> {
+        let read = || {
+            let (
+                file,
+                Pointer {
+                    number, value_bytes, ..
+                },
+            ) = (File::open(&self.path)?, pointer);
+            let page = self
+                .pages(&file)?
+                .partition_point(|first| *first <= number)
+                .saturating_sub(1);
+            let entries = self.index(&file, page * PAGE_ENTRIES, PAGE_ENTRIES)?;
+            let mut entries = entries.chunks_exact(ENTRY_BYTES);
+            let entry = entries
+                .find(|entry| u64_at(entry, 0) == number)
+                .ok_or_else(|| damaged(number))?;
+            let record = self.record(&file, number, u64_at(entry, 8), pointer.record_bytes.into())?;
+            let (stored, value_bytes) = (1..record.len() - 8, value_bytes as usize);
+            let value = match record[0] {
+                PLAIN => Some(Bytes::from(record).slice(stored)),
+                LZ4 => lz4_flex::block::decompress(&record[stored], value_bytes)
+                    .ok()
+                    .map(Bytes::from),
+                _ => None,
+            };
+            value
+                .filter(|value| value.len() == value_bytes)
+                .ok_or_else(|| damaged(number))
+        };
+        read().map_err(|error| self.fault(&error))
+    }
+
+    /// Copies the records with the ascending numbers `live`, as they are. `goes_on` is asked before each.
+    pub(super) fn copy(
+        &self,
+        live: &[u64],
+        to: &mut Writer<'_>,
+        goes_on: impl Fn() -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        let unreadable = |error| self.fault(&error);
+        let file = File::open(&self.path).map_err(unreadable)?;
+        let index = self.index(&file, 0, usize::MAX).map_err(unreadable)?;
+        let mut entries = index.windows(2 * ENTRY_BYTES).step_by(ENTRY_BYTES);
+        for &number in live {
+            goes_on()?;
+            let entry = entries
+                .find(|entry| u64_at(entry, 0) == number)
+                .ok_or_else(|| damaged(number));
+            let record = entry.and_then(|entry| {
+                let (start, end) = (u64_at(entry, 8), u64_at(entry, ENTRY_BYTES + 8));
+                self.record(&file, number, start, end.saturating_sub(start))
+            });
+            let record = record.map_err(unreadable)?;
+            to.append(number, &record)
+                .map_err(|error| Fault::io("writing a value file", &error))?;
+        }
+        Ok(())
+    }
+
+    fn pages(&self, file: &File) -> io::Result<&[u64]> {
+        if let Some(pages) = self.pages.get() {
+            return Ok(pages);
+        }
+        let index = self.index(file, 0, usize::MAX)?;
+        let pages = index
+            .chunks(PAGE_ENTRIES * ENTRY_BYTES)
+            .map(|page| u64_at(page, 0));
+        Ok(self.pages.get_or_init(|| pages.collect()))
+    }
+
+    /// At most `count` entries of the index, from entry `first` on.
+    fn index(&self, file: &File, first: usize, count: usize) -> io::Result<Vec<u8>> {
+        let mut entries = vec![0; count.min(self.listing.values as usize + 1 - first) * ENTRY_BYTES];
+        file.read_exact_at(
+            &mut entries,
+            self.listing.record_bytes() + (first * ENTRY_BYTES) as u64,
+        )?;
+        Ok(entries)
+    }
+
+    fn record(&self, file: &File, number: u64, offset: u64, bytes: u64) -> io::Result<Vec<u8>> {
+        if bytes <= 8 || offset.saturating_add(bytes) > self.listing.record_bytes() {
+            return Err(damaged(number));
+        }
+        let mut record = vec![0; bytes as usize];
+        file.read_exact_at(&mut record, offset)?;
+        let end = record.len() - 8;
+        match xxh3_64_with_seed(&record[..end], number) == u64_at(&record, end) {
+            true => Ok(record),
+            false => Err(damaged(number)),
+        }
+    }
+}
+
+impl Drop for ValueFile {
+    fn drop(&mut self) {
+        if !*self.is_kept.get_mut() {
+            // One that stays is removed at the next start.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+fn damaged(number: u64) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("value {number} is missing, or fails its checksum"),
+    )
+}
+
+/// Writes values with ascending numbers into as many files as they need. Dropping it, or its result, removes them.
+pub(in crate::lsm) struct Writer<'a> {
+    dir: PathBuf,
+    ids: &'a AtomicU64,
+    open: Option<Open>,
+    done: Vec<Arc<ValueFile>>,
+    scratch: Vec<u8>,
+}
+
+struct Open {
+    file: File,
+    /// Removes the file if the writer is given up.
+    guard: Arc<ValueFile>,
+    /// What is not written yet. The disk gets a piece at a time, so that the log does not wait behind a whole file.
+    piece: Vec<u8>,
+    index: Vec<u8>,
+    bytes: u64,
+    hash: Xxh3,
+}
+
+impl Writer<'_> {
+    pub(in crate::lsm) fn new(dir: PathBuf, ids: &AtomicU64) -> Writer<'_> {
+        Writer {
+            dir,
+            ids,
+            open: None,
+            done: Vec::new(),
+            scratch: Vec::new(),
+        }
+    }
+
+    /// Writes a value, and returns its encoded pointer.
+    pub(in crate::lsm) fn write(&mut self, number: u64, value: &[u8], compress: bool) -> io::Result<Vec<u8>> {
+        let mut record = std::mem::take(&mut self.scratch);
+        record.resize(
+            record
+                .len()
+                .max(9 + lz4_flex::block::get_maximum_output_size(value.len())),
+            0,
+        );
+        let compressed = compress
+            .then(|| lz4_flex::block::compress_into(value, &mut record[1..]).ok())
+            .flatten();
+        let (codec, end) = match compressed {
+            Some(bytes) if bytes < value.len() => (LZ4, 1 + bytes),
+            _ => {
+                record[1..=value.len()].copy_from_slice(value);
+                (PLAIN, 1 + value.len())
+            }
+        };
+        record[0] = codec;
+        let checksum = xxh3_64_with_seed(&record[..end], number);
+        record[end..end + 8].copy_from_slice(&checksum.to_le_bytes());
+        self.append(number, &record[..end + 8])?;
+        self.scratch = record;
+        let length = |bytes: usize| u32::try_from(bytes).expect("the tree takes no value of 4 GiB either");
+        let pointer = Pointer {
+            number,
+            value_bytes: length(value.len()),
+            record_bytes: length(end + 8),
+        };
+        Ok(pointer.encode(value))
+    }
+
+    fn append(&mut self, number: u64, record: &[u8]) -> io::Result<()> {
+        let mut open = self.open.take().map_or_else(|| self.begin(number), Ok)?;
+        open.note(number);
+        open.write(record)?;
+        match open.bytes >= FILE_BYTES {
+            true => self.done.push(open.finish(&self.dir)?),
+            false => self.open = Some(open),
+        }
+        Ok(())
+    }
+
+    fn begin(&self, first: u64) -> io::Result<Open> {
+        if !self.dir.exists() {
+            fs::create_dir(&self.dir)?;
+        }
+        let id = self.ids.fetch_add(1, Ordering::Relaxed);
+        let guard = ValueFile::new(
+            &self.dir,
+            Listing {
+                id,
+                first,
+                values: 0,
+                bytes: 0,
+                checksum: 0,
+            },
+            false,
+        );
+        Ok(Open {
+            file: File::create(&guard.path)?,
+            guard,
+            piece: Vec::new(),
+            index: Vec::new(),
+            bytes: 0,
+            hash: Xxh3::new(),
+        })
+    }
+
+    /// Makes the files and their names durable.
+    pub(in crate::lsm) fn finish(mut self) -> Result<Vec<Arc<ValueFile>>, Fault> {
+        let mut finish = || {
+            self.done
+                .extend(self.open.take().map(|open| open.finish(&self.dir)).transpose()?);
+            // The directory itself may be new.
+            let dirs = self
+                .dir
+                .ancestors()
+                .take(if self.done.is_empty() { 0 } else { 2 });
+            dirs.into_iter().try_for_each(sync_dir)
+        };
+        finish().map_err(|error| Fault::io("writing a value file", &error))?;
+        Ok(self.done)
+    }
+}
+
+impl Open {
+    fn note(&mut self, number: u64) {
+        self.index
+            .extend([number.to_le_bytes(), self.bytes.to_le_bytes()].as_flattened());
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.piece.extend_from_slice(bytes);
+        self.bytes += bytes.len() as u64;
+        match self.piece.len() >= PIECE_BYTES {
+            true => self.sync(),
+            false => Ok(()),
+        }
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.hash.update(&self.piece);
+        self.file.write_all(&self.piece)?;
+        self.piece.clear();
+        self.file.sync_data()
+    }
+
+    fn finish(mut self, dir: &Path) -> io::Result<Arc<ValueFile>> {
+        let values = (self.index.len() / ENTRY_BYTES) as u64;
+        self.note(u64::MAX);
+        let bytes = self.bytes + self.index.len() as u64;
+        self.piece.append(&mut self.index);
+        self.sync()?;
+        self.guard.keep(true);
+        let listing = Listing {
+            values,
+            bytes,
+            checksum: self.hash.digest128(),
+            ..self.guard.listing
+        };
+        Ok(ValueFile::new(dir, listing, false))
+    }
+}
