@@ -6010,6 +6010,9 @@ pub struct SurveyResponse {
     pub is_permitted: bool,
     #[prost(bool, tag = "10")]
     pub has_removed_caller: bool,
+    /// It has the setting initial-snapshot.
+    #[prost(bool, tag = "11")]
+    pub has_snapshot: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AdmitRequest {

@@ -187,7 +187,7 @@ impl Cluster<'_> {
             return None;
         }
         if member.client_urls.is_empty() && is_learner(report) {
-            let texts = [
+            let texts: [&str; 4] = [
                 &format!("The learner {name} has never started."),
                 "It was added, but no process has joined under its name.",
                 "Start it, or remove it.",
@@ -206,7 +206,7 @@ impl Cluster<'_> {
                 "Start it, or repair the network. If its data is lost, see `kvorum member replace --help`.",
             ),
         };
-        let texts = [
+        let texts: [&str; 4] = [
             &format!("{name} does not answer."),
             &*format!(
                 "It {state}, or {own} cannot reach it at {}.",
@@ -383,7 +383,7 @@ impl Cluster<'_> {
         if voters % 2 == 1 {
             return None;
         }
-        let texts = [
+        let texts: [&str; 4] = [
             &format!("The cluster has {voters} voters, an even number."),
             &*format!(
                 "It survives no more failures than one of {}, and has one more member that can fail.",
@@ -403,7 +403,7 @@ impl Cluster<'_> {
             .filter(|wanted| self.reports.iter().all(|report| name(report) != *wanted));
         let absent = absent.map(String::as_str).collect::<Vec<_>>().join(", ");
         let texts = [
-            &format!(
+            &*format!(
                 "The size of the cluster is {}, but these members have not joined: {absent}.",
                 wanted.len()
             ),
