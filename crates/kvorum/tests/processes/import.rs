@@ -97,13 +97,13 @@ async fn an_import_survives_the_death_of_the_leader() {
 
 #[tokio::test]
 async fn a_stopped_import_counts_the_batches_that_were_in_flight() {
-    let mut cluster = Cluster::start(1, &["--key-bytes-max", "100B"]).await;
+    let mut cluster = Cluster::start(1, &[]).await;
     cluster.wait_for_setup().await;
     let (file, endpoint) = (
         cluster.dir.path().join("import.jsonl"),
         &cluster.members[0].client,
     );
-    let keys = ["a", &"b".repeat(101), "c", "d"];
+    let keys = ["a", &"b".repeat(4097), "c", "d"];
     fs::write(
         &file,
         keys.map(|key| json!({"key": key, "value": ""}).to_string())
