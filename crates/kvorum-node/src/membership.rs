@@ -379,25 +379,16 @@ impl Node {
     }
 
     /// Says who this member is until the cluster knows it; names the cluster if nobody has, and starts it at the newest
-    /// feature level.
+    /// feature level and with this member's settings.
     pub(crate) fn introduce(&mut self, context: &mut Context<'_>) {
         if self.cluster.uuid == 0 {
             // A leader that still replays its log may only not have applied the name yet.
             if self.is_current_leader() && self.initialised_in_term != self.raft.term() {
                 self.initialised_in_term = self.raft.term();
-                let election_timeout_ms = self.options.raft.election_timeout / 1000;
-                let uuid = self.options.fresh_uuid;
-                // The level comes first: if only it is committed, the next leader names the cluster.
-                let level = Command::ClusterSetting(Setting::FeatureLevel(self.options.record.feature_level));
-                let name = Command::ClusterInit {
-                    uuid,
-                    election_timeout_ms,
-                };
-                self.propose_internal(context, vec![level, name]);
+                self.propose_internal(context, self.founding_commands());
             }
             return;
         }
-        self.tell_settings(context);
         let known = self.cluster.members.get(&self.id());
         let record = MemberRecord {
             promote_when_ready: known.is_some_and(|known| known.promote_when_ready),
@@ -423,25 +414,21 @@ impl Node {
         }
     }
 
-    /// Who gave the cluster its name also says what its settings are, once.
-    fn tell_settings(&mut self, context: &mut Context<'_>) {
-        let is_due = self.cluster.uuid == self.options.fresh_uuid && self.raft.is_leader();
-        if !is_due || std::mem::replace(&mut self.settings_told, true) {
-            return;
-        }
+    /// The name comes last: a cluster that has one has its level and settings, and members serve only then. If only a
+    /// part is committed, the next leader begins again.
+    fn founding_commands(&self) -> Vec<Command> {
         let (history, key_bytes) = (self.options.history_ms, self.options.key_bytes_max);
         let settings = [
+            Some(Setting::FeatureLevel(self.options.record.feature_level)),
             (history != kvorum_mvcc::HISTORY_MS).then_some(Setting::HistoryMs(history)),
             (key_bytes != KEY_BYTES_MAX as u64).then_some(Setting::KeyBytesMax(key_bytes)),
         ];
-        let commands: Vec<Command> = settings
-            .into_iter()
-            .flatten()
-            .map(Command::ClusterSetting)
-            .collect();
-        if !commands.is_empty() {
-            self.propose_internal(context, commands);
-        }
+        let name = Command::ClusterInit {
+            uuid: self.options.fresh_uuid,
+            election_timeout_ms: self.options.raft.election_timeout / 1000,
+        };
+        let settings = settings.into_iter().flatten().map(Command::ClusterSetting);
+        settings.chain([name]).collect()
     }
 
     /// The leader makes voters of the replacements that are in sync; the core refuses those that are not.

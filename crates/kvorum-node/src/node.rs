@@ -108,8 +108,6 @@ pub struct Node {
     pub(crate) introduced: bool,
     /// The cluster has this member's name and addresses as of this start.
     pub(crate) is_published: bool,
-    /// This member named the cluster, and said what its settings are.
-    pub(crate) settings_told: bool,
     known: (u64, MemberId, Role),
     /// Since when `known` stands; of a leader, since when it leads.
     pub(crate) known_since: Micros,
@@ -183,7 +181,6 @@ impl Node {
             introduce_again_at: 0,
             introduced,
             is_published: false,
-            settings_told: false,
             known,
             known_since: now,
             leaderless_since: Some(now),
@@ -415,6 +412,9 @@ impl Node {
         self.note_digests(context, report.digests);
         self.settle_removal(context);
         self.settle_catch_up();
+        if self.cluster.uuid == 0 && !self.raft.is_damaged() {
+            self.introduce(context);
+        }
         self.report_lag(context);
     }
 

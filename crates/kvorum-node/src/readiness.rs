@@ -7,6 +7,8 @@
 //! Without a leader only one case is clear: nothing behind the commit mark of the log could change the state. That is then
 //! all that this member ever had, and is enough for local reads.
 //!
+//! A new cluster is ready when it has its name. Its feature level and its settings are then in place for the first request.
+//!
 //! A replica with a damaged store answers nothing. After the rebuild it catches up as after a start.
 
 use kvorum_raft::{Index, Micros, Raft, Token};
@@ -103,7 +105,8 @@ impl Node {
 
     /// Entries were applied.
     pub(crate) fn settle_catch_up(&mut self) {
-        if self.catch_up.confirmed.is_some_and(|index| index <= self.applied) {
+        let is_confirmed = self.catch_up.confirmed.is_some_and(|index| index <= self.applied);
+        if is_confirmed && self.cluster.uuid != 0 {
             self.catch_up.readiness = Readiness::Ready;
         }
     }

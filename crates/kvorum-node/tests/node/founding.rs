@@ -5,7 +5,8 @@ use std::sync::Arc;
 use kvorum_model::{Command, Envelope, MemberRecord, Origin, Setting};
 use kvorum_mvcc::{ClusterState, FEATURE_LEVEL, HISTORY_MS};
 use kvorum_node::{
-    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, Node, Options, Proposal, WriteFailure,
+    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, Node, Options, Proposal, Readiness,
+    WriteFailure,
 };
 use kvorum_raft::{ConfigEntry, EntryKind, LogId, Micros, Raft, Restored, founders_entry};
 
@@ -20,6 +21,8 @@ struct Alone {
     /// What administrators were answered.
     answered: Vec<Result<AdminReply, AdminError>>,
     cluster: ClusterState,
+    /// Its state when it first was ready for requests.
+    first_served: Option<ClusterState>,
 }
 
 impl Alone {
@@ -62,6 +65,7 @@ impl Alone {
             written: Vec::new(),
             answered: Vec::new(),
             cluster,
+            first_served: None,
         };
         for _ in 0..100 {
             alone.step(Input::Tick);
@@ -77,6 +81,9 @@ impl Alone {
         while let Some(input) = inputs.pop() {
             let mut effects = Vec::new();
             self.node.step(self.now, input, &mut effects);
+            if self.node.readiness() == Readiness::Ready {
+                self.first_served.get_or_insert_with(|| self.cluster.clone());
+            }
             for effect in effects {
                 match effect {
                     Effect::Persist(persist) => {
@@ -110,6 +117,9 @@ impl Alone {
             match envelope.command {
                 Command::ClusterInit { uuid, .. } => self.cluster.uuid = uuid,
                 Command::ClusterSetting(Setting::FeatureLevel(level)) => self.cluster.feature_level = level,
+                Command::ClusterSetting(Setting::HistoryMs(history)) => {
+                    self.cluster.settings.history_ms = history
+                }
                 Command::AddMember(record) => drop(self.cluster.members.insert(record.id, record)),
                 Command::PublishMember(mut record) => {
                     if let Some(known) = self.cluster.members.get(&record.id)
@@ -158,11 +168,21 @@ impl Alone {
     }
 }
 
+/// The first requests were served at level 1 and with the default settings: a snapshot had the wrong format.
+#[test]
+fn a_new_cluster_serves_only_with_its_level_and_settings() {
+    let state = Alone::new(7).first_served.unwrap();
+    assert_eq!(
+        (state.feature_level, state.settings.history_ms),
+        (FEATURE_LEVEL, 7)
+    );
+}
+
 /// `--history` was of no effect: no member ever told the cluster.
 #[test]
 fn a_cluster_begins_with_the_history_that_its_first_leader_is_told() {
     let alone = Alone::new(0);
-    assert!(matches!(alone.written[1], Command::ClusterInit { uuid: 9, .. }));
+    assert!(matches!(alone.written[2], Command::ClusterInit { uuid: 9, .. }));
     let level = Setting::FeatureLevel(FEATURE_LEVEL);
     assert_eq!(alone.settings(), [&level, &Setting::HistoryMs(0)]);
     assert_eq!(Alone::new(HISTORY_MS).settings(), [&level], "it is the default");

@@ -59,6 +59,7 @@ impl Cluster {
             let raft = Raft::new(options.raft.clone(), restored, 0).unwrap();
             let cluster = Arc::new(ClusterState {
                 feature_level,
+                uuid: 9,
                 ..ClusterState::default()
             });
             Node::new(options, raft, ApplyReport::default(), cluster, 0, 0)
