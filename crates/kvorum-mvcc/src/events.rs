@@ -18,11 +18,13 @@ pub struct RevisionEvents {
 impl RevisionEvents {
     /// Whether a change replaced a record that its event does not have.
     pub(crate) fn lacks_previous(&self) -> bool {
-        let has_replaced = |event: &Event| event.kind == EventKind::Delete || event.kv.version > 1;
-        self.events
-            .iter()
-            .any(|event| event.prev_kv.is_none() && has_replaced(event))
+        self.events.iter().any(lacks_previous)
     }
+}
+
+/// Whether the change replaced a record that the event does not have.
+pub(crate) fn lacks_previous(event: &Event) -> bool {
+    event.prev_kv.is_none() && (event.kind == EventKind::Delete || event.kv.version > 1)
 }
 
 /// The bytes that an event takes in a buffer.

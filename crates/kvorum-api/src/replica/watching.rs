@@ -9,14 +9,14 @@
 //!   clients do not read are ended.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_model::{Event, Revision};
 use kvorum_mvcc::watch::{
-    CatchUpBudget, Hub, HubOptions, LargeRevision, StreamId, WatchOutput, WatchRequest,
+    CatchUpBudget, Hub, HubOptions, LargeRevision, Previous, StreamId, WatchOutput, WatchRequest,
 };
 use kvorum_mvcc::{ReadError, Reader, RevisionEvents, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc};
@@ -31,9 +31,6 @@ use tokio::sync::oneshot;
 
 /// Maximum total size of the events queued for the hub, in bytes.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// While no watch stream is open, the hub's thread is woken only when the queued events exceed this many bytes. No
-/// client is waiting for the events, and the delay saves wake-ups.
-const UNWATCHED_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of unhandled requests per stream.
 const STREAM_REQUESTS_MAX: usize = 128;
 /// Maximum number of watchers on one stream.
@@ -94,15 +91,24 @@ struct FlowControl {
 struct Queue {
     revisions: Vec<RevisionEvents>,
     revision_bytes: usize,
+    /// Reads the previous records of `revisions`.
+    previous: Vec<Previous>,
     /// If set, revisions up to this one are missing from the queue, and the hub must read them from the store.
     reset_to: Option<Revision>,
     requests: Vec<(u64, Request)>,
-    /// Whether any watch stream was open when the hub's thread went to sleep.
-    has_streams: bool,
     /// Whether to end all open streams.
     ends_streams: bool,
     asleep: bool,
     stopped: bool,
+}
+
+impl Queue {
+    /// Drops the queued revisions. The hub reads those up to `revision` from the store if it needs them.
+    fn skip_to(&mut self, revision: Revision) {
+        self.revisions.clear();
+        self.previous.clear();
+        (self.revision_bytes, self.reset_to) = (0, Some(revision));
+    }
 }
 
 #[derive(Debug, Default)]
@@ -110,6 +116,8 @@ struct Shared {
     queue: Mutex<Queue>,
     arrived: Condvar,
     next_stream: AtomicU64,
+    /// The number of open streams. A stream counts before the hub gets its first request.
+    streams: AtomicUsize,
     wants_previous: AtomicBool,
     /// The budget for events, once a stream has named it.
     budget: OnceLock<Budget>,
@@ -142,7 +150,7 @@ impl Shared {
 pub struct WatchHandle(Arc<Shared>);
 
 impl WatchHandle {
-    /// Whether any watcher has set `prev_kv`. If not, the applier may omit previous records from events.
+    /// Whether any watcher has set `prev_kv`. If not, nobody has to read previous records.
     pub fn wants_previous(&self) -> bool {
         self.0.wants_previous.load(Ordering::Acquire)
     }
@@ -150,31 +158,35 @@ impl WatchHandle {
     /// Publishes new revisions to watchers. Pass each revision once and in order. Call this after reads can see the
     /// revisions, but before the writes are acknowledged.
     pub fn publish(&self, revisions: Vec<RevisionEvents>) {
+        self.publish_with_previous(revisions, None);
+    }
+
+    /// Like [`WatchHandle::publish`] for events that lack their previous records. The hub reads those with `previous`.
+    pub fn publish_with_previous(&self, revisions: Vec<RevisionEvents>, previous: Option<Previous>) {
         let Some(last) = revisions.last().map(|last| last.revision) else {
             return;
         };
-        let bytes = |revision: &RevisionEvents| revision.events.iter().map(event_bytes).sum::<usize>();
         let mut queue = self.0.lock();
-        queue.revision_bytes += revisions.iter().map(bytes).sum::<usize>();
+        if self.0.streams.load(Ordering::Acquire) == 0 {
+            // Nobody waits for the events. Freeing them on the thread that made them is much cheaper.
+            return queue.skip_to(last);
+        }
+        let events = revisions.iter().flat_map(|revision| revision.events.iter());
+        queue.revision_bytes += events.map(event_bytes).sum::<usize>();
         let bytes_max = self.0.budget.get().map_or(usize::MAX, Budget::max);
         if queue.revision_bytes > BACKLOG_BYTES_MAX.min(bytes_max) {
-            queue.revisions.clear();
-            queue.revision_bytes = 0;
-            queue.reset_to = Some(last);
+            queue.skip_to(last);
         } else {
             queue.revisions.extend(revisions);
+            queue.previous.extend(previous);
         }
-        if queue.has_streams || queue.revision_bytes > UNWATCHED_BYTES_MAX {
-            self.0.signal(queue);
-        }
+        self.0.signal(queue);
     }
 
     /// Tells the hub that a snapshot at `revision` has replaced the state.
     pub fn reset(&self, revision: Revision) {
         let mut queue = self.0.lock();
-        queue.revisions.clear();
-        queue.revision_bytes = 0;
-        queue.reset_to = Some(revision);
+        queue.skip_to(revision);
         self.0.signal(queue);
     }
 
@@ -214,6 +226,7 @@ impl WatchHandle {
 
     fn open_stream(&self, is_counted: bool) -> (StreamRequests, StreamAnswers) {
         let id = self.0.next_stream.fetch_add(1, Ordering::Relaxed);
+        self.0.streams.fetch_add(1, Ordering::Release);
         let (sender, receiver) = mpsc::channel(1);
         let flow_control = FlowControl {
             wants_ready: AtomicBool::new(false),
@@ -342,6 +355,7 @@ impl StreamAnswers {
 
 impl Drop for StreamAnswers {
     fn drop(&mut self) {
+        self.shared.streams.fetch_sub(1, Ordering::Release);
         self.shared.request(self.id, Request::Close);
     }
 }
@@ -431,9 +445,10 @@ impl<S: Store> WatchDriver<S> {
             match queue.revisions.last() {
                 // While no stream is open, recent events are not kept in memory. A later watcher reads them from the store.
                 Some(last) if self.outlets.is_empty() => self.hub.reset(last.revision),
-                _ => self.hub.publish(&queue.revisions),
+                _ => self.hub.publish_with_previous(&queue.revisions, &queue.previous),
             }
             queue.revisions.clear();
+            queue.previous.clear();
             for (id, request) in std::mem::take(&mut queue.requests) {
                 self.handle(id, request);
             }
@@ -481,7 +496,7 @@ impl<S: Store> WatchDriver<S> {
                 .notifications
                 .first()
                 .map(|(at, _)| at.saturating_duration_since(Instant::now()));
-            (queue.asleep, queue.has_streams) = (true, !self.outlets.is_empty());
+            queue.asleep = true;
             let longest = if self.is_overdrawn {
                 BUDGET_POLL
             } else {
@@ -936,7 +951,7 @@ mod tests {
     fn events_that_the_hub_has_taken_are_no_backlog() {
         let (mut machine, handle, driver) = hub();
         let revisions = put(&mut machine, vec![0; 1 << 20].into());
-        let mut taken = Queue::default();
+        let (mut taken, _stream) = (Queue::default(), handle.open());
         for _ in 0..3 * (BACKLOG_BYTES_MAX >> 20) {
             handle.publish(revisions.clone());
             driver.receive(&mut taken, true);

@@ -169,6 +169,15 @@ impl HeadCache {
             .filter(|head| head.main() <= revision)
     }
 
+    /// Whether the newest state of a key is cached.
+    pub fn contains(&self, key: &[u8], hash: u64) -> bool {
+        let shard = self.shard(hash);
+        shard
+            .index
+            .get(&hash)
+            .is_some_and(|at| shard.slots[*at].key() == key)
+    }
+
     /// Takes in a write of the applier. A deletion is always added, because the index has only live keys.
     pub fn update(&self, key: &[u8], hash: u64, head: &Head) {
         let mut shard = self.shard(hash);

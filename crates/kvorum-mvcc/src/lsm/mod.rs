@@ -367,7 +367,8 @@ fn open_tree(
 }
 
 /// How many table files a tree keeps open; it opens the others when it reads them. A member reserves a quarter of its
-/// descriptors for files, at most 1024. They must suffice for two trees while a snapshot is installed, the log, and merges.
+/// descriptors for files, at most 1024. They must suffice for two trees while a snapshot is installed, half as many value
+/// files, the log, and merges.
 fn open_tables_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     (limit.unwrap_or(u64::MAX) / 16).clamp(1, 256) as usize

@@ -16,7 +16,7 @@ use super::fault::Fault;
 use super::layout::{u32_at, u64_at};
 use crate::store::HEAD_BYTES;
 
-/// Values from this size on are kept apart. Reading one costs three more system calls.
+/// Values from this size on are kept apart. Reading one costs up to four more system calls.
 pub(super) const APART_BYTES_MIN: usize = 2048;
 
 /// No record of the state machine begins like this. Any other value that looks like a pointer is itself kept apart.

@@ -1,7 +1,7 @@
 //! The part of an answer that is read: the ranges of a transaction, and previous records.
 //!
-//! The applier decides and writes. It adds records to an answer only if that is cheap: single keys at the current revision,
-//! while there is room. Any other answer stays an outline, and the member whose caller waits reads it afterwards
+//! The applier decides and writes. It adds records to an answer only if that is cheap: single keys at the current revision
+//! that are in memory, while there is room. Any other answer stays an outline, and the member whose caller waits reads it afterwards
 //! ([`super::Unread`]).
 //!
 //! Below the feature level [`READS_NOT_REPLICATED`] the digest covers whole answers, so every member reads them here. It then
@@ -12,7 +12,7 @@ use kvorum_model::{Error, KeyValue, RangeRequest, RangeResponse, Reply, SortOrde
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::core::Core;
-use crate::cache::Head;
+use crate::cache::{Head, hash_of};
 use crate::features::READS_NOT_REPLICATED;
 use crate::layout::{corrupt, data_key, read_record};
 use crate::outcome::{fits, shorten, shorten_to_outline, without_records};
@@ -34,6 +34,8 @@ pub(super) struct Answer {
     /// The size of its records, and the limit, in bytes.
     pub bytes: usize,
     bytes_max: usize,
+    /// A session keeps an answer up to this size whole, so every member must read it.
+    kept_bytes_max: usize,
     /// Whether the value is missing, for each record in order. Empty unless the answer is replicated.
     pub omitted: Vec<bool>,
 }
@@ -76,8 +78,19 @@ impl<V: View> Core<V> {
         self.answer = Answer {
             is_replicated,
             bytes_max: for_caller.max(for_session),
+            kept_bytes_max: for_session,
             ..Answer::default()
         };
+    }
+
+    /// Whether an answer can do without the whole record of this key, for which the applier would have to read the store.
+    pub(super) fn is_left_to_reader(&self, key: &Bytes) -> bool {
+        self.room.limit.is_some()
+            && self
+                .latest(key)
+                .is_some_and(|latest| latest.value_bytes > self.answer.kept_bytes_max)
+            && !self.pending.contains_key(key)
+            && !self.shared.cache.contains(key, hash_of(key))
     }
 
     /// Adds a record to the answer, without its value if there is no room for that.
@@ -97,7 +110,15 @@ impl<V: View> Core<V> {
     /// Answers a range as far as the applier has to. The request has been checked.
     pub(super) fn answer_range(&mut self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
         let is_point = request.range.is_point();
-        if !self.answer.reads(is_point && request.revision <= 0) {
+        // With other options, the answer may be small although the record is not.
+        let is_plain = *request
+            == RangeRequest {
+                range: request.range.clone(),
+                ..RangeRequest::default()
+            };
+        let is_cheap =
+            is_point && request.revision <= 0 && !(is_plain && self.is_left_to_reader(&request.range.key));
+        if !self.answer.reads(is_cheap) {
             return Ok(RangeResponse::default());
         }
         let mut response = match is_point {

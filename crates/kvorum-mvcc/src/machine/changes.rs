@@ -79,7 +79,7 @@ impl<V: View> Core<V> {
 
     /// Adds a put to the next revision. Its key and lease have been checked.
     pub(super) fn put_key(&mut self, request: PutRequest) -> Result<PutResponse, ReadError> {
-        let answers = request.prev_kv && self.answer.reads(true);
+        let answers = request.prev_kv && self.answer.reads(!self.is_left_to_reader(&request.key));
         let with_previous = self.wants_previous(EventKind::Put);
         let (old, old_bytes) =
             self.sized_head(&request.key, answers || with_previous || request.ignore_value)?;

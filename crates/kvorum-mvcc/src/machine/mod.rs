@@ -360,7 +360,8 @@ impl<S: Store> StateMachine<S> {
     }
 
     /// Sets whether the events of later puts have the previous record, as they do by default. Without it, most puts need
-    /// no read of the store. Pass [`crate::watch::Hub::wants_previous`]. Replies and digests do not depend on it.
+    /// no read of the store, and the hub reads what its watchers want ([`crate::watch::Previous`]). Replies and digests do not
+    /// depend on it.
     pub fn set_reads_previous(&mut self, reads_previous: bool) {
         self.core.reads_previous = reads_previous;
     }

@@ -27,6 +27,9 @@ use crate::state::{ClusterState, State};
 use crate::store::{Store, StoreError, View};
 use crate::timeline::Times;
 
+/// The size of a block of the store. A larger value is most of the buffer that it lies in.
+const BLOCK_BYTES: usize = 4096;
+
 /// One published state: everything in it is of the same applied entry.
 pub(crate) struct Published<V> {
     pub view: V,
@@ -578,6 +581,30 @@ impl<S: Store> ReadView<S> {
             kv: detached(&kv),
             prev_kv: prev_kv.as_ref().map(detached),
         })
+    }
+
+    /// The record that a change of `key` has replaced, if the store still has it. It may be compacted.
+    pub(crate) fn replaced_by(
+        &self,
+        main: Revision,
+        sub: u32,
+        key: &[u8],
+    ) -> Result<Option<KeyValue>, StoreError> {
+        let stored = history_key(main, sub);
+        let change = self.published.view.get(&stored)?;
+        let change = change.map(|record| read_change(&stored, &record)).transpose()?;
+        let Some(change) = change.filter(|change| change.key == key) else {
+            return Ok(None);
+        };
+        // A small record shares a block of the store with others. An event must not keep that in memory.
+        let own = |kv: KeyValue| {
+            if kv.value.len() < BLOCK_BYTES {
+                detached(&kv)
+            } else {
+                kv
+            }
+        };
+        Ok(self.version(key, change.prev)?.map(own))
     }
 
     pub(super) fn version(&self, key: &[u8], main: Revision) -> Result<Option<KeyValue>, StoreError> {

@@ -8,14 +8,15 @@
 //! published. Where its stream has too much waiting, or it starts in the past, it is not: [`Hub::catch_up`] reads
 //! for it from the ring of recent events, else from history. Only a compaction cancels a watcher.
 //!
-//! While no watcher wants previous records, the applier may leave them out ([`Hub::wants_previous`]). A later watcher
-//! that wants them reads those revisions from history.
+//! Events may come without their previous records. The hub reads those that watchers want ([`Hub::publish_with_previous`]).
+//! A watcher that still misses one reads the revision from history.
 //!
 //! Faults survived: a stream that is not read costs its limit and one revision at most, and slows nobody.
 //! [`Hub::limit_queues`] bounds all streams together.
 
 mod index;
 mod large;
+mod previous;
 mod ring;
 mod stream;
 #[cfg(test)]
@@ -29,6 +30,7 @@ use kvorum_model::{Error, Event, KeyRange, Revision, limits};
 
 use self::index::Index;
 pub use self::large::LargeRevision;
+pub use self::previous::Previous;
 use self::ring::Ring;
 use self::stream::{Delivery, Room, Stream, Watcher};
 use crate::events::{RevisionEvents, event_bytes};
@@ -405,34 +407,20 @@ impl Hub {
     /// # Panics
     /// If a revision is left out or comes twice.
     pub fn publish(&mut self, revisions: &[RevisionEvents]) {
-        self.round += 1;
-        let Some(last) = revisions.last() else { return };
-        for revision in revisions {
-            if revision.events.is_empty() {
-                self.reset(revision.revision);
-                continue;
-            }
-            self.ring.push(revision);
-            if revision.lacks_previous() {
-                self.note_incomplete(revision.revision);
-            }
-            if self.index.is_empty() {
-                continue;
-            }
-            self.deliver(&revision.events, last.revision, |watcher| watcher.is_synced);
-        }
-        self.answer_progress();
+        self.publish_with_previous(revisions, &[]);
     }
 
-    /// Makes the watchers that want previous records read a revision from history.
-    fn note_incomplete(&mut self, revision: Revision) {
-        self.last_incomplete = revision;
-        for id in self.with_previous.clone() {
-            let watcher = self.watcher(id);
-            if watcher.is_synced && watcher.next <= revision {
-                (watcher.is_synced, watcher.next) = (false, revision);
-                self.lagging.insert(id);
-            }
+    /// `header` is the last revision of the round.
+    fn publish_one(&mut self, revision: &RevisionEvents, header: Revision) {
+        if revision.events.is_empty() {
+            return self.reset(revision.revision);
+        }
+        self.ring.push(revision);
+        if revision.lacks_previous() {
+            self.note_incomplete(revision);
+        }
+        if !self.index.is_empty() {
+            self.deliver(&revision.events, header, |watcher| watcher.is_synced);
         }
     }
 

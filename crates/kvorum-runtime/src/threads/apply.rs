@@ -10,6 +10,7 @@ use kvorum_api::metrics::Metrics;
 use kvorum_api::watching::WatchHandle;
 use kvorum_model::Error;
 use kvorum_mvcc::lsm::InstallRecord;
+use kvorum_mvcc::watch::Previous;
 use kvorum_mvcc::{Applied, LsmStore, Store, StoreError};
 use kvorum_node::{ApplyDriver, Input, Staged};
 use kvorum_raft::{Entry, LogId, SnapshotMeta};
@@ -88,6 +89,7 @@ impl Applier {
     /// Fails if an entry cannot be applied, a snapshot cannot be built or installed, or store maintenance fails, and the
     /// cause is not a damaged store. The member must then stop.
     pub(crate) fn run(mut self, work: &Receiver<ApplyWork>) -> Result<(), String> {
+        self.driver.machine_mut().set_reads_previous(false);
         // Work that was taken from the queue and is next. It outlives a failure, because it may be an install.
         let mut pending = None;
         loop {
@@ -204,9 +206,6 @@ impl Applier {
             std::thread::park_timeout(SPACE_RETRY);
             self.maintain()?;
         }
-        self.driver
-            .machine_mut()
-            .set_reads_previous(self.watch.wants_previous());
         let started = Instant::now();
         let done = self.driver.apply(entries).map_err(|error| error.to_string())?;
         self.metrics.note_apply(started.elapsed());
@@ -220,7 +219,9 @@ impl Applier {
         // Publishes events before replying. Otherwise, a watch that a client creates after its write has returned could
         // wrongly receive the events of that write.
         if !done.events.is_empty() {
-            self.watch.publish(done.events);
+            let previous = || Previous::of(self.driver.machine().reader().view());
+            self.watch
+                .publish_with_previous(done.events, self.watch.wants_previous().then(previous));
         }
         self.port.complete(done.replies);
         self.port.complete_unread(unread);

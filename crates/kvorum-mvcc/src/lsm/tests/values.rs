@@ -150,12 +150,16 @@ fn no_flipped_bit_in_a_value_file_gives_another_value() {
     );
     store.flush().unwrap();
     let (view, path) = (store.view(), store.shared.home.values().join("0"));
-    let intact = fs::read(&path).unwrap();
+    let (intact, (_, values)) = (
+        fs::read(&path).unwrap(),
+        crate::lsm::lock(&store.shared.structure).files(),
+    );
     // Only a copy reads the last entry of the index.
     for bit in 0..(intact.len() - 16) * 8 {
         let mut bytes = intact.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
         fs::write(&path, bytes).unwrap();
+        values.files().for_each(|file| file.close());
         let read: Result<Model, _> = view.range(Bound::Unbounded, Bound::Unbounded).collect();
         assert!(matches!(read, Err(StoreError::Corrupt(_))), "bit {bit}");
     }

@@ -200,15 +200,9 @@ impl Shared {
         drop(values);
         let mut usage = survey.usage()?;
         // Dead files go first: that needs no room on the disk.
-        let dead = survey
-            .files
-            .iter()
-            .zip(&usage)
-            .filter(|(_, used)| used.live_values == 0);
-        let dead: Vec<Arc<ValueFile>> = dead.map(|(file, _)| file.clone()).collect();
-        survey
-            .files
-            .retain(|file| !dead.iter().any(|dead| Arc::ptr_eq(dead, file)));
+        let mut is_dead = usage.iter().map(|used| used.live_values == 0);
+        let dead = survey.files.extract_if(.., |_| is_dead.next() == Some(true));
+        let dead = dead.collect();
         usage.retain(|used| used.live_values != 0);
         self.change_values(dead, Vec::new())?;
         let runs = plan(&usage, is_thorough);

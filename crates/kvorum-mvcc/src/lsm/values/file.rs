@@ -1,4 +1,4 @@
-//! One value file. It is written once, and read without a descriptor of its own: a store has thousands.
+//! One value file. It is written once. A store has thousands, so only those that were opened last stay open.
 //!
 //! ```text
 //! records, by ascending number: codec u8 (0 none, 1 LZ4) | the value | xxh3-64 of both, with the number as its seed
@@ -7,12 +7,13 @@
 //!
 //! The index needs no checksum: a record that is read from a wrong place or for another number fails its own.
 
+use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
@@ -21,6 +22,7 @@ use super::Pointer;
 use crate::lsm::fault::Fault;
 use crate::lsm::layout::{sync_dir, u64_at};
 use crate::lsm::write_behind::PIECE_BYTES;
+use crate::lsm::{lock, open_tables_max};
 
 /// A writer begins another file at this size.
 pub(super) const FILE_BYTES: u64 = 64 << 20;
@@ -29,6 +31,9 @@ const ENTRY_BYTES: usize = 16;
 const PAGE_ENTRIES: usize = 64;
 const PLAIN: u8 = 0;
 const LZ4: u8 = 1;
+
+/// The files of all stores that are open for reading, oldest first. Descriptors are limited for the whole process.
+static OPEN_FILES: Mutex<VecDeque<Weak<ValueFile>>> = Mutex::new(VecDeque::new());
 
 /// What the manifest says of a value file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,8 +62,16 @@ pub(in crate::lsm) struct ValueFile {
     pub listing: Listing,
     pub path: PathBuf,
     pages: OnceLock<Vec<u64>>,
+    reading: Mutex<Option<Arc<Reading>>>,
     /// While no manifest on disk may list the file, its last holder removes it.
     is_kept: AtomicBool,
+}
+
+/// A file that is open for reading.
+struct Reading {
+    file: File,
+    /// The page of the index that was read last, and its number. A list needs the same one again.
+    page: Mutex<Option<(usize, Vec<u8>)>>,
 }
 
 impl ValueFile {
@@ -67,6 +80,7 @@ impl ValueFile {
             path: listing.path(dir),
             listing,
             pages: OnceLock::new(),
+            reading: Mutex::default(),
             is_kept: is_kept.into(),
         })
     }
@@ -79,24 +93,50 @@ impl ValueFile {
         Fault::of_read(format_args!("value file {}", self.listing.id), error)
     }
 
-    pub(in crate::lsm) fn read(&self, pointer: Pointer) -> Result<Bytes, Fault> {
+    fn open(self: &Arc<Self>) -> io::Result<Arc<Reading>> {
+        let mut reading = lock(&self.reading);
+        if let Some(open) = &*reading {
+            return Ok(open.clone());
+        }
+        let (file, page) = (File::open(&self.path)?, Mutex::default());
+        let open = reading.insert(Arc::new(Reading { file, page })).clone();
+        drop(reading);
+        let mut all = lock(&OPEN_FILES);
+        all.push_back(Arc::downgrade(self));
+        let is_full = all.len() > open_tables_max() / 2;
+        let oldest = all.pop_front_if(|_| is_full);
+        drop(all);
+        if let Some(oldest) = oldest.and_then(|oldest| oldest.upgrade()) {
+            oldest.close();
+        }
+        Ok(open)
+    }
+
+    pub(in crate::lsm) fn close(&self) {
+        *lock(&self.reading) = None;
+    }
+
+    fn offset_of(&self, open: &Reading, number: u64) -> io::Result<u64> {
+        let pages = self.pages(&open.file)?;
+        let page = pages.partition_point(|first| *first <= number).saturating_sub(1);
+        let known = lock(&open.page).take_if(|(known, _)| *known == page);
+        let entries = match known {
+            Some((_, entries)) => entries,
+            None => self.index(&open.file, page * PAGE_ENTRIES, PAGE_ENTRIES)?,
+        };
+        let entry = entries
+            .chunks_exact(ENTRY_BYTES)
+            .find(|entry| u64_at(entry, 0) == number);
+        let offset = entry.map(|entry| u64_at(entry, 8));
+        *lock(&open.page) = Some((page, entries));
+        offset.ok_or_else(|| damaged(number))
+    }
+
+    pub(in crate::lsm) fn read(self: &Arc<Self>, pointer: Pointer) -> Result<Bytes, Fault> {
         let read = || {
-            let (
-                file,
-                Pointer {
-                    number, value_bytes, ..
-                },
-            ) = (File::open(&self.path)?, pointer);
-            let page = self
-                .pages(&file)?
-                .partition_point(|first| *first <= number)
-                .saturating_sub(1);
-            let entries = self.index(&file, page * PAGE_ENTRIES, PAGE_ENTRIES)?;
-            let mut entries = entries.chunks_exact(ENTRY_BYTES);
-            let entry = entries
-                .find(|entry| u64_at(entry, 0) == number)
-                .ok_or_else(|| damaged(number))?;
-            let record = self.record(&file, number, u64_at(entry, 8), pointer.record_bytes.into())?;
+            let (open, number, value_bytes) = (self.open()?, pointer.number, pointer.value_bytes);
+            let offset = self.offset_of(&open, number)?;
+            let record = self.record(&open.file, number, offset, pointer.record_bytes.into())?;
             let (stored, value_bytes) = (1..record.len() - 8, value_bytes as usize);
             let value = match record[0] {
                 PLAIN => Some(Bytes::from(record).slice(stored)),

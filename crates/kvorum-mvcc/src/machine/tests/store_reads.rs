@@ -107,6 +107,26 @@ fn all_keys() -> RangeRequest {
 }
 
 #[test]
+fn the_caller_of_a_put_reads_the_previous_record_and_not_the_applier() {
+    let mut machine = filled(true);
+    let level = kvorum_model::Setting::FeatureLevel(crate::FEATURE_LEVEL);
+    machine
+        .apply(&[entry(101, Command::ClusterSetting(level))])
+        .unwrap();
+    let Command::Put(mut swap) = put("7", "new") else {
+        unreachable!()
+    };
+    swap.prev_kv = true;
+    let swap = entry(102, Command::Put(swap));
+    let origin = kvorum_model::Envelope::peek_origin(swap.command().unwrap()).unwrap();
+    machine.limit_memory(crate::MemoryLimit::new(origin.member, origin.boot, 1 << 20));
+    machine.apply(&[swap]).unwrap();
+    assert_eq!(reads(&machine), 0);
+    let answer = machine.take_unread()[0].read(&|_| usize::MAX).unwrap();
+    assert!(matches!(answer.result, Ok(Reply::Put(done)) if done.prev_kv.as_ref().unwrap().value == "value"));
+}
+
+#[test]
 fn without_the_index_the_keys_of_a_batch_are_searched_together() {
     let mut machine = filled(false);
     put_all(&mut machine, (50..150).chain([50, 149]));

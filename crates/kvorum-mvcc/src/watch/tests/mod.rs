@@ -30,14 +30,18 @@ impl World {
 
     fn apply(&mut self, command: Command) -> Vec<RevisionEvents> {
         let index = self.machine.applied().1 + 1;
-        self.machine.set_reads_previous(self.hub.wants_previous());
+        self.machine.set_reads_previous(false);
         self.machine.apply(&[entry(index, command)]).unwrap().events
     }
 
     /// Applies and publishes.
     fn run(&mut self, command: Command) {
         let events = self.apply(command);
-        self.hub.publish(&events);
+        self.hub.publish_with_previous(&events, &[self.previous()]);
+    }
+
+    fn previous(&self) -> Previous {
+        Previous::of(self.machine.reader().view())
     }
 
     fn puts(&mut self, key: &str, count: usize) {
@@ -639,6 +643,37 @@ fn the_first_watcher_of_previous_records_gets_those_that_the_applier_left_out() 
         }
         assert!(!world.hub.wants_previous());
     }
+}
+
+#[test]
+fn previous_records_are_read_only_for_their_watchers_and_outlast_a_compaction() {
+    let mut world = World::new(HubOptions::default());
+    world.puts("a", 1);
+    world.puts("b", 1);
+    let stream = world.hub.open();
+    world.watch(
+        stream,
+        WatchRequest {
+            prev_kv: true,
+            ..on("a")
+        },
+    );
+    world.watch(stream, on("b"));
+    let events = [world.apply(put("a", "new")), world.apply(put("b", "new"))].concat();
+    let previous = world.previous();
+    // The hub is slow: the replaced records are gone from the newest state when it gets the events.
+    world.apply(Command::Compact(5));
+    while world.machine.remove_now().unwrap() {}
+    world.hub.publish_with_previous(&events, &[previous]);
+    assert!(!world.hub.has_lagging());
+    let value = |revision| {
+        world.hub.ring.get(revision).unwrap().events[0]
+            .prev_kv
+            .clone()
+            .map(|kv| kv.value)
+    };
+    assert_eq!((value(4), value(5)), (Some("value 0".into()), None));
+    assert_eq!(revisions(&world.hub.take(stream)), [4, 5]);
 }
 
 /// Streams 0 to 8 have clients that do not read, and stream 9 has one that does.

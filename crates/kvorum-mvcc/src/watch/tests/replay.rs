@@ -29,6 +29,7 @@ struct Watchers {
     streams: Vec<StreamId>,
     /// Applied and not yet published.
     unpublished: Vec<RevisionEvents>,
+    previous: Vec<Previous>,
 }
 
 impl Watchers {
@@ -49,6 +50,7 @@ impl Watchers {
             clients: BTreeMap::new(),
             streams,
             unpublished: Vec::new(),
+            previous: Vec::new(),
         }
     }
 
@@ -168,6 +170,9 @@ impl Watchers {
         self.events
             .extend(complete.iter().map(|revision| revision.events.to_vec()));
         self.unpublished.extend(revisions);
+        if self.world.hub.wants_previous() {
+            self.previous.push(self.world.previous());
+        }
         self.compacted = self.world.machine.compacted();
     }
 
@@ -176,7 +181,9 @@ impl Watchers {
             0..=8 => self.apply(),
             9..=12 => {
                 let unpublished = std::mem::take(&mut self.unpublished);
-                self.world.hub.publish(&unpublished);
+                self.world
+                    .hub
+                    .publish_with_previous(&unpublished, &std::mem::take(&mut self.previous));
             }
             13 => self.create(),
             14..=15 => {
@@ -208,7 +215,9 @@ impl Watchers {
     /// Everything is published and read; each client must have seen the replay of its request.
     fn finish(mut self) -> usize {
         let unpublished = std::mem::take(&mut self.unpublished);
-        self.world.hub.publish(&unpublished);
+        self.world
+            .hub
+            .publish_with_previous(&unpublished, &std::mem::take(&mut self.previous));
         for _ in 0..2_000 {
             let reader = self.world.machine.reader();
             self.world
