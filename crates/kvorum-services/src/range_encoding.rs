@@ -1,6 +1,6 @@
 //! Encodes a large `RangeResponse` in pieces, so that its records are never in memory twice.
 
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use kvorum_api::budget::Held;
 use kvorum_api::list::{List, Part};
 use kvorum_api::metrics::Call;
@@ -14,6 +14,8 @@ use prost::{Message, length_delimiter_len};
 use tonic::{Response, Status};
 
 use crate::etcd_kv::holding;
+use crate::range_stream::RangeStream;
+use crate::watch_encoding::begin_field;
 
 /// Target size of one piece of a large response, in bytes. Records are never split, so a piece can be larger.
 const PIECE_BYTES: usize = 128 * 1024;
@@ -75,6 +77,16 @@ pub(crate) async fn in_parts(
         encoded,
         Some(Held::within(core.reads.memory().responses())),
     ))
+}
+
+/// The messages of `RangeStream`. Each is a `RangeResponse` in its first field.
+pub(crate) fn of_stream(chunks: RangeStream) -> impl Stream<Item = Result<Encoded, Status>> + Unpin {
+    chunks.map_ok(|chunk| {
+        let response = chunk.range_response.unwrap_or_default();
+        let (length, mut head) = (response.encoded_len(), Vec::new());
+        begin_field(1, length, &mut head);
+        Encoded::in_pieces(head.len() + length, std::iter::once(head).chain(pieces(response)))
+    })
 }
 
 /// Size of a record in memory, in bytes. The fixed part counts, so that a piece of small records is ready early, too.

@@ -51,8 +51,8 @@ fn kv(kv: EtcdKv) -> Service<EtcdKv> {
             |kv, request| Box::pin(kv.encoded_range(request)),
             identity,
         )
-        .stream("RangeStream", |kv, request| {
-            Box::pin(kv.range_stream_as(request, identity))
+        .stream_encoded("RangeStream", |kv, request| {
+            Box::pin(kv.range_stream_as(request, crate::range_encoding::of_stream))
         })
         .unary("Put", |kv, request| kv.put(request))
         .unary_encoded(

@@ -128,6 +128,20 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.server_streaming(name, handler)
     }
 
+    /// Like [`Self::stream`] for a method that encodes its answers, so that a large one can leave in pieces.
+    pub fn stream_encoded<Q, T>(
+        self,
+        name: &'static str,
+        call: impl for<'a> Fn(&'a S, Request<Q>) -> Answer<'a, T> + Send + Sync + 'static,
+    ) -> Self
+    where
+        Q: Message + Default + 'static,
+        T: Stream<Item = Result<Encoded, Status>> + Send + 'static,
+    {
+        let handler = self.handler(call, decoded, |answers| Box::pin(answers) as EncodedStream);
+        self.server_streaming(name, handler)
+    }
+
     /// Like [`Self::bidirectional`], but `encode` encodes the answers, so that a large one can leave in pieces.
     pub fn bidirectional_encoded<Q, A, T>(
         self,

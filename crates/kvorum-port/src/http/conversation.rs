@@ -22,6 +22,7 @@ use super::service::{Answering, AnyService};
 use super::sniffed_stream::SniffedStream;
 use super::{ClientAddress, HttpLimits, LEAVE_TIMEOUT, Phase};
 use crate::connections::{Activity, Busy};
+use crate::descriptors::Share;
 use crate::holding::Holding;
 use crate::plain;
 use crate::secure::Secured;
@@ -236,6 +237,10 @@ impl Future for Tracking {
     }
 }
 
+/// A peer makes one system call for each frame that it sends. Clients keep the default of 16 KiB, because each connection
+/// buffers a whole frame.
+const PEER_FRAME_BYTES: u32 = 256 * 1024;
+
 fn http2_builder(limits: &HttpLimits) -> http2::Builder<TokioExecutor> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
@@ -249,6 +254,9 @@ fn http2_builder(limits: &HttpLimits) -> http2::Builder<TokioExecutor> {
         .keep_alive_interval(Some(limits.ping_interval).filter(|interval| !interval.is_zero()))
         .keep_alive_timeout(limits.ping_timeout)
         .auto_date_header(false);
+    if limits.share == Share::Peers {
+        builder.max_frame_size(PEER_FRAME_BYTES);
+    }
     builder
 }
 
