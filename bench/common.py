@@ -210,6 +210,16 @@ class Cluster:
                     fail(f"{self.name} has no leader after {START_TIMEOUT:.0f} s: {self.last_line(n)}")
                 time.sleep(0.05)
 
+    def restart(self, n: int, kvorum: str) -> float:
+        """Kills a member. Returns the seconds from its next start until it answers a linearizable read."""
+        self.kill(n)
+        started = time.monotonic()
+        self.start(n)
+        self.wait_until_ready()
+        read = [kvorum, "etcdctl", "--endpoints", self.endpoints().split(",")[n], "--command-timeout", "60s"]
+        subprocess.run([*read, "get", "bench/"], check=True, stdout=subprocess.DEVNULL, timeout=120)
+        return time.monotonic() - started
+
     def last_line(self, n: int) -> str:
         with open(os.path.join(self.directory, f"n{n}.log"), errors="replace") as log:
             lines = log.read().strip().splitlines()
@@ -226,6 +236,22 @@ class Kvorum(Cluster):
             "--listen-client", f"127.0.0.1:{self.client_ports[n]}",
             "--listen-peer", f"127.0.0.1:{self.peer_ports[n]}", "--initial-cluster", cluster,
         ]
+
+
+def with_slow_fsync(command: list[str], micros: int) -> list[str]:
+    """The command with a delay after each fsync. It stays the child of this script, and strace ends with it."""
+    calls = "fsync,fdatasync"
+    tracer = ["strace", "--daemonize", "--follow-forks", "--seccomp-bpf", "--output=/dev/null"]
+    return [*tracer, f"--trace={calls}", f"--inject={calls}:delay_exit={micros}", *command]
+
+
+class SlowDisks(Kvorum):
+    """Each fsync takes 10 ms longer, as on cloud volumes."""
+
+    name = "slow"
+
+    def command(self, n: int) -> list[str]:
+        return with_slow_fsync(super().command(n), 10_000)
 
 
 class Etcd(Cluster):

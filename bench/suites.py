@@ -35,8 +35,10 @@ class Suite(NamedTuple):
     versions: int = 0
     # Whether the restart of a killed member is measured, too.
     restarts: bool = False
-    # The other side: "etcd", or "empty" for a new kvorum cluster in each pair.
+    # The other side: "etcd", or any other name for a new kvorum cluster in each pair.
     against: str = "etcd"
+    # Whether each fsync of the first side takes 10 ms longer.
+    has_slow_disks: bool = False
 
 
 SUITES = [
@@ -67,6 +69,19 @@ SUITES = [
                 "event",
                 by_latency=True,
             ),
+        ],
+    ),
+    Suite(
+        "slow-disk",
+        members=3,
+        keys=10_000,
+        has_slow_disks=True,
+        against="fast disk",
+        rows=[
+            Row("linearizable gets", "get", "get"),
+            Row("gets beside a tenth of puts", "mixed --reads 90", "get", by_latency=True),
+            Row("a lone put, to the leader", "put", "put", by_latency=True, in_flight=1),
+            Row("puts, 4,000 in flight", "put", "put", in_flight=4000),
         ],
     ),
     Suite(
@@ -134,3 +149,6 @@ SUITES = [
         ],
     ),
 ]
+
+# The suites that have scripts of their own.
+SCRIPTS = {"kubernetes": "kubernetes", "large-store": "large-store", "failover": "recovery"}

@@ -45,29 +45,25 @@ def head(*cells: str) -> list[str]:
 
 
 def tables(suite: Suite, pairs: list[Pair]) -> str:
-    """A table of the ratios, and one of latencies and costs."""
+    """Rates or latencies, their ratio, and the costs of both sides."""
     sides = ("kvorum", suite.against)
 
     def medians(name: str, metric: Metric) -> list[str]:
         return [number(statistics.median(metric(pair[side][name]) for pair in pairs)) for side in sides]
 
-    def compared(name: str, metric: Metric, unit: str) -> str:
+    def compared(name: str, metric: Metric, unit: str) -> list[str]:
         above, below = sides if unit == "/s" else reversed(sides)
         ratios = [metric(pair[above][name]) / metric(pair[below][name]) for pair in pairs]
-        ratio = f"**{number(statistics.median(ratios))}** ({' '.join(map(number, ratios))})"
-        return line(name, *(median + unit for median in medians(name, metric)), ratio)
+        ratio = f"**{number(statistics.median(ratios))}** ({number(min(ratios))}–{number(max(ratios))})"
+        return [name, *(median + unit for median in medians(name, metric)), ratio]
 
-    lines = head("", *sides, "times as fast (each pair)")
+    lines = head("", *sides, "times as fast", "p99, ms", "CPU, µs", "memory, MiB")
     for row in suite.rows:
         metric, unit = (latency_ms(row, "p50"), " ms") if row.by_latency else (rate, "/s")
-        lines.append(compared(row.name, metric, unit))
+        costs = (" / ".join(medians(row.name, cost)) for cost in (latency_ms(row, "p99"), members_cpu_us, largest_rss_mib))
+        lines.append(line(*compared(row.name, metric, unit), *costs))
     if suite.restarts:
-        lines.append(compared(RESTART, itemgetter("seconds"), " s"))
-    lines += ["", *head(" / ".join(sides), "p50, ms", "p99", "p99.9", "CPU of members, µs", "of client", "memory, MiB")]
-    for row in suite.rows:
-        metrics: list[Metric] = [latency_ms(row, quantile) for quantile in ("p50", "p99", "p99_9")]
-        metrics += [members_cpu_us, itemgetter("client_cpu_us_per_op"), largest_rss_mib]
-        lines.append(line(row.name, *(" / ".join(medians(row.name, metric)) for metric in metrics)))
+        lines.append(line(*compared(RESTART, itemgetter("seconds"), " s"), "", "", ""))
     if pairs[0]["kvorum"].get("puts", {}).get("written"):
         written = medians("puts", lambda result: result["written"] / result["committed"])
         batch = medians("puts", lambda result: suite.members * result["committed"] / result["fsyncs"])

@@ -194,6 +194,7 @@ impl Run<'_> {
             fastrand::Rng::new(),
         );
         let count = (self.args.key_space - writer).div_ceil(self.writers());
+        let began = Instant::now();
         for n in (0..).take_while(|n| {
             if self.args.no_fill {
                 !self.is_stopping.get()
@@ -202,7 +203,10 @@ impl Run<'_> {
             }
         }) {
             let index = writer + self.writers() * if self.args.no_fill { random.u64(..count) } else { n };
-            let (key, sent) = (self.key(index), Instant::now());
+            let (key, sent) = (
+                self.key(index),
+                self.turn(began, n * self.writers() + writer).await,
+            );
             let compare = Compare {
                 key: key.clone(),
                 target: CompareTarget::Mod.into(),
@@ -235,6 +239,16 @@ impl Run<'_> {
             self.metrics.borrow_mut().writes.record(sent.elapsed());
         }
         Ok(())
+    }
+
+    /// Waits until the write with this number is due. Its latency counts from then, also if it is sent late.
+    async fn turn(&self, began: Instant, number: u64) -> Instant {
+        let Some(rate) = self.args.rate_max else {
+            return Instant::now();
+        };
+        let due = began + Duration::from_secs(number) / rate;
+        tokio::time::sleep_until(due.into()).await;
+        due
     }
 
     /// The key's index, the time since the start in ns, random bytes, and filling.

@@ -153,6 +153,9 @@ pub struct BenchArgs {
     /// Puts per second in `watch`
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
+    /// Writes per second in `kubernetes` [default: as many as possible]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    rate_max: Option<u32>,
     /// In `watch`, give each watcher its own key instead of one key for all
     #[arg(long)]
     distinct: bool,

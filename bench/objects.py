@@ -1,0 +1,48 @@
+"""The load of a Kubernetes cluster: large objects that are swapped, watched and compacted (`kvorum bench kubernetes`)."""
+
+import json
+import subprocess
+from dataclasses import dataclass
+
+from common import Cluster, fail
+from tables import Result
+
+VALUE_BYTES = 10_000
+# This part of a value is random; the rest compresses to almost nothing.
+COMPRESSED_PART = 0.45
+WRITERS = 64
+RUN_TIMEOUT = 7200
+
+
+@dataclass
+class Objects:
+    """So many objects in a cluster."""
+
+    cluster: Cluster
+    program: str
+    count: int
+
+    def run(self, more: str) -> Result:
+        arguments = f"--endpoints {self.cluster.endpoints()} --pids {','.join(map(str, self.cluster.pids()))} --json"
+        arguments += f" --in-flight {WRITERS} --key-space {self.count} --value-size {VALUE_BYTES} {more}"
+        command = [self.program, "bench", "kubernetes", *arguments.split()]
+        ran = subprocess.run(command, capture_output=True, text=True, check=False, timeout=RUN_TIMEOUT)
+        if ran.returncode != 0:
+            fail(f"{self.cluster.name}: {ran.stderr.strip() or ran.stdout.strip()}")
+        return json.loads(ran.stdout)
+
+    def create(self) -> Result:
+        return self.run("")
+
+    def swap(self, seconds: int, rate: int | None = None) -> Result:
+        return self.run(f"--no-fill --warmup 0s --seconds {seconds}" + (f" --rate-max {rate}" if rate else ""))
+
+
+def p99_ms(result: Result, kind: str) -> float:
+    return result[kind]["latency_us"]["p99"] / 1000
+
+
+def disk_bytes(directory: str) -> int:
+    # Files may go while they are counted, which du reports with its exit code.
+    ran = subprocess.run(["du", "-s", "-B1", directory], capture_output=True, text=True, check=False, timeout=60)
+    return int(ran.stdout.split()[0])
