@@ -3,6 +3,7 @@
 //! A read may be sent again at any time. A write is sent again only if the last attempt certainly did not take
 //! effect, or under the same number of a session, by which the cluster recognises it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -205,13 +206,13 @@ impl Client {
 
     /// [`Self::read`] for any call.
     pub(crate) async fn read_call<A: Message + Default>(&self, call: &Call) -> Result<A, Error> {
-        answer(self.read_until(Instant::now() + self.inner.timeout, call).await?)
+        answer(self.read_until(Instant::now() + self.timeout, call).await?)
     }
 
     async fn read_until(&self, deadline: Instant, call: &Call) -> Result<Bytes, Error> {
         let mut attempts = Attempts::new(self, deadline);
         loop {
-            match attempts.one(call, None, self.inner.attempt_timeout).await {
+            match attempts.one(call, None, self.attempt_timeout()).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) if attempts.relogin(&failure).is_some() => {}
                 Err(failure) if failure.verdict == Verdict::Elsewhere && attempts.has_others() => {}
@@ -237,7 +238,7 @@ impl Client {
     }
 
     async fn write_in_session(&self, call: &Call) -> Result<Bytes, Error> {
-        let deadline = Instant::now() + self.inner.timeout;
+        let deadline = Instant::now() + self.timeout;
         let retries = match self.permit(deadline).await? {
             Some(permit) => Retries::Session(permit),
             None => Retries::Never,
@@ -252,7 +253,7 @@ impl Client {
         path: &'static str,
         request: impl Message + 'static,
     ) -> (Result<A, Error>, bool) {
-        let deadline = Instant::now() + self.inner.timeout;
+        let deadline = Instant::now() + self.timeout;
         let (call, mut doubtful) = (Call::new(path, request), false);
         let result = self
             .write_until(deadline, Retries::Always, &mut doubtful, &call)
@@ -266,7 +267,7 @@ impl Client {
         path: &'static str,
         request: impl Message + 'static,
     ) -> Result<A, Error> {
-        let (deadline, call) = (Instant::now() + self.inner.timeout, Call::new(path, request));
+        let (deadline, call) = (Instant::now() + self.timeout, Call::new(path, request));
         answer(
             self.write_until(deadline, Retries::Never, &mut false, &call)
                 .await?,
@@ -284,9 +285,9 @@ impl Client {
         let mut attempts = Attempts::new(self, deadline);
         loop {
             let (permit, at_most) = match &retries {
-                Retries::Session(permit) => (Some(permit), self.inner.attempt_timeout),
-                Retries::Always => (None, self.inner.attempt_timeout),
-                Retries::Never => (None, self.inner.timeout),
+                Retries::Session(permit) => (Some(permit), self.attempt_timeout()),
+                Retries::Always => (None, self.attempt_timeout()),
+                Retries::Never => (None, self.timeout),
             };
             let failure = match attempts.one(call, permit, at_most).await {
                 Ok(answer) => return Ok(answer),
@@ -371,8 +372,20 @@ impl Client {
                 Admission::Register => {
                     // The sessions that were registered before are in use: register another one.
                     sessions.registration.forget();
-                    let register = || self.clone().register(deadline);
+                    let is_own = AtomicBool::new(false);
+                    let register = || {
+                        is_own.store(true, Ordering::Relaxed);
+                        self.clone().register(deadline)
+                    };
+                    // The registration of another call may have a later deadline.
+                    let overdue = async {
+                        sleep_until(deadline).await;
+                        if is_own.load(Ordering::Relaxed) {
+                            std::future::pending().await
+                        }
+                    };
                     tokio::select! {
+                        biased;
                         registered = sessions.registration.get(register) => match registered {
                             // A registration that began earlier also had an earlier deadline, so this call still has
                             // time.
@@ -383,6 +396,7 @@ impl Client {
                             None => tokio::task::yield_now().await,
                         },
                         () = changed => {}
+                        () = overdue => return Err(self.overdue()),
                     }
                 }
                 Admission::Wait => {
@@ -391,6 +405,33 @@ impl Client {
                         return Err(Error::Unavailable { message });
                     }
                 }
+            }
+        }
+    }
+
+    /// The error of a call whose time ended while it waited, and that changed nothing.
+    pub(crate) fn overdue(&self) -> Error {
+        let message = self.trouble().map(|trouble| trouble.message).unwrap_or_else(|| {
+            let (_, endpoint) = self.inner.endpoints.preferred();
+            format!("{} did not answer within {:.1?}", endpoint.name, self.timeout)
+        });
+        Error::Unavailable { message }
+    }
+
+    /// Makes one attempt of a read at the preferred endpoint. Returns the status if the server refused it, and the
+    /// message if no server answered. After the latter, the next endpoint is preferred.
+    pub(crate) async fn read_once(&self, call: &Call, at_most: Duration) -> Result<Option<Status>, String> {
+        let mut attempts = Attempts::new(self, Instant::now() + at_most);
+        loop {
+            match attempts.one(call, None, at_most).await {
+                Ok(_) => return Ok(None),
+                Err(failure) if attempts.relogin(&failure).is_some() => {}
+                Err(Failure {
+                    verdict: Verdict::Refused,
+                    status: Some(status),
+                    ..
+                }) => return Ok(Some(status)),
+                Err(failure) => return Err(failure.message),
             }
         }
     }

@@ -23,9 +23,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::call::{Backoff, Call};
 use crate::proto::etcd;
-use crate::proto::etcd::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcd::range_request::{SortOrder, SortTarget};
-use crate::{Client, Error, prefix_range};
+use crate::{Client, Condition, Error, Op, Txn, prefix_range};
 
 /// TTL of the lease that is created for a call without one, in seconds. etcd's servers use the same.
 const LEASE_TTL_S: i64 = 60;
@@ -97,7 +96,7 @@ impl Progress {
 }
 
 /// The key of a lease below a lock's or an election's name, as etcd's clients and servers build it.
-fn key_of(name: &[u8], lease: i64) -> Bytes {
+pub(crate) fn key_of(name: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     let lease = format!("/{sign}{:x}", lease.unsigned_abs());
     [name, lease.as_bytes()].concat().into()
@@ -175,7 +174,7 @@ impl Client {
     }
 
     /// The create revision of `key`, if it holds the lock `name` now. Waits for a server without a time limit.
-    async fn held_since(&self, name: &[u8], key: &Bytes) -> Option<i64> {
+    pub(crate) async fn held_since(&self, name: &[u8], key: &Bytes) -> Option<i64> {
         let (first, range_end) = prefix_range(&[name, b"/"].concat());
         let oldest = etcd::RangeRequest {
             key: first,
@@ -232,25 +231,10 @@ impl Client {
         let Some(found) = found.filter(|found| Some(found.create_revision) != held_since) else {
             return Ok(None);
         };
-        let is_the_same = etcd::Compare {
-            result: CompareResult::Equal.into(),
-            target: CompareTarget::Mod.into(),
-            key: key.clone(),
-            target_union: Some(TargetUnion::ModRevision(found.mod_revision)),
-            ..Default::default()
-        };
-        let delete = etcd::DeleteRangeRequest {
-            key: key.clone(),
-            ..Default::default()
-        };
-        let delete = etcd::RequestOp {
-            request: Some(etcd::request_op::Request::RequestDeleteRange(delete)),
-        };
-        let request = etcd::TxnRequest {
-            compare: vec![is_the_same],
-            success: vec![delete],
-            failure: Vec::new(),
-        };
+        let delete = Txn::new()
+            .when(Condition::unchanged(&found))
+            .then(Op::delete(key));
+        let request = etcd::TxnRequest::from(delete);
         let (written, _) = self.write_idempotent("/etcdserverpb.KV/Txn", request).await;
         written.map(|answer: etcd::TxnResponse| Some(answer.succeeded))
     }
@@ -285,7 +269,7 @@ impl Client {
 
     /// Revokes a lease that this client created for itself. Without the lease, the server refuses a lock request that
     /// is still on its way. So one revocation is enough.
-    async fn end_lease(&self, lease: i64) {
+    pub(crate) async fn end_lease(&self, lease: i64) {
         let until = Instant::now() + Duration::from_secs(LEASE_TTL_S.unsigned_abs());
         let mut backoff = Backoff::new();
         while Instant::now() < until {

@@ -3,7 +3,7 @@
 use kvorum_proto::Outcome;
 use tonic::{Code, Status};
 
-/// Why a call failed. The message is one line for people.
+/// Why a call failed. The message is one line for people; programs use [`Error::kind`].
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The cluster refused the request, and nothing changed. Sending it again gives the same answer.
@@ -28,7 +28,7 @@ pub enum Error {
         message: String,
     },
     /// Changes that a watcher needs are compacted, so it would miss some. Read the present state, and watch from the
-    /// revision after it, as in the example at [`Client::watch`](crate::Client::watch).
+    /// revision after it, as [`Client::follow`](crate::Client::follow) does.
     #[error(
         "cannot watch from there: changes before revision {compact_revision} are compacted; read the present state, \
          then watch from the revision after it"

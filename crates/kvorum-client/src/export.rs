@@ -137,7 +137,7 @@ impl Exporting {
                 Err(Cut::Lost(message)) => {
                     self.close();
                     let since = *self.failing_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() >= self.client.inner.timeout {
+                    if since.elapsed() >= self.client.timeout {
                         self.failing_since = None;
                         return Err(Error::Unavailable { message });
                     }
@@ -160,7 +160,7 @@ impl Exporting {
             inner.endpoints.failed(position);
             Cut::Lost(message)
         };
-        let channel = endpoint.channel(inner.attempt_timeout).await;
+        let channel = endpoint.channel(self.client.attempt_timeout()).await;
         let channel = channel.map_err(|why| match why.is_final && inner.endpoints.len() == 1 {
             true => Cut::Refused(why.into_error()),
             false => lost(why.message),
@@ -174,14 +174,14 @@ impl Exporting {
         let mut request = Request::new(request);
         let signed = self
             .client
-            .sign(&channel, inner.attempt_timeout, &mut request)
+            .sign(&channel, self.client.attempt_timeout(), &mut request)
             .await;
         signed.map_err(|status| match Cut::of(&status) {
             Cut::Lost(message) => lost(format!("{}: {message}", endpoint.name)),
             refused => refused,
         })?;
         let mut client = KvorumClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        match timeout(inner.timeout, client.export(request)).await {
+        match timeout(self.client.timeout, client.export(request)).await {
             Ok(Ok(stream)) => {
                 self.in_stream = 0;
                 self.source = Origin::Stream(Box::new(stream.into_inner()));

@@ -101,6 +101,11 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Checkup", request).await
     }
 
+    /// The continuous backup, as one member sees it.
+    pub async fn backup(&self) -> Result<v1::BackupStatus, Error> {
+        self.read("/kvorum.v1.Inspect/Backup", v1::BackupRequest {}).await
+    }
+
     async fn read<A: Message + Default>(
         &self,
         path: &'static str,

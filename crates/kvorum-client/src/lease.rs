@@ -42,7 +42,7 @@ fn is_refused_as(error: &Error, words: &str) -> bool {
 
 impl Client {
     /// Grants a lease of `ttl_s` seconds. With `id` 0, the client chooses an ID. The answer has the actual TTL, because
-    /// the cluster has a minimum.
+    /// the cluster has a minimum. The lease is not renewed; that of [`Client::lease`] is.
     ///
     /// If the future is dropped, the lease may be granted all the same. It ends after its TTL.
     ///

@@ -1,19 +1,56 @@
-//! The Rust client of kvorum: etcd's v3 gRPC API, and `kvorum.v1` for requests that etcd's API does not have.
+//! The Rust client of kvorum. It also works with etcd.
 //!
 //! ```no_run
-//! use kvorum_client::{Client, Options};
+//! use std::time::Duration;
 //!
-//! # async fn example() -> Result<(), kvorum_client::Error> {
-//! let client = Client::new(Options {
-//!     endpoints: vec!["127.0.0.1:2379".to_owned()],
-//!     ..Options::default()
-//! })?;
-//! client.put("greeting", "hello").await?;
-//! let record = client.get("greeting").await?;
-//! assert_eq!(record.expect("it was just written").value, "hello");
-//! # Ok(())
-//! # }
+//! use kvorum_client::{Client, Condition, Error, Op, Txn};
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Error> {
+//!     let endpoints = std::env::args().nth(1).expect("endpoints, such as a:2379,b:2379");
+//!     let client = Client::connect(endpoints).await?;
+//!
+//!     let key = format!("app/{}", "greeting");
+//!     client.put(&key, "hello").await?;
+//!     for record in client.get_prefix("app/").await? {
+//!         println!("{:?} = {:?}", record.key, record.value);
+//!     }
+//!
+//!     // Only if nobody owns it yet.
+//!     let own = Txn::new().when(Condition::missing("app/owner")).then(Op::put("app/owner", "me"));
+//!     println!("owner: {}", client.commit(own).await?.succeeded);
+//!
+//!     // The lock is renewed in the background. After its loss, the guard cannot write.
+//!     let lock = client.acquire("nightly", Duration::from_secs(10)).await?;
+//!     lock.commit(Txn::new().then(Op::put("app/report", "done"))).await?;
+//!     lock.release().await
+//! }
 //! ```
+//!
+//! The program needs these dependencies, where `URL` is the address of kvorum's Git repository. The build needs a C
+//! compiler, but no `protoc`.
+//!
+//! ```toml
+//! [dependencies]
+//! kvorum-client = { git = "URL" }
+//! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+//! ```
+//!
+//! | to | use |
+//! |---|---|
+//! | connect with certificates or a password | [`Client::over_tls`] or [`Client::new`], then [`Client::connected`] |
+//! | read and write | [`Client::get`], [`Client::get_prefix`], [`Client::put`]; [`IntoBytes`] lists the types of keys |
+//! | compare, write and delete atomically | [`Txn`], [`Client::commit`] |
+//! | limit the time of one call | [`Client::with_timeout`] |
+//! | keep a copy of some keys up to date | [`Client::follow`] |
+//! | see each change from now on | [`Client::start_watch`] |
+//! | have keys that end with the program | [`Client::lease`] |
+//! | hold a lock, or lead | [`Client::acquire`], [`Client::lead`] |
+//! | act on an error | [`Error::kind`] |
+//! | start a member in a test | the crate `kvorum-testing`, from the same repository |
+//!
+//! The other functions of [`Client`] take and return the messages of the protocols, which are in [`proto`].
+//! The crate's `examples` are whole programs: `live_config`, `election`, `work_queue` and `fenced_lock`.
 //!
 //! # Retries
 //! A [`Client`] has several endpoints and moves to the next when one fails. Reads are repeated until the deadline.
@@ -34,11 +71,11 @@
 //!
 //! | call | dropped before it is ready |
 //! |---|---|
-//! | [`Watcher::next`], [`Observer::next`], [`Export::next`] | nothing is lost: the next call goes on from there |
+//! | [`Updates::next`], [`Watcher::next`], [`Observer::next`], [`Export::next`] | nothing is lost: the next call goes on from there |
 //! | reads | nothing happened |
 //! | writes | the write may be applied or not, as after [`Error::Unknown`] |
-//! | [`Client::lock`], [`Client::campaign`] | the lock or leadership is released in the background |
-//! | [`Client::unlock`], [`Client::resign`], [`Client::lease_revoke`] | the call is carried out in the background |
+//! | [`Client::acquire`], [`Client::lead`], [`Client::lock`], [`Client::campaign`] | the lock or leadership is released in the background |
+//! | [`Guard::release`], [`Lease::revoke`], [`Client::unlock`], [`Client::resign`], [`Client::lease_revoke`] | the call is carried out in the background |
 //! | [`Inspect::undo`] | a part of the keys may be reverted; the call may be repeated |
 //! | [`Client::snapshot`] | the output is incomplete |
 //!
@@ -53,19 +90,27 @@ mod auth;
 mod call;
 mod claim;
 mod cluster;
+mod connect;
 mod discovery;
 mod endpoint;
 mod error;
 mod export;
 mod follow;
+mod guard;
 mod inspect;
+mod into_bytes;
+mod kind;
 mod lease;
 mod login;
 mod maintenance;
+mod pages;
 mod queue;
+mod renewal;
 mod session;
 mod shared;
 mod snapshot;
+mod txn;
+mod updates;
 mod upgrade;
 mod watch;
 
@@ -80,15 +125,21 @@ use claim::Claims;
 use endpoint::Endpoints;
 pub use error::Error;
 pub use export::Export;
+pub use guard::Guard;
 pub use inspect::Inspect;
+pub use into_bytes::IntoBytes;
+pub use kind::ErrorKind;
 pub use kvorum_tls::ClientOptions as TlsOptions;
 use lease::RandomIds;
 pub use login::Credentials;
 use login::{Login, Token};
 use proto::{etcd, v1};
 pub use queue::Observer;
+pub use renewal::Lease;
 use session::Sessions;
 pub use tonic::Code;
+pub use txn::{Committed, Condition, Op, Txn};
+pub use updates::{Update, Updates};
 pub use watch::{WatchItem, WatchOptions, Watcher};
 
 /// The messages of the protocols, as generated.
@@ -103,6 +154,8 @@ pub mod proto {
 
 /// Largest answer that is accepted, in bytes: a server's memory limit for unary answers, plus headers.
 const MESSAGE_BYTES_MAX: usize = 513 << 20;
+/// Longest time limit of [`Client::with_timeout`], so that a deadline cannot overflow.
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// How a [`Client`] behaves.
 #[derive(Clone, Debug)]
@@ -145,11 +198,14 @@ pub struct Trouble {
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// Time limit of a call through this handle.
+    timeout: Duration,
 }
 
 #[derive(Debug)]
 struct Inner {
     endpoints: Endpoints,
+    /// As in [`Options`], whatever the limit of a handle is.
     timeout: Duration,
     attempt_timeout: Duration,
     use_sessions: bool,
@@ -226,7 +282,7 @@ impl Client {
             inner: Arc::new(Inner {
                 endpoints: Endpoints::parse(&options.endpoints, tls)?,
                 timeout: options.timeout,
-                attempt_timeout: options.attempt_timeout.min(options.timeout),
+                attempt_timeout: options.attempt_timeout,
                 use_sessions: options.sessions,
                 sessions: Arc::default(),
                 random_ids: RandomIds::default(),
@@ -235,7 +291,37 @@ impl Client {
                 token,
                 trouble: Mutex::default(),
             }),
+            timeout: options.timeout,
         })
+    }
+
+    /// A handle on the same connections and sessions whose calls have another time limit. It does not limit the calls
+    /// that wait for others, such as [`Client::acquire`].
+    ///
+    /// ```no_run
+    /// # async fn example(client: kvorum_client::Client) -> Result<(), kvorum_client::Error> {
+    /// let found = client.with_timeout(std::time::Duration::from_millis(200)).get("key").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Unlike a timer around the call, the error tells whether a write may have been applied.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Client {
+        Client {
+            inner: self.inner.clone(),
+            timeout: timeout.min(TIMEOUT_MAX),
+        }
+    }
+
+    /// A handle for work that outlives a call, and so must not have the time limit of that call.
+    fn with_default_timeout(&self) -> Client {
+        self.with_timeout(self.inner.timeout)
+    }
+
+    /// Time limit of one attempt if another one may follow.
+    fn attempt_timeout(&self) -> Duration {
+        self.inner.attempt_timeout.min(self.timeout)
     }
 
     /// The endpoints as `host:port`, `https://host:port` or `unix://PATH`.
@@ -260,18 +346,18 @@ impl Client {
         });
     }
 
-    /// Writes one key.
+    /// Writes one key. [`IntoBytes`] lists the types of `key` and `value`.
     ///
     /// # Errors
     /// As for every write: see [`Error`].
-    pub async fn put(
+    pub async fn put<K, V>(
         &self,
-        key: impl Into<Bytes>,
-        value: impl Into<Bytes>,
+        key: impl IntoBytes<K>,
+        value: impl IntoBytes<V>,
     ) -> Result<etcd::PutResponse, Error> {
         let request = etcd::PutRequest {
-            key: key.into(),
-            value: value.into(),
+            key: IntoBytes::convert(key),
+            value: IntoBytes::convert(value),
             ..Default::default()
         };
         self.put_request(request).await
@@ -289,9 +375,9 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<proto::mvcc::KeyValue>, Error> {
+    pub async fn get<K>(&self, key: impl IntoBytes<K>) -> Result<Option<proto::mvcc::KeyValue>, Error> {
         let request = etcd::RangeRequest {
-            key: key.into(),
+            key: IntoBytes::convert(key),
             ..Default::default()
         };
         Ok(self.range(request).await?.kvs.into_iter().next())
@@ -326,7 +412,7 @@ impl Client {
         self.write("/etcdserverpb.KV/DeleteRange", request).await
     }
 
-    /// Runs a transaction.
+    /// Runs a transaction that is given as a message. [`Client::commit`] is easier to use.
     ///
     /// # Errors
     /// As for every write: see [`Error`].

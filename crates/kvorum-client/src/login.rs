@@ -16,6 +16,8 @@ use crate::{Client, Error};
 
 /// The metadata that carries the token.
 const TOKEN_METADATA: &str = "token";
+/// How much longer than its own time limit a login is awaited, so that it reports its own error.
+const LOGIN_GRACE: Duration = Duration::from_millis(50);
 
 /// A user and its password. Debug output shows neither.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -62,9 +64,12 @@ impl Login {
         let token = self
             .token
             .get(|| authenticate(channel, self.credentials.clone(), patience));
-        token
-            .await
-            .unwrap_or_else(|| Err(Status::unavailable("the login was interrupted")))
+        // The login of another call may have more time than this call.
+        match tokio::time::timeout(patience.saturating_add(LOGIN_GRACE), token).await {
+            Ok(Some(token)) => token,
+            Ok(None) => Err(Status::unavailable("the login was interrupted")),
+            Err(_) => Err(Status::unavailable("the login did not end in time")),
+        }
     }
 }
 

@@ -20,7 +20,7 @@ const EXPIRED: &str = "session is expired";
 
 impl Client {
     /// Waits until the lease holds the lock `name`, without a deadline. With `lease` 0, the call creates a lease of 60
-    /// seconds, which is not renewed.
+    /// seconds, which is not renewed. [`Client::acquire`] also renews the lease and fences writes.
     ///
     /// Dropping the future, for example by a timeout, cancels the call. If the lease waits for the lock or holds it by
     /// then, its key is deleted in the background. A lease that was created for the call is revoked. This needs a
@@ -148,7 +148,7 @@ impl Client {
                 _ => {}
             }
             // The server worked for as long as it let the call wait.
-            if sent.elapsed() > self.inner.attempt_timeout {
+            if sent.elapsed() > self.attempt_timeout() {
                 started = Instant::now();
             }
             self.note_attempt(started, Some(&describe(&status)));
@@ -174,14 +174,14 @@ impl Client {
     ) -> Result<Result<A, Status>, String> {
         let (position, endpoint) = self.inner.endpoints.preferred();
         let channel = endpoint
-            .channel(self.inner.attempt_timeout)
+            .channel(self.attempt_timeout())
             .await
             .inspect_err(|_| self.inner.endpoints.failed(position))?;
         let mut head = Request::new(());
         // Without a leader, the member then ends the call instead of letting it wait.
         head.metadata_mut()
             .insert("hasleader", AsciiMetadataValue::from_static("true"));
-        let signed = self.sign(&channel, self.inner.attempt_timeout, &mut head).await;
+        let signed = self.sign(&channel, self.attempt_timeout(), &mut head).await;
         let answer = match signed {
             Ok(()) => send(channel, head).await?,
             Err(status) => Err(status),

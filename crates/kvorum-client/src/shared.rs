@@ -4,6 +4,7 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
 
 use tokio::sync::watch;
 use tokio_util::sync::ReusableBoxFuture;
@@ -120,15 +121,19 @@ impl<S: Source> Steps<S> {
 
     /// The result of the next step. Dropping the future loses nothing: the next call goes on with the same step.
     pub(crate) async fn next(&mut self) -> S::Item {
+        std::future::poll_fn(|context| self.poll_next(context)).await
+    }
+
+    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<S::Item> {
         if let Some(mut source) = self.idle.take() {
             self.step.set(async move {
                 let item = source.step().await;
                 (source, item)
             });
         }
-        let (source, item) = std::future::poll_fn(|context| self.step.poll(context)).await;
+        let (source, item) = ready!(self.step.poll(context));
         self.idle = Some(source);
-        item
+        Poll::Ready(item)
     }
 }
 
@@ -138,7 +143,7 @@ mod tests {
     use super::*;
     use std::pin::pin;
     use std::sync::Arc;
-    use std::task::{Context, Poll, Waker};
+    use std::task::Waker;
 
     use tokio::sync::Notify;
 

@@ -59,7 +59,7 @@ impl Client {
         let (_, endpoint) = inner.endpoints.preferred();
         let unavailable = |message: String| Error::Unavailable { message };
         let channel = endpoint
-            .channel(inner.attempt_timeout)
+            .channel(self.attempt_timeout())
             .await
             .map_err(Unreachable::into_error)?;
         let mut request = Request::new(SnapshotRequest {});
@@ -68,7 +68,7 @@ impl Client {
                 .metadata_mut()
                 .insert(SNAPSHOT_FORMAT, MetadataValue::from_static(format));
         }
-        let signed = self.sign(&channel, inner.attempt_timeout, &mut request).await;
+        let signed = self.sign(&channel, self.attempt_timeout(), &mut request).await;
         signed.map_err(|status| failed(&status))?;
         let mut client = MaintenanceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let answer = client.snapshot(request).await;

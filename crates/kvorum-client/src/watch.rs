@@ -11,9 +11,10 @@ use tonic::{Request, Streaming};
 
 use crate::call::Backoff;
 use crate::error::{Error, Verdict, describe, judge, rejected};
+use crate::into_bytes::copied;
 use crate::proto::{etcd, mvcc};
 use crate::shared::{Source, Steps};
-use crate::{Client, MESSAGE_BYTES_MAX};
+use crate::{Client, MESSAGE_BYTES_MAX, prefix_range};
 
 /// Limit on the consecutive logins that do not help.
 const LOGINS_MAX: usize = 3;
@@ -31,6 +32,26 @@ pub struct WatchOptions {
     pub prev_kv: bool,
     /// Request a [`WatchItem::Progress`] periodically.
     pub progress_notify: bool,
+}
+
+impl WatchOptions {
+    /// The changes of one key.
+    pub fn key(key: impl AsRef<[u8]>) -> Self {
+        WatchOptions {
+            key: copied(key),
+            ..Default::default()
+        }
+    }
+
+    /// The changes of all keys that begin with `prefix`.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
+        let (key, range_end) = prefix_range(prefix.as_ref());
+        WatchOptions {
+            key,
+            range_end,
+            ..Default::default()
+        }
+    }
 }
 
 /// What a watcher reports.
@@ -97,37 +118,44 @@ struct Stream {
 }
 
 impl Client {
-    /// Creates a watcher. It connects when its first item is requested.
-    ///
-    /// To follow keys without missing a change, read them first, and watch from the revision after that read. A program
-    /// that was away for too long does the same, see [`Error::Compacted`]:
+    /// Creates a watcher that is in place when the call returns: it reports every later change, also without a
+    /// [`WatchOptions::start_revision`]. To get the present state as well, use [`Client::follow`].
     ///
     /// ```no_run
-    /// # async fn follow(client: kvorum_client::Client) -> Result<(), kvorum_client::Error> {
-    /// use kvorum_client::{Error, WatchItem, WatchOptions, prefix_range, proto::etcd};
+    /// # async fn example(client: kvorum_client::Client) -> Result<(), kvorum_client::Error> {
+    /// use kvorum_client::{WatchItem, WatchOptions};
     ///
-    /// let (key, range_end) = prefix_range(b"config/");
+    /// let mut watcher = client.start_watch(WatchOptions::prefix("jobs/")).await?;
+    /// client.put("jobs/1", "new").await?;
     /// loop {
-    ///     let request = etcd::RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
-    ///     let state = client.range(request).await?;
-    ///     println!("{} keys", state.kvs.len());
-    ///     let mut watcher = client.watch(WatchOptions {
-    ///         key: key.clone(),
-    ///         range_end: range_end.clone(),
-    ///         start_revision: state.header.map_or(0, |header| header.revision) + 1,
-    ///         ..Default::default()
-    ///     });
-    ///     loop {
-    ///         match watcher.next().await {
-    ///             Ok(WatchItem::Events(events)) => println!("{} changes", events.len()),
-    ///             Ok(_) => {}
-    ///             Err(Error::Compacted { .. }) => break,
-    ///             Err(error) => return Err(error),
-    ///         }
+    ///     if let WatchItem::Events(events) = watcher.next().await? {
+    ///         println!("{} changes", events.len());
     ///     }
     /// }
     /// # }
     /// ```
+    ///
+    /// # Errors
+    /// As [`Watcher::next`], and [`Error::Unavailable`] if no server accepts the watcher in time.
+    pub async fn start_watch(&self, options: WatchOptions) -> Result<Watcher, Error> {
+        let mut watcher = self.with_default_timeout().watch(options);
+        let mut interruption = None;
+        let created = async {
+            while let WatchItem::Interrupted { reason } = watcher.next().await? {
+                interruption = Some(reason);
+            }
+            Ok(())
+        };
+        match tokio::time::timeout(self.timeout, created).await {
+            Ok(created) => created.map(|()| watcher),
+            Err(_) => {
+                Err(interruption.map_or_else(|| self.overdue(), |message| Error::Unavailable { message }))
+            }
+        }
+    }
+
+    /// Creates a watcher. It connects when its first item is requested, so without a [`WatchOptions::start_revision`] it
+    /// misses the changes until then. [`Client::start_watch`] does not.
     pub fn watch(&self, options: WatchOptions) -> Watcher {
         let requests = Requests::default();
         let watching = Watching {
@@ -260,13 +288,16 @@ impl Watching {
             inner.endpoints.failed(position);
             Loss::Passing(reason)
         };
-        let channel = endpoint.channel(inner.attempt_timeout).await.map_err(|why| {
-            self.strangers = if why.is_final { self.strangers + 1 } else { 0 };
-            match !self.had_server && self.strangers >= inner.endpoints.len() {
-                true => Loss::Final(why.into_error()),
-                false => failed(why.message),
-            }
-        })?;
+        let channel = endpoint
+            .channel(self.client.attempt_timeout())
+            .await
+            .map_err(|why| {
+                self.strangers = if why.is_final { self.strangers + 1 } else { 0 };
+                match !self.had_server && self.strangers >= inner.endpoints.len() {
+                    true => Loss::Final(why.into_error()),
+                    false => failed(why.message),
+                }
+            })?;
         let create = etcd::WatchCreateRequest {
             key: self.options.key.clone(),
             range_end: self.options.range_end.clone(),
@@ -288,7 +319,7 @@ impl Watching {
             .insert("hasleader", AsciiMetadataValue::from_static("true"));
         let signed = self
             .client
-            .sign(&channel, inner.attempt_timeout, &mut request)
+            .sign(&channel, self.client.attempt_timeout(), &mut request)
             .await;
         signed.map_err(|status| match Loss::of(&status) {
             Loss::Passing(reason) => failed(format!("{}: {reason}", endpoint.name)),
@@ -296,7 +327,7 @@ impl Watching {
         })?;
         let mut client =
             etcd::watch_client::WatchClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let answers = match tokio::time::timeout(inner.attempt_timeout, client.watch(request)).await {
+        let answers = match tokio::time::timeout(self.client.attempt_timeout(), client.watch(request)).await {
             Ok(Ok(answers)) => answers.into_inner(),
             Ok(Err(status)) => {
                 if std::error::Error::source(&status).is_some() {

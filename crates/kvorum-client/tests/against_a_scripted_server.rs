@@ -9,11 +9,12 @@ use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use kvorum_client::proto::election::{self, election_server};
 use kvorum_client::proto::etcd::{self, kv_server, watch_server};
 use kvorum_client::proto::mvcc;
 use kvorum_client::proto::v1::{self, kvorum_server};
-use kvorum_client::{Client, Error, Options, WatchItem, WatchOptions, prefix_range};
+use kvorum_client::{Client, Error, ErrorKind, Options, Update, WatchItem, WatchOptions, prefix_range};
 use kvorum_proto::Outcome;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
@@ -49,6 +50,9 @@ struct Script {
     export_requests: Vec<v1::ExportRequest>,
     /// Answers of the next observers' streams, each of which then ends.
     leaders: VecDeque<Vec<election::LeaderResponse>>,
+    /// Answers of the next ranges.
+    ranges: VecDeque<Result<etcd::RangeResponse, Status>>,
+    range_requests: Vec<etcd::RangeRequest>,
     /// Notified of each put and each registration that arrives.
     arrived: Arc<Notify>,
 }
@@ -123,8 +127,16 @@ impl kv_server::Kv for Server {
         }
     }
 
-    async fn range(&self, _: Request<etcd::RangeRequest>) -> Result<Response<etcd::RangeResponse>, Status> {
-        no()
+    async fn range(
+        &self,
+        request: Request<etcd::RangeRequest>,
+    ) -> Result<Response<etcd::RangeResponse>, Status> {
+        let mut script = self.script();
+        script.range_requests.push(request.into_inner());
+        script
+            .ranges
+            .pop_front()
+            .map_or_else(no, |answer| answer.map(Response::new))
     }
     async fn range_stream(
         &self,
@@ -770,4 +782,179 @@ async fn an_export_that_was_cut_goes_on_at_its_revision() {
     let script = server.script();
     assert_eq!(script.export_requests[1].key, "c\0");
     assert_eq!(script.export_requests[1].revision, 40);
+}
+
+/// `put` and `get` took `impl Into<Bytes>` in the first releases. All such calls must compile beside the borrowed ones.
+#[tokio::test]
+async fn put_takes_borrowed_keys_and_all_that_converts_into_bytes() {
+    struct Name;
+    impl From<Name> for Bytes {
+        fn from(_: Name) -> Bytes {
+            "k".into()
+        }
+    }
+    impl From<&Name> for Bytes {
+        fn from(_: &Name) -> Bytes {
+            "k".into()
+        }
+    }
+    impl AsRef<[u8]> for Name {
+        fn as_ref(&self) -> &[u8] {
+            b"not the key"
+        }
+    }
+    async fn generic<K: Into<Bytes> + Clone>(client: &Client, key: K, value: impl Into<Bytes>) {
+        client.put(key.clone(), value).await.unwrap();
+        assert_eq!(client.get(key).await.unwrap_err().kind(), ErrorKind::Unsupported);
+    }
+    async fn reversed<K>(client: &Client, key: K)
+    where
+        Bytes: From<K>,
+    {
+        client.put(key, "v").await.unwrap();
+    }
+    async fn borrowed(client: &Client, text: &str, bytes: &[u8]) {
+        client.put(&text, &bytes).await.unwrap();
+        client.put(&bytes, &text).await.unwrap();
+    }
+
+    let (server, address) = Server::start(Script::default()).await;
+    let client = client(&[&address], LONG);
+    // In a task, because the futures must stay `Send`.
+    let calls = tokio::spawn(async move {
+        let (text, bytes) = ("k".to_owned(), b"k".to_vec());
+        client.put("k", "v").await.unwrap();
+        client.put(&b"k"[..], "v".as_bytes()).await.unwrap();
+        client.put(text.clone(), bytes.clone()).await.unwrap();
+        client.put(Bytes::from("k"), BytesMut::new()).await.unwrap();
+        client
+            .put(bytes.clone().into_boxed_slice(), Vec::new())
+            .await
+            .unwrap();
+        client.put(Name, &Name).await.unwrap();
+        client.put(&Name, vec![0; 3]).await.unwrap();
+        generic(&client, "k", text.clone()).await;
+        reversed(&client, text.clone()).await;
+
+        client.put(&text, "v").await.unwrap();
+        client.put(&bytes, &Bytes::new()).await.unwrap();
+        client.put(b"k", &text).await.unwrap();
+        borrowed(&client, &text, &bytes).await;
+        assert_eq!(
+            client.get(&text).await.unwrap_err().kind(),
+            ErrorKind::Unsupported
+        );
+    });
+    calls.await.unwrap();
+    let keys: Vec<String> = server.script().seen.iter().map(|(_, key)| key.clone()).collect();
+    assert_eq!(keys, ["k"; 14]);
+}
+
+#[tokio::test]
+async fn a_call_with_its_own_timeout_does_not_wait_for_the_registration_of_another() {
+    let (arrived, gate) = (Arc::new(Notify::new()), Arc::new(Semaphore::new(0)));
+    let (server, address) = Server::start(Script {
+        arrived: arrived.clone(),
+        gate: Some(gate.clone()),
+        ..Default::default()
+    })
+    .await;
+    let patient = client(&[&address], LONG).with_timeout(Duration::MAX);
+    let hurried = async {
+        arrived.notified().await;
+        let client = patient.with_timeout(Duration::from_millis(50));
+        let put = timeout(6 * LONG, client.put("hurried", "1")).await.unwrap();
+        assert_eq!(put.unwrap_err().kind(), ErrorKind::Unavailable);
+        gate.add_permits(100);
+    };
+    let (put, ()) = tokio::join!(patient.put("patient", "1"), hurried);
+    put.unwrap();
+    assert!(server.script().seen.iter().all(|(_, key)| key == "patient"));
+}
+
+fn page(revision: i64, keys: &[&'static str], more: bool) -> Result<etcd::RangeResponse, Status> {
+    Ok(etcd::RangeResponse {
+        header: header(revision),
+        kvs: chunk(revision, keys, None).kvs,
+        more,
+        ..Default::default()
+    })
+}
+
+#[tokio::test]
+async fn pages_of_a_prefix_have_one_revision_and_begin_again_after_a_compaction() {
+    let ranges = [
+        page(5, &["p/old"], true),
+        Err(Status::out_of_range(
+            "etcdserver: mvcc: required revision has been compacted",
+        )),
+        Err(Status::resource_exhausted(
+            "grpc: trying to send message larger than max (9 vs. 8)",
+        )),
+        page(8, &["p/a"], true),
+        page(9, &["p/b"], true),
+        page(9, &["p/c"], false),
+    ];
+    let (server, address) = Server::start(Script {
+        ranges: ranges.into(),
+        ..Default::default()
+    })
+    .await;
+    let records = client(&[&address], LONG).get_prefix("p/").await.unwrap();
+    let keys: Vec<Bytes> = records.into_iter().map(|record| record.key).collect();
+    assert_eq!(keys, ["p/a", "p/b", "p/c"]);
+    let requests = server.script().range_requests.clone();
+    let revisions: Vec<i64> = requests.iter().map(|request| request.revision).collect();
+    assert_eq!(revisions, [0, 5, 0, 0, 8, 8]);
+    assert!(requests[3].limit < requests[2].limit, "a smaller page");
+    assert_eq!(requests[5].key, "p/b\0");
+}
+
+#[tokio::test]
+async fn updates_come_by_revision_and_end_after_a_refusal() {
+    let deletion = mvcc::Event {
+        r#type: mvcc::event::EventType::Delete.into(),
+        ..event("b", 6)
+    };
+    let events = etcd::WatchResponse {
+        events: vec![event("a", 6), event("b", 6), deletion, event("a", 7)],
+        ..Default::default()
+    };
+    let refusal = etcd::WatchResponse {
+        canceled: true,
+        cancel_reason: "etcdserver: permission denied".to_owned(),
+        ..Default::default()
+    };
+    let (server, address) = Server::start(Script {
+        ranges: [page(5, &["b"], false)].into(),
+        watches: [vec![events], vec![refusal]].into(),
+        ..Default::default()
+    })
+    .await;
+    let describe = |update: Result<Update, Error>| match update {
+        Ok(Update::State {
+            revision, records, ..
+        }) => format!("{revision}: {} keys", records.len()),
+        Ok(Update::Change {
+            revision,
+            put,
+            deleted,
+            ..
+        }) => format!("{revision}: {} put, {deleted:?}", put.len()),
+        other => format!("{:?}", other.unwrap_err().kind()),
+    };
+    let seen = client(&[&address], LONG)
+        .follow("")
+        .map(describe)
+        .collect::<Vec<_>>();
+    assert_eq!(
+        timeout(6 * LONG, seen).await.unwrap(),
+        [
+            "5: 1 keys",
+            r#"6: 1 put, [b"b"]"#,
+            "7: 1 put, []",
+            "PermissionDenied"
+        ]
+    );
+    assert_eq!(server.script().watch_starts, [6, 8]);
 }

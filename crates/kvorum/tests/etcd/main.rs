@@ -35,6 +35,7 @@ mod place_ctl;
 #[allow(dead_code, reason = "shared with the tests of processes")]
 mod program;
 mod reference;
+mod rust_client;
 mod sequence;
 mod users;
 mod watches;

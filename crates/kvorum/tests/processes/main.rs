@@ -51,6 +51,7 @@ mod replaced;
 mod replacement;
 mod restarts;
 mod restore;
+mod rust_client;
 mod sick;
 mod stop;
 mod strangers;
