@@ -95,6 +95,33 @@ groups:
           summary: "{{ $labels.instance }} has replaced a damaged store within the last hour."
           action: Check its disk and memory, then delete the damaged files that its log names.
 
+      - alert: KvorumLogDamaged
+        expr: kvorum_log_damaged{job="raft-kv-store"} == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The log of {{ $labels.instance }} is damaged; the member could not restart now."
+          action: It replaces the file by itself once no peer and no backup needs it. Otherwise use kvorum member replace.
+
+      - alert: KvorumBackupStale
+        expr: min by (job) (kvorum_backup_age_seconds{job="raft-kv-store"}) > 60
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The newest moment in the backup is {{ $value | humanizeDuration }} old."
+          action: kvorum doctor names the cause. The backup goes on by itself once its location works.
+
+      - alert: KvorumBackupUnverified
+        expr: time() - max by (job) (kvorum_backup_verified_timestamp_seconds{job="raft-kv-store"}) > 8 * 86400
+        for: 1d
+        labels:
+          severity: warning
+        annotations:
+          summary: The backup has not been verified for more than a week, or never.
+          action: Run kvorum backup verify, and schedule it.
+
       - alert: KvorumMemberCannotCatchUp
         expr: increase(kvorum_catch_up_failures_total{job="raft-kv-store"}[30m]) > 0
         labels:

@@ -4,7 +4,7 @@ import json
 import re
 
 from selenium.webdriver.support.ui import Select
-from store import free_ports, get, served
+from store import KVORUM, Store, free_ports, get, served
 
 
 def roles(page):
@@ -139,6 +139,17 @@ def test_page_outlives_its_member_and_explains_a_lost_majority(blank, store):
     blank.is_healthy()
     assert send(blank, f"n{leader}", "Get", key="outage/key").endswith("after")
     blank.wait("the survivor's role", lambda: roles(blank)[f"n{third}"] in ("leader", "follower"))
+
+
+def test_overview_shows_the_age_of_the_backup(blank, tmp_path):
+    class Backed(Store):
+        def command(self, n):
+            return [*super().command(n), "--backup-to", str(tmp_path / "backup")]
+
+    with Backed(KVORUM, str(tmp_path), 1) as store:
+        blank.open(store.url(), "#/overview")
+        blank.wait("the tile", lambda: re.search(r"Age of the backup\n\d+ s\nnever verified", blank.text("main")))
+        blank.driver.get("about:blank")
 
 
 def test_demo_buttons_disturb_members_and_load_data(blank):

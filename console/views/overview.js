@@ -5,7 +5,7 @@ import { read } from "../api/gateway.js";
 import { List } from "../api/messages.js";
 import { state } from "../api/state.js";
 import { SAMPLE_MS } from "../api/timeline.js";
-import { count, rounded, size } from "../lib/format.js";
+import { count, duration, rounded, size } from "../lib/format.js";
 import { html } from "../ui/html.js";
 import { loaded } from "../ui/load.js";
 import { Card, meter, notice, skeleton, unavailable } from "../ui/parts.js";
@@ -31,6 +31,16 @@ function readableKeys() {
       () => "–",
     );
   return loaded({ id: [], what: "the number of keys", every: 5, load }, (text) => text);
+}
+
+/** As the member sees it that knows the newest moment. */
+function backupTile() {
+  const backups = (state.checkup?.members ?? []).flatMap(({ backup }) => backup ?? []);
+  if (backups.length === 0) return null;
+  const newest = backups.filter(({ revision }) => revision > 0).toSorted((a, b) => a.age_ms - b.age_ms).at(0);
+  if (!newest) return tile("Age of the backup", "–", "nothing to restore yet");
+  const verified = newest.verified_age_ms ? `verified ${duration(newest.verified_age_ms)} ago` : "never verified";
+  return tile("Age of the backup", duration(newest.age_ms), verified);
 }
 
 function Tiles() {
@@ -61,6 +71,7 @@ function Tiles() {
       ${tile("Reads per second", rate(last?.reads), "in the last 10 s")}
       ${tile("Writes per second", rate(last?.writes), "in the last 10 s")}
       ${tile("Watchers", count(reports.reduce((sum, { watchers }) => sum + watchers, 0)), counted)}
+      ${backupTile()}
     </dl>`;
 }
 

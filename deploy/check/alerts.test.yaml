@@ -238,3 +238,41 @@ tests:
             exp_annotations:
               summary: The cert-file of a has less than 14 days left.
               action: Renew the certificate and replace its files. The member needs no restart.
+
+  - name: damage in a log, and a backup that only one member knows for 10 minutes, and then none
+    interval: 10s
+    input_series:
+      - {series: 'kvorum_log_damaged{job="raft-kv-store", instance="a"}', values: 1x60 0x120}
+      - {series: 'kvorum_backup_age_seconds{job="raft-kv-store", instance="a"}', values: 2x59 0+10x120}
+      - {series: 'kvorum_backup_age_seconds{job="raft-kv-store", instance="b"}', values: 0+10x180}
+    alert_rule_test:
+      - alertname: KvorumLogDamaged
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: a, severity: critical}
+            exp_annotations:
+              summary: The log of a is damaged; the member could not restart now.
+              action: It replaces the file by itself once no peer and no backup needs it. Otherwise use kvorum member replace.
+      - {alertname: KvorumLogDamaged, eval_time: 11m}
+      - {alertname: KvorumBackupStale, eval_time: 10m}
+      - alertname: KvorumBackupStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, severity: critical}
+            exp_annotations:
+              summary: The newest moment in the backup is 10m 0s old.
+              action: kvorum doctor names the cause. The backup goes on by itself once its location works.
+
+  - name: a backup that was verified at the start only
+    interval: 4m
+    input_series:
+      - {series: 'kvorum_backup_verified_timestamp_seconds{job="raft-kv-store", instance="a"}', values: 0x3600}
+    alert_rule_test:
+      - {alertname: KvorumBackupUnverified, eval_time: 8d}
+      - alertname: KvorumBackupUnverified
+        eval_time: 9d1h
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, severity: warning}
+            exp_annotations:
+              summary: The backup has not been verified for more than a week, or never.
+              action: Run kvorum backup verify, and schedule it.

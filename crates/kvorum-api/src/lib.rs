@@ -23,6 +23,7 @@ pub use auth::{join_token, jwt, passwords};
 pub use grpc::{answering, context, methods, received, routes, service, streamed, unary};
 pub use join_token::JoinToken;
 pub use memory::{budget, write_budget};
+pub use options::backup as backup_options;
 pub use options::etcd as etcd_options;
 pub use options::formation as formation_options;
 pub use options::{Address, CompatOptions, InitialMember, OptionsError, ServeOptions};

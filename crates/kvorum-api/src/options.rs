@@ -11,6 +11,7 @@ use std::time::Duration;
 
 mod audit;
 mod auth_token;
+pub mod backup;
 pub mod etcd;
 pub mod formation;
 mod memory;

@@ -14,7 +14,7 @@ mod search;
 mod top;
 mod undo;
 mod usage;
-mod words;
+pub(crate) mod words;
 
 use clap::Subcommand;
 use kvorum_cli::failure::Failure;

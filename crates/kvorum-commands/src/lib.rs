@@ -10,6 +10,7 @@ extern crate kvorum_cli;
 
 mod accounts;
 pub mod auth;
+pub mod backup;
 pub mod cert;
 pub mod cluster;
 mod command;

@@ -18,15 +18,8 @@ pub struct RestoreArgs {
     /// Data directory to create; it must be empty or not exist
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Name of the member
-    #[arg(long, default_value = "node-1")]
-    name: String,
-    /// All members of the new cluster, comma-separated. Restore each from the same file [default: only this member]
-    #[arg(long, value_name = "NAME=HOST:PORT", value_delimiter = ',')]
-    initial_cluster: Vec<InitialMember>,
-    /// Token of the new cluster; see --cluster-token of `serve`
-    #[arg(long, default_value = "kvorum")]
-    cluster_token: String,
+    #[command(flatten)]
+    member: MemberArgs,
     /// Add this to the revision, so that the new cluster uses no revision that clients have seen in the old one
     #[arg(long, value_name = "N", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
     bump_revision: Option<u64>,
@@ -36,6 +29,26 @@ pub struct RestoreArgs {
     /// Accept a snapshot of etcd whose checksum is missing or wrong, such as a copy of member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
+    #[command(flatten)]
+    skip: SkipArgs,
+}
+
+/// The member of a new cluster.
+#[derive(Args)]
+pub(crate) struct MemberArgs {
+    /// Name of the member
+    #[arg(long, default_value = "node-1")]
+    name: String,
+    /// All members of the new cluster, comma-separated. Restore each from the same source [default: only this member]
+    #[arg(long, value_name = "NAME=HOST:PORT", value_delimiter = ',')]
+    initial_cluster: Vec<InitialMember>,
+    /// Token of the new cluster; see --cluster-token of `serve`
+    #[arg(long, default_value = "kvorum")]
+    cluster_token: String,
+}
+
+#[derive(Args)]
+pub(crate) struct SkipArgs {
     /// Log entries to skip because they cannot be applied. A member that stops at such an entry prints the value to
     /// give here
     #[arg(
@@ -47,23 +60,38 @@ pub struct RestoreArgs {
     skip_entry: String,
 }
 
+impl SkipArgs {
+    pub(crate) fn options(&self) -> Result<ServeOptions, Failure> {
+        let skip_entries = self.skip_entry.split(',').map(str::trim);
+        let skip_entries = skip_entries.filter(|entry| !entry.is_empty()).map(str::parse);
+        Ok(ServeOptions {
+            skip_entries: skip_entries
+                .collect::<Result<_, String>>()
+                .map_err(Failure::usage)?,
+            ..ServeOptions::default()
+        })
+    }
+}
+
+impl MemberArgs {
+    pub(crate) fn options(&self, data_dir: &Path, others: ServeOptions) -> Result<ServeOptions, Failure> {
+        let options = ServeOptions {
+            name: self.name.clone(),
+            data_dir: data_dir.to_owned(),
+            initial_cluster: self.initial_cluster.clone(),
+            cluster_token: self.cluster_token.clone(),
+            ..others
+        };
+        options
+            .validate()
+            .map_err(|error| Failure::usage(error.to_string()))?;
+        Ok(options)
+    }
+}
+
 /// Creates a data directory from a backup or from another data directory.
 pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
-    let skip_entries = args.skip_entry.split(',').map(str::trim);
-    let skip_entries = skip_entries.filter(|entry| !entry.is_empty()).map(str::parse);
-    let options = ServeOptions {
-        skip_entries: skip_entries
-            .collect::<Result<_, String>>()
-            .map_err(Failure::usage)?,
-        name: args.name,
-        data_dir: args.data_dir,
-        initial_cluster: args.initial_cluster,
-        cluster_token: args.cluster_token,
-        ..ServeOptions::default()
-    };
-    options
-        .validate()
-        .map_err(|error| Failure::usage(error.to_string()))?;
+    let options = args.member.options(&args.data_dir, args.skip.options()?)?;
     let mut how = RestoreOptions::default();
     (how.skip_hash_check, how.bump_revision) = (args.skip_hash_check, args.bump_revision.unwrap_or(0));
     let report = from(&args.file, |source, progress| {

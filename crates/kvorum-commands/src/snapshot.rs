@@ -49,11 +49,20 @@ struct SaveArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum FileFormat {
+pub(crate) enum FileFormat {
     /// kvorum's own, which is smaller and also has sessions and settings
     Kvorum,
     /// etcd's, which etcdutl restores
     Etcd,
+}
+
+impl From<FileFormat> for SnapshotFormat {
+    fn from(format: FileFormat) -> Self {
+        match format {
+            FileFormat::Kvorum => SnapshotFormat::Kvorum,
+            FileFormat::Etcd => SnapshotFormat::Etcd,
+        }
+    }
 }
 
 impl SnapshotArgs {
@@ -125,10 +134,7 @@ async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure>
             FileFormat::Etcd => client.etcd_snapshot(&mut out).await?,
         });
     };
-    let format = match args.format {
-        FileFormat::Kvorum => SnapshotFormat::Kvorum,
-        FileFormat::Etcd => SnapshotFormat::Etcd,
-    };
+    let format = args.format.into();
     // The copy of the directory is about as large as the file, so it goes to the same disk.
     let scratch = match is_dash(args.file.as_os_str()) {
         true => std::env::temp_dir(),

@@ -186,6 +186,17 @@ async fn following(answers: &[Answer], clients: &[Client]) -> Option<(usize, v1:
     (state.phase() != v1::FollowPhase::None).then_some((position, state))
 }
 
+/// The backup as each member sees it that has one, with the position of its answer.
+async fn backups(answers: &[Answer], clients: &[Client]) -> Vec<(usize, v1::BackupStatus)> {
+    let positions = (0..answers.len()).filter(|position| answers[*position].status.is_ok());
+    let asked =
+        positions.map(async |position| Some((position, clients[position].inspect().backup().await.ok()?)));
+    let backups = futures_util::future::join_all(asked).await.into_iter().flatten();
+    backups
+        .filter(|(_, backup)| !backup.location.is_empty())
+        .collect()
+}
+
 /// Whether the member has never had a leader: its log has only the entry that it began with.
 fn awaits_initial_members(status: &v1::StatusResponse) -> bool {
     status.leader_id == 0 && status.last_index == 1 && status.members.len() > 1
@@ -221,6 +232,7 @@ pub async fn run(args: StatusArgs) -> Result<(), Failure> {
     }
     let commits = commits(&answers);
     let following = following(&answers, &clients).await;
+    let backups = backups(&answers, &clients).await;
     confirm_lag(&mut answers, clients, &commits).await;
     let mut out = Output::start();
     if args.client.json() {
@@ -228,12 +240,19 @@ pub async fn run(args: StatusArgs) -> Result<(), Failure> {
         if let Some((position, state)) = &following {
             lines[*position]["follow"] = crate::follow::to_json(state);
         }
+        for (position, backup) in &backups {
+            lines[*position]["backup"] = crate::backup::to_json(backup);
+        }
         out.json(&lines)?;
     } else {
         let table = full_table(&answers, &commits, &not_started);
         std::io::Write::write_all(&mut out, table.as_bytes())?;
         if let Some((_, state)) = &following {
             out.line(crate::follow::describe(state).as_bytes())?;
+        }
+        let backups = backups.iter().map(|(_, backup)| backup);
+        if let Some(freshest) = backups.min_by_key(|backup| (backup.revision == 0, backup.age_ms)) {
+            out.line(crate::backup::describe(freshest).as_bytes())?;
         }
     }
     out.end()?;

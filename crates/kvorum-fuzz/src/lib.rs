@@ -10,6 +10,7 @@
 #![allow(clippy::unwrap_used, reason = "a check fails by panicking")]
 #![allow(clippy::disallowed_methods, reason = "targets use files and sockets")]
 
+mod backup;
 mod certificates;
 mod connections;
 mod etcd_files;
@@ -67,6 +68,7 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
         certificates::TARGETS,
         connections::TARGETS,
         stored::TARGETS,
+        backup::TARGETS,
         etcd_files::TARGETS,
         follow::TARGETS,
         text::TARGETS,

@@ -91,9 +91,8 @@ impl Timeline {
             }
             marks.push_back(mark);
         }
-        let offset = view.get(&OFFSET_KEY)?;
         Ok(Timeline {
-            offset_ms: offset.map(|record| Fields(&record).i64()).transpose()?,
+            offset_ms: offset_ms(view)?,
             due_ms: marks.back().map_or(0, |last| end_of_interval(last.time_ms)),
             times: Arc::new(Times(Mutex::new(marks))),
         })
@@ -147,6 +146,12 @@ impl Timeline {
             }
         }
     }
+}
+
+/// The wall clock minus cluster time; `None` until a leader has written its wall clock.
+pub(crate) fn offset_ms(view: &impl View) -> Result<Option<i64>, StoreError> {
+    let record = view.get(&OFFSET_KEY)?;
+    record.map(|record| Fields(&record).i64()).transpose()
 }
 
 fn end_of_interval(time_ms: u64) -> u64 {

@@ -87,6 +87,11 @@ pub struct LogReader<D: Disk> {
 }
 
 impl<D: Disk> LogReader<D> {
+    /// The reader of the log itself, for its scrub.
+    pub fn wal(&self) -> WalReader<D> {
+        self.reader.clone()
+    }
+
     /// Entries from `from` on, at least one, up to `to` and about `bytes_max` bytes.
     pub fn fetch(&self, from: Index, to: Index, bytes_max: usize) -> Result<Vec<Entry>, WalError> {
         let entries = self.reader.read(from, to, bytes_max)?;

@@ -63,6 +63,11 @@ impl Node {
         self.retention.excess_max = wanted.min(free_bytes.saturating_add(taken) / 2);
     }
 
+    /// A backup needs the entries above `index`. They stay as long as the log is within its limit.
+    pub fn keep_log(&mut self, index: Index) {
+        self.raft.keep_log(index);
+    }
+
     /// Another frame of the snapshot for `peer` was sent.
     pub fn note_snapshot_progress(&mut self, peer: MemberId) {
         if let Some(pin) = self.retention.pins.get_mut(&peer) {

@@ -45,6 +45,8 @@ pub struct Raft {
     pub(crate) keep_above: Index,
     /// As leader, nothing above this index is purged, whatever the byte limit says (LG4).
     pub(crate) pinned: Option<Index>,
+    /// In any role, the entries above this index stay within the byte limit (LG4).
+    pub(crate) wanted_above: Index,
     pub(crate) leader: MemberId,
     pub(crate) state: State,
     pub(crate) clock: Clock,
@@ -171,6 +173,7 @@ impl Raft {
             flushed: applied,
             keep_above: 0,
             pinned: None,
+            wanted_above: Index::MAX,
             leader: 0,
             state: State::Follower,
             clock,

@@ -233,6 +233,11 @@ impl Raft {
         self.pinned = index;
     }
 
+    /// Keeps the entries above `index` within the byte limit, for a reader outside the cluster (LG4).
+    pub fn keep_log(&mut self, index: Index) {
+        self.wanted_above = index;
+    }
+
     /// Bytes of the log's entries above `index`, rounded up.
     pub fn log_bytes_above(&self, index: Index) -> u64 {
         self.log.bytes_above(index)
@@ -260,6 +265,7 @@ impl Raft {
             .min()
             .unwrap_or(Index::MAX);
         let to = needed
+            .min(self.wanted_above)
             .max(beyond_limit)
             .min(self.pinned.filter(|_| self.is_leader()).unwrap_or(Index::MAX))
             .min(self.flushed)

@@ -7,6 +7,7 @@ mod survey;
 mod volume;
 
 use std::cell::Cell;
+use std::path::Path;
 use std::time::Duration;
 
 use kvorum_api::formation_options::{FormationOptions, Roster};
@@ -42,6 +43,7 @@ type Report<'a> = &'a mut dyn FnMut(&Availability);
 /// A member that finds its cluster by itself.
 pub(crate) struct Discovery<'a> {
     formation: &'a FormationOptions,
+    backup_key_file: Option<&'a Path>,
     roster: Roster,
     token: String,
     /// The UUID in the identity with which the member has started.
@@ -75,6 +77,7 @@ impl Discovery<'_> {
         let token = options.cluster_token.clone();
         Ok(Some(Discovery {
             formation,
+            backup_key_file: extensions.backup.key_file.as_deref(),
             roster,
             token,
             uuid: Cell::new(0),
@@ -99,7 +102,7 @@ impl Discovery<'_> {
         stopped: &watch::Receiver<bool>,
         report: Report<'_>,
     ) -> Result<Lobby, StartError> {
-        let mut volume = Volume::open(options, self.formation)?;
+        let mut volume = Volume::open(options, self.formation, self.backup_key_file)?;
         let lobby = Lobby::open(options, self, volume.holding(), listeners)?;
         let _peer_port = lobby.serve_peers(listeners)?;
         let mut survey = Survey::new(&self.token, &self.roster, listeners.calls(options));

@@ -11,6 +11,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod adoption;
+mod backup;
 mod directory;
 mod discovery;
 mod ending;
@@ -31,7 +32,8 @@ pub use kvorum_follow::FollowOptions;
 pub use member::MakeRoutes;
 pub use member::availability::Availability;
 pub use restore::{
-    Progress, Rescued, RestoreError, RestoreOptions, RestoreReport, Restored, SnapshotFormat, SnapshotStatus,
-    SnapshotSummary, Source, inspect, inspect_from, restore, restore_from, restore_member, save_directory,
+    BackupSource, Fate, Past, Progress, Rescued, RestoreError, RestoreOptions, RestoreReport, Restored,
+    SnapshotFormat, SnapshotStatus, SnapshotSummary, Source, inspect, inspect_from, open_backup, restore,
+    restore_from, restore_member, save_directory,
 };
 pub use serve::{Extensions, run, run_and_report, run_extended};

@@ -66,6 +66,8 @@ pub(super) struct Member {
     /// Used to wait for the replica task: this channel disconnects when the task ends.
     replica_ended: mpsc::Receiver<()>,
     threads: Vec<JoinHandle<()>>,
+    /// The scrub ends when this is dropped.
+    scrubbing: mpsc::Sender<()>,
     /// The phase of the client ports: serving, leaving, draining or stopped.
     phase: watch::Sender<Phase>,
     /// The gRPC service for peers.
@@ -273,6 +275,7 @@ impl Member {
         let _ = self.log_work.send(LogWork::Stop);
         let _ = self.apply_work.send(ApplyWork::Stop);
         self.watch.stop();
+        drop(self.scrubbing);
         self.net.close();
         for thread in self.threads.drain(..) {
             join_by(deadline, thread);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Audit;
+use kvorum_api::backup_options::BackupOptions;
 use kvorum_api::formation_options::FormationOptions;
 use kvorum_api::jwt::Jwt;
 use kvorum_api::options::{AuthToken, ServeOptions};
@@ -42,6 +43,8 @@ pub struct Extensions {
     pub follow: Option<FollowOptions>,
     /// How the cluster forms, and who leads it.
     pub formation: FormationOptions,
+    /// The continuous backup, and the scrub.
+    pub backup: BackupOptions,
     /// Client ports without a certificate may be reached from other machines. Ports with a certificate still require TLS.
     pub allow_plaintext_clients: bool,
 }
@@ -103,6 +106,8 @@ fn run_with(
         AuthToken::Simple => None,
         AuthToken::Jwt(jwt) => Some(Arc::new(Jwt::open(jwt).map_err(StartError::Other)?)),
     };
+    // A mistake in these options must not wait for a founding or a restore.
+    crate::backup::configure(&extensions.backup, &options.data_dir)?;
     let mut listeners = Listeners::open(&options)?;
     Listeners::warn_of_exposure(&options);
     let audit = Audit::start(&options.audit, &options.name).map_err(StartError::other)?;
@@ -265,7 +270,7 @@ impl Start<'_> {
             runtime,
             std::mem::take(&mut listeners.peers),
             directory,
-            &extensions.formation,
+            extensions,
             discovery.map(Discovery::wanted),
         )?;
         adoption::serve_when_ready(options, has_adopted, &member, listeners, runtime, stopped)?;

@@ -10,4 +10,5 @@ pub(crate) mod log;
 pub(crate) mod log_metrics;
 pub(crate) mod rebuild;
 pub(crate) mod replica;
+pub(crate) mod scrub;
 pub(crate) mod upgrade_log;

@@ -23,6 +23,7 @@ use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use kvorum_api::ServeOptions;
+use kvorum_api::backup_options::BackupOptions;
 use kvorum_api::formation_options::FormationOptions;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::text;
@@ -49,6 +50,8 @@ pub struct Settings {
 pub struct MoreSettings {
     /// How the cluster forms, and who leads it.
     pub formation: FormationOptions,
+    /// The continuous backup, and the scrub.
+    pub backup: BackupOptions,
     /// Client ports need no certificate.
     pub allow_plaintext_clients: bool,
 }
@@ -213,7 +216,9 @@ impl Config {
         }
         let (serve, more) = (&config.settings.serve, config.more());
         let checked = serve.validate_allowing(more.allow_plaintext_clients);
-        let checked = checked.and_then(|()| more.formation.roster(serve));
+        let checked = checked
+            .and(more.backup.validate())
+            .and_then(|()| more.formation.roster(serve));
         checked.map_err(|e| Failure::usage(config.words.substitute(&e.to_string())))?;
         Ok(config)
     }

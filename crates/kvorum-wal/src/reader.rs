@@ -85,12 +85,32 @@ impl<D: Disk> WalReader<D> {
     /// # Errors
     /// `Corrupt`, `Io`.
     pub fn scrub(&self, after: u64) -> Result<Option<u64>, WalError> {
+        self.scrub_paced(after, &mut |_| {})
+    }
+
+    /// Whether the log still has this segment.
+    pub fn has_segment(&self, number: u64) -> bool {
+        self.lock().contains_segment(number)
+    }
+
+    /// The number of the newest segment.
+    pub fn last_segment(&self) -> u64 {
+        let index = self.lock();
+        let next = |after: &u64| Some(index.segment_after(*after)?.0.header.number);
+        std::iter::successors(Some(0), next).last().unwrap_or(0)
+    }
+
+    /// Like [`WalReader::scrub`]. `pace` gets the bytes that were read, and may sleep.
+    ///
+    /// # Errors
+    /// `Corrupt`, `Io`.
+    pub fn scrub_paced(&self, after: u64, pace: &mut dyn FnMut(u64)) -> Result<Option<u64>, WalError> {
         let found = self.lock().segment_after(after);
         let Some((segment, end)) = found else {
             return Ok(None);
         };
         let number = segment.header.number;
-        match check_frames(&segment, end) {
+        match check_frames(&segment, end, pace) {
             // Purged, and perhaps recycled, since it was looked up.
             Err(_) if !self.lock().contains_segment(number) => Ok(Some(number)),
             result => result.map(|()| Some(number)),
@@ -98,7 +118,11 @@ impl<D: Disk> WalReader<D> {
     }
 }
 
-fn check_frames<F: DiskFile>(segment: &SegmentFile<F>, end: u64) -> Result<(), WalError> {
+fn check_frames<F: DiskFile>(
+    segment: &SegmentFile<F>,
+    end: u64,
+    pace: &mut dyn FnMut(u64),
+) -> Result<(), WalError> {
     let mut page = vec![0; PAGE_BYTES as usize];
     let read =
         read_full_at(&segment.file, &mut page, 0).map_err(|e| WalError::io("reading", &segment.path, &e))?;
@@ -107,7 +131,9 @@ fn check_frames<F: DiskFile>(segment: &SegmentFile<F>, end: u64) -> Result<(), W
     }
     let mut reader = FrameReader::new(segment, end);
     let mut offset = PAGE_BYTES;
+    let mut paced = 0;
     while offset < end {
+        pace(offset - std::mem::replace(&mut paced, offset));
         match reader.slot(offset)? {
             Slot::Valid(frame) => offset += frame.header.span(),
             Slot::Torn(_) | Slot::Nothing => return Err(segment.corrupt(offset, "a frame is bad")),

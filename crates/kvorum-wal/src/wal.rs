@@ -273,6 +273,26 @@ impl<D: Disk> Wal<D> {
             .map_err(|e| self.latch(e))
     }
 
+    /// Writes nothing more to this segment, and gives it up at once if it has no entry above the base. Otherwise a later purge
+    /// does. For a segment in which [`WalReader::scrub`] has found damage.
+    ///
+    /// # Errors
+    /// `NoSpace`: nothing was written. `Io`: latched.
+    pub fn abandon(&mut self, segment: u64) -> Result<(), WalError> {
+        self.check()?;
+        if self.current.segment.header.number != segment {
+            return Ok(());
+        }
+        // A batch that fills the rest of the segment would need the next one, too.
+        let rest = self.current.segment.header.bytes - self.current.offset;
+        self.reserve(&[(0, rest as usize)], false)
+            .map_err(|e| self.latch(e))?;
+        self.rotate()
+            .and_then(|()| self.commit(0, |_| {}))
+            .and_then(|_| self.drop_purged())
+            .map_err(|e| self.latch(e))
+    }
+
     /// Whether the space for the next segments is claimed. Never latched.
     pub fn space(&self) -> Space {
         self.space

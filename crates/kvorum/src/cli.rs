@@ -42,6 +42,8 @@ pub enum Command {
     Bench(kvorum_bench::BenchArgs),
     /// Show, hold or finish the upgrade of a cluster
     Upgrade(kvorum_commands::upgrade::UpgradeArgs),
+    /// List, verify and restore a continuous backup
+    Backup(kvorum_commands::backup::BackupArgs),
     /// Found or resize a cluster that looks after itself
     Cluster(kvorum_commands::cluster::ClusterArgs),
     /// Let a cluster that follows etcd take over from it
@@ -75,8 +77,8 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Operate a cluster",
         &[
-            "status", "member", "cluster", "upgrade", "snapshot", "restore", "compact", "defrag", "alarm",
-            "auth", "user", "role", "cert", "bench", "send",
+            "status", "member", "cluster", "upgrade", "backup", "snapshot", "restore", "compact", "defrag",
+            "alarm", "auth", "user", "role", "cert", "bench", "send",
         ],
     ),
     ("Replace etcd", &["etcd", "etcdctl", "etcdutl", "promote"]),
@@ -84,7 +86,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
 ];
 
 /// Examples for the help of commands.
-const EXAMPLES: [(&str, &str); 38] = [
+const EXAMPLES: [(&str, &str); 39] = [
     (
         "context",
         "kvorum context add prod --endpoints 10.0.0.1:2379,10.0.0.2:2379 --cacert certs/ca.crt\n  kvorum context use prod",
@@ -158,6 +160,10 @@ const EXAMPLES: [(&str, &str); 38] = [
         "kvorum member list\n  kvorum member replace b --peer 10.0.0.4:2380",
     ),
     ("upgrade", "kvorum upgrade status\n  kvorum upgrade finish"),
+    (
+        "backup",
+        "kvorum backup list s3://backups/kvorum\n  kvorum backup restore /mnt/backup --at 14:05 --data-dir /var/lib/kvorum",
+    ),
     ("snapshot", "kvorum snapshot save backup.snapshot"),
 ];
 
@@ -301,6 +307,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Bench(args) => kvorum_bench::run(args),
         Command::Demo(args) => in_background(demo::run(args)),
         Command::Upgrade(args) => kvorum_commands::upgrade::run(args),
+        Command::Backup(args) => kvorum_commands::backup::run(args),
         Command::Cluster(args) => kvorum_commands::cluster::run(args),
         Command::Promote(args) => kvorum_commands::follow::promote(args),
         Command::Context(args) => context::run(args),

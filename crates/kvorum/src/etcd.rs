@@ -10,7 +10,7 @@ use clap::Args;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_server::runtime::{ServeError, has_data, is_initialized};
 use kvorum_settings::config::{GivenNames, LogFormat};
-use kvorum_settings::etcd::{Start, read_with_force};
+use kvorum_settings::etcd::{Start, own_config, read_with_force};
 
 use crate::serve::{self, Run};
 
@@ -46,7 +46,7 @@ pub fn run(args: &EtcdArgs) -> Result<(), Failure> {
                 notes: plan.notes,
                 until_stdin_closes: plan.until_stdin_closes,
                 forces_new_cluster: Some(forces_new_cluster),
-                extensions: Default::default(),
+                extensions: serve::extensions(&own_config()?),
             });
             ended.inspect_err(|failure| log_end(&failure.to_string(), format, &data_dir))
         }

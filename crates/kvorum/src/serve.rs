@@ -138,12 +138,19 @@ fn print_remarks(warnings: &[String], notes: &[String]) {
     }
 }
 
+/// The settings that are not among the options of a member.
+pub fn extensions(config: &Config) -> Extensions {
+    let (more, mut extensions) = (config.more(), Extensions::default());
+    (extensions.formation, extensions.backup) = (more.formation.clone(), more.backup.clone());
+    extensions.allow_plaintext_clients = more.allow_plaintext_clients;
+    extensions
+}
+
 /// Runs `serve` until the member is stopped.
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
     let config = args.source.load()?;
-    let mut extensions = Extensions::default();
-    (extensions.follow, extensions.formation) = (args.follow.options()?, config.more().formation.clone());
-    extensions.allow_plaintext_clients = config.more().allow_plaintext_clients;
+    let mut extensions = extensions(&config);
+    extensions.follow = args.follow.options()?;
     let Config {
         mut settings,
         warnings,

@@ -29,6 +29,32 @@ storage:
   whenScaled: Retain
   whenDeleted: Retain
 
+# Continuous backup, from which any moment can be restored.
+backup:
+  # s3://BUCKET/PREFIX, or the name of a directory in the volume. Empty: no backup. Each cluster needs its own, and a
+  # restored cluster a new one.
+  to: ""
+  keep: 7d
+  # {name: SECRET, key: KEY}: encrypts the backup. Keep a copy outside the cluster. Make one with `openssl rand -base64 32`.
+  keySecret: {}
+  # For a directory: any source of a pod's volume that all members can mount at once.
+  volume: {}
+  s3:
+    # A Secret with the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and perhaps AWS_ENDPOINT_URL.
+    existingSecret: ""
+    # An existing ServiceAccount that has a role, instead of keys.
+    serviceAccountName: ""
+    # Added to `egress` of the network policy. A role from the node or its agent also needs their port 80.
+    egress:
+      - ports: [{port: 443}]
+
+# Start a new cluster from a backup. It is read with backup.keySecret, backup.volume and backup.s3.
+initialBackup:
+  # What backup.to was.
+  from: ""
+  # A revision, or a time such as "2026-03-01T14:05:30Z". Default: the newest moment.
+  at: ""
+
 # Start a new cluster from a snapshot of kvorum or etcd, or from the data directory of a stopped member.
 initialSnapshot:
   # Path in the volume. Empty: start without data.
@@ -83,7 +109,7 @@ service:
   port: 2379
   annotations: {}
 
-# Only members reach the peer port, and members reach only each other and DNS.
+# Only members reach the peer port, and members reach only each other, DNS and the backup.
 networkPolicy:
   enabled: true
   # Sources, as in `from` of a NetworkPolicy. An empty list admits all. Default: the pods of this namespace.

@@ -187,6 +187,26 @@ def kvorum_snapshot(release: Release) -> None:
     lose_volume(release, writers, 0)
 
 
+def backup(release: Release) -> None:
+    """The cluster is lost with all its volumes, and another one starts from its encrypted backup."""
+    release.create_claim("backups")
+    release.create_secret("backup", {"key": "a key of at least thirty-two bytes"})
+    source = {"volume": {"persistentVolumeClaim": {"claimName": "backups"}}, "keySecret": {"name": "backup", "key": "key"}}
+    release.install(QUICK | {"storage": {"name": "first"}, "backup": source | {"to": "first"}})
+    writers = Writers(release)
+    with writers.during("before the loss"):
+        release.settle(3)
+    revision = json.loads(release.kvorum("put", "last", "1", "--output=json"))["revision"]
+    verify = ("kvorum", "backup", "verify", "/backup/first", f"--at={revision}")
+    until("the backup has the last write", lambda: release.pod(1).execute(*verify).returncode == 0 or None)
+    release.uninstall()
+    release.install(QUICK | {"backup": source | {"to": "second"}, "initialBackup": {"from": "first", "at": revision}})
+    release.settle(3)
+    writers.expect_new_cluster()
+    lose_volume(release, writers, 0)
+    release.kvorum("backup", "verify", "/backup/second")
+
+
 def etcd_snapshot(release: Release) -> None:
     """The move from another chart: the snapshot has users, and lies in the claim of an etcd with another user ID."""
     tools = ROOT / "target/tools/bin"
@@ -222,5 +242,6 @@ SCENARIOS = (
     users_and_client_tls,
     users_added_later,
     kvorum_snapshot,
+    backup,
     etcd_snapshot,
 )

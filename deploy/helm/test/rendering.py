@@ -50,6 +50,15 @@ ACCEPTED: dict[str, Json] = {
             "revisionBump": 1_000_000_000,
         },
     },
+    "backup": {
+        "backup": {
+            "to": "s3://backups/new",
+            "keep": 0,
+            "keySecret": {"name": "backup", "key": "key"},
+            "s3": {"existingSecret": "s3", "serviceAccountName": "backup"},
+        },
+        "initialBackup": {"from": "s3://backups/old", "at": 3_000_000_000},
+    },
     "exposed": {
         "replicas": 4,
         "fullnameOverride": "etcd",
@@ -86,6 +95,8 @@ REFUSED: list[tuple[Json, str]] = [
     ({"tls": {"client": ISSUER | {"existingSecret": "tls"}}}, "set only one"),
     ({"tls": {"client": {"requireCertificate": True}}}, "needs TLS"),
     ({"initialSnapshot": {"path": "a.db"}}, "set initialSnapshot.volume"),
+    ({"backup": {"to": "daily"}}, "set backup.volume"),
+    ({"backup": {"to": "s3://a/b"}, "initialBackup": {"from": "s3://a/b/"}}, "set another backup.to"),
     ({"metrics": {"alerts": ON}}, "set metrics.podMonitor.enabled=true"),
     ({"leaders": {"preferred": [1], "lastResort": [1]}}, "in both"),
 ]

@@ -41,6 +41,8 @@ pub fn now_ms() -> u64 {
 pub type AskPeer = Arc<dyn Fn(u64, pb::PeerReportRequest) -> Answer<pb::PeerReportResponse> + Send + Sync>;
 /// Lists the certificates of a member. It may read files.
 pub type Certificates = Arc<dyn Fn() -> Vec<pb::Certificate> + Send + Sync>;
+/// Tells how the backup stands; cheap.
+pub type BackupReport = Arc<dyn Fn() -> pb::BackupStatus + Send + Sync>;
 
 /// What a report needs from the rest of the member. The default is for a member without peers and files.
 #[derive(Clone, Default)]
@@ -50,6 +52,8 @@ pub struct Surroundings {
     pub ask_peer: Option<AskPeer>,
     /// The member's certificates.
     pub certificates: Option<Certificates>,
+    /// The continuous backup.
+    pub backup: Option<BackupReport>,
     /// The watch hub.
     pub watch: Option<WatchHandle>,
     /// Whether other hosts can reach a client port that does not require certificates.
@@ -99,6 +103,11 @@ impl Activity {
     /// The way to other members, if there is one.
     pub fn ask_peer(&self) -> Option<AskPeer> {
         lock(&self.surroundings).ask_peer.clone()
+    }
+
+    /// How the backup stands, if there is one.
+    pub fn backup(&self) -> Option<pb::BackupStatus> {
+        lock(&self.surroundings).backup.as_ref().map(|report| report())
     }
 
     /// Notes the replica's status, each time that it is published.

@@ -123,6 +123,7 @@ pub async fn answer_peer(
             quota_bytes: metrics.detail().quota_bytes,
             slow_watchers: slow_watchers.len() as u64,
             certificates,
+            backup: activity.backup(),
             is_exposed: surroundings.is_exposed,
             compacts: (surroundings.compacts).unwrap_or(handle.state().cluster().settings.history_ms > 0),
             ..journal

@@ -220,6 +220,7 @@ pub static METHODS: &[MethodInfo] = &[
     read(INSPECT, "Permits", User, M::Kvorum).gateway(&["kvorum/permits"]),
     read(INSPECT, "Top", Admin, M::Kvorum).start(AtOnce).traced(Traced::No).gateway(&["kvorum/top"]),
     read(INSPECT, "Checkup", User, M::Kvorum).start(AtOnce).traced(Traced::No).gateway(&["kvorum/checkup"]),
+    read(INSPECT, "Backup", User, M::Kvorum).start(AtOnce).traced(Traced::No).gateway(&["kvorum/backup"]),
 
     write(KV_STORE, "Put", Keys, M::KvPut),
     read(KV_STORE, "Get", Keys, M::KvGet),

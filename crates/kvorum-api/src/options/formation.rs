@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use kvorum_node::discovery::SIZE_MAX;
 
+use super::backup::BackupMoment;
 use super::{Address, InitialMember, OptionsError, ServeOptions, check_name, require};
 
 /// The size of a cluster that is found through a domain, unless the options have another one.
@@ -63,6 +64,10 @@ pub struct FormationOptions {
     pub initial_snapshot: Option<PathBuf>,
     /// Added to the revision of that snapshot.
     pub initial_revision_bump: usize,
+    /// The location of the backup with which the cluster is founded; empty for none.
+    pub initial_backup: String,
+    /// The moment in that backup.
+    pub initial_backup_at: BackupMoment,
     /// The names of the members that should lead.
     pub preferred_leaders: Vec<String>,
     /// The names of the members that lead only if no other can.
@@ -84,6 +89,11 @@ pub struct Roster {
 }
 
 impl FormationOptions {
+    /// Whether the cluster is founded from a snapshot or a backup.
+    pub fn has_initial_data(&self) -> bool {
+        self.initial_snapshot.is_some() || !self.initial_backup.is_empty()
+    }
+
     /// Checks these options together with `serve`. Returns the roster if `discover` is set.
     ///
     /// # Errors
@@ -95,6 +105,7 @@ impl FormationOptions {
                 ("cluster-size", self.size != 0),
                 ("founded-file", self.founded_file.is_some()),
                 ("initial-snapshot", self.initial_snapshot.is_some()),
+                ("initial-backup", !self.initial_backup.is_empty()),
                 ("initial-revision-bump", self.initial_revision_bump != 0),
             ];
             return refuse_first(&given, "needs discover; set that, or remove it").map(|()| None);
@@ -158,13 +169,15 @@ impl FormationOptions {
             "with discover, listen-peer needs a port of its own".to_owned()
         })?;
         require(
-            self.initial_snapshot.is_none() || serve.store_dir.is_none(),
-            || "initial-snapshot is restored into data-dir; remove store-dir".to_owned(),
+            self.initial_snapshot.is_none() || self.initial_backup.is_empty(),
+            || "initial-snapshot and initial-backup exclude each other; remove one".to_owned(),
         )?;
-        require(
-            self.initial_snapshot.is_some() || self.initial_revision_bump == 0,
-            || "initial-revision-bump needs initial-snapshot".to_owned(),
-        )?;
+        require(!self.has_initial_data() || serve.store_dir.is_none(), || {
+            "initial-snapshot and initial-backup are restored into data-dir; remove store-dir".to_owned()
+        })?;
+        require(self.has_initial_data() || self.initial_revision_bump == 0, || {
+            "initial-revision-bump needs initial-snapshot or initial-backup".to_owned()
+        })?;
         let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
         let file = self.founded_file.as_ref().map(absolute);
         require(

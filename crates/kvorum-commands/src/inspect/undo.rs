@@ -3,6 +3,7 @@
 //! It goes through the keys twice, page by page: for the plan, and to write. Both passes use the same three revisions, so the
 //! second one reverts only what the first one showed, and the command can be repeated with them after any failure.
 
+mod backed;
 mod tally;
 
 use std::ffi::OsString;
@@ -17,11 +18,13 @@ use kvorum_client::Inspect;
 use kvorum_client::proto::v1::{Difference, MomentResponse, UndoRequest};
 use serde_json::json;
 
+use self::backed::Backed;
 use self::tally::{Kind, Tally};
 use super::command_line::CommandLine;
 use super::guard;
 use super::json::{difference, with_bytes};
 use super::words::{self, RESTRICTED, count, number};
+use crate::backup::{KeyArgs, point_text};
 use crate::progress::Steps;
 use crate::signals::Signals;
 use crate::{ClientArgs, LONG_TIMEOUT, Output, bytes, key};
@@ -45,6 +48,11 @@ pub struct UndoArgs {
     /// The last time or revision of the mistake
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     until: Option<Moment>,
+    /// Take the old keys from this backup, which reaches further back than the history. Needs temporary space for the store
+    #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
+    from: Option<String>,
+    #[command(flatten)]
+    key: KeyArgs,
     /// Do not ask. Without it, nothing is written unless input and output are terminals
     #[arg(short, long)]
     yes: bool,
@@ -78,6 +86,7 @@ enum Pass {
 struct Undo<'a> {
     args: &'a UndoArgs,
     inspect: Inspect,
+    backed: Option<Backed>,
     /// The prefix and the revisions.
     request: UndoRequest,
     is_restricted: bool,
@@ -87,11 +96,27 @@ struct Undo<'a> {
 pub async fn run(args: UndoArgs) -> Result<(), Failure> {
     let prefix = args.syntax.read(args.prefix.clone())?;
     let prefix = if args.exact { key(prefix)? } else { bytes(prefix) };
-    let inspect = args.client.client(LONG_TIMEOUT)?.inspect();
-    let (request, title) = resolve(&inspect, &args, prefix).await?;
+    let client = args.client.client(LONG_TIMEOUT)?;
+    let (inspect, mut backed) = (client.inspect(), None);
+    let (request, title) = match &args.from {
+        Some(location) => {
+            let Backed { past, revision, .. } =
+                backed.insert(Backed::open(client, &args, location, &prefix).await?);
+            let until = past.until.map(|until| (until.revision, point_text(&until)));
+            plan_of(
+                &args,
+                prefix,
+                (past.moment.revision, point_text(&past.moment)),
+                until,
+                *revision,
+            )
+        }
+        None => resolve(&inspect, &args, prefix).await?,
+    };
     let mut undo = Undo {
         args: &args,
         inspect,
+        backed,
         request,
         is_restricted: false,
         out: Output::start(),
@@ -144,27 +169,43 @@ async fn resolve(
     let revision = args
         .plan_rev
         .unwrap_or(until.as_ref().unwrap_or(&to).newest_revision);
+    let named = |moment: &MomentResponse| (moment.revision, words::moment(moment));
+    Ok(plan_of(
+        args,
+        prefix,
+        named(&to),
+        until.as_ref().map(named),
+        revision,
+    ))
+}
+
+/// The request and the first line of the plan. Each moment is its revision and its text.
+fn plan_of(
+    args: &UndoArgs,
+    prefix: Bytes,
+    to: (i64, String),
+    until: Option<(i64, String)>,
+    revision: i64,
+) -> (UndoRequest, String) {
     let subject = match args.exact {
         true => format!("of the key {}", escape::key(&prefix)),
         false => words::below(&prefix),
     };
-    let end = until
-        .as_ref()
-        .map(|until| format!(", up to {}", words::moment(until)));
+    let end = until.as_ref().map(|(_, text)| format!(", up to {text}"));
     let title = format!(
         "Undo the changes {subject} after {}{}.",
-        words::moment(&to),
+        to.1,
         end.unwrap_or_default()
     );
     let request = UndoRequest {
         prefix,
-        to: to.revision,
-        until: until.map_or(0, |until| until.revision.min(revision)),
+        to: to.0,
+        until: until.map_or(0, |(until, _)| until.min(revision)),
         revision,
         is_key: args.exact,
         ..Default::default()
     };
-    Ok((request, title))
+    (request, title)
 }
 
 impl Undo<'_> {
@@ -193,9 +234,11 @@ impl Undo<'_> {
             ..self.request.clone()
         };
         loop {
-            let page = match pass {
-                Pass::Plan => self.inspect.plan_undo(request.clone()).await?,
-                Pass::Write => self.inspect.undo(request.clone()).await?,
+            let page = match (&self.backed, pass) {
+                (None, Pass::Plan) => self.inspect.plan_undo(request.clone()).await?,
+                (None, Pass::Write) => self.inspect.undo(request.clone()).await?,
+                (Some(backed), Pass::Plan) => backed.plan(&request).await?,
+                (Some(backed), Pass::Write) => backed.undo(&request).await?,
             };
             self.is_restricted |= page.is_restricted;
             for mut step in page.steps {
@@ -315,8 +358,15 @@ impl Undo<'_> {
 
     /// The command that carries out this plan, whenever it is run.
     fn command(&self) -> String {
+        let key_file = self
+            .args
+            .from
+            .as_ref()
+            .and(self.args.key.backup_key_file.as_ref());
         CommandLine::new("undo", &[&self.request.prefix])
             .flag("--exact", self.args.exact)
+            .option("--from", self.args.from.as_ref())
+            .option("--backup-key-file", key_file.map(|path| path.display()))
             .option("--to", Some(self.request.to))
             .option("--until", Some(self.request.until).filter(|until| *until > 0))
             .option("--plan-rev", Some(self.request.revision))

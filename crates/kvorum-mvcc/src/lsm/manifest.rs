@@ -17,17 +17,17 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::Read;
+use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lsm_tree::{AbstractTree, Tree};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::fault::{Fault, guarded};
 use super::layout::{VALUES, check_format, replace_durably, u32_at, u64_at};
+use super::scrub::checksum;
 use super::values::Values;
 use super::values::file::{Listing, ValueFile};
 
@@ -297,7 +297,7 @@ impl Manifest {
         let is_newest = !matches!(version, Ok(version) if version > self.version);
         let tables = self.tables.iter().filter_map(|(id, table)| {
             let path = tree.join("tables").join(id.to_string());
-            let is_damaged = match checksum(&path, |_| ()) {
+            let is_damaged = match checksum(&path, &mut |_| ()) {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => is_newest,
                 found => found.ok() != Some(table.checksum),
             };
@@ -306,7 +306,7 @@ impl Manifest {
         let pointer = version.is_err().then(|| tree.join("current"));
         let values = self.values.iter().filter_map(|file| {
             let path = file.path(&generation.join(VALUES));
-            (checksum(&path, |_| ()).ok() != Some(file.checksum)).then_some(path)
+            (checksum(&path, &mut |_| ()).ok() != Some(file.checksum)).then_some(path)
         });
         pointer.into_iter().chain(tables).chain(values).collect()
     }
@@ -330,46 +330,6 @@ impl Manifest {
             )));
         }
         Ok(())
-    }
-}
-
-/// Reads every table and value file of the present state whole and compares it with its checksum; `pace` is told of
-/// each piece read, and may sleep. Returns the bytes read.
-pub(super) fn scrub(tree: &Tree, values: &Values, mut pace: impl FnMut(u64)) -> Result<u64, Fault> {
-    // Holding the tables keeps their files from being removed by a compaction.
-    let tables: Vec<lsm_tree::Table> = guarded("listing the tables", || {
-        Ok(tree.current_version().iter_tables().cloned().collect())
-    })?;
-    let tables = tables
-        .iter()
-        .map(|table| ("table", table.id(), &**table.path, table.checksum().into_u128()));
-    let values = values
-        .files()
-        .map(|file| ("value file", file.listing.id, &*file.path, file.listing.checksum));
-    let mut total = 0;
-    for (kind, id, path, stated) in tables.chain(values) {
-        let found = checksum(path, |bytes| {
-            total += bytes;
-            pace(bytes);
-        });
-        if found.map_err(|error| Fault::io(format_args!("{kind} {id}"), &error))? != stated {
-            return Err(Fault::Corrupt(format!("{kind} {id}: checksum mismatch")));
-        }
-    }
-    Ok(total)
-}
-
-/// The checksum of a whole file; `pace` is told the bytes of each piece read.
-fn checksum(path: &Path, mut pace: impl FnMut(u64)) -> std::io::Result<u128> {
-    let (mut file, mut hash) = (File::open(path)?, Xxh3::new());
-    let mut buffer = vec![0; 256 * 1024];
-    loop {
-        let count = file.read(&mut buffer)?;
-        if count == 0 {
-            return Ok(hash.digest128());
-        }
-        hash.update(&buffer[..count]);
-        pace(count as u64);
     }
 }
 

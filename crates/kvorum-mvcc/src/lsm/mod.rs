@@ -27,6 +27,7 @@ mod layout;
 mod manifest;
 mod memtable;
 mod rebuild;
+mod scrub;
 mod shape;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,7 @@ use self::layout::{Current, Generation};
 use self::manifest::Manifest;
 use self::memtable::Memtable;
 pub use self::rebuild::damaged_files;
+pub use self::scrub::Scrub;
 use self::shape::Tables;
 pub use self::view::LsmView;
 use self::view::Published;
@@ -309,17 +311,6 @@ impl LsmStore {
             ..current
         };
         Ok(cleared.write(self.shared.home.dir())?)
-    }
-
-    /// Reads every table and value file whole and compares it with its checksum; `pace` is told of each piece read and
-    /// may sleep. For a background thread; returns the bytes read.
-    pub fn scrub(&self, pace: impl FnMut(u64)) -> Result<u64, StoreError> {
-        let (_, values) = lock(&self.shared.structure).files();
-        let result = manifest::scrub(&self.shared.tree, &values, pace);
-        if let Err(fault @ Fault::Corrupt(_)) = &result {
-            self.shared.latch(fault);
-        }
-        Ok(result?)
     }
 }
 

@@ -213,6 +213,11 @@ impl<S: Store> ReadView<S> {
         self.published.state.time_ms
     }
 
+    /// What turns [`ReadView::time_ms`] into Unix ms; `None` until a leader has written its wall clock.
+    pub fn wall_offset_ms(&self) -> Result<Option<i64>, StoreError> {
+        crate::timeline::offset_ms(&self.published.view)
+    }
+
     /// How many keys there are.
     pub fn live_keys(&self) -> u64 {
         self.published.state.live_keys

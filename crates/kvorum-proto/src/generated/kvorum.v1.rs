@@ -4348,6 +4348,9 @@ pub struct MemberReport {
     /// The last 32 entries that it appended since its start, the oldest first.
     #[prost(message, repeated, tag = "17")]
     pub log: ::prost::alloc::vec::Vec<LogEntry>,
+    /// Missing without a backup.
+    #[prost(message, optional, tag = "18")]
+    pub backup: ::core::option::Option<BackupStatus>,
 }
 /// Nested message and enum types in `MemberReport`.
 pub mod member_report {
@@ -4394,6 +4397,31 @@ pub mod member_report {
             }
         }
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupStatus {
+    /// Empty if the member has no backup.
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_encrypted: bool,
+    /// The name of the member that wrote last.
+    #[prost(string, tag = "3")]
+    pub writer: ::prost::alloc::string::String,
+    /// The newest revision that can be restored; 0 if none is known.
+    #[prost(int64, tag = "4")]
+    pub revision: i64,
+    /// Writes of this age or older can be restored. Without a revision: the time since the member's start.
+    #[prost(uint64, tag = "5")]
+    pub age_ms: u64,
+    /// The time since the last verification; 0 if there was none.
+    #[prost(uint64, tag = "6")]
+    pub verified_age_ms: u64,
+    /// Why the member cannot read or write the backup.
+    #[prost(string, tag = "7")]
+    pub error: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Certificate {
@@ -4942,6 +4970,25 @@ pub mod inspect_client {
             req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Checkup"));
             self.inner.unary(req, path, codec).await
         }
+        /// The continuous backup, as the answering member sees it. Needs no leader.
+        pub async fn backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/kvorum.v1.Inspect/Backup");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("kvorum.v1.Inspect", "Backup"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5021,6 +5068,11 @@ pub mod inspect_server {
             &self,
             request: tonic::Request<super::CheckupRequest>,
         ) -> std::result::Result<tonic::Response<super::CheckupResponse>, tonic::Status>;
+        /// The continuous backup, as the answering member sees it. Needs no leader.
+        async fn backup(
+            &self,
+            request: tonic::Request<super::BackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupStatus>, tonic::Status>;
     }
     /// The calls behind the console and behind `ls`, `search`, `du`, `history`, `diff`, `undo`, `top` and `doctor`.
     ///
@@ -5606,6 +5658,49 @@ pub mod inspect_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CheckupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/kvorum.v1.Inspect/Backup" => {
+                    #[allow(non_camel_case_types)]
+                    struct BackupSvc<T: Inspect>(pub Arc<T>);
+                    impl<T: Inspect> tonic::server::UnaryService<super::BackupRequest>
+                    for BackupSvc<T> {
+                        type Response = super::BackupStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inspect>::backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BackupSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -63,7 +63,7 @@ impl Lobby {
         standing.token.clone_from(&options.cluster_token);
         standing.wanted = discovery.wanted().names()[..discovery.roster.size].to_vec();
         (standing.holding, standing.can_remember) = (holding, discovery.formation.founded_file.is_some());
-        standing.has_snapshot = discovery.formation.initial_snapshot.is_some();
+        standing.has_snapshot = discovery.formation.has_initial_data();
         let desk = Desk(Arc::new(Mutex::new(State {
             name: options.name.clone(),
             standing,

@@ -12,7 +12,10 @@ use crate::directory::identity::Identity;
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_strange_content};
 use crate::directory::{self, identity_error};
 use crate::ending::StartError;
-use crate::restore::{RestoreOptions, Source, discard_partial, restore_from};
+use crate::restore::{
+    BackupSource, RestoreError, RestoreOptions, RestoreReport, Source, discard_partial, open_backup,
+    restore_from,
+};
 
 /// While this file exists beside an identity that has not started, log and store are those of an earlier identity.
 const OBSOLETE: &str = ".obsolete";
@@ -27,6 +30,7 @@ const FOUNDED: &str =
 pub(super) struct Volume<'a> {
     options: &'a ServeOptions,
     formation: &'a FormationOptions,
+    backup_key_file: Option<&'a Path>,
     identity: Option<Identity>,
     /// The content of the founded-file.
     memory: Option<Vec<u8>>,
@@ -38,6 +42,7 @@ impl<'a> Volume<'a> {
     pub(super) fn open(
         options: &'a ServeOptions,
         formation: &'a FormationOptions,
+        backup_key_file: Option<&'a Path>,
     ) -> Result<Volume<'a>, StartError> {
         let dir = &options.data_dir;
         let lock = Some(directory::prepare(options)?);
@@ -46,6 +51,7 @@ impl<'a> Volume<'a> {
         let volume = Volume {
             options,
             formation,
+            backup_key_file,
             identity,
             memory,
             lock,
@@ -136,26 +142,48 @@ impl<'a> Volume<'a> {
     pub(super) fn found(&mut self) -> Result<(), StartError> {
         let dir = &self.options.data_dir;
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
-        let Some(snapshot) = &self.formation.initial_snapshot else {
+        if !self.formation.has_initial_data() {
             tracing::info!("founding a new, empty cluster");
             return self.store(directory::found(self.options)?);
-        };
+        }
         // A restore needs an empty directory.
         std::fs::remove_file(dir.join("lock")).map_err(|error| self.unusable(error.to_string()))?;
         self.lock = None;
         discard_partial(dir);
+        let (source, restored) = match &self.formation.initial_snapshot {
+            Some(snapshot) => (
+                format!("initial-snapshot {}", snapshot.display()),
+                self.restore_snapshot(snapshot),
+            ),
+            None => (
+                format!("initial-backup {}", self.formation.initial_backup),
+                self.restore_backup(),
+            ),
+        };
+        let report = restored.map_err(|error| StartError::Other(format!("{source}: {error}")))?;
+        report.notes.iter().for_each(|note| tracing::warn!("{note}"));
+        let (revision, keys) = (report.restored.revision, report.restored.keys);
+        tracing::info!(revision, keys, "founding a cluster from {source}");
+        self.identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
+        Ok(())
+    }
+
+    fn restore_snapshot(&self, snapshot: &Path) -> Result<RestoreReport, RestoreError> {
         let how = RestoreOptions {
             bump_revision: self.formation.initial_revision_bump as u64,
             ..RestoreOptions::default()
         };
-        let refused = |error| StartError::Other(format!("initial-snapshot {}: {error}", snapshot.display()));
-        let report =
-            restore_from(self.options, Source::Path(snapshot), &how, &mut |_, _, _| {}).map_err(refused)?;
-        report.notes.iter().for_each(|note| tracing::warn!("{note}"));
-        let (revision, keys) = (report.restored.revision, report.restored.keys);
-        tracing::info!(revision, keys, "founding a cluster from {}", snapshot.display());
-        self.identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
-        Ok(())
+        restore_from(self.options, Source::Path(snapshot), &how, &mut |_, _, _| {})
+    }
+
+    fn restore_backup(&self) -> Result<RestoreReport, RestoreError> {
+        let archive = open_backup(&self.formation.initial_backup, self.backup_key_file)?;
+        let source = BackupSource::new(&archive, self.formation.initial_backup_at)?;
+        source.notes().iter().for_each(|note| tracing::warn!("{note}"));
+        let bump = Some(self.formation.initial_revision_bump as u64).filter(|bump| *bump > 0);
+        let (report, moment) = source.restore(self.options, bump, &mut |_, _, _| {})?;
+        tracing::info!("restored {moment} from the backup");
+        Ok(report)
     }
 
     /// Makes the directory that of the admitted member. The cluster has agreed that earlier data in it is not needed.

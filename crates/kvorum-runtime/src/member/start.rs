@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use kvorum_api::backup_options::BackupOptions;
 use kvorum_api::etcd_options::WATCH_PROGRESS_MIN;
-use kvorum_api::formation_options::FormationOptions;
 use kvorum_api::handle::{
     HandleOptions, Identity as Shown, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
 };
@@ -30,7 +30,9 @@ use tokio::sync::{Semaphore, watch};
 use super::Member;
 
 use super::activity;
+use crate::Extensions;
 use crate::adoption;
+use crate::backup::{self, Backed};
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::space::{SpaceWatch, report_free_space};
@@ -56,6 +58,7 @@ use crate::threads::log::{run_reader, run_writer};
 use crate::threads::log_metrics::LogMetrics;
 use crate::threads::rebuild::Rebuilder;
 use crate::threads::replica::{self as replica_thread, Outlets};
+use crate::threads::scrub::Scrubber;
 
 impl Member {
     pub(crate) fn start(
@@ -64,12 +67,12 @@ impl Member {
         runtime: &tokio::runtime::Runtime,
         peer_listeners: Vec<Socket>,
         directory: Directory,
-        formation: &FormationOptions,
+        extensions: &Extensions,
         wanted: Option<Wanted>,
     ) -> Result<Member, ServeError> {
         let mut recovered = Recovered::open(options, directory)?;
         let wiring = Wiring::new(options, &recovered, runtime.handle());
-        let node = &mut recovered.replica.node;
+        let (node, formation) = (&mut recovered.replica.node, &extensions.formation);
         node.prefer_leaders(
             formation.preferred_leaders.clone(),
             formation.last_resort_leaders.clone(),
@@ -79,7 +82,7 @@ impl Member {
             wiring.handle.set_wanted(wanted);
         }
         let network = Network::open(options, &recovered, &wiring, calls, peer_listeners)?;
-        run_threads(options, recovered, wiring, network)
+        run_threads(options, &extensions.backup, recovered, wiring, network)
     }
 }
 
@@ -355,6 +358,7 @@ impl Network {
 
 fn run_threads(
     options: &ServeOptions,
+    backup: &BackupOptions,
     recovered: Recovered,
     wiring: Wiring,
     network: Network,
@@ -415,7 +419,18 @@ fn run_threads(
         metrics.clone(),
     );
     let certificates = expiry::watch(options, &metrics, &runtime);
-    let surroundings = activity::surroundings(options, net.clone(), watch.clone(), certificates);
+    let mut surroundings = activity::surroundings(options, net.clone(), watch.clone(), certificates);
+    let backed = Backed {
+        handle: handle.clone(),
+        state: apply.machine().reader(),
+        log: log.reader(),
+        notices: notices.clone(),
+        runtime: runtime.clone(),
+    };
+    let backing = backup::configure(backup, &options.data_dir)?;
+    surroundings.backup = backing
+        .map(|backing| backed.start(backing, &metrics))
+        .transpose()?;
     metrics.activity().set_surroundings(surroundings);
     runtime.spawn(activity::take_samples(metrics.clone(), handle.clone()));
     let outlets = Outlets {
@@ -478,6 +493,8 @@ fn run_threads(
     };
     let stop = Arc::new(AtomicBool::new(false));
     let log_reader = log.reader();
+    let work = (log_work.clone(), apply_work.clone());
+    let (scrubber, scrubbing) = Scrubber::new(backup, log_reader.wal(), work, &metrics);
     let threads = vec![
         thread("log", &ending, {
             let inbox = inbox.clone();
@@ -503,6 +520,10 @@ fn run_threads(
                 .err()
                 .map(|error| End::Fatal(error.to_string()))
         })?,
+        thread("scrub", &ending, move || {
+            scrubber.run();
+            None
+        })?,
     ];
     let replica_ended = task("replica", &ending, &runtime, {
         let stop = stop.clone();
@@ -522,6 +543,7 @@ fn run_threads(
         apply_work,
         replica_ended,
         threads,
+        scrubbing,
         phase,
         peer_service,
         _peer_port: peer_port,

@@ -1,10 +1,13 @@
-//! Creates the data directory for a member of a new cluster. The source is a saved snapshot, or the data directory of a
+//! Creates the data directory for a member of a new cluster. The source is a saved snapshot, a backup, or the data directory of a
 //! member whose cluster is lost; either may be kvorum's or etcd's. The new cluster has the keys, history, leases and users
 //! of the old cluster, but none of its members.
 //!
 //! The Raft log starts from scratch, so it does not match the restored store yet. The store has an install record with the
 //! snapshot's index and term. On its first start, the member resets the log to that position.
 
+mod backup;
+mod past;
+mod replay;
 mod saved;
 pub(crate) mod state;
 pub(crate) mod survivor;
@@ -17,11 +20,13 @@ use std::path::{Path, PathBuf};
 use kvorum_api::etcd_ids::first_8;
 use kvorum_api::options::ServeOptions;
 use kvorum_model::{MemberRecord, Revision};
-use kvorum_mvcc::{SnapshotError, StoreError};
+use kvorum_mvcc::{LsmStore, SnapshotError, StoreError};
 use kvorum_raft::Configuration;
 use kvorum_wal::WalError;
 use sha2::{Digest, Sha256};
 
+pub use self::backup::{BackupSource, open_backup};
+pub use self::past::{Fate, Past};
 use self::saved::{HASH_BYTES, Saved};
 use self::state::State;
 pub(crate) use self::target::discard_partial;
@@ -189,16 +194,32 @@ pub fn restore_from(
     how: &RestoreOptions,
     progress: Progress<'_>,
 ) -> Result<RestoreReport, RestoreError> {
-    if how.bump_revision > BUMP_MAX {
-        return Err(refusal(format!("--bump-revision must be at most {BUMP_MAX}")));
-    }
-    target::make(options, |partial| {
-        let mut identity = directory::found(options)?;
-        let store = state::new_store(options, &partial.join("store"))?;
-        let mut state = match source {
+    check_bump(how)?;
+    restore_with(options, |partial, store| {
+        let state = match source {
             Source::Path(dir) if dir.is_dir() => State::of_directory(options, dir, store, partial, progress)?,
             source => State::of_snapshot(Saved::open(source, partial)?, store, how, progress)?,
         };
+        Ok((state, how.clone()))
+    })
+}
+
+fn check_bump(how: &RestoreOptions) -> Result<(), RestoreError> {
+    match how.bump_revision > BUMP_MAX {
+        true => Err(refusal(format!("--bump-revision must be at most {BUMP_MAX}"))),
+        false => Ok(()),
+    }
+}
+
+/// Fills `options.data_dir` with the state that `load` reads into a store. `load` also gets a directory for temporary files.
+fn restore_with(
+    options: &ServeOptions,
+    load: impl FnOnce(&Path, LsmStore) -> Result<(State, RestoreOptions), RestoreError>,
+) -> Result<RestoreReport, RestoreError> {
+    target::make(options, |partial| {
+        let mut identity = directory::found(options)?;
+        let (mut state, how) = load(partial, state::new_store(options, &partial.join("store"))?)?;
+        check_bump(&how)?;
         state.follows = how.follows;
         let members = initial_members_by_id(options)
             .into_iter()

@@ -1,6 +1,7 @@
 //! Reads an old cluster's state into a new store, and makes it the beginning of a new cluster.
 
 use std::path::Path;
+use std::time::Duration;
 
 use kvorum_api::options::ServeOptions;
 use kvorum_etcd::{Converted, Database, Replay};
@@ -32,6 +33,8 @@ pub(crate) fn new_store(options: &ServeOptions, dir: &Path) -> Result<LsmStore, 
     let options = lsm::Options {
         memtable_bytes: options.memtable_bytes as u64,
         cache_bytes: options.cache_bytes as u64,
+        // Only the restore itself reads it, and may take long.
+        view_age_max: Duration::MAX,
         ..lsm::Options::default()
     };
     drop(LsmStore::create(dir, options.clone())?);
@@ -163,14 +166,21 @@ impl State {
     }
 
     fn of_sink(sink: SnapshotSink<LsmStore>, in_doubt: u64) -> Result<State, RestoreError> {
-        Ok(State {
-            machine: sink.finish(kvorum_mvcc::Options::default())?,
+        Ok(State::of_machine(
+            sink.finish(kvorum_mvcc::Options::default())?,
+            in_doubt,
+        ))
+    }
+
+    pub(super) fn of_machine(machine: StateMachine<LsmStore>, in_doubt: u64) -> State {
+        State {
+            machine,
             etcd_key_bytes: None,
             bump: 0,
             follows: None,
             in_doubt,
             notes: Vec::new(),
-        })
+        }
     }
 
     /// Gives the state its new members, and makes the store current.

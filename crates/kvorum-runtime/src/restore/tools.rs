@@ -110,7 +110,7 @@ pub fn save_directory(
     Ok((save(&survivor.machine, format, out, progress)?, survivor.in_doubt))
 }
 
-fn save(
+pub(super) fn save(
     machine: &StateMachine<LsmStore>,
     format: SnapshotFormat,
     out: &mut dyn Write,

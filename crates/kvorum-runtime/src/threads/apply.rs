@@ -2,14 +2,14 @@
 //! batches it maintains the store. If the store turns out to be damaged, it only waits for the snapshot that replaces it.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use kvorum_api::handle::{ReplicaPort, StoreMetrics};
 use kvorum_api::metrics::Metrics;
 use kvorum_api::watching::WatchHandle;
 use kvorum_model::Error;
-use kvorum_mvcc::lsm::InstallRecord;
+use kvorum_mvcc::lsm::{InstallRecord, Scrub};
 use kvorum_mvcc::watch::Previous;
 use kvorum_mvcc::{Applied, LsmStore, Store, StoreError};
 use kvorum_node::{ApplyDriver, Input, Staged};
@@ -53,6 +53,10 @@ pub(crate) enum ApplyWork {
     Defragment(oneshot::Sender<Rewrite>),
     /// Publish the store's metrics now, then reply on the channel.
     Metrics(oneshot::Sender<()>),
+    /// Reply with a round of the scrub.
+    Scrub(Sender<Scrub>),
+    /// Make the store durable, so that the log can be purged.
+    Flush,
     Stop,
 }
 
@@ -163,6 +167,11 @@ impl Applier {
                     // An error means that the caller no longer waits.
                     let _ = done.send(());
                 }
+                ApplyWork::Scrub(answer) => drop(answer.send(self.driver.machine().store().begin_scrub())),
+                ApplyWork::Flush => match self.driver.machine().store().flush() {
+                    Ok(()) | Err(StoreError::NoSpace) => {}
+                    Err(error) => return Err(error.to_string()),
+                },
                 ApplyWork::Stop => return Ok(()),
             }
             self.build_wanted()?;

@@ -20,6 +20,8 @@ pub(crate) enum Notice {
     },
     /// Another frame of the snapshot for this peer was sent.
     SnapshotProgress(u64),
+    /// See [`kvorum_node::Node::keep_log`].
+    KeepLog(u64),
     /// See [`kvorum_node::Node::store_damaged`].
     StoreDamaged,
     /// See [`kvorum_node::Node::rebuild_received`].

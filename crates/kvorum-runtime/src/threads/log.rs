@@ -26,6 +26,10 @@ const WRITES_MAX: usize = 1024;
 pub(crate) enum LogWork {
     Persist(Persist),
     Purge(SnapshotMeta),
+    /// See [`kvorum_wal::Wal::abandon`]. On a full disk nothing is done; the scrub asks again.
+    Abandon {
+        segment: u64,
+    },
     Stop,
 }
 
@@ -62,6 +66,10 @@ pub(crate) fn run_writer<D: Disk>(
                     write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
                     fatal_to_replica(log.purge(&base), inbox)?;
                 }
+                LogWork::Abandon { segment } => match log.wal().abandon(segment) {
+                    Err(WalError::NoSpace { .. }) => {}
+                    result => fatal_to_replica(result, inbox)?,
+                },
                 LogWork::Stop => {
                     write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
                     return log.close();
@@ -96,6 +104,7 @@ pub(crate) fn run_writer<D: Disk>(
                     metrics,
                 )?,
                 LogWork::Purge(base) => fatal_to_replica(log.purge(&base), inbox)?,
+                LogWork::Abandon { .. } => {}
                 LogWork::Stop => return log.close(),
             }
         }

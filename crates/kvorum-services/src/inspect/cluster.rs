@@ -1,4 +1,4 @@
-//! The methods that ask all members: `Top` and `Checkup`. They need no leader.
+//! The methods about members: `Top` and `Checkup`, which ask all of them, and `Backup`. They need no leader.
 
 use std::time::{Duration, Instant};
 
@@ -96,6 +96,16 @@ pub(super) async fn checkup(
         is_auth_enabled: cluster.is_auth_enabled,
         members: reports,
     })
+}
+
+pub(super) async fn backup(
+    core: &Core,
+    context: &Context,
+    _: pb::BackupRequest,
+) -> Result<pb::BackupStatus, Status> {
+    core.require_token(context, Subject::Nothing)?;
+    core.require_user(context).await?;
+    Ok(core.metrics.activity().backup().unwrap_or_default())
 }
 
 /// Removes what tells about keys that the caller may not read.

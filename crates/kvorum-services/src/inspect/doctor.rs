@@ -1,5 +1,7 @@
 //! What is wrong with a cluster: findings from the reports of its members. `docs/operations/doctor.md` lists them.
 
+mod backup;
+
 use kvorum_model::Alarm;
 use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};
 use kvorum_proto::kvorum::v1::member_report::Reach;
@@ -94,6 +96,8 @@ impl Cluster<'_> {
             self.even_voters(),
             self.absent_members(),
             self.open_access(),
+            backup::stale(self.reports),
+            backup::unverified(self.reports),
         ];
         let mut findings: Vec<Finding> = of_cluster.into_iter().flatten().collect();
         for report in self.reports {
@@ -107,6 +111,7 @@ impl Cluster<'_> {
                     quota(report, status),
                     disk_space(report),
                     slow_watchers(report),
+                    backup::failing(report),
                     self.idle_learner(report, status),
                 ],
                 None => vec![self.member_down(report)],
@@ -605,6 +610,22 @@ mod tests {
                 codes(|b| b.status.as_mut().unwrap().applied_index = 50_000 - more),
             );
         }
+    }
+
+    #[test]
+    fn a_backup_must_be_fresh_verified_and_writable() {
+        let found = |age_ms, verified_age_ms, error: &str| {
+            codes(|b| {
+                let backup = b.backup.insert(Default::default());
+                (backup.revision, backup.age_ms, backup.verified_age_ms) = (7, age_ms, verified_age_ms);
+                backup.error = error.to_owned();
+            })
+        };
+        assert_eq!(found(60_000, 192 * HOUR_MS, ""), "");
+        assert_eq!(found(60_001, 1, ""), "backup-stale ");
+        assert_eq!(found(0, 0, ""), "backup-unverified ");
+        assert_eq!(found(0, 192 * HOUR_MS + 1, ""), "backup-unverified ");
+        assert_eq!(found(0, 1, "it is full"), "backup-failing b");
     }
 
     #[test]

@@ -51,6 +51,7 @@ pub(crate) fn service(core: Core) -> Service<Core> {
         "Permits" => permits,
         "Top" => cluster::top,
         "Checkup" => cluster::checkup,
+        "Backup" => cluster::backup,
     }
 }
 

@@ -6,10 +6,12 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use kvorum_api::Address;
+use kvorum_api::backup_options::{BackupMoment, parse_location};
 use kvorum_api::etcd_options::{Endpoint, Listener, Serves};
 use kvorum_api::formation_options::Discover;
 pub use kvorum_api::options::LogOutput;
 use kvorum_api::options::OnAuditFailure;
+use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::units::{format_duration, format_size, parse_bool, parse_duration_in, parse_size};
 
 use super::{MoreSettings, Settings, auth_token};
@@ -157,6 +159,24 @@ fn size(text: &str) -> Result<usize, String> {
         .map_err(|_| format!("`{text}` exceeds the address space of this machine"))
 }
 
+/// A time ago would mean another moment at each start.
+fn fixed_moment(text: &str) -> Result<BackupMoment, String> {
+    match (!text.is_empty()).then(|| moment::parse(text)).transpose()? {
+        None => Ok(BackupMoment::Newest),
+        Some(Moment::Revision(revision)) => Ok(BackupMoment::Revision(revision)),
+        Some(Moment::Time(ms)) => Ok(BackupMoment::Time(ms)),
+        Some(_) => Err("write a revision, or a time such as 2026-03-01T14:05:30Z".to_owned()),
+    }
+}
+
+fn show_moment(moment: &BackupMoment) -> String {
+    match moment {
+        BackupMoment::Revision(revision) => revision.to_string(),
+        BackupMoment::Time(ms) => moment::format_time(*ms),
+        _ => String::new(),
+    }
+}
+
 fn metrics_addresses(listeners: &[Listener]) -> Vec<Address> {
     let addresses = listeners.iter().filter_map(|listener| match &listener.at {
         Endpoint::Tcp(address) => Some(address.clone()),
@@ -241,7 +261,7 @@ macro_rules! optional_path {
 }
 
 /// The settings grouped by purpose, in the order of the help text.
-pub(super) const GROUPS: [(&str, &[&str]); 12] = [
+pub(super) const GROUPS: [(&str, &[&str]); 13] = [
     (
         "Cluster",
         &[
@@ -269,6 +289,8 @@ pub(super) const GROUPS: [(&str, &[&str]); 12] = [
             "cluster-size",
             "founded-file",
             "initial-snapshot",
+            "initial-backup",
+            "initial-backup-at",
             "initial-revision-bump",
         ],
     ),
@@ -337,6 +359,17 @@ pub(super) const GROUPS: [(&str, &[&str]); 12] = [
             "cache-bytes",
             "log-bytes-max",
             "skip-entry",
+        ],
+    ),
+    (
+        "Backup and scrub",
+        &[
+            "backup-to",
+            "backup-key-file",
+            "backup-keep",
+            "backup-base-interval",
+            "scrub-interval",
+            "scrub-rate",
         ],
     ),
     (
@@ -482,10 +515,67 @@ pub(super) static TABLE: &[Setting] = &[
         "Snapshot or data directory of kvorum or etcd from which the first member founds the cluster",
         more.formation.initial_snapshot
     ),
+    setting!(
+        "initial-backup",
+        "DIR|s3://BUCKET/PREFIX",
+        Text,
+        "Backup from which the first member founds the cluster; read with backup-key-file",
+        more.formation.initial_backup,
+        String::to_owned,
+        parse_location
+    ),
+    setting!(
+        "initial-backup-at",
+        "REVISION|TIME",
+        Text,
+        "Moment in initial-backup, such as 41 or 2026-03-01T14:05:30Z [default: the newest]",
+        more.formation.initial_backup_at,
+        show_moment,
+        fixed_moment
+    ),
     number!(
         "initial-revision-bump",
-        "Add this to the revision of initial-snapshot and drop its history, so that watchers start over",
+        "Add this to the revision of initial-snapshot or initial-backup and drop the history, so that watchers start over. A \
+         backup is always bumped, by default by a billion",
         more.formation.initial_revision_bump
+    ),
+    setting!(
+        "backup-to",
+        "DIR|s3://BUCKET/PREFIX",
+        Text,
+        "Back up continuously to this location; the same on all members",
+        more.backup.to,
+        String::to_owned,
+        parse_location
+    ),
+    optional_path!(
+        "backup-key-file",
+        "FILE",
+        "Encrypt the backup with the key in this file. Without it, the backup cannot be restored",
+        more.backup.key_file
+    ),
+    duration!(
+        h,
+        "backup-keep",
+        "How far back moments can be restored; 0: for ever",
+        more.backup.keep
+    ),
+    duration!(
+        h,
+        "backup-base-interval",
+        "Longest time between two snapshots in the backup",
+        more.backup.base_interval
+    ),
+    duration!(
+        h,
+        "scrub-interval",
+        "Pause between two checks of all files of the log and the store; 0: no checks",
+        more.backup.scrub_interval
+    ),
+    size!(
+        "scrub-rate",
+        "Bytes that these checks read in a second",
+        more.backup.scrub_rate
     ),
     list!(
         "preferred-leaders",

@@ -30,7 +30,7 @@ use kvorum_cli::failure::Failure;
 pub use plan::Plan;
 use values::{ValueSource, Values};
 
-use crate::config::{self, Flags, Settings, Sources};
+use crate::config::{self, Flags, Sources};
 use crate::start::{EnvFile, StoreFlags, Variables};
 
 /// The etcd flags that the user set, as `(name, value)`.
@@ -119,7 +119,7 @@ pub fn read_file(path: &Path, is_initialized: IsInitialized) -> Result<(Given, P
 
 /// Translates the values of etcd's flags into kvorum's settings, and validates the combined result.
 fn planned(values: Values, is_initialized: IsInitialized) -> Result<Plan, Failure> {
-    let plan = plan::plan(values, base()?, is_initialized).map_err(Failure::error)?;
+    let plan = plan::plan(values, own_config()?.settings, is_initialized).map_err(Failure::error)?;
     let valid = plan.settings.serve.validate();
     valid.map_err(|error| Failure::error(error.to_string()))?;
     Ok(plan)
@@ -161,16 +161,18 @@ fn with_file_or_environment(mut values: Values) -> Result<Values, Failure> {
 }
 
 /// kvorum's own settings, from the `KVORUM_*` variables.
-fn base() -> Result<Settings, Failure> {
+///
+/// # Errors
+/// One of them is invalid.
+pub fn own_config() -> Result<config::Config, Failure> {
     let is_ours =
         |(name, _): &(OsString, OsString)| name.to_str().is_some_and(|name| name.starts_with("KVORUM_"));
     let variables = Variables::read(std::env::vars_os().filter(is_ours), EnvFile::None, Path::new(""))?;
-    let config = config::Config::load(Sources {
+    config::Config::load(Sources {
         file: None,
         variables: &variables,
         flags: &Flags::default(),
         store_flags: &StoreFlags::default(),
         started_as: None,
-    })?;
-    Ok(config.settings)
+    })
 }

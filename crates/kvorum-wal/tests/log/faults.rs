@@ -436,6 +436,41 @@ fn scrubbing_finds_rot() {
     scrub().unwrap();
 }
 
+#[test]
+fn an_abandoned_segment_goes_with_its_damage_and_the_vote_stays() {
+    let disk = SimDisk::new(1);
+    let mut wal = create(&disk);
+    wal.append(&[vote(1, 2), entries(1, 3, 1, 100)]).unwrap();
+    let (reader, names) = (
+        wal.reader(),
+        disk.list(dir()).unwrap().into_iter().map(|file| file.name),
+    );
+    let (segment, name) = (
+        reader.last_segment(),
+        names.filter(|name| name.ends_with(".log")).min().unwrap(),
+    );
+    disk.rot(&dir().join(name), 4096 + 30, 1);
+    assert!(reader.scrub(0).is_err());
+    wal.abandon(segment).unwrap();
+    assert!(reader.has_segment(segment), "its entries are still needed");
+    wal.append(&[entries(4, 5, 1, 100)]).unwrap();
+    wal.purge(Base {
+        index: 3,
+        term: 1,
+        ..Base::default()
+    })
+    .unwrap();
+    wal.append(&[entries(6, 6, 1, 100)]).unwrap();
+    assert!(!reader.has_segment(segment));
+    drop(wal);
+    let (wal, recovered) = open(&disk.crash(1)).unwrap();
+    let model = as_model(&wal, &recovered);
+    assert_eq!(
+        (model.last_index(), model.entries.len(), Some(model.hard_state)),
+        (6, 3, vote(1, 2).hard_state)
+    );
+}
+
 /// Whatever is in the files, opening them ends with a result, and a log that opens is readable.
 #[test]
 fn garbage_is_never_a_panic() {

@@ -9,6 +9,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod advice;
+mod backup;
 mod bad_input;
 mod cluster;
 mod command_line;

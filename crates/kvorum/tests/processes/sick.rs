@@ -331,6 +331,48 @@ async fn a_leader_that_finds_its_store_damaged_hands_over_and_rebuilds_it() {
 }
 
 #[tokio::test]
+async fn the_scrub_finds_and_repairs_damage_that_nobody_reads() {
+    let scrub = ["--scrub-interval=200ms", "--scrub-rate=64MiB"];
+    let mut cluster = Cluster::start(3, &[&SETTINGS[..], &scrub].concat()).await;
+    let at = (cluster.leader().await + 1) % 3;
+    let member = &cluster.members[at];
+    let file = damage_a_file(member).await;
+    let log = member.wait_for_log("rebuilt the damaged store").await;
+    assert!(log.contains(&format!("damaged in {}", file.display())), "{log}");
+
+    // An entry that is only in the log.
+    member
+        .client()
+        .put("last", "in the log and nowhere else")
+        .await
+        .unwrap();
+    let (segment, offset) = eventually("the entry is in a segment", PATIENCE, async || {
+        fs::read_dir(member.data_dir.join("log"))
+            .unwrap()
+            .find_map(|entry| {
+                let (path, mut start) = (entry.unwrap().path(), Vec::new());
+                std::io::Read::read_to_end(
+                    &mut std::io::Read::take(fs::File::open(&path).ok()?, 8 << 20),
+                    &mut start,
+                )
+                .ok()?;
+                Some((path, start.windows(12).position(|part| part == b"nowhere else")?))
+            })
+    })
+    .await;
+    let file = fs::OpenOptions::new().write(true).open(segment).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&file, b"N", offset as u64).unwrap();
+    member.wait_for_log("replaced the damaged file of the log").await;
+    cluster.members[at].kill().await;
+    cluster.members[at].start();
+    cluster.check_agreement().await;
+    assert_eq!(
+        cluster.members[at].local_records("last").await[0].value,
+        "in the log and nowhere else"
+    );
+}
+
+#[tokio::test]
 async fn stores_that_do_not_open_stay_unchanged_until_a_healthy_peer_is_there() {
     let mut cluster = Cluster::start(3, &SETTINGS).await;
     fill(&cluster.members[0], "key", 40).await;

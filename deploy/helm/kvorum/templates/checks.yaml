@@ -33,11 +33,27 @@
 {{- end }}
 {{- end }}
 
-{{- if .Values.initialSnapshot.path }}
-{{- if not .Values.initialSnapshot.volume }}
+{{- range list .Values.backup.to .Values.initialBackup.from }}
+{{- if and . (not (hasPrefix "s3://" .)) (not $.Values.backup.volume) }}
+{{- fail (printf "the backup %s is a directory: set backup.volume, or write s3://BUCKET/PREFIX" .) }}
+{{- end }}
+{{- end }}
+
+{{- with .Values.initialBackup.from }}
+{{- if eq (trimSuffix "/" .) (trimSuffix "/" $.Values.backup.to) }}
+{{- fail "a restored cluster cannot write to the backup that it comes from: set another backup.to" }}
+{{- end }}
+{{- if $.Values.initialSnapshot.path }}
+{{- fail "a cluster starts from initialBackup.from or from initialSnapshot.path: set only one" }}
+{{- end }}
+{{- end }}
+
+{{- if and .Values.initialSnapshot.path (not .Values.initialSnapshot.volume) }}
 {{- fail "initialSnapshot.path needs the volume that has the file: set initialSnapshot.volume" }}
 {{- end }}
+
+{{- if or .Values.initialSnapshot.path .Values.initialBackup.from }}
 {{- if and (include "kvorum.resumes" .) (not .Values.clusterToken) }}
-{{- fail (printf "cannot start from a snapshot: the claims %s-%s-N of an earlier installation exist (delete them, set another storage.name, or clear initialSnapshot.path to go on with their data)" .Values.storage.name (include "kvorum.fullname" .)) }}
+{{- fail (printf "cannot start from a snapshot or a backup: the claims %s-%s-N of an earlier installation exist (delete them, set another storage.name, or clear initialSnapshot.path and initialBackup.from to go on with their data)" .Values.storage.name (include "kvorum.fullname" .)) }}
 {{- end }}
 {{- end }}

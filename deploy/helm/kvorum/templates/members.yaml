@@ -38,6 +38,9 @@ spec:
         {{- merge (dict "kvorum/cluster-token" $token) .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       {{- include "kvorum.podSpec" . | nindent 6 }}
+      {{- with .Values.backup.s3.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
       {{- with .Values.affinity }}
       affinity:
@@ -94,12 +97,17 @@ spec:
             - --initial-revision-bump={{ . }}
             {{- end }}
             {{- end }}
+            {{- include "kvorum.backupArgs" . | indent 12 }}
             {{- range $flag, $value := .Values.settings }}
             {{- /* toString would write a large number with an exponent. */}}
             {{- if not (kindIs "invalid" $value) }}
             - {{ printf "--%s=%s" $flag (ternary $value (toJson $value) (kindIs "string" $value)) | quote }}
             {{- end }}
             {{- end }}
+          {{- with .Values.backup.s3.existingSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -111,6 +119,7 @@ spec:
             - name: KVORUM_ENDPOINTS
               value: {{ include "kvorum.scheme" . }}://$(POD_NAME).{{ $domain }}:2379
             {{- include "kvorum.clientTlsEnv" . | indent 12 }}
+            {{- include "kvorum.backupEnv" . | indent 12 }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -148,7 +157,8 @@ spec:
             # Not read-only: the directory of a member is locked while it is read.
             - {name: initial-snapshot, mountPath: /snapshot}
             {{- end }}
-            # Snapshots in etcd's format need temporary space.
+            {{- include "kvorum.backupMounts" . | indent 12 }}
+            # Snapshots in etcd's format and `backup verify` need temporary space.
             - {name: tmp, mountPath: /tmp}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
@@ -159,6 +169,7 @@ spec:
         - name: peer-tls
           secret: {secretName: {{ include "kvorum.peerSecret" . | quote }}, defaultMode: 288} # 0440
         {{- include "kvorum.clientTlsVolume" . | indent 8 }}
+        {{- include "kvorum.backupVolumes" . | indent 8 }}
         {{- if .Values.initialSnapshot.path }}
         - name: initial-snapshot
           {{- toYaml .Values.initialSnapshot.volume | nindent 10 }}

@@ -42,4 +42,7 @@ spec:
         - {port: 53, protocol: TCP}
         - {port: 5353, protocol: UDP}
         - {port: 5353, protocol: TCP}
+    {{- if and (include "kvorum.usesS3" .) .Values.backup.s3.egress }}
+    {{- toYaml .Values.backup.s3.egress | nindent 4 }}
+    {{- end }}
 {{- end }}

@@ -132,7 +132,7 @@ const WITHOUT_KEYS: &[(&str, &str, &str)] = &[
     (
         "reports on users and members",
         "kvorum.v1.Inspect",
-        "Permits Top Checkup",
+        "Permits Top Checkup Backup",
     ),
     ("reports counters of one member", "kv.KVStore", "GetClusterStatus"),
     ("reports counters of one member", "raft_pb.RaftService", "Info"),

@@ -1,0 +1,328 @@
+//! The objects of one cluster in a location.
+//!
+//! The object `kvorum-backup.json` names the cluster and the key. All others lie in a folder of that cluster, so two clusters
+//! that claim a location in the same moment cannot harm each other's objects.
+
+use std::io::{self, Read};
+use std::sync::mpsc::{self, Receiver};
+
+use bytes::{Buf, Bytes};
+use kvorum_raft::{Entry, EntryKind};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::names::{Changes, Piece, Point};
+use crate::{Catalog, Error, Key, Location, Plan, now_ms, seal};
+
+const OWNER: &str = "kvorum-backup.json";
+const FORMAT: u32 = 1;
+const HEAD: &str = "head";
+const VERIFIED: &str = "verified";
+const KINDS: [EntryKind; 3] = [EntryKind::Command, EntryKind::Config, EntryKind::Noop];
+
+#[derive(Serialize, Deserialize)]
+struct Owner {
+    format: u32,
+    cluster: String,
+    /// The ID of the key; `None` if the objects are not encrypted.
+    key: Option<String>,
+}
+
+/// How far the backup has come. Its writer replaces it every few seconds, also if nothing has changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub writer: u64,
+    pub writer_name: String,
+    /// Random, so that each head differs from the one before.
+    pub stamp: u64,
+    pub point: Point,
+    /// The newest object of changes.
+    pub last: Option<Changes>,
+    /// All entries above this index are stored.
+    pub since: u64,
+    /// The index of the newest base.
+    pub base: Option<u64>,
+    /// The cluster time at which the point was the newest state.
+    pub cluster_ms: u64,
+    /// All writes that were acknowledged before this time can be restored; in Unix ms, by the writer's clock.
+    pub complete_ms: Option<u64>,
+}
+
+impl Head {
+    /// Whether a base and the changes behind it lead to the point.
+    pub fn is_whole(&self) -> bool {
+        self.base >= Some(self.since)
+    }
+}
+
+/// The backup in a location.
+#[derive(Clone)]
+pub struct Archive {
+    pub(crate) location: Location,
+    key: Option<Key>,
+    folder: String,
+}
+
+impl Archive {
+    /// Opens the backup that is there.
+    ///
+    /// # Errors
+    /// There is none, or the key is not its key.
+    pub fn open(location: Location, key: Option<Key>) -> Result<Archive, Error> {
+        let owner = owner(&location)?.ok_or_else(|| {
+            Error::Refused(format!(
+                "there is no backup: {OWNER} is missing; give the location as in --backup-to"
+            ))
+        })?;
+        Archive::of(location, key, owner)
+    }
+
+    /// Opens the backup of `cluster`, or begins it.
+    pub(crate) fn claim(location: &Location, key: Option<Key>, cluster: u128) -> Result<Archive, Error> {
+        let own = Owner {
+            format: FORMAT,
+            cluster: format!("{cluster:032x}"),
+            key: key.as_ref().map(|key| key.id.clone()),
+        };
+        let mut found = owner(location)?;
+        if found.is_none() {
+            location.objects.create(OWNER, json(&own).into())?;
+            found = owner(location)?;
+        }
+        let found =
+            found.ok_or_else(|| Error::Unavailable(format!("{OWNER} was written, but is not there")))?;
+        if found.cluster != own.cluster {
+            return Err(Error::Refused(
+                "it holds the backup of another cluster, or of this one before a restore; choose an empty location".to_owned(),
+            ));
+        }
+        Archive::of(location.clone(), key, found)
+    }
+
+    fn of(location: Location, key: Option<Key>, owner: Owner) -> Result<Archive, Error> {
+        let why = match (&owner.key, &key) {
+            (Some(_), None) => "the backup is encrypted; give its key file",
+            (None, Some(_)) => {
+                "the backup is not encrypted; give no key file, or choose an empty location for an encrypted one"
+            }
+            (Some(id), Some(key)) if *id != key.id => {
+                "the backup is encrypted with another key; give its key file"
+            }
+            _ => {
+                let folder = owner.cluster;
+                return Ok(Archive {
+                    location,
+                    key,
+                    folder,
+                });
+            }
+        };
+        Err(Error::Refused(why.to_owned()))
+    }
+
+    /// The UUID of its cluster, in hexadecimal.
+    pub fn cluster(&self) -> &str {
+        &self.folder
+    }
+
+    /// Where it is.
+    pub fn location(&self) -> &Location {
+        &self.location
+    }
+
+    /// Lists the objects.
+    ///
+    /// # Errors
+    /// The location does not answer.
+    pub fn catalog(&self) -> Result<Catalog, Error> {
+        // The head comes first: the listing then has all objects that it promises.
+        Ok(Catalog::new(
+            self.head()?,
+            self.location.objects.list(&self.folder)?,
+        ))
+    }
+
+    /// When the backup was last verified, in Unix ms.
+    ///
+    /// # Errors
+    /// The location does not answer.
+    pub fn verified_ms(&self) -> Result<Option<u64>, Error> {
+        self.note(VERIFIED)
+    }
+
+    /// Records that the backup has just been verified.
+    ///
+    /// # Errors
+    /// The location does not answer, or may not be written.
+    pub fn note_verified(&self) -> Result<(), Error> {
+        self.put(VERIFIED, &json(&now_ms()))
+    }
+
+    /// The snapshot with which a plan begins.
+    pub fn base(&self, plan: &Plan) -> BaseReader {
+        let base = plan.base;
+        let names = (0..plan.parts).map(move |number| base.name(Piece::Part(number)));
+        BaseReader {
+            parts: self.read_ahead(names.collect(), |archive, name| archive.get(name)),
+            part: Bytes::new(),
+        }
+    }
+
+    /// The entries behind that snapshot, as far as they are kept.
+    pub fn changes(&self, plan: &Plan) -> ChangesReader {
+        let read = |archive: &Archive, changes: &Changes| Ok((archive.entries(changes)?, changes.end));
+        ChangesReader(self.read_ahead(plan.changes.clone(), read))
+    }
+
+    /// Reads on another thread, one object ahead of the caller.
+    fn read_ahead<N: Send + 'static, T: Send + 'static>(
+        &self,
+        names: Vec<N>,
+        read: fn(&Archive, &N) -> Result<T, Error>,
+    ) -> Receiver<Result<T, Error>> {
+        let ((sender, receiver), archive) = (mpsc::sync_channel(1), self.clone());
+        std::thread::spawn(move || names.iter().all(|name| sender.send(read(&archive, name)).is_ok()));
+        receiver
+    }
+
+    /// A damaged head counts as none: the other objects do not need it.
+    pub(crate) fn head(&self) -> Result<Option<Head>, Error> {
+        self.note(HEAD)
+    }
+
+    pub(crate) fn put_head(&self, head: &Head) -> Result<(), Error> {
+        self.put(HEAD, &json(head))
+    }
+
+    fn note<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
+        match self.get(name) {
+            Ok(content) => Ok(serde_json::from_slice(&content).ok()),
+            Err(Error::Damaged { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) fn path(&self, name: &str) -> String {
+        format!("{}/{name}", self.folder)
+    }
+
+    fn get(&self, name: &str) -> Result<Bytes, Error> {
+        let name = self.path(name);
+        let why = match self.location.objects.get(&name)? {
+            Some(sealed) => match seal::open(self.key.as_ref(), &name, sealed) {
+                Some(content) => return Ok(content),
+                None => "is cut off or altered",
+            },
+            None => "is missing",
+        };
+        Err(Error::Damaged { name, why })
+    }
+
+    pub(crate) fn put(&self, name: &str, content: &[u8]) -> Result<(), Error> {
+        let name = self.path(name);
+        self.location
+            .objects
+            .put(&name, seal::seal(self.key.as_ref(), &name, content))
+    }
+
+    pub(crate) fn delete(&self, names: &[String]) -> Result<(), Error> {
+        match names {
+            [] => Ok(()),
+            _ => self
+                .location
+                .objects
+                .delete(names.iter().map(|name| self.path(name)).collect()),
+        }
+    }
+
+    /// Each entry is `term u64 | kind u8 | length u32 | data`.
+    pub(crate) fn put_entries(&self, changes: &Changes, entries: Vec<Entry>) -> Result<(), Error> {
+        let mut content = Vec::with_capacity(entries.iter().map(|entry| 13 + entry.data.len()).sum());
+        for entry in entries {
+            let kind = KINDS.iter().position(|kind| *kind == entry.kind);
+            let length = u32::try_from(entry.data.len()).expect("an entry is limited far below 4 GiB");
+            content.extend_from_slice(&entry.term.to_le_bytes());
+            content.push(kind.expect("all kinds are listed") as u8);
+            content.extend_from_slice(&length.to_le_bytes());
+            content.extend_from_slice(&entry.data);
+        }
+        self.put(&changes.name(), &content)
+    }
+
+    pub(crate) fn entries(&self, changes: &Changes) -> Result<Vec<Entry>, Error> {
+        read_entries(changes, self.get(&changes.name())?).ok_or_else(|| Error::Damaged {
+            name: self.path(&changes.name()),
+            why: "does not hold the entries that its name says",
+        })
+    }
+}
+
+pub(crate) fn read_entries(changes: &Changes, mut content: Bytes) -> Option<Vec<Entry>> {
+    let mut entry = |index| {
+        let (term, kind) = (
+            content.try_get_u64_le().ok()?,
+            *KINDS.get(usize::from(content.try_get_u8().ok()?))?,
+        );
+        let length = content.try_get_u32_le().ok()? as usize;
+        let data = (length <= content.len()).then(|| content.split_to(length))?;
+        Some(Entry {
+            term,
+            index,
+            kind,
+            data,
+        })
+    };
+    let entries: Option<Vec<Entry>> = (changes.first..=changes.last).map(&mut entry).collect();
+    entries.filter(|_| content.is_empty())
+}
+
+fn json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("these types have no map")
+}
+
+fn owner(location: &Location) -> Result<Option<Owner>, Error> {
+    let Some(content) = location.objects.get(OWNER)? else {
+        return Ok(None);
+    };
+    let is_uuid = |text: &str| text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    match serde_json::from_slice::<Owner>(content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&content)) {
+        Ok(Owner { format, .. }) if format != FORMAT => Err(Error::Refused(format!(
+            "the backup has format {format}, and this version reads format {FORMAT}; upgrade kvorum"
+        ))),
+        Ok(owner) if is_uuid(&owner.cluster) => Ok(Some(owner)),
+        _ => Err(Error::Refused(format!(
+            "{OWNER} is damaged; delete it, and a running member writes it again"
+        ))),
+    }
+}
+
+/// The bytes of a snapshot. A failed read has an [`Error`] inside.
+#[derive(Debug)]
+pub struct BaseReader {
+    parts: Receiver<Result<Bytes, Error>>,
+    part: Bytes,
+}
+
+impl Read for BaseReader {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.part.is_empty() {
+            let Ok(part) = self.parts.recv() else { return Ok(0) };
+            self.part = part.map_err(io::Error::other)?;
+        }
+        let count = self.part.len().min(into.len());
+        self.part.copy_to_slice(&mut into[..count]);
+        Ok(count)
+    }
+}
+
+/// The entries of one object after the other, each time with the state after them if that is known. They may overlap.
+#[derive(Debug)]
+pub struct ChangesReader(Receiver<Result<(Vec<Entry>, Option<Point>), Error>>);
+
+impl Iterator for ChangesReader {
+    type Item = Result<(Vec<Entry>, Option<Point>), Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0.recv().ok()
+    }
+}

@@ -1,0 +1,180 @@
+//! The way to a moment: a base, the changes behind it, and where to stop.
+
+use crate::names::{Base, Changes, Point, time_text};
+use crate::{Catalog, Error, Span};
+
+/// A wall clock that differs by more than this from what cluster time suggests has jumped, in ms.
+const JUMP_MS: u64 = 1000;
+
+/// Where a replay stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Stop {
+    /// After this entry.
+    Index(u64),
+    /// After the entry that makes this revision.
+    Revision(i64),
+    /// Before the first entry behind `after` that was written later than `wall_ms`.
+    Time {
+        /// The index of an entry that was written by then.
+        after: u64,
+        /// In Unix ms.
+        wall_ms: u64,
+    },
+}
+
+/// How to restore one moment.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Plan {
+    /// Where to stop.
+    pub stop: Stop,
+    /// What the user should know, one line each.
+    pub notes: Vec<String>,
+    pub(crate) base: Base,
+    pub(crate) parts: u64,
+    /// Up to the end of the span.
+    pub(crate) changes: Vec<Changes>,
+}
+
+impl Plan {
+    /// The state of its base.
+    pub fn start(&self) -> Point {
+        self.base.point
+    }
+}
+
+impl Span {
+    /// From the newest base that is not `too_late`, or else from the first.
+    fn plan(&self, stop: Stop, too_late: impl Fn(&Point) -> bool) -> Plan {
+        let found = self.bases.iter().rfind(|(base, _)| !too_late(&base.point));
+        let (base, parts) = *found.unwrap_or(&self.bases[0]);
+        let changes = self
+            .changes
+            .iter()
+            .filter(|changes| changes.last > base.point.index);
+        Plan {
+            stop,
+            notes: Vec::new(),
+            base,
+            parts,
+            changes: changes.copied().collect(),
+        }
+    }
+
+    /// One plan for each base, up to the point after the next one. Together they read every object of the span.
+    pub fn plans(&self) -> Vec<Plan> {
+        let ends = self
+            .bases()
+            .skip(1)
+            .map(|next| next.index)
+            .chain([self.last().index]);
+        let plan = |(base, end): (Point, u64)| {
+            let stop = self.points.iter().find(|point| point.index > end);
+            self.plan(Stop::Index(stop.map_or(end, |stop| stop.index)), |point| {
+                point.index > base.index
+            })
+        };
+        self.bases().zip(ends).map(plan).collect()
+    }
+}
+
+impl Catalog {
+    /// The plan for the newest moment.
+    ///
+    /// # Errors
+    /// There is no complete base, or objects have been lost.
+    pub fn plan_newest(&self) -> Result<Plan, Error> {
+        let span = self
+            .spans()
+            .last()
+            .ok_or_else(|| self.refusal("there is nothing to restore"))?;
+        let (last, mut plan) = (span.last(), span.plan(Stop::Index(span.last().index), |_| false));
+        let Some(newest) = self.newest().filter(|newest| newest.index > last.index) else {
+            return Ok(plan);
+        };
+        if self
+            .head
+            .as_ref()
+            .is_some_and(|head| head.is_whole() && head.point.index > last.index)
+        {
+            return Err(Error::Refused(format!(
+                "the backup went up to {newest}, but an object after {last} is missing; restore that moment with --at {}",
+                last.revision
+            )));
+        }
+        plan.notes.push(format!(
+            "the cluster went on to {newest}, but the changes after {last} cannot be restored"
+        ));
+        Ok(plan)
+    }
+
+    /// The plan for the moment at which a revision was written.
+    ///
+    /// # Errors
+    /// It is not kept.
+    pub fn plan_revision(&self, revision: i64) -> Result<Plan, Error> {
+        let has_it = |span: &&Span| (span.first().revision..=span.last().revision).contains(&revision);
+        let span = self.spans().iter().find(has_it);
+        let span = span.ok_or_else(|| self.refusal(&format!("revision {revision} is not kept")))?;
+        Ok(span.plan(Stop::Revision(revision), |base| base.revision > revision))
+    }
+
+    /// The plan for a time in Unix ms, by the leader's clock.
+    ///
+    /// # Errors
+    /// It is not kept, or the clock has shown it more than once.
+    pub fn plan_time(&self, wall_ms: u64) -> Result<Plan, Error> {
+        // The points after which the clock passes the time, and whether it runs through it. Otherwise it jumps, or no member runs.
+        let mut passes: Vec<(&Span, Point, bool)> = Vec::new();
+        let mut has_jumped = false;
+        for span in self.spans() {
+            for pair in span.points.windows(2) {
+                let (before, after) = (pair[0], pair[1]);
+                has_jumped |= after.wall_ms.saturating_add(JUMP_MS) < before.wall_ms;
+                if (before.wall_ms..after.wall_ms).contains(&wall_ms) {
+                    let passed_ms = after.cluster_ms.saturating_sub(before.cluster_ms);
+                    passes.push((
+                        span,
+                        before,
+                        wall_ms - before.wall_ms <= passed_ms.saturating_add(JUMP_MS),
+                    ));
+                }
+            }
+            passes.extend((span.last().wall_ms == wall_ms).then(|| (span, span.last(), true)));
+        }
+        if passes.iter().any(|(.., runs)| *runs) {
+            passes.retain(|(.., runs)| *runs);
+        }
+        let time = time_text(wall_ms);
+        let (span, before) = match passes[..] {
+            [] => return Err(self.refusal(&format!("{time} is not kept"))),
+            [(span, before, _)] => (span, before),
+            [(_, first, _), .., (_, last, _)] => {
+                return Err(Error::Refused(format!(
+                    "the leader's clock went back and showed {time} more than once, after revision {} and after revision {}; \
+                     give a revision",
+                    first.revision, last.revision
+                )));
+            }
+        };
+        let after = before.index;
+        let mut plan = span.plan(Stop::Time { after, wall_ms }, |base| base.index > after);
+        if has_jumped {
+            plan.notes.push(
+                "the leader's clock has jumped back, so times may be wrong; check the revision".to_owned(),
+            );
+        }
+        Ok(plan)
+    }
+
+    fn refusal(&self, what: &str) -> Error {
+        let spans: Vec<String> = self.spans().iter().map(Span::to_string).collect();
+        Error::Refused(match spans.is_empty() {
+            true => format!(
+                "{what}: the backup has no complete base; its upload has not ended, or a part is missing"
+            ),
+            false => format!("{what}; the backup has {}", spans.join(", and ")),
+        })
+    }
+}

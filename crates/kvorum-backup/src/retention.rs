@@ -1,0 +1,48 @@
+//! Removes what no kept moment needs.
+//!
+//! The *anchor* is the newest complete base that is at least as old as the oldest moment to keep. Older bases go, and then the
+//! changes up to the anchor. So after any part of the deletions, each base that is complete still has its changes.
+
+use crate::names::{Base, Piece};
+use crate::{Archive, Catalog, Error};
+
+/// An upload that has not ended after this much cluster time was given up, in ms.
+const ABANDONED_MS: u64 = 24 * 3_600_000;
+
+/// `now_ms` is cluster time. A `keep_ms` of 0 keeps all moments.
+pub(crate) fn remove_old(
+    archive: &Archive,
+    catalog: &Catalog,
+    now_ms: u64,
+    keep_ms: u64,
+) -> Result<(), Error> {
+    let complete = || catalog.spans().iter().flat_map(|span| span.bases());
+    let oldest_ms = now_ms.checked_sub(keep_ms).filter(|_| keep_ms > 0);
+    let anchor = complete().rfind(|base| Some(base.cluster_ms) <= oldest_ms);
+    let (anchor, newest) = (anchor.map_or(0, |base| base.index), complete().next_back());
+    let is_abandoned = |base: &Base| {
+        newest.is_some_and(|newest| base.point.index < newest.index)
+            || base.point.cluster_ms.saturating_add(ABANDONED_MS) < now_ms
+    };
+    let (mut ends, mut rest) = (Vec::new(), Vec::new());
+    for (base, pieces) in &catalog.bases {
+        // One that has lost a part stays as long as a complete one would: the part may come back.
+        let has_ended = pieces.keys().any(|piece| matches!(piece, Piece::End { .. }));
+        if base.point.index < anchor || !has_ended && is_abandoned(base) {
+            for piece in pieces.keys() {
+                let names = if matches!(piece, Piece::End { .. }) {
+                    &mut ends
+                } else {
+                    &mut rest
+                };
+                names.push(base.name(*piece));
+            }
+        }
+    }
+    let changes = catalog.changes.keys().filter(|changes| changes.last <= anchor);
+    rest.extend(changes.map(|changes| changes.name()));
+    archive.delete(&ends)?;
+    archive.delete(&rest)?;
+    archive.location.objects.tidy(archive.cluster());
+    Ok(())
+}

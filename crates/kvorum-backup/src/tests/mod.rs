@@ -1,0 +1,305 @@
+//! The writers of a modelled cluster on a location in memory, with a clock that the tests move.
+
+#![allow(clippy::unwrap_used)]
+
+mod objects;
+mod writers;
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kvorum_raft::{Entry, EntryKind};
+
+use crate::location::Objects;
+use crate::writer::{Bases, Shared, Shipper};
+use crate::{Archive, Catalog, Error, Frames, Key, Location, Member, Options, Plan, Point, Standing};
+
+#[derive(Default)]
+struct Bucket {
+    objects: BTreeMap<String, Bytes>,
+    is_away: bool,
+    is_full: bool,
+    /// So many more objects can be deleted; `None` for all.
+    deletions_left: Option<usize>,
+}
+
+#[derive(Clone, Default)]
+struct Memory(Arc<Mutex<Bucket>>);
+
+impl Memory {
+    fn lock(&self) -> MutexGuard<'_, Bucket> {
+        self.0.lock().unwrap()
+    }
+
+    fn reach(&self) -> Result<MutexGuard<'_, Bucket>, Error> {
+        Some(self.lock())
+            .filter(|bucket| !bucket.is_away)
+            .ok_or(Error::Unavailable("away".into()))
+    }
+
+    fn location(&self) -> Location {
+        Location::of("memory", Arc::new(self.clone()))
+    }
+
+    fn names(&self, part: &str) -> Vec<String> {
+        self.lock()
+            .objects
+            .keys()
+            .filter(|name| name.contains(part))
+            .cloned()
+            .collect()
+    }
+}
+
+impl Objects for Memory {
+    fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        Ok(self.reach()?.objects.get(name).cloned())
+    }
+
+    fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+        let mut bucket = Some(self.reach()?)
+            .filter(|bucket| !bucket.is_full)
+            .ok_or(Error::Unavailable("full".into()))?;
+        bucket.objects.insert(name.to_owned(), bytes);
+        Ok(())
+    }
+
+    fn create(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+        self.get(name)?.map_or_else(|| self.put(name, bytes), |_| Ok(()))
+    }
+
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, Error> {
+        let below = |(name, bytes): (&String, &Bytes)| {
+            Some((name.strip_prefix(folder)?[1..].to_owned(), bytes.len() as u64))
+        };
+        Ok(self.reach()?.objects.iter().rev().filter_map(below).collect())
+    }
+
+    fn delete(&self, names: Vec<String>) -> Result<(), Error> {
+        let mut bucket = self.reach()?;
+        // From the end: no order is promised.
+        for name in names.iter().rev() {
+            if let Some(left) = &mut bucket.deletions_left {
+                *left = left.checked_sub(1).ok_or(Error::Unavailable("killed".into()))?;
+            }
+            bucket.objects.remove(name);
+        }
+        Ok(())
+    }
+}
+
+/// Each entry makes one revision, and a snapshot is the data of all entries.
+#[derive(Default)]
+struct Cluster {
+    uuid: u128,
+    log: Vec<(Entry, Point)>,
+    leader: u64,
+    /// The log's limit, in entries.
+    entries_max: u64,
+    /// Of each member: the last entry that it has purged, and the one above which it keeps them.
+    purged: BTreeMap<u64, (u64, u64)>,
+    cluster_ms: u64,
+    wall_ms: u64,
+}
+
+impl Cluster {
+    fn state(&self, index: u64) -> Vec<u8> {
+        self.log[..index as usize]
+            .iter()
+            .flat_map(|(entry, _)| entry.data.clone())
+            .collect()
+    }
+
+    fn point(&self) -> Point {
+        self.log.last().unwrap().1
+    }
+}
+
+struct Modelled(u64, Arc<Mutex<Cluster>>);
+
+impl Member for Modelled {
+    fn standing(&self) -> Option<Standing> {
+        let cluster = self.1.lock().unwrap();
+        Some(Standing {
+            cluster: cluster.uuid,
+            id: self.0,
+            name: format!("m{}", self.0),
+            leader: cluster.leader,
+            voters: vec![1, 2, 3],
+            first_index: cluster.purged[&self.0].0 + 1,
+            cluster_ms: cluster.cluster_ms,
+        })
+    }
+
+    fn confirm(&self) -> Option<Point> {
+        Some(self.1.lock().unwrap().point())
+    }
+
+    fn entries(&self, first: u64, last: u64, bytes_max: usize) -> Result<Vec<Entry>, String> {
+        let cluster = self.1.lock().unwrap();
+        let entries = cluster.log[first as usize - 1..last as usize]
+            .iter()
+            .take(1 + bytes_max / 16);
+        let entries = entries.map(|(entry, _)| entry.clone()).collect();
+        (first > cluster.purged[&self.0].0)
+            .then_some(entries)
+            .ok_or_else(|| "purged".to_owned())
+    }
+
+    fn snapshot(&self) -> Result<(Point, Frames), String> {
+        let cluster = self.1.lock().unwrap();
+        let mut rest = Bytes::from(cluster.state(cluster.point().index));
+        let next = move || Ok((!rest.is_empty()).then(|| rest.split_to(rest.len().min(100))));
+        Ok((cluster.point(), Box::new(next)))
+    }
+
+    fn keep_log(&self, index: u64) {
+        self.1.lock().unwrap().purged.get_mut(&self.0).unwrap().1 = index;
+    }
+}
+
+struct World {
+    memory: Memory,
+    options: Options,
+    cluster: Arc<Mutex<Cluster>>,
+    running: BTreeMap<u64, (Arc<Shared>, Shipper, Bases)>,
+    now: Instant,
+    /// Makes the entries of two worlds differ.
+    word: &'static str,
+}
+
+impl World {
+    /// Member 1 leads.
+    fn new(memory: &Memory, uuid: u128, key: Option<&str>) -> World {
+        let cluster = Cluster {
+            uuid,
+            leader: 1,
+            entries_max: 1000,
+            purged: (1..=3).map(|id| (id, (0, 0))).collect(),
+            wall_ms: crate::now_ms(),
+            ..Cluster::default()
+        };
+        let mut options = Options::new(memory.location());
+        options.key = key.map(|key| Key::of(key.as_bytes()));
+        let (cluster, running) = (Arc::new(Mutex::new(cluster)), BTreeMap::new());
+        let mut world = World {
+            memory: memory.clone(),
+            options,
+            cluster,
+            running,
+            now: Instant::now(),
+            word: "entry",
+        };
+        world.write();
+        world.start_all();
+        world
+    }
+
+    fn cluster(&self) -> MutexGuard<'_, Cluster> {
+        self.cluster.lock().unwrap()
+    }
+
+    fn start_all(&mut self) {
+        (1..=3).for_each(|id| self.start(id));
+    }
+
+    fn start(&mut self, id: u64) {
+        let shared = Shared::new(self.options.clone(), Box::new(Modelled(id, self.cluster.clone())));
+        self.running.insert(
+            id,
+            (shared.clone(), Shipper::new(shared.clone()), Bases::new(shared)),
+        );
+    }
+
+    fn write(&mut self) {
+        let mut cluster = self.cluster.lock().unwrap();
+        let index = cluster.log.len() as u64 + 1;
+        let data = Bytes::from(format!("{} {index};", self.word));
+        let point = Point {
+            index,
+            revision: index as i64,
+            cluster_ms: cluster.cluster_ms,
+            wall_ms: cluster.wall_ms,
+            digest: xxhash_rust::xxh3::xxh3_128(&data),
+        };
+        cluster.log.push((
+            Entry {
+                term: 1,
+                index,
+                kind: EntryKind::Command,
+                data,
+            },
+            point,
+        ));
+        let beyond_limit = index.saturating_sub(cluster.entries_max);
+        for (purged, kept) in cluster.purged.values_mut() {
+            *purged = (*purged).max(*kept).max(beyond_limit);
+        }
+    }
+
+    /// Lets seconds pass, each with so many writes.
+    fn pass(&mut self, seconds: u64, writes: u64) {
+        for _ in 0..seconds {
+            self.now += Duration::from_secs(1);
+            let mut cluster = self.cluster();
+            (cluster.cluster_ms, cluster.wall_ms) = (cluster.cluster_ms + 1000, cluster.wall_ms + 1000);
+            let wall_ms = cluster.wall_ms;
+            drop(cluster);
+            (0..writes).for_each(|_| self.write());
+            for (_, shipper, bases) in self.running.values_mut() {
+                shipper.poll(self.now, wall_ms);
+                bases.poll(self.now);
+            }
+        }
+    }
+
+    fn status(&self, id: u64) -> crate::Status {
+        self.running[&id].0.status()
+    }
+
+    fn archive(&self) -> Archive {
+        Archive::open(self.memory.location(), self.options.key.clone()).unwrap()
+    }
+
+    fn catalog(&self) -> Catalog {
+        self.archive().catalog().unwrap()
+    }
+
+    /// The state at an index, by a plan that leads there.
+    fn replay(&self, plan: &Plan, index: u64) -> Result<Vec<u8>, String> {
+        let (archive, mut state, mut applied) = (self.archive(), Vec::new(), plan.start().index);
+        archive
+            .base(plan)
+            .read_to_end(&mut state)
+            .map_err(|error| error.to_string())?;
+        let mut changes = archive.changes(plan);
+        while applied < index {
+            for entry in changes.next().unwrap().map_err(|error| error.to_string())?.0 {
+                if entry.index == applied + 1 && applied < index {
+                    state.extend_from_slice(&entry.data);
+                    applied += 1;
+                }
+            }
+        }
+        Ok(state)
+    }
+
+    /// Restores each of these revisions, and compares it with the history.
+    fn check(&self, revisions: impl IntoIterator<Item = i64>) {
+        let catalog = self.catalog();
+        for revision in revisions {
+            let restored = self.replay(&catalog.plan_revision(revision).unwrap(), revision as u64);
+            assert!(
+                restored.unwrap() == self.cluster().state(revision as u64),
+                "revision {revision}"
+            );
+        }
+    }
+
+    fn newest(&self) -> i64 {
+        self.cluster().point().revision
+    }
+}

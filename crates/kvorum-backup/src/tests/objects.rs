@@ -1,0 +1,154 @@
+//! Single objects, their names, keys, and real locations.
+
+use super::*;
+use crate::location::without_credentials;
+use crate::seal::{open, seal};
+
+#[test]
+fn no_altered_cut_or_renamed_object_opens() {
+    for key in [None, Some(Key::of(b"key"))] {
+        let (key, content) = (key.as_ref(), b"a secret, a secret, a secret, a secret");
+        let sealed = seal(key, "name", content);
+        assert_eq!(open(key, "name", sealed.clone()).unwrap(), &content[..]);
+        assert_eq!(sealed.windows(6).any(|part| part == b"secret"), key.is_none());
+        assert_eq!(open(key, "other", sealed.clone()), None);
+        assert_eq!(open(Some(&Key::of(b"other")), "name", sealed.clone()), None);
+        for bit in 0..8 * sealed.len() {
+            let mut altered = sealed.to_vec();
+            altered[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(open(key, "name", altered.into()), None);
+            assert_eq!(open(key, "name", sealed.slice(..bit / 8)), None);
+        }
+    }
+}
+
+#[test]
+fn a_replay_names_the_object_that_is_altered() {
+    let mut world = World::new(&Memory::default(), 1, None);
+    world.pass(10, 2);
+    world.pass(3, 0);
+    let (plan, whole) = (
+        world.catalog().plan_newest().unwrap(),
+        world.memory.lock().objects.clone(),
+    );
+    for name in [
+        world.memory.names("changes/").remove(1),
+        world.memory.names("bases/").remove(0),
+    ] {
+        world.memory.lock().objects = whole.clone();
+        world.memory.lock().objects.get_mut(&name).unwrap().truncate(20);
+        assert!(
+            world
+                .replay(&plan, world.newest() as u64)
+                .unwrap_err()
+                .contains(&name)
+        );
+    }
+}
+
+#[test]
+fn any_change_of_a_name_gives_a_catalog() {
+    let mut world = World::new(&Memory::default(), 1, None);
+    world.pass(4, 9);
+    let listing = world.memory.list(world.archive().cluster()).unwrap();
+    for (number, (name, _)) in listing.iter().enumerate() {
+        for (at, text) in (0..name.len())
+            .flat_map(|at| ["", "-", "/", "0", "é", "18446744073709551615"].map(|text| (at, text)))
+        {
+            let mut changed = listing.clone();
+            changed[number].0.replace_range(at..=at, text);
+            let catalog = Catalog::new(None, changed);
+            assert_eq!(catalog.plan_newest().is_ok(), !catalog.spans().is_empty());
+            assert!(
+                catalog.plan_time(0).is_err()
+                    || catalog.spans()[0].points.iter().any(|point| point.wall_ms == 0)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_key_file_counts_without_its_line_end_and_mark() {
+    const KEY: &str = "0123456789abcdefghijklmnopqrstuv";
+    let dir = tempfile::tempdir().unwrap();
+    let id = |content: &[u8]| {
+        std::fs::write(dir.path().join("key"), content).unwrap();
+        Key::read(&dir.path().join("key"))
+            .map(|key| key.id)
+            .map_err(|error| error.to_string())
+    };
+    assert_eq!(
+        id(format!("\u{feff}{KEY}\r\n\r\n").as_bytes()).unwrap(),
+        id(KEY.as_bytes()).unwrap()
+    );
+    assert!(id(b"password\n").unwrap_err().contains("openssl rand"));
+    let wide: Vec<u8> = format!("\u{feff}{KEY}")
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
+    assert!(id(&wide).unwrap_err().contains("UTF-16"));
+}
+
+#[test]
+fn errors_have_no_credentials() {
+    for text in [
+        "PUT https://s3/b/k in 1ms - Server returned non-2xx status code: 403 Forbidden: <?xml?><Error><Code>Denied</Code>SECRET",
+        "POST https://sts/?WebIdentityToken=SECRET in 1ms - Server returned non-2xx status code: 403 Forbidden: Denied <Code>Denied<",
+        "GET http://proxy/b in 1ms - Server returned non-2xx status code: 403 Forbidden Denied: Credential=SECRET",
+    ] {
+        let shown = without_credentials(text);
+        assert!(
+            shown.ends_with("403 Forbidden Denied") && !shown.contains("SECRET"),
+            "{shown}"
+        );
+    }
+    for text in [
+        "s3://key:SECRET@bucket/prefix",
+        "https://key:SECRET@host/bucket",
+        "s3://bucket/x?token=SECRET",
+    ] {
+        assert!(
+            !Location::open(text, None)
+                .err()
+                .unwrap()
+                .to_string()
+                .contains("SECRET")
+        );
+    }
+}
+
+/// In S3, too, if `KVORUM_TEST_BACKUP_TO` names a prefix. There a listing has pages of a thousand names.
+#[test]
+fn a_location_lists_and_deletes_more_than_a_page() {
+    let dir = tempfile::tempdir().unwrap();
+    let (text, count) = match std::env::var("KVORUM_TEST_BACKUP_TO") {
+        Ok(prefix) => (format!("{prefix}/pages"), 1100),
+        Err(_) => (format!("{}/a b#ü", dir.path().display()), 10),
+    };
+    let objects = Location::open(&text, None).unwrap().objects;
+    assert_eq!(
+        (objects.get("owner").unwrap(), objects.list("folder").unwrap()),
+        (None, Vec::new())
+    );
+    objects.create("owner", "first".into()).unwrap();
+    objects.create("owner", "second".into()).unwrap();
+    assert_eq!(objects.get("owner").unwrap().unwrap(), "first");
+    let names: Vec<String> = (0..count)
+        .map(|number| format!("folder/below/{number:04}"))
+        .collect();
+    names
+        .iter()
+        .for_each(|name| objects.put(name, "x".into()).unwrap());
+    let mut listed = objects.list("folder").unwrap();
+    listed.sort();
+    assert!(
+        listed
+            .iter()
+            .map(|(name, bytes)| (format!("folder/{name}"), *bytes))
+            .eq(names.iter().map(|name| (name.clone(), 1)))
+    );
+    objects
+        .delete([names, vec!["folder/missing".to_owned()]].concat())
+        .unwrap();
+    assert_eq!(objects.list("folder").unwrap(), []);
+}

@@ -1,0 +1,140 @@
+//! Reads whole files and compares their checksums, to find damage in data that nobody reads.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use lsm_tree::AbstractTree;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::fault::{Fault, guarded};
+use super::{LsmStore, Shared, lock};
+use crate::store::StoreError;
+
+const PIECE_BYTES: usize = 256 * 1024;
+/// Direct reads need memory that is aligned to the disk's blocks.
+const ALIGNMENT: usize = 4096;
+
+/// One round over the files that a store has at the first step. It holds only the file that it reads, so a slow round keeps no
+/// dead ones on the disk.
+pub struct Scrub {
+    store: Weak<Shared>,
+    left: Option<BTreeSet<PathBuf>>,
+}
+
+/// A file, and what keeps it from being removed.
+struct Listed {
+    name: String,
+    path: PathBuf,
+    checksum: u128,
+    _holder: Box<dyn Send>,
+}
+
+impl LsmStore {
+    /// A round of the scrub, for a background thread.
+    pub fn begin_scrub(&self) -> Scrub {
+        Scrub {
+            store: Arc::downgrade(&self.shared),
+            left: None,
+        }
+    }
+
+    /// Reads every table and value file whole and compares it with its checksum; `pace` is told of each piece read and
+    /// may sleep. For a background thread; returns the bytes read.
+    pub fn scrub(&self, mut pace: impl FnMut(u64)) -> Result<u64, StoreError> {
+        let (mut scrub, mut total) = (self.begin_scrub(), 0);
+        while scrub.step(&mut |bytes| {
+            total += bytes;
+            pace(bytes);
+        })? {}
+        Ok(total)
+    }
+}
+
+impl Scrub {
+    /// Checks the next file; false if there is none, or if the store is closed. `pace` gets the bytes of each piece and may sleep.
+    ///
+    /// # Errors
+    /// The file cannot be read. If it is damaged, the store has then failed, as after any read that finds damage.
+    pub fn step(&mut self, pace: &mut dyn FnMut(u64)) -> Result<bool, StoreError> {
+        let Some(store) = self.store.upgrade() else {
+            return Ok(false);
+        };
+        let files = store.files()?;
+        let left = self
+            .left
+            .get_or_insert_with(|| files.iter().map(|file| file.path.clone()).collect());
+        let Some(file) = files.into_iter().find(|file| left.remove(&file.path)) else {
+            return Ok(false);
+        };
+        let _home = store.home.clone();
+        drop(store);
+        let fault = match checksum(&file.path, pace) {
+            Ok(found) if found == file.checksum => return Ok(true),
+            Ok(_) => Fault::Corrupt(format!("{}: checksum mismatch", file.name)),
+            Err(error) => Fault::of_read(format_args!("{}", file.name), &error),
+        };
+        if let (Fault::Corrupt(_), Some(store)) = (&fault, self.store.upgrade()) {
+            store.latch(&fault);
+        }
+        Err(fault.into())
+    }
+}
+
+impl Shared {
+    fn files(&self) -> Result<Vec<Listed>, Fault> {
+        let mut files: Vec<Listed> = guarded("listing the tables", || {
+            let version = self.tree.current_version();
+            let tables = version.iter_tables().map(|table| Listed {
+                name: format!("table {}", table.id()),
+                path: table.path.to_path_buf(),
+                checksum: table.checksum().into_u128(),
+                _holder: Box::new(table.clone()),
+            });
+            Ok(tables.collect())
+        })?;
+        let (_, values) = lock(&self.structure).files();
+        files.extend(values.files().map(|file| Listed {
+            name: format!("value file {}", file.listing.id),
+            path: file.path.clone(),
+            checksum: file.listing.checksum,
+            _holder: Box::new(file.clone()),
+        }));
+        Ok(files)
+    }
+}
+
+/// The checksum of a whole file; `pace` is told the bytes of each piece read. Where the system can, it reads from the disk itself:
+/// the page cache would hide damage, and lose what clients need.
+pub(super) fn checksum(path: &Path, pace: &mut dyn FnMut(u64)) -> io::Result<u128> {
+    #[cfg(target_os = "linux")]
+    {
+        use std::os::unix::fs::OpenOptionsExt;
+        let direct = rustix::fs::OFlags::DIRECT.bits() as i32;
+        let opened = File::options().read(true).custom_flags(direct).open(path);
+        match opened.and_then(|file| read_whole(file, pace)) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
+            read => return read,
+        }
+    }
+    read_whole(File::open(path)?, pace)
+}
+
+fn read_whole(mut file: File, pace: &mut dyn FnMut(u64)) -> io::Result<u128> {
+    let (mut hash, mut memory) = (Xxh3::new(), vec![0; PIECE_BYTES + ALIGNMENT]);
+    let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    let (buffer, mut left) = (&mut memory[start..start + PIECE_BYTES], file.metadata()?.len());
+    while left > 0 {
+        let count = file.read(buffer)?;
+        hash.update(&buffer[..count]);
+        pace(count as u64);
+        left = if count == 0 {
+            0
+        } else {
+            left.saturating_sub(count as u64)
+        };
+    }
+    Ok(hash.digest128())
+}

@@ -1,0 +1,159 @@
+//! What is made from a backup: a data directory, a snapshot file, or the proof that it can be restored.
+
+use std::io::Write;
+use std::path::Path;
+
+use kvorum_api::backup_options::BackupMoment;
+use kvorum_api::options::ServeOptions;
+use kvorum_backup::{Archive, Key, Location, Plan, Point};
+use tempfile::TempDir;
+
+use super::replay::{Replay, failed, plan};
+use super::state::{State, new_store};
+use super::{
+    Progress, RestoreError, RestoreOptions, RestoreReport, SnapshotFormat, refusal, restore_with, tools,
+};
+use crate::backup::point_of;
+
+/// The usual bump is a multiple of this, and at least half of it above the newest revision that the backup knows.
+const BUMP_UNIT: u64 = 1_000_000_000;
+
+/// A backup and a moment in it.
+pub struct BackupSource {
+    pub(super) archive: Archive,
+    pub(super) plan: Plan,
+    newest_revision: i64,
+}
+
+/// Opens the backup in a directory or in `s3://BUCKET/PREFIX`. Blocks.
+///
+/// # Errors
+/// There is none, it does not answer, or the key is not its key.
+pub fn open_backup(location: &str, key_file: Option<&Path>) -> Result<Archive, RestoreError> {
+    let (location, key) = (
+        Location::open(location, None),
+        key_file.map(Key::read).transpose(),
+    );
+    let (location, key) = (location.map_err(failed)?, key.map_err(failed)?);
+    Archive::open(location.clone(), key).map_err(|error| refusal(format!("{location}: {error}")))
+}
+
+impl BackupSource {
+    /// Finds the way to a moment. Blocks, as all other functions here do.
+    ///
+    /// # Errors
+    /// The moment is not kept. The message says which ones are.
+    pub fn new(archive: &Archive, at: BackupMoment) -> Result<BackupSource, RestoreError> {
+        let catalog = archive.catalog().map_err(failed)?;
+        Ok(BackupSource {
+            archive: archive.clone(),
+            plan: plan(&catalog, at).map_err(failed)?,
+            newest_revision: catalog.newest().map_or(0, |newest| newest.revision),
+        })
+    }
+
+    /// Moments that together need every object of the backup.
+    ///
+    /// # Errors
+    /// As for the newest moment.
+    pub fn all(archive: &Archive) -> Result<Vec<BackupSource>, RestoreError> {
+        let catalog = archive.catalog().map_err(failed)?;
+        catalog.plan_newest().map_err(failed)?;
+        let source = |plan| BackupSource {
+            archive: archive.clone(),
+            plan,
+            newest_revision: 0,
+        };
+        Ok(catalog
+            .spans()
+            .iter()
+            .flat_map(|span| span.plans())
+            .map(source)
+            .collect())
+    }
+
+    /// What the user should know about this moment, one line each.
+    pub fn notes(&self) -> &[String] {
+        &self.plan.notes
+    }
+
+    /// Fills `options.data_dir`, as [`restore_from`](super::restore_from) does. Without a `bump`, the new cluster goes on far above
+    /// all revisions that the backup knows. Also returns the moment.
+    ///
+    /// # Errors
+    /// As [`restore_from`](super::restore_from), and if an object is missing or altered.
+    pub fn restore(
+        &self,
+        options: &ServeOptions,
+        bump: Option<u64>,
+        progress: Progress<'_>,
+    ) -> Result<(RestoreReport, Point), RestoreError> {
+        let mut moment = Point::default();
+        let report = restore_with(options, |_, store| {
+            let mut replay = Replay::begin(options, &self.archive, &self.plan, store, progress)?;
+            replay.run_to(self.plan.stop, progress)?;
+            moment = point_of(&replay.machine().reader().view())?;
+            let ahead = (self.newest_revision - moment.revision).max(0) as u64;
+            let how = RestoreOptions {
+                bump_revision: bump.unwrap_or((ahead + BUMP_UNIT / 2).next_multiple_of(BUMP_UNIT)),
+                ..RestoreOptions::default()
+            };
+            Ok((State::of_machine(replay.into_machine(), 0), how))
+        })?;
+        Ok((report, moment))
+    }
+
+    /// The state at the moment, in a new directory below `scratch`.
+    pub(super) fn replayed(
+        &self,
+        options: &ServeOptions,
+        scratch: &Path,
+        progress: Progress<'_>,
+    ) -> Result<(Replay, TempDir), RestoreError> {
+        let work = tempfile::Builder::new()
+            .prefix("kvorum-backup-")
+            .tempdir_in(scratch);
+        let work =
+            work.map_err(|error| refusal(format!("cannot write to {}: {error}", scratch.display())))?;
+        let store = new_store(options, &work.path().join("store"))?;
+        let mut replay = Replay::begin(options, &self.archive, &self.plan, store, progress)?;
+        replay.run_to(self.plan.stop, progress)?;
+        Ok((replay, work))
+    }
+
+    /// Writes a snapshot of the moment. `scratch` needs space for the store.
+    ///
+    /// # Errors
+    /// An object is missing or altered, or a write fails.
+    pub fn save(
+        &self,
+        options: &ServeOptions,
+        scratch: &Path,
+        (format, out): (SnapshotFormat, &mut dyn Write),
+        progress: Progress<'_>,
+    ) -> Result<Point, RestoreError> {
+        let (replay, work) = self.replayed(options, scratch, progress)?;
+        let saved = tools::save(replay.machine(), format, out, progress);
+        let moment = point_of(&replay.machine().reader().view());
+        drop((replay, work));
+        saved.and(Ok(moment?))
+    }
+
+    /// Restores the moment below `scratch`, reads all of it, and removes it again. Returns the moment, its number of keys, and etcd's
+    /// hash of the keyspace.
+    ///
+    /// # Errors
+    /// An object is missing or altered, or the state is not the one that the cluster had.
+    pub fn verify(
+        &self,
+        options: &ServeOptions,
+        scratch: &Path,
+        progress: Progress<'_>,
+    ) -> Result<(Point, u64, u32), RestoreError> {
+        let (replay, work) = self.replayed(options, scratch, progress)?;
+        let view = replay.machine().reader().view();
+        let verified = (point_of(&view), view.live_keys(), view.hash_kv(0));
+        drop((view, replay, work));
+        Ok((verified.0?, verified.1, verified.2.map_err(failed)?.hash))
+    }
+}

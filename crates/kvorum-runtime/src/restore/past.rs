@@ -1,0 +1,111 @@
+//! The keys of a prefix at a moment of a backup, and what became of them until the backup's end. `undo` compares them with a cluster.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use bytes::Bytes;
+use kvorum_api::options::ServeOptions;
+use kvorum_backup::{Point, Stop};
+use kvorum_model::{KeyRange, KeyValue, Revision};
+use kvorum_mvcc::{LsmStore, Page, ReadView, Wanted};
+use tempfile::TempDir;
+
+use super::backup::BackupSource;
+use super::replay::{Replay, failed};
+use super::{Progress, RestoreError};
+use crate::backup::point_of;
+
+const PAGE_BYTES: usize = 4 << 20;
+
+/// The changes of one key after the moment, as far as the backup knows them.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Fate {
+    /// How many there were.
+    pub changes: u32,
+    /// The revision of the last one.
+    pub last: Revision,
+}
+
+/// A state of the past. The fields are dropped in their order, the directory last.
+pub struct Past {
+    /// The moment.
+    pub moment: Point,
+    /// The end of the span of a mistake, if one was given.
+    pub until: Option<Point>,
+    /// The last state of which the changes are known.
+    pub end: Point,
+    before: ReadView<LsmStore>,
+    after: ReadView<LsmStore>,
+    /// Only the keys that have changed.
+    fates: BTreeMap<Bytes, Fate>,
+    _replay: Replay,
+    _work: TempDir,
+}
+
+impl BackupSource {
+    /// Restores the moment below `scratch`, and follows the keys of `range` from there to the revision `last`, or as far as the
+    /// backup has no gap. `until` is a moment on the way.
+    ///
+    /// # Errors
+    /// An object is missing or altered, or a write fails.
+    pub fn past(
+        &self,
+        range: &KeyRange,
+        (until, last): (Option<&BackupSource>, Revision),
+        scratch: &Path,
+        progress: Progress<'_>,
+    ) -> Result<Past, RestoreError> {
+        let (mut replay, work) = self.replayed(&ServeOptions::default(), scratch, progress)?;
+        let (reader, mut fates) = (replay.machine().reader(), BTreeMap::<Bytes, Fate>::new());
+        let before = reader.view();
+        let mut follow = |stop| -> Result<Point, RestoreError> {
+            let mut seen = reader.view().revision();
+            while replay.step(stop, progress)? {
+                let changed = reader
+                    .view()
+                    .history(seen + 1, usize::MAX, usize::MAX, |key, _, revision| {
+                        if range.contains(key) {
+                            let fate = fates.entry(Bytes::copy_from_slice(key)).or_default();
+                            (fate.changes, fate.last) = (fate.changes.saturating_add(1), revision);
+                        }
+                        Wanted::No
+                    });
+                seen = changed.map_err(failed)?.through;
+            }
+            Ok(point_of(&reader.view())?)
+        };
+        let until = until.map(|until| follow(until.plan.stop)).transpose()?;
+        Ok(Past {
+            moment: point_of(&before)?,
+            until,
+            end: follow(Stop::Revision(last))?,
+            before,
+            after: reader.view(),
+            fates,
+            _replay: replay,
+            _work: work,
+        })
+    }
+}
+
+impl Past {
+    /// The first records of a range at the moment.
+    ///
+    /// # Errors
+    /// The scratch directory cannot be read.
+    pub fn page(&self, range: &KeyRange, records_max: usize) -> Result<Page, RestoreError> {
+        self.before
+            .page(range, 0, records_max, PAGE_BYTES)
+            .map_err(failed)
+    }
+
+    /// What became of a key, and its record at [`Past::end`].
+    ///
+    /// # Errors
+    /// The scratch directory cannot be read.
+    pub fn fate(&self, key: &[u8]) -> Result<(Fate, Option<KeyValue>), RestoreError> {
+        let fate = self.fates.get(key).copied().unwrap_or_default();
+        Ok((fate, self.after.get(key).map_err(failed)?))
+    }
+}

@@ -1,0 +1,186 @@
+//! Makes the state of one moment from a backup: loads a base, and applies the entries behind it as the cluster did.
+
+use std::collections::VecDeque;
+use std::io::BufReader;
+
+use kvorum_api::backup_options::BackupMoment;
+use kvorum_api::options::ServeOptions;
+use kvorum_backup::{Archive, Catalog, ChangesReader, Error, Plan, Point, Stop};
+use kvorum_model::Envelope;
+use kvorum_mvcc::{LsmStore, MemoryLimit, SnapshotSink, StateMachine};
+use kvorum_node::ApplyDriver;
+use kvorum_raft::{Entry, EntryKind};
+
+use super::saved::read_frames;
+use super::{Progress, RestoreError, refusal};
+use crate::threads::clock;
+
+/// At most so many entries, or about so many bytes of them, are applied as one batch.
+const BATCH_ENTRIES: usize = 1024;
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The plan for a moment.
+pub(super) fn plan(catalog: &Catalog, at: BackupMoment) -> Result<Plan, Error> {
+    match at {
+        BackupMoment::Revision(revision) => catalog.plan_revision(revision),
+        BackupMoment::Time(wall_ms) => catalog.plan_time(wall_ms),
+        _ => catalog.plan_newest(),
+    }
+}
+
+pub(super) fn failed(error: impl ToString) -> RestoreError {
+    refusal(error.to_string())
+}
+
+/// A state on its way through the changes of a backup.
+pub(super) struct Replay {
+    driver: ApplyDriver<LsmStore>,
+    changes: ChangesReader,
+    /// What is left of the last object, and the state that the cluster had after it.
+    pending: VecDeque<Entry>,
+    end: Option<Point>,
+    /// The wall clock minus cluster time, after the applied entries and those of the next batch.
+    offset_ms: Option<i64>,
+    bytes: u64,
+}
+
+impl Replay {
+    /// Loads the base of `plan` into an empty store.
+    pub(super) fn begin(
+        options: &ServeOptions,
+        archive: &Archive,
+        plan: &Plan,
+        store: LsmStore,
+        progress: Progress<'_>,
+    ) -> Result<Replay, RestoreError> {
+        let (mut sink, mut bytes) = (SnapshotSink::new(store)?, 0);
+        let read = read_frames(&mut BufReader::new(archive.base(plan)), &mut |frame| {
+            bytes += frame.len() as u64;
+            progress("restoring the base", bytes, 0);
+            sink.push(frame)?;
+            Ok(sink.is_complete())
+        });
+        read.map_err(|error| match error {
+            RestoreError::Read(error) => failed(error),
+            error => error,
+        })?;
+        let memory = options.memory_parts();
+        let mut machine = sink.finish(kvorum_mvcc::Options {
+            cache_bytes: memory.records,
+            hint_bytes: memory.places,
+            key_index_bytes: memory.key_index,
+            skip: options.skip_entries.iter().copied().collect(),
+            ..kvorum_mvcc::Options::default()
+        })?;
+        machine.set_reads_previous(false);
+        machine.limit_memory(MemoryLimit::new(0, 0, BATCH_BYTES));
+        let mut replay = Replay {
+            offset_ms: machine.reader().view().wall_offset_ms()?,
+            driver: ApplyDriver::new(machine),
+            changes: archive.changes(plan),
+            pending: VecDeque::new(),
+            end: Some(plan.start()),
+            bytes: 0,
+        };
+        replay.check_end()?;
+        Ok(replay)
+    }
+
+    pub(super) fn machine(&self) -> &StateMachine<LsmStore> {
+        self.driver.machine()
+    }
+
+    pub(super) fn into_machine(self) -> StateMachine<LsmStore> {
+        self.driver.into_machine()
+    }
+
+    /// Goes on to `stop`.
+    pub(super) fn run_to(&mut self, stop: Stop, progress: Progress<'_>) -> Result<(), RestoreError> {
+        while self.step(stop, progress)? {}
+        let (index, revision) = (self.driver.applied().index, self.machine().revision());
+        match stop {
+            Stop::Revision(wanted) if revision > wanted => Err(refusal(format!(
+                "revision {wanted} was copied from etcd together with others; restore revision {revision}"
+            ))),
+            Stop::Revision(wanted) if revision < wanted => {
+                Err(refusal(format!("the changes end at revision {revision}")))
+            }
+            Stop::Index(wanted) if index < wanted => {
+                Err(refusal(format!("the changes end at revision {revision}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies one batch; false at `stop`, or after the last entry. A compaction is the first entry of its batch, so the history
+    /// has all revisions of the batch afterwards.
+    pub(super) fn step(&mut self, stop: Stop, progress: Progress<'_>) -> Result<bool, RestoreError> {
+        let (index, revision) = (self.driver.applied().index, self.machine().revision());
+        let entries_max = match stop {
+            Stop::Index(last) => last.saturating_sub(index) as usize,
+            // An entry makes at most one revision.
+            Stop::Revision(last) => (last - revision).max(0) as usize,
+            _ => usize::MAX,
+        };
+        while entries_max > 0 && self.pending.is_empty() {
+            let Some(object) = self.changes.next() else { break };
+            let (entries, end) = object.map_err(failed)?;
+            self.pending = entries.into_iter().filter(|entry| entry.index > index).collect();
+            self.end = end.filter(|end| end.index >= index);
+        }
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < entries_max.min(BATCH_ENTRIES)
+            && bytes < BATCH_BYTES
+            && let Some(entry) = self.pending.front()
+        {
+            let is_compaction =
+                entry.kind == EntryKind::Command && Envelope::peek_kind(&entry.data) == "compaction";
+            let (offset_ms, written_ms) = time_of(entry, self.offset_ms);
+            let is_later =
+                matches!(stop, Stop::Time { after, wall_ms } if entry.index > after && written_ms > wall_ms);
+            if is_later || is_compaction && !batch.is_empty() {
+                break;
+            }
+            (self.offset_ms, bytes) = (offset_ms, bytes + entry.data.len());
+            batch.extend(self.pending.pop_front());
+        }
+        if batch.is_empty() {
+            return Ok(false);
+        }
+        self.driver.apply(batch).map_err(failed)?;
+        self.driver.machine_mut().take_unread();
+        self.driver.machine_mut().maintenance(clock::now() / 1000)?;
+        self.bytes += bytes as u64;
+        progress("applying the changes", self.bytes, 0);
+        self.check_end().map(|()| true)
+    }
+
+    /// At the end of an object, compares the state with the one that the cluster had there.
+    fn check_end(&mut self) -> Result<(), RestoreError> {
+        let machine = self.driver.machine();
+        let found = (machine.applied().1, machine.revision(), machine.digest());
+        match self.end.take_if(|_| self.pending.is_empty()) {
+            Some(end) if (end.index, end.revision, end.digest) != found => Err(refusal(format!(
+                "the restored state differs from the cluster's at {end}: two histories were written to this location, or the \
+                 cluster skipped an entry (see --skip-entry); restore an earlier moment"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The offset of the wall clock after an entry, and when the entry was written: 0 if it changes no data, `u64::MAX` if that is not known.
+fn time_of(entry: &Entry, offset_ms: Option<i64>) -> (Option<i64>, u64) {
+    let Some(time_ms) = Envelope::peek_time(&entry.data)
+        .ok()
+        .filter(|_| entry.kind == EntryKind::Command)
+    else {
+        return (offset_ms, 0);
+    };
+    let set = Envelope::peek_clock(&entry.data).map(|wall_ms| wall_ms.wrapping_sub(time_ms) as i64);
+    let offset_ms = set.or(offset_ms);
+    (
+        offset_ms,
+        offset_ms.map_or(u64::MAX, |offset| time_ms.wrapping_add_signed(offset)),
+    )
+}

@@ -1,0 +1,81 @@
+//! The findings about the continuous backup. A cluster without one has none.
+
+use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
+use kvorum_proto::kvorum::v1::{BackupStatus, Finding, MemberReport};
+
+use super::{HOUR_MS, finding, name, span};
+
+/// As in `deploy/alerts.yaml`.
+const AGE_MAX_MS: u64 = 60_000;
+const UNVERIFIED_MAX_MS: u64 = 8 * 24 * HOUR_MS;
+
+/// The view of the member that knows the newest moment.
+fn freshest(reports: &[MemberReport]) -> Option<&BackupStatus> {
+    let backups = reports.iter().flat_map(|report| &report.backup);
+    backups.min_by_key(|backup| (backup.revision == 0, backup.age_ms))
+}
+
+fn command(action: &str, backup: &BackupStatus) -> String {
+    let key = if backup.is_encrypted {
+        " --backup-key-file FILE"
+    } else {
+        ""
+    };
+    format!(
+        "kvorum backup {action} {}{key}",
+        kvorum_node::shell::word(&backup.location)
+    )
+}
+
+pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
+    let backup = freshest(reports).filter(|backup| backup.age_ms > AGE_MAX_MS)?;
+    let problem = match backup.revision {
+        0 => "No moment of the backup is known that can be restored.".to_owned(),
+        revision => format!(
+            "The backup is {} old, and ends at revision {revision}.",
+            span(backup.age_ms)
+        ),
+    };
+    let (cause, advice) = match backup.error.is_empty() {
+        true => (
+            "A base is being stored, the location is slow, or there is no leader.",
+            "Read the members' logs.",
+        ),
+        false => (
+            "The members cannot use its location.",
+            "Repair the location. The backup then goes on by itself.",
+        ),
+    };
+    finding(
+        "backup-stale",
+        Critical,
+        [&problem, cause, advice, &command("list", backup)],
+    )
+}
+
+pub(super) fn unverified(reports: &[MemberReport]) -> Option<Finding> {
+    let backup = freshest(reports).filter(|backup| backup.revision > 0)?;
+    let problem = match backup.verified_age_ms {
+        0 => "The backup has never been verified.".to_owned(),
+        ..=UNVERIFIED_MAX_MS => return None,
+        age_ms => format!("The backup was last verified {} ago.", span(age_ms)),
+    };
+    let cause = "Only a restore shows that its objects and its key are good.";
+    let advice = "Verify it at least once a week, on a machine with space for the store.";
+    finding(
+        "backup-unverified",
+        Warning,
+        [&problem, cause, advice, &command("verify", backup)],
+    )
+}
+
+pub(super) fn failing(report: &MemberReport) -> Option<Finding> {
+    let backup = report.backup.as_ref().filter(|backup| !backup.error.is_empty())?;
+    let texts: [&str; 4] = [
+        &format!("{} cannot back up to {}.", name(report), backup.location),
+        &format!("It reports: {}.", backup.error),
+        "Check the location, the credentials and the key on this member.",
+        &command("list", backup),
+    ];
+    finding("backup-failing", Warning, texts)
+}
