@@ -4,6 +4,7 @@ Every process that is started here is ended here, by its own handle, whatever en
 """
 
 import argparse
+import functools
 import http.client
 import json
 import os
@@ -20,6 +21,7 @@ from typing import NoReturn, Self
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 DOCUMENT = os.path.join(ROOT, "docs", "performance.md")
+OTHER_DOCUMENT = os.path.join(ROOT, "docs", "measurements.md")
 START_TIMEOUT = 30.0
 STOP_TIMEOUT = 15.0
 IN_MEMORY = {"tmpfs", "ramfs", "devtmpfs"}
@@ -238,11 +240,17 @@ class Kvorum(Cluster):
         ]
 
 
+@functools.cache
+def slow_fsync_library() -> str:
+    library = os.path.join(ROOT, "target", "slow_fsync.so")
+    os.makedirs(os.path.dirname(library), exist_ok=True)
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, os.path.join(ROOT, "bench", "slow_fsync.c")], check=True)
+    return library
+
+
 def with_slow_fsync(command: list[str], micros: int) -> list[str]:
-    """The command with a delay after each fsync. It stays the child of this script, and strace ends with it."""
-    calls = "fsync,fdatasync"
-    tracer = ["strace", "--daemonize", "--follow-forks", "--seccomp-bpf", "--output=/dev/null"]
-    return [*tracer, f"--trace={calls}", f"--inject={calls}:delay_exit={micros}", *command]
+    """The command with a delay in each fsync. It has no effect on a static program."""
+    return ["env", f"LD_PRELOAD={slow_fsync_library()}", f"SLOW_FSYNC_MICROS={micros}", *command]
 
 
 class SlowDisks(Kvorum):
@@ -319,6 +327,9 @@ def write_part(document: str, part: str, text: str) -> None:
         old = file.read()
     pattern = re.compile(re.escape(begin) + ".*?" + re.escape(end), re.DOTALL)
     if not pattern.search(old):
+        if document == DOCUMENT:
+            write_part(OTHER_DOCUMENT, part, text)
+            return
         fail(f"{document} has no lines `{begin}` and `{end}`")
     new = pattern.sub(lambda _: f"{begin}\n{text.strip()}\n{end}", old)
     with open(document + ".new", "w") as file:
@@ -331,7 +342,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--data-dir", metavar="DIR", default=os.path.join(ROOT, "target", "bench"),
                         help="where the members keep their data, on a disk [default: target/bench]")
     parser.add_argument("--document", metavar="FILE", default=DOCUMENT,
-                        help="where the results are written [default: docs/performance.md]")
+                        help="where the results are written [default: the page in docs that has their markers]")
     parser.add_argument("--dry-run", action="store_true", help="print the results, write no document")
     parser.add_argument("--json", metavar="FILE", help="write all single results there too")
 
