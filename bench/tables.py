@@ -60,7 +60,9 @@ def tables(suite: Suite, pairs: list[Pair]) -> str:
     lines = head("", *sides, "times as fast", "p99, ms", "CPU, µs", "memory, MiB")
     for row in suite.rows:
         metric, unit = (latency_ms(row, "p50"), " ms") if row.by_latency else (rate, "/s")
-        costs = (" / ".join(medians(row.name, cost)) for cost in (latency_ms(row, "p99"), members_cpu_us, largest_rss_mib))
+        costs = (
+            " / ".join(medians(row.name, cost)) for cost in (latency_ms(row, "p99"), members_cpu_us, largest_rss_mib)
+        )
         lines.append(line(*compared(row.name, metric, unit), *costs))
     if suite.restarts:
         lines.append(line(*compared(RESTART, itemgetter("seconds"), " s"), "", "", ""))

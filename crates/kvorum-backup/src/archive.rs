@@ -315,12 +315,15 @@ impl Read for BaseReader {
     }
 }
 
+/// The entries of one object, and the state after them if that is known.
+type Object = Result<(Vec<Entry>, Option<Point>), Error>;
+
 /// The entries of one object after the other, each time with the state after them if that is known. They may overlap.
 #[derive(Debug)]
-pub struct ChangesReader(Receiver<Result<(Vec<Entry>, Option<Point>), Error>>);
+pub struct ChangesReader(Receiver<Object>);
 
 impl Iterator for ChangesReader {
-    type Item = Result<(Vec<Entry>, Option<Point>), Error>;
+    type Item = Object;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.0.recv().ok()

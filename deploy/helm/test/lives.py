@@ -191,7 +191,10 @@ def backup(release: Release) -> None:
     """The cluster is lost with all its volumes, and another one starts from its encrypted backup."""
     release.create_claim("backups")
     release.create_secret("backup", {"key": "a key of at least thirty-two bytes"})
-    source = {"volume": {"persistentVolumeClaim": {"claimName": "backups"}}, "keySecret": {"name": "backup", "key": "key"}}
+    source = {
+        "volume": {"persistentVolumeClaim": {"claimName": "backups"}},
+        "keySecret": {"name": "backup", "key": "key"},
+    }
     release.install(QUICK | {"storage": {"name": "first"}, "backup": source | {"to": "first"}})
     writers = Writers(release)
     with writers.during("before the loss"):

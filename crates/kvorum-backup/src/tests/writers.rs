@@ -8,7 +8,8 @@ fn a_follower_writes_and_others_take_over_within_ten_seconds_and_without_a_gap()
     let mut world = World::new(&Memory::default(), 1, Some("key"));
     world.pass(5, 3);
     let first = world.catalog().spans()[0].first().revision;
-    let events: [(fn(&mut World), &str); 6] = [
+    type Event = fn(&mut World);
+    let events: [(Event, &str); 6] = [
         (|_| {}, "m2"),
         (|world| drop(world.running.remove(&2)), "m3"),
         (|world| drop(world.running.remove(&3)), "m1"),

@@ -57,7 +57,7 @@ pub(super) fn unverified(reports: &[MemberReport]) -> Option<Finding> {
     let backup = freshest(reports).filter(|backup| backup.revision > 0)?;
     let problem = match backup.verified_age_ms {
         0 => "The backup has never been verified.".to_owned(),
-        ..=UNVERIFIED_MAX_MS => return None,
+        1..=UNVERIFIED_MAX_MS => return None,
         age_ms => format!("The backup was last verified {} ago.", span(age_ms)),
     };
     let cause = "Only a restore shows that its objects and its key are good.";
