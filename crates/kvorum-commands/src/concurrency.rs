@@ -18,7 +18,7 @@ use kvorum_cli::units::{format_duration, parse_seconds};
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::etcd::range_request::{SortOrder, SortTarget};
 use kvorum_client::proto::mvcc::KeyValue;
-use kvorum_client::{Client, Error, prefix_range};
+use kvorum_client::{Client, Error, ErrorKind, prefix_range};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::process::{Child, Command};
@@ -33,7 +33,7 @@ use crate::{ClientArgs, Output, TIMEOUT, bytes};
 const NOT_ACQUIRED: u8 = 6;
 /// Time limit for looking up the holder of a lock after `--timeout` has expired. The error message names the holder.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
-/// Pause between attempts to renew or revoke a lease.
+/// Pause between attempts to revoke a lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Grace period between SIGTERM and SIGKILL for the child command.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,44 +86,28 @@ pub struct ElectArgs {
 pub(crate) struct Lease {
     client: Client,
     pub(crate) id: i64,
-    ttl: Duration,
-    /// When the last successful renewal was sent.
-    renewed: Instant,
+    renewed: kvorum_client::Lease,
 }
 
 impl Lease {
     pub(crate) async fn grant(client: &Client, ttl_s: i64) -> Result<Lease, Error> {
-        let renewed = Instant::now();
-        let granted = match client.lease_grant(ttl_s, 0).await {
-            // An unknown outcome is harmless here: even if the lease was granted, it has no keys and will expire. So
-            // report a plain `Unavailable`.
-            Err(Error::Unknown { message }) => Err(Error::Unavailable { message }),
-            result => result,
-        }?;
+        let renewed = client.lease(Duration::from_secs(ttl_s.unsigned_abs())).await?;
         Ok(Lease {
             client: client.clone(),
-            id: granted.id,
-            ttl: Duration::from_secs(u64::try_from(granted.ttl).unwrap_or(0)),
+            id: renewed.id(),
             renewed,
         })
     }
 
-    /// Renews the lease regularly. Returns when the lease is lost.
-    async fn lost(&mut self) {
-        let (client, id) = (&self.client, self.id);
-        let renew = || async move { Ok(client.lease_keep_alive(id).await?.ttl) };
-        renew_until_lost(&mut self.renewed, self.ttl, renew).await;
-    }
-
-    /// Renews the lease while `work` runs. If the lease is lost first, fails with `lost` as the error message.
+    /// Runs `work`. If the lease is lost first, fails with `lost` as the error message.
     pub(crate) async fn during<T, E: From<Failure>>(
-        &mut self,
+        &self,
         lost: &str,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         tokio::select! {
             result = work => result,
-            () = self.lost() => Err(Failure::error(lost).into()),
+            () = self.renewed.lost() => Err(Failure::error(lost).into()),
         }
     }
 
@@ -140,7 +124,7 @@ impl Lease {
         let ended = loop {
             match self.client.lease_revoke(self.id).await {
                 Ok(_) => break Ok(()),
-                Err(error) if error.to_string().contains("lease not found") => break Ok(()),
+                Err(error) if error.kind() == ErrorKind::LeaseLost => break Ok(()),
                 Err(Error::Unknown { .. } | Error::Unavailable { .. }) if Instant::now() < deadline => {
                     sleep(RETRY_PAUSE).await;
                 }
@@ -247,7 +231,7 @@ pub async fn lock(args: LockArgs) -> Result<(), Failure> {
     let name = bytes(args.name);
     let acquire_timeout = AcquireTimeout::start(args.client.timeout);
     let mut interruption = Interruption::listen()?;
-    let mut lease = tokio::select! {
+    let lease = tokio::select! {
         granted = Lease::grant(&client, args.ttl) => granted?,
         () = interruption.wait() => return Err(interrupted()),
     };
@@ -266,10 +250,10 @@ pub async fn lock(args: LockArgs) -> Result<(), Failure> {
         Ok(held) => {
             let revision = revision(held.header.as_ref());
             match args.command.is_empty() {
-                true => hold(&mut lease, interruption, &held.key, revision, json).await,
+                true => hold(&lease, interruption, &held.key, revision, json).await,
                 false => {
                     let command = command(&args.command, &held.key, revision);
-                    run(&mut lease, interruption, command).await.and_then(passed_on)
+                    run(&lease, interruption, command).await.and_then(passed_on)
                 }
             }
         }
@@ -284,7 +268,7 @@ fn interrupted() -> Failure {
 
 /// Prints the lock's key and holds the lock until a signal arrives.
 async fn hold(
-    lease: &mut Lease,
+    lease: &Lease,
     mut interruption: Interruption,
     key: &[u8],
     revision: i64,
@@ -327,7 +311,7 @@ pub(crate) fn command(words: &[OsString], key: &[u8], revision: i64) -> Command 
 
 /// Runs a command while the lock is held. Stops the command if this process is interrupted or the lock is lost.
 pub(crate) async fn run(
-    lease: &mut Lease,
+    lease: &Lease,
     mut interruption: Interruption,
     mut command: Command,
 ) -> Result<ExitStatus, Failure> {
@@ -351,7 +335,7 @@ pub(crate) async fn run(
     };
     let ended = tokio::select! {
         ended = ended => Some(ended.map_err(failed)?),
-        () = lease.lost() => None,
+        () = lease.renewed.lost() => None,
     };
     let Some(status) = ended else {
         stop(&mut child).await;
@@ -407,7 +391,7 @@ pub async fn elect(args: ElectArgs) -> Result<(), Failure> {
     };
     let acquire_timeout = AcquireTimeout::start(args.client.timeout);
     let mut interruption = Interruption::listen()?;
-    let mut lease = tokio::select! {
+    let lease = tokio::select! {
         granted = Lease::grant(&client, args.ttl) => granted?,
         () = interruption.wait() => return Ok(()),
     };
@@ -453,62 +437,4 @@ fn print(record: &KeyValue, json: bool) -> Result<(), Failure> {
         false => out.pair(&record.key, &record.value)?,
     }
     out.end()
-}
-
-/// Calls `renew`, which returns the new TTL, after each third of `ttl`, and soon after a failure. Returns as soon as
-/// the lease may have expired. `renewed` is the time at which the last successful renewal was sent.
-pub(crate) async fn renew_until_lost<F: Future<Output = Result<i64, Error>>>(
-    renewed: &mut Instant,
-    ttl: Duration,
-    renew: impl Fn() -> F,
-) {
-    loop {
-        // A slow answer must not delay the next renewal: the TTL counts from the request.
-        let pause = (ttl / 3).saturating_sub(renewed.elapsed()).max(RETRY_PAUSE);
-        let attempt = async {
-            sleep(pause).await;
-            (Instant::now(), renew().await)
-        };
-        match tokio::time::timeout_at(*renewed + ttl, attempt).await {
-            Ok((sent, Ok(1..))) => *renewed = sent,
-            Ok((_, Err(_))) => {}
-            Ok((_, Ok(_))) | Err(_) => return,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn lease_survives_an_outage_that_ends_just_before_its_ttl() {
-        let (start, ttl) = (Instant::now(), Duration::from_secs(9));
-        let renew = || async {
-            let is_up = start.elapsed() > Duration::from_secs(8);
-            is_up.then_some(9).ok_or(Error::Unavailable {
-                message: String::new(),
-            })
-        };
-        let mut renewed = start;
-        let lost = timeout(3 * ttl, renew_until_lost(&mut renewed, ttl, renew)).await;
-        assert!(lost.is_err(), "lost after {:?}", start.elapsed());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_renewal_does_not_postpone_the_loss_of_the_lease() {
-        for succeeds_first in [false, true] {
-            let (start, ttl) = (Instant::now(), Duration::from_secs(18));
-            let renew = || async {
-                sleep(Duration::from_secs(10)).await;
-                let succeeds = succeeds_first && start.elapsed() < ttl;
-                succeeds.then_some(18).ok_or(Error::Unavailable {
-                    message: String::new(),
-                })
-            };
-            let mut renewed = start;
-            renew_until_lost(&mut renewed, ttl, renew).await;
-            assert_eq!((renewed > start, renewed.elapsed()), (succeeds_first, ttl));
-        }
-    }
 }

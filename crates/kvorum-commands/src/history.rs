@@ -11,7 +11,7 @@ use kvorum_cli::moment::{self, Moment, Resolver, format_time};
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
-use kvorum_client::{Client, Error, WatchItem, WatchOptions};
+use kvorum_client::{Client, Error, ErrorKind, WatchItem, WatchOptions};
 
 use crate::inspect::changes::{self, Span, Times};
 use crate::record::revision;
@@ -157,7 +157,7 @@ async fn events(
                 Ok(found) => found.kvs.into_iter().next(),
                 // Another compaction has discarded `revision` in the meantime. Continue: the watch below will fail with
                 // the new compaction revision, and the caller will restart from there.
-                Err(Error::Rejected { message, .. }) if message.contains("compacted") => None,
+                Err(error) if error.kind() == ErrorKind::Compacted => None,
                 Err(error) => return Err(error.into()),
             }
         }

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::text;
-use kvorum_client::prefix_range;
+use kvorum_client::Op;
 use kvorum_client::proto::etcd::{self, compare, request_op};
 use serde_json::json;
 
@@ -293,52 +293,26 @@ fn parse_operation(line: &str) -> Result<etcd::RequestOp, String> {
     let verb = words[0].clone();
     let prefix = words.len() > 2 && words.last().is_some_and(|word| word.as_ref() == b"--prefix");
     let arguments = &words[1..words.len() - usize::from(prefix)];
-    let range = |key: &Bytes| match prefix {
-        true => prefix_range(key),
-        false => (key.clone(), Bytes::new()),
-    };
-    let request = match (verb.as_ref(), arguments) {
-        (b"put", [key, value]) if !prefix => {
-            check_key(key)?;
-            request_op::Request::RequestPut(etcd::PutRequest {
-                key: key.clone(),
-                value: value.clone(),
-                ..Default::default()
-            })
-        }
-        (b"get", [key]) => {
-            check_key(key)?;
-            let (key, range_end) = range(key);
-            request_op::Request::RequestRange(etcd::RangeRequest {
-                key,
-                range_end,
-                ..Default::default()
-            })
-        }
-        (b"del", [key]) => {
-            check_key(key)?;
-            let (key, range_end) = range(key);
-            request_op::Request::RequestDeleteRange(etcd::DeleteRangeRequest {
-                key,
-                range_end,
-                prev_kv: false,
-            })
-        }
-        (b"put", _) => return Err("write `put KEY VALUE`; quote a key or value with spaces".to_owned()),
-        (b"get" | b"del", _) => {
+    let operation = match (verb.as_ref(), arguments, prefix) {
+        (b"put", [key, value], false) => Op::put(key, value),
+        (b"get", [key], false) => Op::get(key),
+        (b"get", [key], true) => Op::get_prefix(key),
+        (b"del", [key], false) => Op::delete(key),
+        (b"del", [key], true) => Op::delete_prefix(key),
+        (b"put", ..) => return Err("write `put KEY VALUE`; quote a key or value with spaces".to_owned()),
+        (b"get" | b"del", ..) => {
             let verb = String::from_utf8_lossy(&verb);
             return Err(format!("write `{verb} KEY` or `{verb} KEY --prefix`"));
         }
-        (other, _) => {
+        (other, ..) => {
             return Err(format!(
                 "unknown operation `{}`; use put, get or del",
                 String::from_utf8_lossy(other)
             ));
         }
     };
-    Ok(etcd::RequestOp {
-        request: Some(request),
-    })
+    check_key(&arguments[0])?;
+    Ok(operation.into())
 }
 
 fn check_key(key: &Bytes) -> Result<(), String> {

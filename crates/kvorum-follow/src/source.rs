@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use kvorum_client::proto::etcd::{self, AlarmMember, AlarmType, request_op};
+use kvorum_client::proto::etcd::{self, AlarmMember, AlarmType};
 use kvorum_client::{
-    Client, Code, Credentials, Error, Options, TlsOptions, WatchOptions, Watcher, prefix_range,
+    Client, Code, Credentials, Error, Op, Options, TlsOptions, Txn, WatchOptions, Watcher, prefix_range,
 };
 use kvorum_model::Revision;
 use kvorum_mvcc::exchange::Accounts;
@@ -279,16 +279,11 @@ impl Etcd {
 
     /// Whether a write is refused because of an alarm CORRUPT. The write would change nothing.
     pub async fn refuses_writes(&self) -> Result<bool, Error> {
-        let delete = etcd::DeleteRangeRequest {
-            key: ANY_KEY.into(),
-            ..Default::default()
-        };
-        let request = Some(request_op::Request::RequestDeleteRange(delete));
-        let never = etcd::TxnRequest {
-            failure: vec![etcd::RequestOp { request }],
-            ..Default::default()
-        };
-        match self.client.txn(never).await {
+        match self
+            .client
+            .commit(Txn::new().otherwise(Op::delete(ANY_KEY)))
+            .await
+        {
             Err(error) if error.to_string().contains("corrupt cluster") => Ok(true),
             other => other.map(|_| false),
         }

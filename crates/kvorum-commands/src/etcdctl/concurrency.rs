@@ -94,11 +94,11 @@ async fn observe(global: &Global, name: Bytes) -> Result<(), Failed> {
 async fn with_lease(
     client: &Client,
     ttl_s: i64,
-    work: impl AsyncFnOnce(&mut Lease, Interruption) -> Result<(), Failed>,
+    work: impl AsyncFnOnce(&Lease, Interruption) -> Result<(), Failed>,
 ) -> Result<(), Failed> {
     let mut interruption = Interruption::listen()?;
-    let mut lease = until(&mut interruption, Lease::grant(client, ttl_s)).await?;
-    let outcome = work(&mut lease, interruption).await;
+    let lease = until(&mut interruption, Lease::grant(client, ttl_s)).await?;
+    let outcome = work(&lease, interruption).await;
     let revoked = lease.end(Ok(())).await;
     outcome.and(revoked.map_err(Failed::from))
 }

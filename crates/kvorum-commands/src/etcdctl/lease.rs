@@ -5,13 +5,16 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::ArgMatches;
+use kvorum_client::Error;
 use kvorum_client::proto::etcd::LeaseKeepAliveResponse;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::line::exactly;
 use super::print::{self, Format};
 use super::{Failed, Global, go};
-use crate::concurrency::renew_until_lost;
+
+/// Shortest pause between two renewals.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs the `lease` subcommand `what`.
 pub async fn run(global: &Global, what: &str, matches: &ArgMatches) -> Result<(), Failed> {
@@ -118,5 +121,64 @@ async fn keep_alive(global: &Global, matches: &ArgMatches) -> Result<(), Failed>
     match global.format {
         Format::Simple => print::lines(&format!("lease {} expired or revoked.", go::lease(id))),
         _ => Ok(()),
+    }
+}
+
+/// Calls `renew`, which returns the new TTL, after each third of `ttl`, and soon after a failure. Returns as soon as
+/// the lease may have expired. `renewed` is the time at which the last successful renewal was sent.
+async fn renew_until_lost<F: Future<Output = Result<i64, Error>>>(
+    renewed: &mut Instant,
+    ttl: Duration,
+    renew: impl Fn() -> F,
+) {
+    loop {
+        // A slow answer must not delay the next renewal: the TTL counts from the request.
+        let pause = (ttl / 3).saturating_sub(renewed.elapsed()).max(RETRY_PAUSE);
+        let attempt = async {
+            sleep(pause).await;
+            (Instant::now(), renew().await)
+        };
+        match tokio::time::timeout_at(*renewed + ttl, attempt).await {
+            Ok((sent, Ok(1..))) => *renewed = sent,
+            Ok((_, Err(_))) => {}
+            Ok((_, Ok(_))) | Err(_) => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn lease_survives_an_outage_that_ends_just_before_its_ttl() {
+        let (start, ttl) = (Instant::now(), Duration::from_secs(9));
+        let renew = || async {
+            let is_up = start.elapsed() > Duration::from_secs(8);
+            is_up.then_some(9).ok_or(Error::Unavailable {
+                message: String::new(),
+            })
+        };
+        let mut renewed = start;
+        let lost = timeout(3 * ttl, renew_until_lost(&mut renewed, ttl, renew)).await;
+        assert!(lost.is_err(), "lost after {:?}", start.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_renewal_does_not_postpone_the_loss_of_the_lease() {
+        for succeeds_first in [false, true] {
+            let (start, ttl) = (Instant::now(), Duration::from_secs(18));
+            let renew = || async {
+                sleep(Duration::from_secs(10)).await;
+                let succeeds = succeeds_first && start.elapsed() < ttl;
+                succeeds.then_some(18).ok_or(Error::Unavailable {
+                    message: String::new(),
+                })
+            };
+            let mut renewed = start;
+            renew_until_lost(&mut renewed, ttl, renew).await;
+            assert_eq!((renewed > start, renewed.elapsed()), (succeeds_first, ttl));
+        }
     }
 }

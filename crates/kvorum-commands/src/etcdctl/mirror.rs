@@ -7,11 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::ArgMatches;
-use kvorum_client::proto::etcd::{
-    DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, request_op::Request,
-};
 use kvorum_client::proto::mvcc::{Event, event::EventType};
-use kvorum_client::{Client, Error, WatchItem, WatchOptions, prefix_range};
+use kvorum_client::{Client, Error, Op, Txn, WatchItem, WatchOptions, prefix_range};
 
 use super::global::Access;
 use super::line::{exactly, number_of, text_of};
@@ -107,31 +104,22 @@ impl Mirror<'_> {
         let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
         let revisions = events.chunk_by(|one, next| revision(one) == revision(next));
         for events in revisions.flat_map(|events| events.chunks(self.operations_max)) {
-            let request = TxnRequest {
-                success: events.iter().map(|event| self.operation(event)).collect(),
-                ..Default::default()
-            };
-            self.destination.txn(request).await?;
+            let operations = events.iter().map(|event| self.operation(event));
+            self.destination
+                .commit(operations.fold(Txn::new(), Txn::then))
+                .await?;
             self.copied.update(|copied| copied + events.len() as u64);
         }
         Ok(())
     }
 
-    fn operation(&self, event: &Event) -> RequestOp {
+    fn operation(&self, event: &Event) -> Op {
         let record = event.kv.clone().unwrap_or_default();
         let key = self.renamed(&record.key);
-        let request = Some(match event.r#type() {
-            EventType::Put => Request::RequestPut(PutRequest {
-                key,
-                value: record.value,
-                ..Default::default()
-            }),
-            EventType::Delete => Request::RequestDeleteRange(DeleteRangeRequest {
-                key,
-                ..Default::default()
-            }),
-        });
-        RequestOp { request }
+        match event.r#type() {
+            EventType::Put => Op::put(key, record.value),
+            EventType::Delete => Op::delete(key),
+        }
     }
 
     fn renamed(&self, key: &[u8]) -> Bytes {

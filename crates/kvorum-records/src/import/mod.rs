@@ -18,8 +18,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use kvorum_cli::args::{ClientArgs, LONG_TIMEOUT, is_dash};
 use kvorum_cli::failure::{self, Code, Failure};
-use kvorum_client::proto::etcd::{self, request_op};
-use kvorum_client::{Client, Error};
+use kvorum_client::{Client, Error, Op, Txn};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -304,14 +303,8 @@ async fn write(client: &Client, batch: &Batch) -> Result<(), Stopped> {
         }
     };
     if batch.records.len() > 1 {
-        let success = batch.records.iter().map(|(_, key, value)| etcd::RequestOp {
-            request: Some(request_op::Request::RequestPut(put(key, value))),
-        });
-        let request = etcd::TxnRequest {
-            success: success.collect(),
-            ..Default::default()
-        };
-        match client.txn(request).await {
+        let puts = batch.records.iter().map(|(_, key, value)| Op::put(key, value));
+        match client.commit(puts.fold(Txn::new(), Txn::then)).await {
             Ok(_) => return Ok(()),
             Err(Error::Rejected { .. }) => {}
             Err(error) => return Err(at(0, batch.records[0].0, error)),
@@ -319,19 +312,11 @@ async fn write(client: &Client, batch: &Batch) -> Result<(), Stopped> {
     }
     for (written, (place, key, value)) in batch.records.iter().enumerate() {
         client
-            .put_request(put(key, value))
+            .put(key, value)
             .await
             .map_err(|error| at(written, *place, error))?;
     }
     Ok(())
-}
-
-fn put(key: &Bytes, value: &Bytes) -> etcd::PutRequest {
-    etcd::PutRequest {
-        key: key.clone(),
-        value: value.clone(),
-        ..Default::default()
-    }
 }
 
 /// Entry point for `kvorum-fuzz`: whether all records of `input` are well-formed.
