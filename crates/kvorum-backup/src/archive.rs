@@ -71,7 +71,7 @@ impl Archive {
     pub fn open(location: Location, key: Option<Key>) -> Result<Archive, Error> {
         let owner = owner(&location)?.ok_or_else(|| {
             Error::Refused(format!(
-                "there is no backup: {OWNER} is missing; give the location as in --backup-to"
+                "there is no backup: {OWNER} is missing, or its bucket or directory; give the location as in --backup-to"
             ))
         })?;
         Archive::of(location, key, owner)
@@ -165,13 +165,18 @@ impl Archive {
         BaseReader {
             parts: self.read_ahead(names.collect(), |archive, name| archive.get(name)),
             part: Bytes::new(),
+            is_damaged: false,
         }
     }
 
     /// The entries behind that snapshot, as far as they are kept.
     pub fn changes(&self, plan: &Plan) -> ChangesReader {
         let read = |archive: &Archive, changes: &Changes| Ok((archive.entries(changes)?, changes.end));
-        ChangesReader(self.read_ahead(plan.changes.clone(), read))
+        let behind = plan
+            .changes
+            .iter()
+            .filter(|changes| changes.last > plan.base.point.index);
+        ChangesReader(self.read_ahead(behind.copied().collect(), read))
     }
 
     /// Reads on another thread, one object ahead of the caller.
@@ -301,12 +306,21 @@ fn owner(location: &Location) -> Result<Option<Owner>, Error> {
 pub struct BaseReader {
     parts: Receiver<Result<Bytes, Error>>,
     part: Bytes,
+    is_damaged: bool,
+}
+
+impl BaseReader {
+    /// Whether a read has failed because a part is missing or altered.
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged
+    }
 }
 
 impl Read for BaseReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.part.is_empty() {
             let Ok(part) = self.parts.recv() else { return Ok(0) };
+            self.is_damaged = matches!(part, Err(Error::Damaged { .. }));
             self.part = part.map_err(io::Error::other)?;
         }
         let count = self.part.len().min(into.len());

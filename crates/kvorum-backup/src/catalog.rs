@@ -1,6 +1,7 @@
 //! What a listing says: which bases are complete, and how far the changes behind them lead without a gap.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::archive::Head;
 use crate::names::{Base, Changes, Piece, Point};
@@ -23,7 +24,7 @@ pub struct Span {
     /// The complete bases and their numbers of parts, oldest first.
     pub(crate) bases: Vec<(Base, u64)>,
     /// Each goes on where the one before has ended, or earlier.
-    pub(crate) changes: Vec<Changes>,
+    pub(crate) changes: Arc<Vec<Changes>>,
     /// The index of the last entry.
     pub(crate) reach: u64,
 }
@@ -87,7 +88,7 @@ impl Catalog {
                 spans.push(Span {
                     points: Vec::new(),
                     bases: Vec::new(),
-                    changes: Vec::new(),
+                    changes: Arc::default(),
                     reach: base.point.index,
                 });
             }
@@ -98,7 +99,7 @@ impl Catalog {
                 span.points
                     .extend(changes.end.filter(|end| end.index > base.point.index));
                 if changes.last > span.reach {
-                    span.changes.push(*changes);
+                    Arc::make_mut(&mut span.changes).push(*changes);
                     span.reach = changes.last;
                 }
             }

@@ -19,6 +19,8 @@ use crate::Error;
 
 /// The pauses before a failed request is sent again.
 const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
+/// A request that takes longer is logged. S3's time out after 30 s.
+const PATIENCE: Duration = Duration::from_secs(15);
 /// A backup on the member's own disk leaves this much of it free.
 const FREE_BYTES_MIN: u64 = 512 << 20;
 /// A file that a killed writer has left half written is removed at this age.
@@ -195,7 +197,16 @@ impl Connected {
             let ((answer, answered), sent) = (mpsc::channel(), request(store));
             let runtime = self.runtime.as_ref().expect("it is not dropped");
             runtime.spawn(async move { answer.send(sent.await).is_ok() });
-            let why = match answered.recv() {
+            let answer = answered.recv_timeout(PATIENCE).or_else(|error| {
+                if error == mpsc::RecvTimeoutError::Timeout {
+                    tracing::warn!(
+                        "the location of the backup has not answered for {} s",
+                        PATIENCE.as_secs()
+                    );
+                }
+                answered.recv()
+            });
+            let why = match answer {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(error)) => describe(&error),
                 Err(_) => "the request has panicked; the message is above".to_owned(),

@@ -1,5 +1,7 @@
 //! The way to a moment: a base, the changes behind it, and where to stop.
 
+use std::sync::Arc;
+
 use crate::names::{Base, Changes, Point, time_text};
 use crate::{Catalog, Error, Span};
 
@@ -33,8 +35,10 @@ pub struct Plan {
     pub notes: Vec<String>,
     pub(crate) base: Base,
     pub(crate) parts: u64,
-    /// Up to the end of the span.
-    pub(crate) changes: Vec<Changes>,
+    /// The bases before it in its span, oldest first.
+    earlier: Vec<(Base, u64)>,
+    /// Those of the whole span.
+    pub(crate) changes: Arc<Vec<Changes>>,
 }
 
 impl Plan {
@@ -42,23 +46,27 @@ impl Plan {
     pub fn start(&self) -> Point {
         self.base.point
     }
+
+    /// The way to the same moment from the base before, for when this one is damaged.
+    pub fn detour(mut self) -> Option<Plan> {
+        (self.base, self.parts) = self.earlier.pop()?;
+        Some(self)
+    }
 }
 
 impl Span {
     /// From the newest base that is not `too_late`, or else from the first.
     fn plan(&self, stop: Stop, too_late: impl Fn(&Point) -> bool) -> Plan {
-        let found = self.bases.iter().rfind(|(base, _)| !too_late(&base.point));
-        let (base, parts) = *found.unwrap_or(&self.bases[0]);
-        let changes = self
-            .changes
-            .iter()
-            .filter(|changes| changes.last > base.point.index);
+        let found = self.bases.iter().rposition(|(base, _)| !too_late(&base.point));
+        let (earlier, later) = self.bases.split_at(found.unwrap_or(0));
+        let (base, parts) = later[0];
         Plan {
             stop,
             notes: Vec::new(),
             base,
             parts,
-            changes: changes.copied().collect(),
+            earlier: earlier.to_vec(),
+            changes: self.changes.clone(),
         }
     }
 

@@ -65,9 +65,9 @@ impl Key {
             let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, text), purpose.as_bytes());
             tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
         };
-        let id = derived("kvorum backup id");
+        let id = derived("kvorum/backup/id");
         Key {
-            secret: derived("kvorum backup key"),
+            secret: derived("kvorum/backup/key"),
             id: id[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
         }
     }

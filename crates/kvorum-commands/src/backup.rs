@@ -218,6 +218,9 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         );
         args.source.print(&value, &[line])?;
     }
+    for (after, before) in archive.catalog().map_err(failure)?.gaps() {
+        eprintln!("warning: the moments after {after} up to {before} are missing");
+    }
     // An old moment says nothing about the present backup.
     if args.at.is_none()
         && let Err(error) = archive.note_verified()
@@ -280,6 +283,12 @@ fn save(args: &RestoreArgs, path: &Path) -> Result<(), Failure> {
         let moment = write(&std::env::temp_dir(), &mut out)?;
         out.end().map(|()| moment)?
     } else {
+        if path.is_file() && path.metadata()?.len() > 0 {
+            return Err(Failure::error(format!(
+                "{} exists; delete it, or name another file",
+                path.display()
+            )));
+        }
         // The store is about as large as the file, so it goes to the same disk.
         let mut out = NewFile::at(path)?;
         let moment = write(&std::path::absolute(path)?.with_file_name(""), &mut out)?;
@@ -305,6 +314,9 @@ fn ago(ms: u64) -> String {
 
 /// The line of `kvorum status`.
 pub(crate) fn describe(status: &BackupStatus) -> String {
+    if status.writer.is_empty() && !status.error.is_empty() {
+        return format!("backup to {}: FAILS: {}", status.location, status.error);
+    }
     let state = match status.revision {
         0 => "nothing to restore yet".to_owned(),
         revision => format!(

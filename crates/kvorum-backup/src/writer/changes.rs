@@ -220,7 +220,7 @@ impl Shipper {
                         false => why,
                     };
                     tracing::warn!(
-                        "the backup lacks the changes after {} up to {point}, and goes on from a new base: {why}",
+                        "the backup lacks the changes after {} up to its next base, at {point} or later: {why}",
                         head.point
                     );
                     self.stored = None;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use kvorum_api::backup_options::BackupMoment;
 use kvorum_api::options::ServeOptions;
-use kvorum_backup::{Archive, Key, Location, Plan, Point};
+use kvorum_backup::{Archive, BaseReader, Key, Location, Plan, Point};
 use tempfile::TempDir;
 
 use super::replay::{Replay, failed, plan};
@@ -88,24 +88,62 @@ impl BackupSource {
         bump: Option<u64>,
         progress: Progress<'_>,
     ) -> Result<(RestoreReport, Point), RestoreError> {
-        let mut moment = Point::default();
-        let report = restore_with(options, |_, store| {
-            let mut replay = Replay::begin(options, &self.archive, &self.plan, store, progress)?;
-            replay.run_to(self.plan.stop, progress)?;
-            moment = point_of(&replay.machine().reader().view())?;
-            let ahead = (self.newest_revision - moment.revision).max(0) as u64;
-            let how = RestoreOptions {
-                bump_revision: bump.unwrap_or((ahead + BUMP_UNIT / 2).next_multiple_of(BUMP_UNIT)),
-                ..RestoreOptions::default()
-            };
-            Ok((State::of_machine(replay.into_machine(), 0), how))
+        let (mut moment, mut notes) = (Point::default(), Vec::new());
+        let mut report = self.around_damage(&mut notes, |way| {
+            restore_with(options, |_, store| {
+                let mut replay = Replay::begin(options, &self.archive, way, store, progress)?;
+                replay.run_to(self.plan.stop, progress)?;
+                moment = point_of(&replay.machine().reader().view())?;
+                let ahead = (self.newest_revision - moment.revision).max(0) as u64;
+                let how = RestoreOptions {
+                    bump_revision: bump.unwrap_or((ahead + BUMP_UNIT / 2).next_multiple_of(BUMP_UNIT)),
+                    ..RestoreOptions::default()
+                };
+                Ok((State::of_machine(replay.into_machine(), 0), how))
+            })
         })?;
+        if report.restored.revision < self.newest_revision && bump != Some(0) {
+            notes.push(format!(
+                "the old cluster went on to revision {}, so revisions are used again; bump by more, or restart all clients",
+                self.newest_revision
+            ));
+        }
+        report.notes.extend(notes);
         Ok((report, moment))
+    }
+
+    /// Runs `replay` from the newest base that is not damaged.
+    fn around_damage<T>(
+        &self,
+        notes: &mut Vec<String>,
+        mut replay: impl FnMut((&Plan, &mut BaseReader)) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
+        let mut plan = self.plan.clone();
+        loop {
+            let (start, mut base) = (plan.start(), self.archive.base(&plan));
+            match replay((&plan, &mut base)) {
+                Err(error) if base.is_damaged() => plan = plan.detour().ok_or(error)?,
+                result => return result,
+            }
+            notes.push(format!("the base at {start} is damaged; an earlier one was used"));
+        }
     }
 
     /// The state at the moment, in a new directory below `scratch`.
     pub(super) fn replayed(
         &self,
+        options: &ServeOptions,
+        scratch: &Path,
+        progress: Progress<'_>,
+    ) -> Result<(Replay, TempDir), RestoreError> {
+        self.around_damage(&mut Vec::new(), |way| {
+            self.replayed_from(way, options, scratch, progress)
+        })
+    }
+
+    fn replayed_from(
+        &self,
+        way: (&Plan, &mut BaseReader),
         options: &ServeOptions,
         scratch: &Path,
         progress: Progress<'_>,
@@ -116,7 +154,7 @@ impl BackupSource {
         let work =
             work.map_err(|error| refusal(format!("cannot write to {}: {error}", scratch.display())))?;
         let store = new_store(options, &work.path().join("store"))?;
-        let mut replay = Replay::begin(options, &self.archive, &self.plan, store, progress)?;
+        let mut replay = Replay::begin(options, &self.archive, way, store, progress)?;
         replay.run_to(self.plan.stop, progress)?;
         Ok((replay, work))
     }
@@ -150,7 +188,8 @@ impl BackupSource {
         scratch: &Path,
         progress: Progress<'_>,
     ) -> Result<(Point, u64, u32), RestoreError> {
-        let (replay, work) = self.replayed(options, scratch, progress)?;
+        let way = (&self.plan, &mut self.archive.base(&self.plan));
+        let (replay, work) = self.replayed_from(way, options, scratch, progress)?;
         let view = replay.machine().reader().view();
         let verified = (point_of(&view), view.live_keys(), view.hash_kv(0));
         drop((view, replay, work));

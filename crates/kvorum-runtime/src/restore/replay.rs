@@ -5,7 +5,7 @@ use std::io::BufReader;
 
 use kvorum_api::backup_options::BackupMoment;
 use kvorum_api::options::ServeOptions;
-use kvorum_backup::{Archive, Catalog, ChangesReader, Error, Plan, Point, Stop};
+use kvorum_backup::{Archive, BaseReader, Catalog, ChangesReader, Error, Plan, Point, Stop};
 use kvorum_model::Envelope;
 use kvorum_mvcc::{LsmStore, MemoryLimit, SnapshotSink, StateMachine};
 use kvorum_node::ApplyDriver;
@@ -49,12 +49,12 @@ impl Replay {
     pub(super) fn begin(
         options: &ServeOptions,
         archive: &Archive,
-        plan: &Plan,
+        (plan, base): (&Plan, &mut BaseReader),
         store: LsmStore,
         progress: Progress<'_>,
     ) -> Result<Replay, RestoreError> {
         let (mut sink, mut bytes) = (SnapshotSink::new(store)?, 0);
-        let read = read_frames(&mut BufReader::new(archive.base(plan)), &mut |frame| {
+        let read = read_frames(&mut BufReader::new(base), &mut |frame| {
             bytes += frame.len() as u64;
             progress("restoring the base", bytes, 0);
             sink.push(frame)?;

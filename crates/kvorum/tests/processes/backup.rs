@@ -361,3 +361,40 @@ async fn a_member_with_etcds_flags_takes_its_backup_from_the_variables() {
     wait_for_backup(&member, put(&member.client(), "key", "value").await).await;
     assert_eq!(json(&["backup", "verify", text(&to)]).await["keys"], 1);
 }
+
+#[tokio::test]
+async fn a_restore_gets_around_a_damaged_base_and_overwrites_no_file() {
+    let dir = scratch();
+    let to = dir.path().join("backup");
+    let mut cluster = Cluster::start(1, &["--backup-to", text(&to), "--backup-base-interval=1s"]).await;
+    wait_for_backup(&cluster.members[0], 1).await;
+    let revision = put(&cluster.members[0].client(), "key", "value").await;
+    let listed = eventually("a base has the key", PATIENCE, async || {
+        let listed = json(&["backup", "list", text(&to)]).await;
+        let newest = listed["spans"][0]["bases"].as_array()?.last()?["revision"].as_i64();
+        (newest == Some(revision)).then_some(listed)
+    })
+    .await;
+    cluster.members[0].kill().await;
+    let bases = fs::read_dir(to.join(listed["cluster_uuid"].as_str().unwrap()).join("bases")).unwrap();
+    let mut bases: Vec<_> = bases.map(|base| base.unwrap().path()).collect();
+    bases.sort();
+    bases[1..]
+        .iter()
+        .for_each(|base| fs::write(base.join("00000000"), "rot").unwrap());
+
+    try_run(&["backup", "verify", text(&to)])
+        .await
+        .failed(1, &["is cut off or altered"]);
+    let (data_dir, file) = (dir.path().join("restored"), dir.path().join("file"));
+    let ran = try_run(&["backup", "restore", text(&to), "--data-dir", text(&data_dir)]).await;
+    assert!(
+        ran.stdout
+            .contains(&format!("restored 1 key of revision {revision}")),
+        "{ran:?}"
+    );
+    assert!(ran.stderr.contains("an earlier one was used"), "{ran:?}");
+    let save = ["backup", "restore", text(&to), "--file", text(&file)];
+    run(&save).await;
+    try_run(&save).await.failed(1, &["exists"]);
+}
