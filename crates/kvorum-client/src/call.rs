@@ -26,6 +26,7 @@ use crate::{Client, MESSAGE_BYTES_MAX};
 
 /// The metadata that names a write (see [`crate::session`]).
 const SESSION_METADATA: &str = "kvorum-session";
+const REGISTER_SESSION: &str = "/kvorum.v1.Kvorum/RegisterSession";
 /// First and longest pause between attempts; each is drawn from its upper half.
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
@@ -438,7 +439,7 @@ impl Client {
 
     /// Registers a session. A refusal by the cluster is not an error: writes then go without a session.
     async fn register(self, deadline: Instant) -> Result<(), Error> {
-        let call = Call::new("/kvorum.v1.Kvorum/RegisterSession", v1::RegisterSessionRequest {});
+        let call = Call::new(REGISTER_SESSION, v1::RegisterSessionRequest {});
         let registered = self.read_until(deadline, &call).await;
         let sessions = &self.inner.sessions;
         match registered.and_then(answer::<v1::RegisterSessionResponse>) {
@@ -600,7 +601,9 @@ impl<'a> Attempts<'a> {
             }
         };
         let verdict = judge(&status);
-        if !matches!(verdict, Verdict::Refused | Verdict::SessionExpired) {
+        // etcd has no sessions, which is no reason to leave a member that answers.
+        let lacks_sessions = verdict == Verdict::Unimplemented && call.path == REGISTER_SESSION;
+        if !lacks_sessions && !matches!(verdict, Verdict::Refused | Verdict::SessionExpired) {
             endpoints.failed(position);
         }
         let broken = std::error::Error::source(&status).is_some();

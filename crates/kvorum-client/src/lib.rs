@@ -20,7 +20,7 @@
 //!     let own = Txn::new().when(Condition::missing("app/owner")).then(Op::put("app/owner", "me"));
 //!     println!("owner: {}", client.commit(own).await?.succeeded);
 //!
-//!     // The lock is renewed in the background. After its loss, the guard cannot write.
+//!     // The lock is renewed in the background. Once it has ended, the guard cannot write.
 //!     let lock = client.acquire("nightly", Duration::from_secs(10)).await?;
 //!     lock.commit(Txn::new().then(Op::put("app/report", "done"))).await?;
 //!     lock.release().await
@@ -117,10 +117,10 @@ mod watch;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 pub use auth::permission;
+pub use bytes::Bytes;
 use claim::Claims;
 use endpoint::Endpoints;
 pub use error::Error;
@@ -133,6 +133,7 @@ pub use kvorum_tls::ClientOptions as TlsOptions;
 use lease::RandomIds;
 pub use login::Credentials;
 use login::{Login, Token};
+pub use proto::mvcc::KeyValue;
 use proto::{etcd, v1};
 pub use queue::Observer;
 pub use renewal::Lease;

@@ -53,6 +53,9 @@ pub(crate) const ETCD_SNAPSHOTS: u32 = 5;
 /// that entry.
 pub(crate) const REVISION_TIMES: u32 = 6;
 
+/// From this level on, clients know a session by an ID that other clusters do not give out. Earlier versions do not know that ID.
+pub(crate) const MASKED_SESSIONS: u32 = 6;
+
 /// From this level on, the store keeps large values in files of their own. Earlier versions cannot open such a store.
 pub(crate) const VALUES_APART: u32 = 6;
 

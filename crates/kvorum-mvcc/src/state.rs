@@ -20,7 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kvorum_model::{Alarm, Command, MemberRecord, Revision, limits};
 
-use crate::features::{ETCD_SNAPSHOTS, FIRST_LEVEL, JOIN_TOKENS, LAG_REPORTS, REVISION_TIMES};
+use crate::features::{
+    ETCD_SNAPSHOTS, FIRST_LEVEL, JOIN_TOKENS, LAG_REPORTS, MASKED_SESSIONS, REVISION_TIMES,
+};
 use crate::join_tokens::JoinTokens;
 use crate::layout::{META, corrupt};
 use crate::records::{Fields, Write, id_key, prefixed};
@@ -307,6 +309,11 @@ impl ClusterState {
     /// Whether every version that a member may still go back to restores snapshots in etcd's format.
     pub fn has_etcd_snapshots(&self) -> bool {
         self.has(ETCD_SNAPSHOTS)
+    }
+
+    /// Whether all members understand the ID of a session that is masked with the cluster's UUID.
+    pub fn has_masked_sessions(&self) -> bool {
+        self.has(MASKED_SESSIONS)
     }
 
     /// Whether all members can read an entry with the leader's wall clock.

@@ -17,6 +17,7 @@ use crate::{Context, Streamed, requires_leader};
 use kvorum_api::activity::status_of_member;
 use kvorum_api::audit::Subject;
 use kvorum_api::budget::Held;
+use kvorum_api::context::session_id;
 use kvorum_api::list::List;
 use kvorum_api::member_list::{joined, members};
 use kvorum_api::metrics::Method;
@@ -49,7 +50,7 @@ impl KvorumService {
         let named = self.0.require_token(&context, Subject::Nothing);
         named.map_err(|status| Outcome::NotApplied.mark(status))?;
         match self.0.write(&context, Command::Register).await?.result {
-            Ok(Reply::Registered(session)) => Ok(session),
+            Ok(Reply::Registered(index)) => Ok(session_id(index, &self.0.handle)),
             Err(error) => Err(refused(&error)),
             Ok(_) => Err(Outcome::Unknown.mark(Status::internal(
                 "kvorum: unexpected kind of reply from the state machine",

@@ -75,7 +75,10 @@ impl Context {
     ) -> Result<Context, Status> {
         let wanted = timeout_of(headers);
         let session = match header(headers, "kvorum-session") {
-            Some(session) => Some(parse_session(session.as_bytes()).ok_or_else(bad_session)?),
+            Some(session) => Some(unmasked(
+                parse_session(session.as_bytes()).ok_or_else(bad_session)?,
+                handle,
+            )?),
             None => None,
         };
         let local = match header(headers, "kvorum-consistency").map(|value| value.as_bytes()) {
@@ -145,6 +148,36 @@ fn token(headers: &HeaderMap) -> Option<Arc<str>> {
     let value = header(headers, "token").or_else(|| header(headers, "authorization"))?;
     let value = value.to_str().unwrap_or_default();
     Some(value.strip_prefix("Bearer ").unwrap_or(value).into())
+}
+
+/// The bit that tells a masked ID of a session from a log index.
+const MASKED: u64 = 1 << 62;
+
+fn session_mask(uuid: u128) -> u64 {
+    uuid as u64 % MASKED + MASKED
+}
+
+/// The ID by which clients know the session that was registered at `index`. A cluster that replaces this one at the same
+/// addresses has the same indexes, and must not give a new client the session of an old one.
+pub fn session_id(index: u64, handle: &ReplicaHandle) -> u64 {
+    let cluster = &handle.status().cluster;
+    match cluster.has_masked_sessions() {
+        true => index ^ session_mask(cluster.uuid),
+        false => index,
+    }
+}
+
+/// The ID of another cluster becomes an index that no session has.
+fn unmasked(mut session: SessionRef, handle: &ReplicaHandle) -> Result<SessionRef, Status> {
+    if session.id & MASKED != 0 {
+        let uuid = handle.status().cluster.uuid;
+        if uuid == 0 {
+            let status = Status::unavailable("kvorum: this member does not know its cluster yet");
+            return Err(Outcome::NotApplied.mark(status));
+        }
+        session.id ^= session_mask(uuid);
+    }
+    Ok(session)
 }
 
 fn bad_session() -> Status {

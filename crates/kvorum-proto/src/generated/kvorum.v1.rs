@@ -3,7 +3,7 @@
 pub struct RegisterSessionRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegisterSessionResponse {
-    /// The session: the log index of its registration.
+    /// The session. Its number is not ordered, and is valid only in this cluster.
     #[prost(uint64, tag = "1")]
     pub session_id: u64,
 }

@@ -3,7 +3,7 @@
 mod checks;
 mod examples;
 
-use kvorum_client::{Client, ErrorKind};
+use kvorum_client::{Client, Condition, ErrorKind, Op, Txn};
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, PATIENCE};
@@ -52,4 +52,33 @@ async fn lease_is_lost_when_the_cluster_does_not_answer() {
     cluster.members[0].signal(Signal::CONT);
     client.put("key", "the member answers again").await.unwrap();
     assert!(lease.is_lost());
+}
+
+#[tokio::test]
+async fn clients_of_an_old_and_a_new_cluster_share_no_session() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let member = &mut cluster.members[0];
+    // Many sessions, so that the new ones have the indexes of old ones.
+    let clients = async |member: &crate::cluster::Member| {
+        let clients: Vec<Client> = (0..8).map(|_| member.client()).collect();
+        for client in &clients {
+            client.put("key", "value").await.unwrap();
+            client.put("key", "value").await.unwrap();
+        }
+        clients
+    };
+    let old = clients(member).await;
+    member.kill().await;
+    std::fs::remove_dir_all(&member.data_dir).unwrap();
+    member.start();
+    let mut owners = 0;
+    for client in clients(member).await.iter().chain(&old) {
+        // A read finds the broken connection, so that no write has an unknown outcome.
+        client.get("owner").await.unwrap();
+        let own = Txn::new()
+            .when(Condition::missing("owner"))
+            .then(Op::put("owner", "me"));
+        owners += usize::from(client.commit(own).await.unwrap().succeeded);
+    }
+    assert_eq!(owners, 1);
 }
