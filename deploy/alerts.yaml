@@ -115,7 +115,7 @@ groups:
 
       - alert: KvorumBackupUnverified
         expr: time() - max by (job) (kvorum_backup_verified_timestamp_seconds{job="raft-kv-store"}) > 8 * 86400
-        for: 1d
+        for: 1h
         labels:
           severity: warning
         annotations:

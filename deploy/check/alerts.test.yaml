@@ -263,14 +263,14 @@ tests:
               summary: The newest moment in the backup is 10m 0s old.
               action: kvorum doctor names the cause. The backup goes on by itself once its location works.
 
-  - name: a backup that was verified at the start only
-    interval: 4m
+  - name: a backup whose verification is eight days old after 10 minutes
+    interval: 1m
     input_series:
-      - {series: 'kvorum_backup_verified_timestamp_seconds{job="raft-kv-store", instance="a"}', values: 0x3600}
+      - {series: 'kvorum_backup_verified_timestamp_seconds{job="raft-kv-store", instance="a"}', values: -690600x80}
     alert_rule_test:
-      - {alertname: KvorumBackupUnverified, eval_time: 8d}
+      - {alertname: KvorumBackupUnverified, eval_time: 65m}
       - alertname: KvorumBackupUnverified
-        eval_time: 9d1h
+        eval_time: 75m
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: warning}
             exp_annotations:

@@ -55,7 +55,7 @@ ACCEPTED: dict[str, Json] = {
             "to": "s3://backups/new",
             "keep": 0,
             "keySecret": {"name": "backup", "key": "key"},
-            "s3": {"existingSecret": "s3", "serviceAccountName": "backup"},
+            "s3": {"existingSecret": "s3", "serviceAccountName": "default"},
         },
         "initialBackup": {"from": "s3://backups/old", "at": 3_000_000_000},
     },
