@@ -92,18 +92,13 @@ async fn restores_equal_the_history_although_members_are_killed() {
     for round in 0..moments / 2 {
         let victim = match round % 2 {
             0 => {
-                let name = cluster.members[0]
-                    .client()
-                    .inspect()
-                    .backup()
-                    .await
-                    .unwrap()
-                    .writer;
-                cluster
-                    .members
-                    .iter()
-                    .position(|member| member.name == name)
-                    .unwrap()
+                let inspect = cluster.members[0].client().inspect();
+                // A member that has just started has not read the backup yet.
+                eventually("the writer is known", PATIENCE, async || {
+                    let name = inspect.backup().await.ok()?.writer;
+                    cluster.members.iter().position(|member| member.name == name)
+                })
+                .await
             }
             _ => cluster.leader().await,
         };
