@@ -1,8 +1,8 @@
 //! The store on disk: an LSM tree without a journal of its own, because the Raft log already is one.
 //!
 //! It owns the tree (crate `lsm-tree`, one tree for everything), its memtables ([`memtable`]), the directory around it ([`layout`]), what it
-//! must hold ([`manifest`]), the threads that flush and compact ([`workers`]), how what they write reaches the disk
-//! ([`write_behind`]), the files of large values ([`values`]), and the views ([`view`]).
+//! must hold ([`manifest`]), the threads that flush and compact ([`workers`]), what they merge ([`merges`]), how what they
+//! write reaches the disk ([`write_behind`]), the files of large values ([`values`]), and the views ([`view`]).
 //! `docs/design/store-format.md` has the files byte by byte and every rule with its reason.
 //!
 //! Invariants:
@@ -26,6 +26,7 @@ mod install;
 mod layout;
 mod manifest;
 mod memtable;
+mod merges;
 mod rebuild;
 mod scrub;
 mod shape;

@@ -15,7 +15,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use lsm_tree::compaction::filter::{Context, ItemAccessor};
-use lsm_tree::compaction::{CompactionFilter, Factory, Leveled, Verdict};
+use lsm_tree::compaction::{CompactionFilter, Factory, Verdict};
 use lsm_tree::{AbstractTree, SeqNo};
 
 use super::fault::{Fault, STOPPED, caught, guarded};
@@ -26,19 +26,12 @@ use super::values::collect::{BYTES_MIN, collect_loop};
 use super::values::file::{ValueFile, Writer};
 use super::values::{Pointer, Values};
 use super::write_behind::WriteBehind;
-use super::{L0_RUNS_MAX, SEALED_MAX, Shared, lock, shape};
+use super::{L0_RUNS_MAX, SEALED_MAX, Shared, lock, merges, shape};
 
 /// How long a worker waits before it tries a full disk again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Size of the tables that a rewriting of all makes; the tree's own choice for its last level.
 const REWRITTEN_TABLE_BYTES: u64 = 64 << 20;
-
-/// Level 0 is merged into the next level once it has this many tables. Each merge rewrites that level.
-const L0_TABLES_MERGED: u8 = 12;
-/// Size of the tables below level 0. Level 1 has [`L0_TABLES_MERGED`] of them.
-const TABLE_BYTES: u64 = 32 << 20;
-/// Each level is this many times as large as the one above it.
-const LEVEL_RATIO: f32 = 5.0;
 
 /// So many deletions that are not merged away make a read of an emptied range slow,
 pub(super) const LITTER_MIN: u64 = 10_000;
@@ -270,10 +263,6 @@ fn flush_loop(shared: &Shared) {
 
 fn compact_loop(shared: &Shared) {
     step_back();
-    let strategy = Leveled::default()
-        .with_l0_threshold(L0_TABLES_MERGED)
-        .with_table_target_size(TABLE_BYTES);
-    let strategy = Arc::new(strategy.with_level_ratio_policy(vec![LEVEL_RATIO]));
     let mut reclaim_from = Instant::now();
     loop {
         let mut control = lock(&shared.control);
@@ -314,7 +303,7 @@ fn compact_loop(shared: &Shared) {
         }
         control.compact = false;
         drop(control);
-        let result = caught("compacting", || shared.compact_step(&strategy));
+        let result = caught("compacting", || shared.compact_step());
         if result.is_err() {
             lock(&shared.control).compact = true;
         }
@@ -474,7 +463,7 @@ impl Shared {
     }
 
     /// Lets the tree make one change, if it sees one to make, and comes back for the next.
-    fn compact_step(&self, strategy: &Arc<Leveled>) -> Result<(), Fault> {
+    fn compact_step(&self) -> Result<(), Fault> {
         self.settle()?;
         let version = || {
             guarded("reading the tree's version", || {
@@ -487,7 +476,7 @@ impl Shared {
             // Views hold what they read themselves; all the same, no version that the youngest one may see
             // is given up.
             let watermark = self.published.number();
-            guarded("compacting", || self.tree.compact(strategy.clone(), watermark))?;
+            guarded("compacting", || merges::step(&self.tree, watermark))?;
             if version()? == before {
                 return Ok(());
             }

@@ -153,6 +153,47 @@ fn flushes_and_compactions_change_no_answer() {
     assert!(store.disk_bytes() > 0);
 }
 
+#[test]
+fn tiny_flushes_gather_in_the_stage_and_change_no_answer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = LsmStore::create(dir.path(), small()).unwrap();
+    let (mut model, mut rng) = (Model::new(), Random::new(34));
+    let mut write_many = |store: &LsmStore, model: &mut Model, keys: std::ops::Range<u64>, mark| {
+        let mut value = || Bytes::from_iter((0..200).map(|_| rng.next() as u8));
+        let records: Vec<_> = keys.map(|n| (key(n), value())).collect();
+        model.extend(records.clone());
+        let writes = records
+            .into_iter()
+            .map(|(key, value)| (key, Some(value)))
+            .collect();
+        store.write(Batch { writes, mark }).unwrap();
+        store.flush().unwrap();
+    };
+    let wait_for_stage = |store: &LsmStore, is_used: bool| {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while store.shared.tree.current_version().level(1).unwrap().is_empty() == is_used {
+            assert!(Instant::now() < deadline, "the stage is used: {}", !is_used);
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    };
+    write_many(&store, &mut model, 0..10_000, 0);
+    store.rewrite()().unwrap();
+    for mark in 1..=40 {
+        fill(&store, mark..=mark);
+        store.flush().unwrap();
+    }
+    replay(&mut model, 1..=40);
+    for is_staged in [true, false] {
+        wait_for_stage(&store, is_staged);
+        drop(store);
+        store = LsmStore::open(dir.path(), small()).unwrap();
+        assert_eq!(all(&store).unwrap(), model);
+        assert!((0..3_000).all(|n| store.get(&key(n)).unwrap().as_ref() == model.get(&key(n))));
+        // With that, level 0 is no longer tiny.
+        write_many(&store, &mut model, 2_000..12_000, 40);
+    }
+}
+
 /// Three members apply the same writes. When they sealed at the same size they flushed, all three, in the same moment,
 /// and no majority was quick: writes stood for up to a tenth of a second.
 #[test]

@@ -1,0 +1,112 @@
+//! Decides which tables are merged next.
+//!
+//! The tree's levelled strategy fills the levels from the last one upwards, and merges level 0 into the topmost. That rewrites up to
+//! [`TOP_BYTES`] each time. A flush of large values leaves only a tiny table of pointers, so such tables first gather in level 1, the
+//! *stage*. The levelled strategy runs only while the stage is empty.
+
+use std::sync::Arc;
+
+use lsm_tree::compaction::{Leveled, MoveDown, PullDown};
+use lsm_tree::{AbstractTree, SeqNo, Tree};
+
+/// Level 0 is merged once it has this many tables.
+const L0_TABLES_MERGED: u8 = 12;
+/// Size of the tables below level 0.
+const TABLE_BYTES: u64 = 32 << 20;
+/// The size of the topmost level, at which another one begins above it.
+const TOP_BYTES: u64 = L0_TABLES_MERGED as u64 * TABLE_BYTES;
+/// Each level is this many times as large as the one above it.
+const LEVEL_RATIO: f32 = 5.0;
+const STAGE: u8 = 1;
+/// Level 0 goes to the stage if the topmost level is at least this many times as large.
+const STAGED_RATIO: u64 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Wait,
+    Levelled,
+    /// Merges all of the first level with all of the second. No level between them has tables.
+    Merge(u8, u8),
+    /// Moves the stage to this empty level.
+    Move(u8),
+}
+
+/// `levels` has the bytes of each level.
+fn choose(levels: &[u64], l0_tables: usize) -> Step {
+    let staged = levels[usize::from(STAGE)];
+    let top = (0..).zip(levels).find(|(at, bytes)| *at > STAGE && **bytes > 0);
+    // In a huge tree, level 1 is an ordinary level.
+    let Some((top, &top_bytes)) = top.filter(|(at, _)| *at > STAGE + 1) else {
+        return Step::Levelled;
+    };
+    if l0_tables == 0 {
+        return if staged > 0 { Step::Wait } else { Step::Levelled };
+    }
+    // What level 0 will have at its merge. The stage is emptied ahead of that, while level 0 has room.
+    let young = levels[0] / l0_tables as u64 * u64::from(L0_TABLES_MERGED);
+    let rewritten = top_bytes.min(TOP_BYTES);
+    let is_tiny = young * STAGED_RATIO <= rewritten;
+    // From this size on, rewriting the stage again costs more than its share of a merge with the topmost level.
+    let is_full = staged >= young.saturating_mul(2 * rewritten).isqrt();
+    match staged > 0 && (is_full || !is_tiny) {
+        true if top_bytes > TOP_BYTES => Step::Move(top - 1),
+        true => Step::Merge(STAGE, top),
+        false if is_tiny && l0_tables >= L0_TABLES_MERGED.into() => Step::Merge(0, STAGE),
+        false if staged > 0 => Step::Wait,
+        false => Step::Levelled,
+    }
+}
+
+/// Makes one change of the tree, if one is due. Only one thread may merge.
+pub(super) fn step(tree: &Tree, watermark: SeqNo) -> lsm_tree::Result<()> {
+    let version = tree.current_version();
+    let levels: Vec<u64> = version.iter_levels().map(|level| level.size()).collect();
+    let step = choose(&levels, version.l0().table_count());
+    drop(version);
+    match step {
+        Step::Wait => Ok(()),
+        Step::Merge(upper, lower) => tree.compact(Arc::new(PullDown(upper, lower)), watermark),
+        Step::Move(to) => tree.compact(Arc::new(MoveDown(STAGE, to)), watermark),
+        Step::Levelled => {
+            let levelled = Leveled::default()
+                .with_l0_threshold(L0_TABLES_MERGED)
+                .with_table_target_size(TABLE_BYTES)
+                .with_level_ratio_policy(vec![LEVEL_RATIO]);
+            tree.compact(Arc::new(levelled), watermark)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn tiny_flushes_rewrite_a_fraction_of_the_topmost_level() {
+        let (mut levels, mut tables, mut written) = ([0, 0, 0, 0, 0, 0, 200 * MIB], 0, 0);
+        for _ in 0..1200 {
+            (levels[0], tables) = (levels[0] + MIB / 4, tables + 1);
+            while let Step::Merge(upper, lower) = choose(&levels, tables) {
+                // The last level keeps its size: the flushes replace what it has.
+                let moved = std::mem::take(&mut levels[usize::from(upper)]);
+                levels[usize::from(lower)] += if lower == STAGE { moved } else { 0 };
+                written += levels[usize::from(lower)];
+                tables = if upper == 0 { 0 } else { tables };
+            }
+            assert!(tables < L0_TABLES_MERGED.into());
+        }
+        assert!(written < 100 * 200 * MIB / 5, "{} MiB", written / MIB);
+    }
+
+    #[test]
+    fn the_stage_is_empty_before_the_levelled_strategy_runs() {
+        let with = |l0, staged, top| [l0, staged, 0, 0, 0, top, 1000 * MIB];
+        assert_eq!(choose(&with(192 * MIB, 0, 300 * MIB), 12), Step::Levelled);
+        assert_eq!(choose(&with(16 * MIB, MIB, 300 * MIB), 1), Step::Merge(STAGE, 5));
+        assert_eq!(choose(&with(32 * MIB, MIB, 400 * MIB), 1), Step::Move(4));
+        assert_eq!(choose(&with(0, MIB, 300 * MIB), 0), Step::Wait);
+        assert_eq!(choose(&[MIB, MIB, 400 * MIB, 0, 0, 0, 0], 12), Step::Levelled);
+    }
+}
