@@ -8,6 +8,7 @@ use kvorum_proto::etcdserverpb::WatchResponse;
 use kvorum_proto::mvccpb::Event;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
+use tokio::sync::Semaphore;
 
 /// Field numbers in `WatchResponse`, `Event` and `KeyValue`.
 const EVENTS: u32 = 11;
@@ -15,23 +16,39 @@ const KV: u32 = 2;
 const PREV_KV: u32 = 3;
 const VALUE: u32 = 5;
 
+/// Larger pieces need fewer frames. Only so many responses at a time get them.
+const LARGE_PIECE_BYTES: usize = 64 * 1024;
+static LARGE_PIECES: Semaphore = Semaphore::const_new(32);
+
 pub(crate) fn encode(response: WatchResponse) -> Encoded {
     match response.encoded_len() {
         ..=PIECE_BYTES => Encoded::whole(response),
-        length => Encoded::in_pieces(length, pieces(response)),
+        length => {
+            let permit = LARGE_PIECES.try_acquire().ok();
+            let piece_bytes = permit.as_ref().map_or(PIECE_BYTES, |_| LARGE_PIECE_BYTES);
+            let keeping_permit = move |_: &Vec<u8>| {
+                let _ = &permit;
+            };
+            let pieces = pieces(response, piece_bytes.min(length));
+            Encoded::in_pieces(length, pieces.inspect(keeping_permit))
+        }
     }
 }
 
-fn pieces(mut response: WatchResponse) -> impl Iterator<Item = Vec<u8>> {
+fn pieces(mut response: WatchResponse, piece_bytes: usize) -> impl Iterator<Item = Vec<u8>> {
     let mut events = std::mem::take(&mut response.events).into_iter();
     let mut head = response.encode_to_vec();
     // What remains of a large event, in reverse order.
     let mut large: Vec<Bytes> = Vec::new();
     std::iter::from_fn(move || {
+        if events.as_slice().is_empty() && large.is_empty() && head.is_empty() {
+            return None;
+        }
         let mut piece = std::mem::take(&mut head);
-        while piece.len() < PIECE_BYTES {
+        piece.reserve(piece_bytes);
+        while piece.len() < piece_bytes {
             if let Some(segment) = large.last_mut() {
-                let bytes = segment.len().min(PIECE_BYTES - piece.len());
+                let bytes = segment.len().min(piece_bytes - piece.len());
                 piece.extend_from_slice(&segment[..bytes]);
                 segment.advance(bytes);
                 large.pop_if(|segment| segment.is_empty());
@@ -104,7 +121,7 @@ mod tests {
             events: pairs.map(event).collect(),
             ..WatchResponse::default()
         };
-        let pieces: Vec<_> = pieces(response.clone()).collect();
+        let pieces: Vec<_> = pieces(response.clone(), PIECE_BYTES).collect();
         assert!(pieces.iter().all(|piece| piece.len() <= 2 * PIECE_BYTES + 4));
         assert_eq!(pieces.concat().len(), response.encoded_len());
         assert!(WatchResponse::decode(&pieces.concat()[..]).unwrap() == response);

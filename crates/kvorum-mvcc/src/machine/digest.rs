@@ -14,11 +14,14 @@ use crate::store::{StoreError, View};
 /// Bytes that are gathered before they are hashed.
 const BUFFER_BYTES: usize = if cfg!(test) { 256 } else { 128 * 1024 };
 
+/// From this size on, a value is not copied into the buffer.
+const IN_PLACE_BYTES_MIN: usize = if cfg!(test) { 16 } else { 4096 };
+
 /// The digest of the entry that is being applied.
 #[derive(Default)]
 pub(super) struct Digest {
     buffer: Vec<u8>,
-    /// Only for entries that exceed the buffer.
+    /// Only for entries that have a large value or exceed the buffer.
     stream: Option<Box<Xxh3Default>>,
     /// The first write of the batch that is not hashed yet.
     pub next_write: usize,
@@ -27,6 +30,17 @@ pub(super) struct Digest {
 impl Digest {
     fn is_empty(&self) -> bool {
         self.buffer.is_empty() && self.stream.is_none()
+    }
+
+    /// Hashes large values where they lie.
+    fn add(&mut self, bytes: &[u8]) {
+        if bytes.len() < IN_PLACE_BYTES_MIN {
+            return self.buffer.extend_from_slice(bytes);
+        }
+        let stream = self.stream.get_or_insert_default();
+        stream.update(&self.buffer);
+        stream.update(bytes);
+        self.buffer.clear();
     }
 
     fn drain_if_full(&mut self) {
@@ -42,7 +56,9 @@ impl Digest {
             self.buffer.clear();
             return digest;
         };
-        stream.update(&std::mem::take(&mut self.buffer));
+        stream.update(&self.buffer);
+        self.buffer.clear();
+        self.buffer.shrink_to(2 * BUFFER_BYTES);
         stream.digest128()
     }
 }
@@ -67,7 +83,7 @@ impl<V: View> Core<V> {
             match value {
                 Some(value) => {
                     out.extend_from_slice(&(value.len() as u64).to_le_bytes());
-                    out.extend_from_slice(value);
+                    digest.add(value);
                 }
                 None => out.extend_from_slice(&u64::MAX.to_le_bytes()),
             }
