@@ -3,6 +3,8 @@
 //! The tree's levelled strategy fills the levels from the last one upwards, and merges level 0 into the topmost. That rewrites up to
 //! [`TOP_BYTES`] each time. A flush of large values leaves only a tiny table of pointers, so such tables first gather in level 1, the
 //! *stage*. The levelled strategy runs only while the stage is empty.
+//!
+//! The tree takes no strategy of ours, so this uses two that it has for its own tests. Check them when its pinned version changes.
 
 use std::sync::Arc;
 

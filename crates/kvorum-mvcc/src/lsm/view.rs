@@ -374,7 +374,7 @@ impl LsmRange {
 fn unread(stored: Bytes, shape: &Shape, home: Arc<Generation>) -> LazyValue {
     let pointer = Pointer::decode(&stored).expect("only pointers have this type");
     let file = shape.values.file_of(pointer.number).cloned();
-    LazyValue::unread(Pointer::head(stored), move || {
+    LazyValue::unread(Pointer::head(stored), pointer.value_bytes as usize, move || {
         let value = file.and_then(|file| file.read(pointer));
         Ok(value.inspect_err(|fault| home.note(fault))?)
     })

@@ -119,7 +119,9 @@ impl Warmup {
             if let Some(gathering) = &mut core.gathering
                 && let Some(kv) = read_record(&stored, record.head())?
             {
-                gathering.found(&kv.key, Metadata::of(&kv));
+                let mut metadata = Metadata::of(&kv);
+                metadata.value_bytes += record.unread_bytes();
+                gathering.found(&kv.key, metadata);
             }
         }
         Ok(true)

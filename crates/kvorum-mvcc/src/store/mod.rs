@@ -70,16 +70,19 @@ pub(crate) const HEAD_BYTES: usize = 32;
 /// A value that may not have been read from the disk yet.
 pub struct LazyValue {
     head: Bytes,
+    bytes: usize,
     read: Option<Box<dyn FnOnce() -> Result<Bytes, StoreError> + Send>>,
 }
 
 impl LazyValue {
     pub(crate) fn unread(
         head: Bytes,
+        bytes: usize,
         read: impl FnOnce() -> Result<Bytes, StoreError> + Send + 'static,
     ) -> Self {
         LazyValue {
             head,
+            bytes,
             read: Some(Box::new(read)),
         }
     }
@@ -87,6 +90,11 @@ impl LazyValue {
     /// The whole value, or at least its first 32 bytes.
     pub fn head(&self) -> &Bytes {
         &self.head
+    }
+
+    /// The number of bytes that follow the head.
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.bytes - self.head.len()
     }
 
     /// The whole value.
@@ -97,7 +105,11 @@ impl LazyValue {
 
 impl From<Bytes> for LazyValue {
     fn from(head: Bytes) -> Self {
-        LazyValue { head, read: None }
+        LazyValue {
+            bytes: head.len(),
+            head,
+            read: None,
+        }
     }
 }
 
@@ -168,10 +180,13 @@ pub trait View: Clone + Send + Sync + 'static {
 
     /// Like [`View::range`], for a caller that needs only some of the values, or only their beginnings.
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
-        Box::new(
-            self.range(from, to)
-                .map(|item| item.map(|(key, value)| (key, value.into()))),
-        )
+        // Tests show no more than every engine must, so that they find a caller that takes the head for the value.
+        let lazy = |value: Bytes| match cfg!(test) && value.len() > HEAD_BYTES {
+            true => LazyValue::unread(value.slice(..HEAD_BYTES), value.len(), move || Ok(value)),
+            false => value.into(),
+        };
+        let records = self.range(from, to);
+        Box::new(records.map(move |item| item.map(|(key, value)| (key, lazy(value)))))
     }
 
     /// Asks the engine not to end this view for its age yet, because its reader makes progress.

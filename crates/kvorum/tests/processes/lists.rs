@@ -1,8 +1,22 @@
 //! Long lists, and the index of live keys behind them.
 
-use crate::cluster::{Cluster, PATIENCE};
+use kvorum_client::proto::etcd::{PutRequest, RangeRequest};
+
+use crate::cluster::{Cluster, Member, PATIENCE, client};
 use crate::http::request;
 use crate::program::{eventually, run};
+
+async fn wait_for_index(member: &mut Member) {
+    member.wait_for_status().await;
+    eventually("the index is rebuilt", PATIENCE, async || {
+        let (_, page) = request("GET", &member.client, "/metrics", b"").await.ok()?;
+        let bytes = page
+            .lines()
+            .find_map(|line| line.strip_prefix("kvorum_key_index_bytes "))?;
+        (bytes != "0").then_some(())
+    })
+    .await;
+}
 
 /// `bench` verifies each record. The response has many pieces, and each piece many frames.
 #[tokio::test]
@@ -17,17 +31,55 @@ async fn a_long_list_is_whole_and_an_idle_member_rebuilds_its_index() {
     run(&bench.split(' ').collect::<Vec<_>>()).await;
     member.kill().await;
     member.start();
-    member.wait_for_status().await;
-    eventually("the index is rebuilt", PATIENCE, async || {
-        let (_, page) = request("GET", &member.client, "/metrics", b"").await.ok()?;
-        let bytes = page
-            .lines()
-            .find_map(|line| line.strip_prefix("kvorum_key_index_bytes "))?;
-        (bytes != "0").then_some(())
-    })
-    .await;
+    wait_for_index(member).await;
     member.client().get("any").await.unwrap();
     let records = member.local_records("bench/").await;
     assert_eq!(records.len(), 1050);
     assert!(records.iter().all(|kv| kv.version == 3));
+}
+
+/// A list announces its size from the index, which is built without reading the values that lie in files of their own.
+#[tokio::test]
+async fn large_objects_are_listed_after_a_snapshot_and_after_a_restart() {
+    let mut cluster = Cluster::start(3, &["--memtable-bytes=1MiB"]).await;
+    cluster.members[2].kill().await;
+    let writer = client(&cluster.endpoints(0));
+    let lease = writer.lease_grant(600, 0).await.unwrap().id;
+    let value = |n: usize| vec![n as u8; 2_000 + 40 * n];
+    for n in 0..600 {
+        let put = PutRequest {
+            key: format!("object/{n:03}").into(),
+            value: value(n).into(),
+            lease: if n % 2 == 0 { lease } else { 0 },
+            ..PutRequest::default()
+        };
+        writer.put_request(put).await.unwrap();
+    }
+    for restarted in [2, 0] {
+        if cluster.members[restarted].is_running() {
+            cluster.members[restarted].kill().await;
+        }
+        cluster.members[restarted].start();
+        cluster.converge().await;
+        cluster.members[2].wait_for_log("installed a snapshot").await;
+        wait_for_index(&mut cluster.members[restarted]).await;
+        let reader = cluster.members[restarted].client();
+        for limit in [500, 600] {
+            let (key, range_end) = kvorum_client::prefix_range(b"object/");
+            let request = RangeRequest {
+                key,
+                range_end,
+                limit,
+                ..RangeRequest::default()
+            };
+            let kvs = reader.range(request.clone()).await.unwrap().kvs;
+            assert!(
+                kvs.iter()
+                    .map(|kv| kv.value.to_vec())
+                    .eq((0..limit as usize).map(value))
+            );
+            assert!(reader.range_stream(request).await.unwrap().kvs == kvs);
+        }
+    }
+    cluster.check_agreement().await;
 }

@@ -68,6 +68,7 @@ fn the_format_changes_with_the_feature_level_and_both_are_read_together() {
     for item in store.view().lazy_range(Bound::Unbounded, Bound::Unbounded) {
         let (key, value) = item.unwrap();
         assert_eq!(value.head()[..32], model[&key][..32]);
+        assert_eq!(value.head().len() + value.unread_bytes(), model[&key].len());
         assert_eq!(value.read().unwrap(), model[&key]);
     }
 }

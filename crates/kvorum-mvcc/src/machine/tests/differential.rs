@@ -370,6 +370,21 @@ fn the_warm_up_overtakes_a_load_of_ascending_keys() {
     }
 }
 
+#[test]
+fn the_warm_up_finds_the_sizes_of_values_that_it_does_not_read() {
+    let (mut machine, sizes) = (open(MemStore::new()), [0, 11, 12, 10_000]);
+    for (index, bytes) in (1..).zip(sizes) {
+        let put = super::put(&bytes.to_string(), &"v".repeat(bytes));
+        machine.apply(&[entry(index, put)]).unwrap();
+    }
+    machine.maintenance(0).unwrap();
+    let view = machine.reader().view();
+    assert_eq!(
+        sizes.map(|bytes| view.value_bytes(bytes.to_string().as_bytes())),
+        sizes.map(Some)
+    );
+}
+
 /// A reader is in the way when a key is created, and then the keys are gathered: the index gets the key once.
 #[test]
 fn a_key_created_before_the_warm_up_is_indexed_once() {
