@@ -122,18 +122,25 @@ impl Shape {
 
     /// The newest version of `key` below `number`.
     pub(super) fn get(&self, key: &[u8], number: SeqNo) -> Result<Option<Bytes>, Fault> {
+        let read = |(stored, pointer)| match pointer {
+            Some(pointer) => self.values.read(pointer),
+            None => Ok(stored),
+        };
+        self.find(key, number)?.map(read).transpose()
+    }
+
+    /// What the tree has of that version, and the pointer if it is one.
+    pub(super) fn find(&self, key: &[u8], number: SeqNo) -> Result<Option<(Bytes, Option<Pointer>)>, Fault> {
         if let Some(value) = self
             .memtables
             .iter()
             .find_map(|memtable| memtable.get(key, number))
         {
-            return Ok(value);
+            return Ok(value.map(|value| (value, None)));
         }
         let stored = reading("reading a key", || (self.tables.lookup)(key, number))?.and_then(live);
-        match stored.as_deref().and_then(Pointer::decode) {
-            Some(pointer) => self.values.read(pointer).map(Some),
-            None => Ok(stored),
-        }
+        let pointer = stored.as_deref().and_then(Pointer::decode);
+        Ok(stored.map(|stored| (stored, pointer)))
     }
 
     /// The newest entries below `number` of the keys in a range, none of whose bounds is an empty key.

@@ -98,6 +98,6 @@ impl Values {
     }
 
     pub(super) fn read(&self, pointer: Pointer) -> Result<Bytes, Fault> {
-        self.file_of(pointer.number)?.read(pointer)
+        self.file_of(pointer.number)?.read(pointer, None)
     }
 }

@@ -257,6 +257,24 @@ impl View for LsmView {
         Ok(self.state.get(key, self.state.number)?)
     }
 
+    fn request(&self, key: &[u8]) -> Result<Option<LazyValue>, StoreError> {
+        if key.is_empty() || key >= MARK_KEY {
+            return Ok(None);
+        }
+        let (shape, home) = (self.state.shape()?, &self.state.home);
+        let found = shape.find(key, self.state.number);
+        Ok(found
+            .inspect_err(|fault| home.note(fault))?
+            .map(|found| match found {
+                (stored, None) => stored.into(),
+                (stored, Some(pointer)) => {
+                    let file = shape.values.file_of(pointer.number);
+                    let offset = file.ok().and_then(|file| file.request(pointer));
+                    unread(stored, offset, &shape, home.clone())
+                }
+            }))
+    }
+
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
         match self.open(from, to) {
             Ok(range) => Box::new(range),
@@ -345,7 +363,7 @@ impl LsmRange {
             Ok(Some(item)) => {
                 let (key, stored) = (item.key.user_key.into(), Bytes::from(item.value));
                 let value = match item.key.value_type {
-                    ValueType::Indirection => unread(stored, shape, self.state.home.clone()),
+                    ValueType::Indirection => unread(stored, None, shape, self.state.home.clone()),
                     _ => stored.into(),
                 };
                 return Some(Ok((key, value)));
@@ -370,12 +388,12 @@ impl LsmRange {
     }
 }
 
-/// The value behind an encoded pointer.
-fn unread(stored: Bytes, shape: &Shape, home: Arc<Generation>) -> LazyValue {
+/// The value behind an encoded pointer. `offset` is its place in its file, if that is known.
+fn unread(stored: Bytes, offset: Option<u64>, shape: &Shape, home: Arc<Generation>) -> LazyValue {
     let pointer = Pointer::decode(&stored).expect("only pointers have this type");
     let file = shape.values.file_of(pointer.number).cloned();
     LazyValue::unread(Pointer::head(stored), pointer.value_bytes as usize, move || {
-        let value = file.and_then(|file| file.read(pointer));
+        let value = file.and_then(|file| file.read(pointer, offset));
         Ok(value.inspect_err(|fault| home.note(fault))?)
     })
 }

@@ -2,6 +2,7 @@
 
 mod answer;
 mod hash;
+mod history;
 mod known;
 mod listing;
 mod place;
@@ -13,13 +14,15 @@ use kvorum_model::{Error, KeyRange, KeyValue, Revision, limits};
 
 pub(crate) use answer::{answer_range, drop_value, holds, takes_first};
 pub use hash::KeyspaceHash;
+pub(crate) use history::RequestedEvent;
+pub use history::{HistoryPage, Wanted};
 pub use listing::{Listing, Measure};
 pub(crate) use place::{Place, merge};
 pub use scan::Scan;
 pub(crate) use scan::{Found, RawScan, Source, Visit, newest, point_at, scan_at, scan_between};
 pub use values::Values;
 pub(crate) use values::WithPlaceholders;
-pub use view::{HistoryPage, Page, ReadView, Reader, Wanted};
+pub use view::{Page, ReadView, Reader};
 pub(crate) use view::{Published, Shared};
 
 use crate::store::StoreError;

@@ -1,13 +1,13 @@
 //! Readers: shared, on any thread, never in the applier's way.
 
-use std::ops::{Bound, ControlFlow, RangeInclusive};
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kvorum_model::{
-    Alarm, Event, EventKind, KeyRange, KeyValue, RangeRequest, RangeResponse, RequestOp, ResponseOp,
-    Revision, TxnRequest, TxnResponse,
+    Alarm, KeyRange, KeyValue, RangeRequest, RangeResponse, RequestOp, ResponseOp, Revision, TxnRequest,
+    TxnResponse,
 };
 
 use super::{
@@ -16,19 +16,15 @@ use super::{
 };
 use super::{check_revision_in_txn, newest, scan_at, takes_first};
 use crate::auth::AuthState;
-use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
-use crate::events::event_bytes;
+use crate::cache::{Head, HeadCache, KeyFilter, hash_of};
 use crate::follow::Following;
 use crate::inspect::replaced::Replaced;
 use crate::keys::{LiveKeys, Waiting};
-use crate::layout::{Change, data_key, history_key, read_change, read_record};
+use crate::layout::{data_key, read_record};
 use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
 use crate::state::{ClusterState, State};
 use crate::store::{Store, StoreError, View};
 use crate::timeline::Times;
-
-/// The size of a block of the store. A larger value is most of the buffer that it lies in.
-const BLOCK_BYTES: usize = 4096;
 
 /// One published state: everything in it is of the same applied entry.
 pub(crate) struct Published<V> {
@@ -171,15 +167,6 @@ pub struct Page {
     pub kvs: Vec<KeyValue>,
     /// Where the next page begins; `None`: this was the last.
     pub next: Option<Bytes>,
-}
-
-/// A piece of history, see [`ReadView::history`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HistoryPage {
-    /// The changes that were wanted, in revision order.
-    pub events: Vec<Event>,
-    /// Everything wanted up to this revision is in `events`.
-    pub through: Revision,
 }
 
 impl<S: Store> ReadView<S> {
@@ -460,158 +447,6 @@ impl<S: Store> ReadView<S> {
         &self.published.view
     }
 
-    /// The changes from revision `from` on, for as long as at most `changes_max` are looked at (whole revisions; at
-    /// least one) and those that are `wanted` take at most about `bytes_max`. `wanted` is asked with key, kind and
-    /// revision, and says whether the event is wanted, and whether with the record before it.
-    ///
-    /// Refused with `Compacted` if `from` is below the last compaction.
-    pub fn history(
-        &self,
-        from: Revision,
-        changes_max: usize,
-        bytes_max: usize,
-        wanted: impl FnMut(&[u8], EventKind, Revision) -> Wanted,
-    ) -> Result<HistoryPage, ReadError> {
-        Ok(self
-            .history_until_large(from, (changes_max, bytes_max), usize::MAX, wanted)?
-            .0)
-    }
-
-    /// Like [`ReadView::history`], but stops before a revision whose wanted events take more than `revision_bytes_max`, and
-    /// returns that revision.
-    pub(crate) fn history_until_large(
-        &self,
-        from: Revision,
-        (changes_max, bytes_max): (usize, usize),
-        revision_bytes_max: usize,
-        mut wanted: impl FnMut(&[u8], EventKind, Revision) -> Wanted,
-    ) -> Result<(HistoryPage, Option<Revision>), ReadError> {
-        if from < self.compacted() {
-            return Err(kvorum_model::Error::Compacted.into());
-        }
-        let mut page = HistoryPage {
-            events: Vec::new(),
-            through: from - 1,
-        };
-        let (mut looked_at, mut bytes) = (0, 0);
-        let end = history_key(self.revision() + 1, 0);
-        let changes = self
-            .published
-            .view
-            .range(Bound::Included(history_key(from, 0)), Bound::Excluded(end));
-        let (mut reading, mut events_before, mut revision_bytes) = (from, 0, 0);
-        for item in changes {
-            let (key, record) = item?;
-            let change = read_change(&key, &record)?;
-            if change.main > reading {
-                page.through = change.main - 1;
-                if looked_at >= changes_max || bytes >= bytes_max {
-                    return Ok((page, None));
-                }
-                (reading, events_before, revision_bytes) = (change.main, page.events.len(), 0);
-            }
-            looked_at += 1;
-            let wanted = wanted(&change.key, change.kind, change.main);
-            if wanted != Wanted::No {
-                let event = self.event(change, wanted == Wanted::WithPrevious)?;
-                bytes += event_bytes(&event);
-                revision_bytes += size_of::<Event>() + event_bytes(&event);
-                page.events.push(event);
-            }
-            if revision_bytes > revision_bytes_max {
-                page.events.truncate(events_before);
-                return Ok((page, Some(reading)));
-            }
-        }
-        page.through = self.revision().max(page.through);
-        Ok((page, None))
-    }
-
-    /// The wanted events among some changes of one revision, until they take `bytes_max`, and the number of the next change.
-    pub(crate) fn changes(
-        &self,
-        revision: Revision,
-        subs: RangeInclusive<u32>,
-        bytes_max: usize,
-        wanted: impl Fn(&[u8], EventKind) -> Wanted,
-    ) -> Result<(Vec<Event>, u32), ReadError> {
-        let bound = |sub: &u32| Bound::Included(history_key(revision, *sub));
-        let (mut events, mut bytes, mut next) = (Vec::new(), 0, *subs.start());
-        for item in self.published.view.range(bound(subs.start()), bound(subs.end())) {
-            let (key, record) = item?;
-            let change = read_change(&key, &record)?;
-            next += 1;
-            let wanted = wanted(&change.key, change.kind);
-            if wanted != Wanted::No {
-                let event = self.event(change, wanted == Wanted::WithPrevious)?;
-                bytes += event_bytes(&event);
-                events.push(event);
-                if bytes >= bytes_max {
-                    return Ok((events, next));
-                }
-            }
-        }
-        match next > *subs.end() {
-            true => Ok((events, next)),
-            false => Err(crate::layout::corrupt("a revision lacks some of its changes").into()),
-        }
-    }
-
-    /// It may wait in a stream for long, so it shares no memory with the blocks of the store.
-    fn event(&self, change: Change, with_previous: bool) -> Result<Event, StoreError> {
-        let Change {
-            main,
-            kind,
-            prev,
-            key,
-            ..
-        } = change;
-        let prev_kv = match prev {
-            // etcd reads it at the revision before; it is gone if that is compacted.
-            1.. if with_previous && main > self.compacted() => self.version(&key, prev)?,
-            _ => None,
-        };
-        let kv = match kind {
-            EventKind::Delete => KeyValue {
-                key,
-                mod_revision: main,
-                ..KeyValue::default()
-            },
-            EventKind::Put => self
-                .version(&key, main)?
-                .ok_or_else(|| crate::layout::corrupt("a put in the history has no record"))?,
-        };
-        Ok(Event {
-            kind,
-            kv: detached(&kv),
-            prev_kv: prev_kv.as_ref().map(detached),
-        })
-    }
-
-    /// The record that a change of `key` has replaced, if the store still has it. It may be compacted.
-    pub(crate) fn replaced_by(
-        &self,
-        main: Revision,
-        sub: u32,
-        key: &[u8],
-    ) -> Result<Option<KeyValue>, StoreError> {
-        let stored = history_key(main, sub);
-        let change = self.published.view.get(&stored)?;
-        let change = change.map(|record| read_change(&stored, &record)).transpose()?;
-        let Some(change) = change.filter(|change| change.key == key) else {
-            return Ok(None);
-        };
-        // A small record shares a block of the store with others. An event must not keep that in memory.
-        let own = |kv: KeyValue| {
-            if kv.value.len() < BLOCK_BYTES {
-                detached(&kv)
-            } else {
-                kv
-            }
-        };
-        Ok(self.version(key, change.prev)?.map(own))
-    }
-
     pub(super) fn version(&self, key: &[u8], main: Revision) -> Result<Option<KeyValue>, StoreError> {
         let stored = data_key(key, main);
         match self.published.view.get(&stored)? {
@@ -619,17 +454,6 @@ impl<S: Store> ReadView<S> {
             None => Ok(None),
         }
     }
-}
-
-/// Whether an event is wanted from [`ReadView::history`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
-    /// It is not.
-    No,
-    /// It is, without the record before it.
-    Yes,
-    /// It is, with the record before it.
-    WithPrevious,
 }
 
 impl<S: Store> Source for ReadView<S> {

@@ -87,6 +87,15 @@ impl LazyValue {
         }
     }
 
+    /// A value of an engine without a disk. Tests show no more than every engine must, so that they find a caller that takes the
+    /// head for the value.
+    fn at_hand(value: Bytes) -> Self {
+        match cfg!(test) && value.len() > HEAD_BYTES {
+            true => LazyValue::unread(value.slice(..HEAD_BYTES), value.len(), move || Ok(value)),
+            false => value.into(),
+        }
+    }
+
     /// The whole value, or at least its first 32 bytes.
     pub fn head(&self) -> &Bytes {
         &self.head
@@ -174,19 +183,19 @@ pub trait View: Clone + Send + Sync + 'static {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
+    /// Like [`View::get`], but need not wait for the value. The disk works on all requested values at the same time.
+    fn request(&self, key: &[u8]) -> Result<Option<LazyValue>, StoreError> {
+        Ok(self.get(key)?.map(LazyValue::at_hand))
+    }
+
     /// The records in an interval. An interval whose start is not below its end is empty, never a panic. Each record
     /// that it walks over, deleted ones included, counts against the bound of [`crate::walk_at_most`].
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_>;
 
     /// Like [`View::range`], for a caller that needs only some of the values, or only their beginnings.
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
-        // Tests show no more than every engine must, so that they find a caller that takes the head for the value.
-        let lazy = |value: Bytes| match cfg!(test) && value.len() > HEAD_BYTES {
-            true => LazyValue::unread(value.slice(..HEAD_BYTES), value.len(), move || Ok(value)),
-            false => value.into(),
-        };
         let records = self.range(from, to);
-        Box::new(records.map(move |item| item.map(|(key, value)| (key, lazy(value)))))
+        Box::new(records.map(move |item| item.map(|(key, value)| (key, LazyValue::at_hand(value)))))
     }
 
     /// Asks the engine not to end this view for its age yet, because its reader makes progress.

@@ -2,23 +2,46 @@
 
 use std::sync::Arc;
 
-use kvorum_model::{Event, KeyValue, Revision};
+use kvorum_model::{Event, Revision};
 
 use super::{Hub, WatcherId};
-use crate::events::{RevisionEvents, lacks_previous};
-use crate::read::{ReadView, kv_bytes};
+use crate::events::{RevisionEvents, event_bytes, lacks_previous};
+use crate::read::{ReadView, RequestedEvent};
 use crate::store::Store;
 
 /// A revision with more bytes of previous records stays incomplete. Its watchers read it from history, in parts.
 const REVISION_BYTES_MAX: usize = 4 << 20;
+/// Revisions wait for each other until this many bytes of previous records are requested.
+const REQUESTED_BYTES: usize = 512 << 10;
 
-type Read = dyn Fn(Revision, u32, &[u8]) -> Option<KeyValue> + Send + Sync;
+type Request = dyn Fn(&Event, u32) -> Option<RequestedEvent> + Send + Sync;
+
+/// The events of one revision that get a previous record, with their positions, and the bytes that this adds.
+#[derive(Default)]
+struct Additions {
+    events: Vec<(u32, RequestedEvent)>,
+    bytes: usize,
+}
+
+impl Additions {
+    /// `None` if there is nothing to add, or a read fails.
+    fn completed(self, revision: &RevisionEvents) -> Option<RevisionEvents> {
+        let mut events = (!self.events.is_empty()).then(|| revision.events.to_vec())?;
+        for (sub, event) in self.events {
+            events[sub as usize] = event.read().ok()?;
+        }
+        Some(RevisionEvents {
+            revision: revision.revision,
+            events: events.into(),
+        })
+    }
+}
 
 /// Reads the previous records for the events of one batch. It keeps a view open, so publish or drop it soon.
 #[derive(Clone)]
 pub struct Previous {
     through: Revision,
-    read: Arc<Read>,
+    request: Arc<Request>,
 }
 
 impl std::fmt::Debug for Previous {
@@ -33,7 +56,7 @@ impl Previous {
         Previous {
             through: view.revision(),
             // After an error the watcher reads from history, which reports it.
-            read: Arc::new(move |revision, sub, key| view.replaced_by(revision, sub, key).ok().flatten()),
+            request: Arc::new(move |event, sub| view.request_previous(event, sub).ok().flatten()),
         }
     }
 }
@@ -44,17 +67,31 @@ impl Hub {
     pub fn publish_with_previous(&mut self, revisions: &[RevisionEvents], previous: &[Previous]) {
         self.round += 1;
         let Some(last) = revisions.last() else { return };
+        let (mut waiting, mut bytes) = (Vec::new(), 0);
         for revision in revisions {
             let at = previous.partition_point(|batch| batch.through < revision.revision);
-            let completed = previous.get(at).and_then(|batch| self.completed(revision, batch));
-            self.publish_one(completed.as_ref().unwrap_or(revision), last.revision);
+            let additions = previous.get(at).and_then(|batch| self.request(revision, batch));
+            let additions = additions.unwrap_or_default();
+            bytes += additions.bytes;
+            if bytes == 0 {
+                self.publish_one(revision, last.revision);
+                continue;
+            }
+            waiting.push((revision, additions));
+            if bytes >= REQUESTED_BYTES || revision.revision == last.revision {
+                for (revision, additions) in waiting.drain(..) {
+                    let completed = additions.completed(revision);
+                    self.publish_one(completed.as_ref().unwrap_or(revision), last.revision);
+                }
+                bytes = 0;
+            }
         }
         self.answer_progress();
     }
 
-    /// The revision with the previous records that its watchers want; `None` if there is nothing to add, or too much.
-    fn completed(&mut self, revision: &RevisionEvents, previous: &Previous) -> Option<RevisionEvents> {
-        let (mut completed, mut bytes) = (None::<Vec<_>>, 0);
+    /// Requests the previous records that the watchers of a revision want; `None` if one is missing, or they are too large.
+    fn request(&mut self, revision: &RevisionEvents, previous: &Previous) -> Option<Additions> {
+        let mut additions = Additions::default();
         for (sub, event) in (0..).zip(revision.events.iter()) {
             let mut is_wanted = false;
             if lacks_previous(event) {
@@ -63,17 +100,14 @@ impl Hub {
             if !is_wanted {
                 continue;
             }
-            let record = (previous.read)(revision.revision, sub, &event.kv.key)?;
-            bytes += kv_bytes(&record);
-            if bytes > REVISION_BYTES_MAX {
+            let requested = (previous.request)(event, sub)?;
+            additions.bytes += requested.bytes() - event_bytes(event);
+            if additions.bytes > REVISION_BYTES_MAX {
                 return None;
             }
-            completed.get_or_insert_with(|| revision.events.to_vec())[sub as usize].prev_kv = Some(record);
+            additions.events.push((sub, requested));
         }
-        Some(RevisionEvents {
-            revision: revision.revision,
-            events: completed?.into(),
-        })
+        Some(additions)
     }
 
     /// Makes the watchers that miss a previous record read the revision from history.

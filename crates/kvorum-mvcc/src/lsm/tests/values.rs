@@ -71,6 +71,13 @@ fn the_format_changes_with_the_feature_level_and_both_are_read_together() {
         assert_eq!(value.head().len() + value.unread_bytes(), model[&key].len());
         assert_eq!(value.read().unwrap(), model[&key]);
     }
+    let requested: Vec<_> = model
+        .keys()
+        .map(|key| store.view().request(key).unwrap())
+        .collect();
+    let read = requested.into_iter().map(|value| value.unwrap().read().unwrap());
+    assert!(read.eq(model.into_values()));
+    assert!(store.view().request(&key(3)).unwrap().is_none());
 }
 
 #[test]
@@ -82,6 +89,10 @@ fn a_value_that_looks_like_a_pointer_stays_itself() {
     write(&store, [(key(1), Some(value.clone()))]);
     for _ in ["in memory", "in a file"] {
         assert_eq!(store.get(&key(1)).unwrap().as_ref(), Some(&value));
+        assert_eq!(
+            store.view().request(&key(1)).unwrap().unwrap().read().unwrap(),
+            value
+        );
         assert_eq!(all(&store).unwrap(), Model::from([(key(1), value.clone())]));
         store.flush().unwrap();
     }

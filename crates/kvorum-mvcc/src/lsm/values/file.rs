@@ -132,10 +132,27 @@ impl ValueFile {
         offset.ok_or_else(|| damaged(number))
     }
 
-    pub(in crate::lsm) fn read(self: &Arc<Self>, pointer: Pointer) -> Result<Bytes, Fault> {
+    /// Has the system begin to read a record, and returns its offset. After a failure, the read reports it.
+    pub(in crate::lsm) fn request(self: &Arc<Self>, pointer: Pointer) -> Option<u64> {
+        let open = self.open().ok()?;
+        let offset = self.offset_of(&open, pointer.number).ok()?;
+        #[cfg(target_os = "linux")]
+        {
+            let bytes = std::num::NonZero::new(pointer.record_bytes.into())?;
+            rustix::fs::fadvise(&open.file, offset, Some(bytes), rustix::fs::Advice::WillNeed).ok()?;
+        }
+        Some(offset)
+    }
+
+    /// `offset` is the result of [`Self::request`], or `None`.
+    pub(in crate::lsm) fn read(
+        self: &Arc<Self>,
+        pointer: Pointer,
+        offset: Option<u64>,
+    ) -> Result<Bytes, Fault> {
         let read = || {
             let (open, number, value_bytes) = (self.open()?, pointer.number, pointer.value_bytes);
-            let offset = self.offset_of(&open, number)?;
+            let offset = offset.map_or_else(|| self.offset_of(&open, number), Ok)?;
             let record = self.record(&open.file, number, offset, pointer.record_bytes.into())?;
             let (stored, value_bytes) = (1..record.len() - 8, value_bytes as usize);
             let value = match record[0] {

@@ -2,23 +2,46 @@
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use kvorum_model::{
     Compare, CompareResult, CompareTarget, KeyRange, RangeRequest, Reply, SortOrder, TxnRequest,
 };
 
 use super::*;
-use crate::store::{Batch, MemView, Store, StoreError, StoreIter, View};
+use crate::store::{Batch, HEAD_BYTES, LazyValue, MemView, Store, StoreError, StoreIter, View};
+use crate::watch::{CatchUpBudget, Hub, HubOptions, Previous, WatchOutput, WatchRequest};
 
 /// A store or a view that counts gets and ranges, except those in [`View::read_each`].
 #[derive(Clone)]
-struct Counted<T>(T, Arc<AtomicUsize>);
+struct Counted<T>(T, Arc<AtomicUsize>, Arc<Disk>);
+
+/// Counts how often a reader waits for a long value. One wait brings all that were requested.
+#[derive(Default)]
+struct Disk {
+    has_requests: AtomicBool,
+    waits: AtomicUsize,
+}
 
 impl View for Counted<MemView> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.1.fetch_add(1, Relaxed);
-        self.0.get(key)
+        self.request(key)?.map(LazyValue::read).transpose()
+    }
+
+    fn request(&self, key: &[u8]) -> Result<Option<LazyValue>, StoreError> {
+        let disk = self.2.clone();
+        Ok(self.0.get(key)?.map(|value| {
+            if value.len() <= HEAD_BYTES {
+                return value.into();
+            }
+            disk.has_requests.store(true, Relaxed);
+            LazyValue::unread(value.slice(..HEAD_BYTES), value.len(), move || {
+                disk.waits
+                    .fetch_add(disk.has_requests.swap(false, Relaxed).into(), Relaxed);
+                Ok(value)
+            })
+        }))
     }
 
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
@@ -50,7 +73,7 @@ impl Store for Counted<MemStore> {
     }
 
     fn view(&self) -> Self::View {
-        Counted(self.0.view(), self.1.clone())
+        Counted(self.0.view(), self.1.clone(), self.2.clone())
     }
 
     fn maintain(&self) -> Result<(), StoreError> {
@@ -78,7 +101,8 @@ fn filled(has_index: bool) -> Machine {
         cache_bytes: 0,
         ..Options::default()
     };
-    let mut machine = StateMachine::open(Counted(MemStore::new(), Arc::default()), options).unwrap();
+    let mut machine =
+        StateMachine::open(Counted(MemStore::new(), Arc::default(), Arc::default()), options).unwrap();
     machine.set_reads_previous(false);
     if has_index {
         machine.maintenance(0).unwrap();
@@ -148,7 +172,7 @@ fn large_batches_of_overwrites_advance_the_index() {
     let mut machine = filled(false);
     put_all(&mut machine, 100..3000);
     machine.store().flush().unwrap();
-    let store = Counted(machine.store().0.crash(), Arc::default());
+    let store = Counted(machine.store().0.crash(), Arc::default(), Arc::default());
     let mut restarted = StateMachine::open(store, Options::default()).unwrap();
     put_all(&mut restarted, 0..1000);
     restarted.maintenance(0).unwrap();
@@ -245,5 +269,42 @@ fn only_a_compare_of_the_value_reads_the_store() {
         let outcome = machine.apply(&[entry(101, txn)]).unwrap();
         assert!(matches!(&outcome.replies[0].result, Ok(Reply::Txn(txn)) if txn.succeeded));
         assert_eq!(reads(&machine), expected);
+    }
+}
+
+#[test]
+fn watchers_wait_once_for_the_values_of_many_events() {
+    let mut machine = filled(true);
+    let value = |round: usize, key: usize| format!("{round}{key:01000}");
+    let swap_all = |machine: &mut Machine, round| {
+        let numbered = (machine.applied().1 + 1..).zip(0..100);
+        let entries = numbered.map(|(index, key)| entry(index, put(&key.to_string(), &value(round, key))));
+        machine.apply(&entries.collect::<Vec<_>>()).unwrap().events
+    };
+    swap_all(&mut machine, 0);
+    let mut hub = Hub::new(machine.revision(), HubOptions::default());
+    let request = WatchRequest {
+        range: KeyRange::prefix(b""),
+        prev_kv: true,
+        start_revision: machine.revision() + 1,
+        ..WatchRequest::default()
+    };
+    let (stream, reader, disk) = (hub.open(), machine.reader(), machine.store().2.clone());
+    hub.create(stream, request);
+    for (round, is_from_history) in [(1, false), (2, true)] {
+        let events = swap_all(&mut machine, round);
+        disk.waits.store(0, Relaxed);
+        match is_from_history {
+            false => hub.publish_with_previous(&events, &[Previous::of(reader.view())]),
+            true => hub.reset(machine.revision()),
+        }
+        hub.catch_up(&reader, CatchUpBudget::default()).unwrap();
+        let events = hub.take(stream).into_iter().flat_map(|output| match output {
+            WatchOutput::Events { events, .. } => events.to_vec(),
+            _ => Vec::new(),
+        });
+        let values = events.map(|event| (event.prev_kv.unwrap().value, event.kv.value));
+        assert!(values.eq((0..100).map(|key| (value(round - 1, key).into(), value(round, key).into()))));
+        assert_eq!(disk.waits.load(Relaxed), 1);
     }
 }

@@ -1,0 +1,230 @@
+//! Reads events from the store. The values of a page lie all over the disk, so all are requested before the first is read.
+//! One at a time, they would come more slowly than clients write, and a watcher would never catch up.
+
+use std::ops::{Bound, RangeInclusive};
+
+use kvorum_model::{Event, EventKind, KeyValue, Revision};
+
+use super::{ReadError, ReadView};
+use crate::cache::detached;
+use crate::events::event_bytes;
+use crate::layout::{Change, corrupt, data_key, history_key, read_change, read_record};
+use crate::store::{LazyValue, Store, StoreError, View};
+
+/// The size of a block of the store. A larger value is most of the buffer that it lies in.
+const BLOCK_BYTES: usize = 4096;
+
+/// A piece of history, see [`ReadView::history`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HistoryPage {
+    /// The changes that were wanted, in revision order.
+    pub events: Vec<Event>,
+    /// Everything wanted up to this revision is in `events`.
+    pub through: Revision,
+}
+
+/// Whether an event is wanted from [`ReadView::history`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// It is not.
+    No,
+    /// It is, without the record before it.
+    Yes,
+    /// It is, with the record before it.
+    WithPrevious,
+}
+
+/// A version, and its stored record if the value is only a beginning.
+type RequestedRecord = (KeyValue, Option<LazyValue>);
+
+/// An event whose values may still be on their way from the disk.
+pub(crate) struct RequestedEvent {
+    beginning: Event,
+    /// The whole records of `kv` and `prev_kv`, where those lack a part of their value.
+    unread: [Option<LazyValue>; 2],
+}
+
+impl RequestedEvent {
+    fn new(kind: EventKind, (kv, unread): RequestedRecord, previous: Option<RequestedRecord>) -> Self {
+        let (prev_kv, unread_previous) = previous.unzip();
+        RequestedEvent {
+            beginning: Event { kind, kv, prev_kv },
+            unread: [unread, unread_previous.flatten()],
+        }
+    }
+
+    /// The [`event_bytes`] of the whole event.
+    pub(crate) fn bytes(&self) -> usize {
+        let unread = self.unread.iter().flatten().map(LazyValue::unread_bytes);
+        event_bytes(&self.beginning) + unread.sum::<usize>()
+    }
+
+    pub(crate) fn read(self) -> Result<Event, StoreError> {
+        let mut event = self.beginning;
+        let records = [&mut event.kv].into_iter().chain(&mut event.prev_kv);
+        for (kv, record) in records.zip(self.unread) {
+            if let Some(record) = record {
+                let value_at = record.head().len() - kv.value.len();
+                kv.value = record.read()?.slice(value_at..);
+            }
+        }
+        Ok(event)
+    }
+}
+
+fn read_all(events: Vec<RequestedEvent>) -> Result<Vec<Event>, StoreError> {
+    events.into_iter().map(RequestedEvent::read).collect()
+}
+
+impl<S: Store> ReadView<S> {
+    /// The changes from revision `from` on, for as long as at most `changes_max` are looked at (whole revisions; at
+    /// least one) and those that are `wanted` take at most about `bytes_max`. `wanted` is asked with key, kind and
+    /// revision, and says whether the event is wanted, and whether with the record before it.
+    ///
+    /// Refused with `Compacted` if `from` is below the last compaction.
+    pub fn history(
+        &self,
+        from: Revision,
+        changes_max: usize,
+        bytes_max: usize,
+        wanted: impl FnMut(&[u8], EventKind, Revision) -> Wanted,
+    ) -> Result<HistoryPage, ReadError> {
+        Ok(self
+            .history_until_large(from, (changes_max, bytes_max), usize::MAX, wanted)?
+            .0)
+    }
+
+    /// Like [`ReadView::history`], but stops before a revision whose wanted events take more than `revision_bytes_max`, and
+    /// returns that revision.
+    pub(crate) fn history_until_large(
+        &self,
+        from: Revision,
+        (changes_max, bytes_max): (usize, usize),
+        revision_bytes_max: usize,
+        mut wanted: impl FnMut(&[u8], EventKind, Revision) -> Wanted,
+    ) -> Result<(HistoryPage, Option<Revision>), ReadError> {
+        if from < self.compacted() {
+            return Err(kvorum_model::Error::Compacted.into());
+        }
+        let (mut events, mut through) = (Vec::new(), from - 1);
+        let page = |events, through| read_all(events).map(|events| HistoryPage { events, through });
+        let (mut looked_at, mut bytes) = (0, 0);
+        let end = history_key(self.revision() + 1, 0);
+        let changes = self
+            .store_view()
+            .range(Bound::Included(history_key(from, 0)), Bound::Excluded(end));
+        let (mut reading, mut events_before, mut revision_bytes) = (from, 0, 0);
+        for item in changes {
+            let (key, record) = item?;
+            let change = read_change(&key, &record)?;
+            if change.main > reading {
+                through = change.main - 1;
+                if looked_at >= changes_max || bytes >= bytes_max {
+                    return Ok((page(events, through)?, None));
+                }
+                (reading, events_before, revision_bytes) = (change.main, events.len(), 0);
+            }
+            looked_at += 1;
+            let wanted = wanted(&change.key, change.kind, change.main);
+            if wanted != Wanted::No {
+                let event = self.request_event(change, wanted == Wanted::WithPrevious)?;
+                bytes += event.bytes();
+                revision_bytes += size_of::<Event>() + event.bytes();
+                events.push(event);
+            }
+            if revision_bytes > revision_bytes_max {
+                events.truncate(events_before);
+                return Ok((page(events, through)?, Some(reading)));
+            }
+        }
+        Ok((page(events, self.revision().max(through))?, None))
+    }
+
+    /// The wanted events among some changes of one revision, until they take `bytes_max`, and the number of the next change.
+    pub(crate) fn changes(
+        &self,
+        revision: Revision,
+        subs: RangeInclusive<u32>,
+        bytes_max: usize,
+        wanted: impl Fn(&[u8], EventKind) -> Wanted,
+    ) -> Result<(Vec<Event>, u32), ReadError> {
+        let bound = |sub: &u32| Bound::Included(history_key(revision, *sub));
+        let (mut events, mut bytes, mut next) = (Vec::new(), 0, *subs.start());
+        for item in self.store_view().range(bound(subs.start()), bound(subs.end())) {
+            let (key, record) = item?;
+            let change = read_change(&key, &record)?;
+            next += 1;
+            let wanted = wanted(&change.key, change.kind);
+            if wanted != Wanted::No {
+                let event = self.request_event(change, wanted == Wanted::WithPrevious)?;
+                bytes += event.bytes();
+                events.push(event);
+                if bytes >= bytes_max {
+                    return Ok((read_all(events)?, next));
+                }
+            }
+        }
+        match next > *subs.end() {
+            true => Ok((read_all(events)?, next)),
+            false => Err(corrupt("a revision lacks some of its changes").into()),
+        }
+    }
+
+    fn request_event(&self, change: Change, with_previous: bool) -> Result<RequestedEvent, StoreError> {
+        let previous = match change.prev {
+            // etcd reads it at the revision before; it is gone if that is compacted.
+            1.. if with_previous && change.main > self.compacted() => {
+                self.request_version(&change.key, change.prev)?
+            }
+            _ => None,
+        };
+        let record = match change.kind {
+            EventKind::Delete => {
+                let deletion = KeyValue {
+                    key: change.key,
+                    mod_revision: change.main,
+                    ..KeyValue::default()
+                };
+                (detached(&deletion), None)
+            }
+            EventKind::Put => self
+                .request_version(&change.key, change.main)?
+                .ok_or_else(|| corrupt("a put in the history has no record"))?,
+        };
+        Ok(RequestedEvent::new(change.kind, record, previous))
+    }
+
+    /// Change `sub` of its revision with the record that it has replaced, if the store still has that. It may be compacted.
+    pub(crate) fn request_previous(
+        &self,
+        event: &Event,
+        sub: u32,
+    ) -> Result<Option<RequestedEvent>, StoreError> {
+        let stored = history_key(event.kv.mod_revision, sub);
+        let change = self.store_view().get(&stored)?;
+        let change = change.map(|record| read_change(&stored, &record)).transpose()?;
+        let Some(change) = change.filter(|change| change.key == event.kv.key) else {
+            return Ok(None);
+        };
+        let previous = self.request_version(&change.key, change.prev)?;
+        Ok(
+            previous
+                .map(|previous| RequestedEvent::new(event.kind, (event.kv.clone(), None), Some(previous))),
+        )
+    }
+
+    fn request_version(&self, key: &[u8], main: Revision) -> Result<Option<RequestedRecord>, StoreError> {
+        let stored = data_key(key, main);
+        let Some(record) = self.store_view().request(&stored)? else {
+            return Ok(None);
+        };
+        Ok(
+            read_record(&stored, record.head())?.map(|kv| match record.unread_bytes() {
+                // It shares a block of the store with others. An event may wait in a stream for long, and must not keep that.
+                0 if kv.value.len() < BLOCK_BYTES => (detached(&kv), None),
+                0 => (kv, None),
+                _ => (kv, Some(record)),
+            }),
+        )
+    }
+}
