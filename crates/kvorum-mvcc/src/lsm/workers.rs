@@ -22,7 +22,7 @@ use super::fault::{Fault, STOPPED, caught, guarded};
 use super::manifest::{self, Manifest};
 use super::memtable::{MemRange, Memtable};
 use super::shape::{Shape, Tables};
-use super::values::collect::{BYTES_MIN, collect_loop};
+use super::values::collect::{BYTES_MIN, Flushed, collect_loop};
 use super::values::file::{ValueFile, Writer};
 use super::values::{Pointer, Values};
 use super::write_behind::WriteBehind;
@@ -115,6 +115,7 @@ pub(super) struct Control {
     compact: bool,
     /// There was a flush since the last survey of the values.
     pub(super) collect: bool,
+    pub(super) flushed: Flushed,
     /// How often all tables were to be written anew, and how often they were.
     rewrites_wanted: u64,
     rewrites_done: u64,
@@ -319,6 +320,7 @@ impl Shared {
         let Some((memtable, mark)) = oldest else {
             return Ok(());
         };
+        let mut flushed = Flushed::default();
         {
             let _busy = self.tables_busy.read().unwrap_or_else(PoisonError::into_inner);
             let mut behind = WriteBehind::new(self.home.tables());
@@ -333,6 +335,7 @@ impl Shared {
                 );
                 let items = all.map(|item| {
                     let mut item = item?;
+                    flushed.has_deletions |= item.is_tombstone();
                     if item.value.len() >= apart_bytes_min || Pointer::decode(&item.value).is_some() {
                         let number = self.next_value.fetch_add(1, Ordering::Relaxed);
                         item.value = values.write(number, &item.value, self.options.compress)?.into();
@@ -346,7 +349,9 @@ impl Shared {
                 .expect("a tree that keeps its values together writes tables")
                 .0;
             // The manifest lists a value before any table points to it.
-            self.change_values(Vec::new(), values.finish()?)?;
+            let files = values.finish()?;
+            flushed.value_bytes = files.iter().map(|file| file.listing.bytes).sum();
+            self.change_values(Vec::new(), files)?;
             let watermark = self.published.number();
             // This syncs files, so it runs without the lock that the applier needs to seal a memtable. For a moment,
             // views then find the same entries in the memtable and in the new tables.
@@ -361,7 +366,11 @@ impl Shared {
         drop(memtable);
         self.settled_values
             .store(self.next_value.load(Ordering::Relaxed), Ordering::Release);
-        lock(&self.control).collect = true;
+        let mut control = lock(&self.control);
+        control.collect = true;
+        control.flushed.value_bytes += flushed.value_bytes;
+        control.flushed.has_deletions |= flushed.has_deletions;
+        drop(control);
         self.changed(Some(mark))
     }
 

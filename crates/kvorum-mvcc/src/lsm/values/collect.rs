@@ -15,9 +15,8 @@ use crate::lsm::shape::Tables;
 use crate::lsm::workers::step_back;
 use crate::lsm::{Shared, lock};
 
-/// Files are rewritten while more than one in so many of their bytes is dead. Under random updates that copies about 0.7 bytes
-/// for each new one.
-const DEAD_PART: u64 = 3;
+/// Files are rewritten while more of their bytes are dead. Under random updates that copies about 0.7 bytes for each new one.
+const DEAD_PERCENT: u64 = 30;
 /// Fewer bytes than this, or than a sixteenth of the tables, are not worth a survey.
 pub(in crate::lsm) const BYTES_MIN: u64 = 4 << 20;
 /// Files below this size are merged with their like when there are more than [`SMALL_FILES_MAX`].
@@ -26,10 +25,15 @@ const SMALL_FILES_MAX: usize = 64;
 /// The next survey waits this many times as long as the last one took, and at least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 20;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// A deletion ends the pause once new values amount to one in so many bytes of the store, and to a full file. Busy cores make a
+/// survey slow, and dead values would otherwise pile up just when most are written.
+const GROWTH_PART: u64 = 32;
 /// An attempt on a nearly full disk fills it for a moment, so it is not repeated soon.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(30);
 /// One round copies at most about this many values. Memory holds their numbers.
 const VALUES_MAX: u64 = 1 << 20;
+/// With more values than this, a second walk notes the numbers of those that are copied.
+const NOTED_MAX: u64 = if cfg!(test) { 100 } else { VALUES_MAX };
 
 /// The records of one file: the bytes of all, and the bytes and the number of live ones.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,7 +55,7 @@ fn plan(files: &[Usage], is_thorough: bool) -> Vec<Range<usize>> {
     let live: u64 = files.iter().map(|file| file.live_bytes).sum();
     let (mut total, mut values): (u64, u64) = (files.iter().map(|file| file.bytes).sum(), 0);
     for at in order {
-        let is_due = is_thorough || (total - live) * DEAD_PART > total;
+        let is_due = is_thorough || (total - live) * 100 > total * DEAD_PERCENT;
         if files[at].live_values == 0 || is_due && values < VALUES_MAX {
             (total, values) = (
                 total - (files[at].bytes - files[at].live_bytes),
@@ -75,38 +79,75 @@ fn plan(files: &[Usage], is_thorough: bool) -> Vec<Range<usize>> {
     runs
 }
 
+/// What flushes have written since the last round began.
+#[derive(Clone, Copy, Default)]
+pub(in crate::lsm) struct Flushed {
+    pub value_bytes: u64,
+    pub has_deletions: bool,
+}
+
+/// The time between two rounds.
+struct Pause {
+    until: Instant,
+    value_bytes: u64,
+}
+
+impl Pause {
+    fn after(survey_took: Duration, store_bytes: u64, now: Instant) -> Pause {
+        Pause {
+            until: now + PAUSE_MIN.max(survey_took * PAUSE_FACTOR),
+            value_bytes: FILE_BYTES.max(store_bytes / GROWTH_PART),
+        }
+    }
+
+    fn of(duration: Duration, now: Instant) -> Pause {
+        Pause {
+            until: now + duration,
+            value_bytes: u64::MAX,
+        }
+    }
+
+    fn is_over(&self, flushed: Flushed, now: Instant) -> bool {
+        now >= self.until || flushed.has_deletions && flushed.value_bytes >= self.value_bytes
+    }
+}
+
 /// The thread that collects, whenever the tables have changed and its pause is over.
 pub(in crate::lsm) fn collect_loop(shared: &Shared) {
     step_back();
-    let mut due_at = Instant::now();
+    let mut pause = Pause::of(Duration::ZERO, Instant::now());
     loop {
         let mut control = lock(&shared.control);
-        while !control.ended() && (!control.collect || Instant::now() < due_at) {
-            let pause = if control.collect {
-                due_at.saturating_duration_since(Instant::now())
+        while !(control.ended() || control.collect && pause.is_over(control.flushed, Instant::now())) {
+            let timeout = if control.collect {
+                pause.until.saturating_duration_since(Instant::now())
             } else {
                 Duration::MAX
             };
             control = shared
                 .work
-                .wait_timeout(control, pause)
+                .wait_timeout(control, timeout)
                 .unwrap_or_else(PoisonError::into_inner)
                 .0;
         }
         if control.ended() {
             return;
         }
-        control.collect = false;
+        (control.collect, control.flushed) = (false, Flushed::default());
         drop(control);
-        let (mut survey_took, mut pause) = (Duration::ZERO, PAUSE_MIN);
-        match caught("collecting values", || shared.collect(false, &mut survey_took)) {
+        let mut survey_took = Duration::ZERO;
+        let result = caught("collecting values", || shared.collect(false, &mut survey_took));
+        pause = Pause::after(survey_took, shared.published.bytes(), Instant::now());
+        match result {
             Ok(is_unfinished) => lock(&shared.control).collect |= is_unfinished,
             // Writes need not wait for this. There may be room after the pause.
-            Err(Fault::NoSpace(_)) => (lock(&shared.control).collect, pause) = (true, NO_SPACE_PAUSE),
+            Err(Fault::NoSpace(_)) => {
+                lock(&shared.control).collect = true;
+                pause = Pause::of(NO_SPACE_PAUSE, Instant::now());
+            }
             Err(Fault::Stopped) => {}
             Err(fault) => shared.latch(&fault),
         }
-        due_at = Instant::now() + pause.max(survey_took * PAUSE_FACTOR);
     }
 }
 
@@ -127,47 +168,30 @@ impl Survey<'_> {
         }
     }
 
-    /// Visits each live value with the position of its file.
-    fn each_live(&self, mut visit: impl FnMut(usize, Pointer)) -> Result<(), Fault> {
+    /// For each file its usage, and the numbers of its live values if its position `is_noted`.
+    fn walk(&self, is_noted: impl Fn(usize) -> bool) -> Result<(Vec<Usage>, Vec<Vec<u64>>), Fault> {
+        let unused = |file: &Arc<ValueFile>| Usage {
+            bytes: file.listing.record_bytes(),
+            ..Usage::default()
+        };
+        let mut usage: Vec<Usage> = self.files.iter().map(unused).collect();
+        let mut numbers = vec![Vec::new(); self.files.len()];
         self.tables.each_newest(|value| {
             if let Some(pointer) = Pointer::decode(value).filter(|pointer| pointer.number < self.end) {
                 let after = self
                     .files
                     .partition_point(|file| file.listing.first <= pointer.number);
                 let missing = || Fault::Corrupt(format!("no file has the value {}", pointer.number));
-                visit(after.checked_sub(1).ok_or_else(missing)?, pointer);
+                let at = after.checked_sub(1).ok_or_else(missing)?;
+                usage[at].live_bytes += u64::from(pointer.record_bytes);
+                usage[at].live_values += 1;
+                if is_noted(at) {
+                    numbers[at].push(pointer.number);
+                }
             }
             self.goes_on()
-        })
-    }
-
-    fn usage(&self) -> Result<Vec<Usage>, Fault> {
-        let unused = |file: &Arc<ValueFile>| Usage {
-            bytes: file.listing.record_bytes(),
-            ..Usage::default()
-        };
-        let mut usage: Vec<Usage> = self.files.iter().map(unused).collect();
-        self.each_live(|at, pointer| {
-            usage[at].live_bytes += u64::from(pointer.record_bytes);
-            usage[at].live_values += 1;
         })?;
-        Ok(usage)
-    }
-
-    /// For each file in `runs`, the ascending numbers of its live values.
-    fn live_numbers(&self, runs: &[Range<usize>]) -> Result<Vec<Option<Vec<u64>>>, Fault> {
-        let mut live = vec![None; self.files.len()];
-        runs.iter()
-            .for_each(|run| live[run.clone()].fill(Some(Vec::new())));
-        self.each_live(|at, pointer| {
-            live[at]
-                .iter_mut()
-                .for_each(|numbers| numbers.push(pointer.number))
-        })?;
-        live.iter_mut()
-            .flatten()
-            .for_each(|numbers| numbers.sort_unstable());
-        Ok(live)
+        Ok((usage, numbers))
     }
 }
 
@@ -198,19 +222,21 @@ impl Shared {
             end,
         };
         drop(values);
-        let mut usage = survey.usage()?;
+        let notes_all = survey.files.iter().map(|file| file.listing.values).sum::<u64>() <= NOTED_MAX;
+        let (mut usage, mut live) = survey.walk(|_| notes_all)?;
         // Dead files go first: that needs no room on the disk.
         let mut is_dead = usage.iter().map(|used| used.live_values == 0);
         let dead = survey.files.extract_if(.., |_| is_dead.next() == Some(true));
         let dead = dead.collect();
         usage.retain(|used| used.live_values != 0);
+        live.retain(|numbers| !numbers.is_empty());
         self.change_values(dead, Vec::new())?;
         let runs = plan(&usage, is_thorough);
-        let live = if runs.is_empty() {
-            Vec::new()
-        } else {
-            survey.live_numbers(&runs)?
-        };
+        if !notes_all && !runs.is_empty() {
+            let mut is_copied = vec![false; usage.len()];
+            runs.iter().for_each(|run| is_copied[run.clone()].fill(true));
+            live = survey.walk(|at| is_copied[at])?.1;
+        }
         *survey_took = began.elapsed();
         let mut files: Vec<Option<Arc<ValueFile>>> =
             std::mem::take(&mut survey.files).into_iter().map(Some).collect();
@@ -218,12 +244,20 @@ impl Shared {
             let retired: Vec<Arc<ValueFile>> =
                 files[run.clone()].iter_mut().filter_map(Option::take).collect();
             let mut writer = Writer::new(self.home.values(), &self.value_file_ids);
-            for (file, numbers) in retired.iter().zip(live[run.clone()].iter().flatten()) {
+            for (file, at) in retired.iter().zip(run.clone()) {
+                let numbers = &mut live[at];
+                assert_eq!(
+                    numbers.len() as u64,
+                    usage[at].live_values,
+                    "all live values are copied"
+                );
+                numbers.sort_unstable();
                 file.copy(numbers, &mut writer, || survey.goes_on())?;
             }
             self.change_values(retired, writer.finish()?)?;
         }
-        Ok(live.iter().flatten().map(Vec::len).sum::<usize>() as u64 >= VALUES_MAX)
+        let copied = runs.into_iter().flatten().map(|at| usage[at].live_values);
+        Ok(copied.sum::<u64>() >= VALUES_MAX)
     }
 }
 
@@ -248,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn the_emptiest_files_are_rewritten_until_a_third_is_dead() {
+    fn the_emptiest_files_are_rewritten_until_few_bytes_are_dead() {
         assert_eq!(plan(&files(8, &[70, 70, 100]), false), []);
         assert_eq!(
             plan(&files(8, &[10, 20, 100, 60, 5, 90, 30]), false),
@@ -256,6 +290,21 @@ mod tests {
         );
         assert_eq!(plan(&files(8, &[70, 70, 100, 99]), true), [0..2, 3..4]);
         assert_eq!(plan(&files(64, &[40, 40, 40]), true), [0..2, 2..3]);
+    }
+
+    #[test]
+    fn a_deletion_and_many_new_values_end_the_pause_after_a_slow_survey() {
+        let (now, second) = (Instant::now(), Duration::from_secs(1));
+        let flushed = |mib: u64, has_deletions| Flushed {
+            value_bytes: mib << 20,
+            has_deletions,
+        };
+        let pause = Pause::after(3 * second, 3200 << 20, now);
+        assert!(pause.is_over(flushed(100, true), now));
+        assert!(pause.is_over(flushed(0, false), now + 60 * second));
+        assert!(!pause.is_over(flushed(99, true), now + 59 * second));
+        assert!(!pause.is_over(flushed(100, false), now));
+        assert!(!Pause::of(NO_SPACE_PAUSE, now).is_over(flushed(1 << 20, true), now));
     }
 
     #[test]
