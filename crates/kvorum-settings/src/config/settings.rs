@@ -1139,7 +1139,7 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     size!(
         "memtable-bytes",
-        "Size of the store's memtable",
+        "Size of the store's memtable, at least 1MiB",
         serve.memtable_bytes
     ),
     size!(
