@@ -4,7 +4,7 @@
 //! [`TOP_BYTES`] each time. A flush of large values leaves only a tiny table of pointers, so such tables first gather in level 1, the
 //! *stage*. The levelled strategy runs only while the stage is empty.
 //!
-//! The tree takes no strategy of ours, so this uses two that it has for its own tests. Check them when its pinned version changes.
+//! The tree takes no strategy of ours, so this uses two that it has for its own tests. A test here checks them.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ const TOP_BYTES: u64 = L0_TABLES_MERGED as u64 * TABLE_BYTES;
 /// Each level is this many times as large as the one above it.
 const LEVEL_RATIO: f32 = 5.0;
 const STAGE: u8 = 1;
-/// Level 0 goes to the stage if the topmost level is at least this many times as large.
-const STAGED_RATIO: u64 = 4;
+/// Level 0 goes to the stage if it is no larger than this, nor than the topmost level. It shrinks there: only level 0 is not compressed.
+const TINY_BYTES: u64 = TOP_BYTES / 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
@@ -47,7 +47,7 @@ fn choose(levels: &[u64], l0_tables: usize) -> Step {
     // What level 0 will have at its merge. The stage is emptied ahead of that, while level 0 has room.
     let young = levels[0] / l0_tables as u64 * u64::from(L0_TABLES_MERGED);
     let rewritten = top_bytes.min(TOP_BYTES);
-    let is_tiny = young * STAGED_RATIO <= rewritten;
+    let is_tiny = young <= rewritten.min(TINY_BYTES);
     // From this size on, rewriting the stage again costs more than its share of a merge with the topmost level.
     let is_full = staged >= young.saturating_mul(2 * rewritten).isqrt();
     match staged > 0 && (is_full || !is_tiny) {
@@ -65,6 +65,10 @@ pub(super) fn step(tree: &Tree, watermark: SeqNo) -> lsm_tree::Result<()> {
     let levels: Vec<u64> = version.iter_levels().map(|level| level.size()).collect();
     let step = choose(&levels, version.l0().table_count());
     drop(version);
+    run(tree, step, watermark)
+}
+
+fn run(tree: &Tree, step: Step, watermark: SeqNo) -> lsm_tree::Result<()> {
     match step {
         Step::Wait => Ok(()),
         Step::Merge(upper, lower) => tree.compact(Arc::new(PullDown(upper, lower)), watermark),
@@ -80,7 +84,13 @@ pub(super) fn step(tree: &Tree, watermark: SeqNo) -> lsm_tree::Result<()> {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use kvorum_testkit::Random;
+    use lsm_tree::{AnyTree, Config, SequenceNumberCounter};
+
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -100,6 +110,68 @@ mod tests {
             assert!(tables < L0_TABLES_MERGED.into());
         }
         assert!(written < 100 * 200 * MIB / 5, "{} MiB", written / MIB);
+    }
+
+    #[test]
+    fn level_0_is_staged_unless_it_is_large_or_larger_than_the_tree() {
+        let step = |l0, top| choose(&[l0, 0, 0, 0, 0, 0, top], 12);
+        assert_eq!(step(6 * MIB, 18 * MIB), Step::Merge(0, STAGE));
+        assert_eq!(step(6 * MIB, 3 * MIB), Step::Levelled);
+        assert_eq!(step(120 * MIB, 300 * MIB), Step::Levelled);
+    }
+
+    /// An earlier release knows only the levelled strategy, and may find the stage filled.
+    #[test]
+    fn no_step_loses_a_write_or_revives_a_deleted_key() {
+        let (dir, numbers) = (tempfile::tempdir().unwrap(), SequenceNumberCounter::default());
+        let open = || match Config::new(dir.path(), numbers.clone(), Default::default())
+            .open()
+            .unwrap()
+        {
+            AnyTree::Standard(tree) => tree,
+            AnyTree::Blob(_) => unreachable!(),
+        };
+        let (mut model, mut random) = (BTreeMap::new(), Random::new(1));
+        for (step, filled) in [
+            (Step::Merge(0, 6), &[6][..]),
+            (Step::Merge(0, STAGE), &[1, 6]),
+            (Step::Merge(0, STAGE), &[1, 6]),
+            (Step::Merge(STAGE, 6), &[0, 6]),
+            (Step::Merge(0, STAGE), &[1, 6]),
+            (Step::Move(5), &[0, 5, 6]),
+            (Step::Merge(0, STAGE), &[1, 5, 6]),
+            (Step::Merge(STAGE, 5), &[0, 5, 6]),
+            (Step::Merge(0, STAGE), &[1, 5, 6]),
+            (Step::Levelled, &[1, 5, 6]),
+        ] {
+            let tree = open();
+            for _ in 0..L0_TABLES_MERGED {
+                for _ in 0..40 {
+                    let (key, number) = ((random.next() % 1_000).to_be_bytes(), numbers.next());
+                    if number.is_multiple_of(3) {
+                        tree.remove(key, number);
+                        model.remove(&key);
+                    } else {
+                        tree.insert(key, number.to_be_bytes(), number);
+                        model.insert(key, number.to_be_bytes());
+                    }
+                }
+                tree.flush_active_memtable(0).unwrap();
+            }
+            run(&tree, step, numbers.get()).unwrap();
+            drop(tree);
+            let (tree, levels) = (open(), 0..7);
+            let levels = levels.filter(|level| tree.level_table_count(*level) > Some(0));
+            assert_eq!(levels.collect::<Vec<_>>(), filled, "{step:?}");
+            for key in (0..1_000).map(u64::to_be_bytes) {
+                let found = tree.get(key, SeqNo::MAX).unwrap();
+                assert_eq!(
+                    found.as_deref(),
+                    model.get(&key).map(|value| &value[..]),
+                    "{step:?}"
+                );
+            }
+        }
     }
 
     #[test]
