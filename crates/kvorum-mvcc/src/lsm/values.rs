@@ -2,7 +2,9 @@
 //!
 //! A flush gives each large value the next *number*, writes it to a value file ([`file`]), and puts a [`Pointer`] into the table.
 //! Each file has a range of numbers. [`collect`] replaces files by smaller ones with the same numbers, so no pointer ever changes.
+//! [`ahead`] keeps a range from waiting for each value.
 
+pub(super) mod ahead;
 pub(super) mod collect;
 pub(super) mod file;
 
@@ -97,7 +99,12 @@ impl Values {
         file.ok_or_else(|| Fault::Corrupt(format!("no file has the value {number}")))
     }
 
+    /// See [`ValueFile::request`].
+    pub(super) fn request(&self, pointer: Pointer) -> Option<u64> {
+        self.file_of(pointer.number).ok()?.request(pointer)
+    }
+
     pub(super) fn read(&self, pointer: Pointer) -> Result<Bytes, Fault> {
-        self.file_of(pointer.number)?.read(pointer, None)
+        self.file_of(pointer.number)?.read(pointer, None, None)
     }
 }

@@ -23,7 +23,8 @@ use super::fault::{Fault, reading};
 use super::graveyard::Graveyard;
 use super::layout::Generation;
 use super::shape::{Entries, Shape};
-use super::values::Pointer;
+use super::values::ahead::{ReadAhead, Reads};
+use super::values::{Pointer, Values};
 use crate::store::work;
 use crate::store::{LazyIter, LazyValue, StoreError, StoreItem, StoreIter, View};
 
@@ -238,7 +239,8 @@ impl LsmView {
     fn open(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> Result<LsmRange, StoreError> {
         let opened = clamp(from, to).map(|(from, to)| {
             let shape = self.state.shape()?;
-            Ok::<_, Fault>((shape.range(from, to, self.state.number)?, shape))
+            let entries = shape.range(from, to, self.state.number)?;
+            Ok::<_, Fault>((ReadAhead::new(entries), shape))
         });
         Ok(LsmRange {
             opened: opened
@@ -268,9 +270,8 @@ impl View for LsmView {
             .map(|found| match found {
                 (stored, None) => stored.into(),
                 (stored, Some(pointer)) => {
-                    let file = shape.values.file_of(pointer.number);
-                    let offset = file.ok().and_then(|file| file.request(pointer));
-                    unread(stored, offset, &shape, home.clone())
+                    let offset = shape.values.request(pointer);
+                    unread(stored, offset, None, &shape.values, home.clone())
                 }
             }))
     }
@@ -284,7 +285,7 @@ impl View for LsmView {
 
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
         match self.open(from, to) {
-            Ok(mut range) => Box::new(std::iter::from_fn(move || range.step(|entries| entries.next()))),
+            Ok(mut range) => Box::new(std::iter::from_fn(move || range.step(End::Front))),
             Err(error) => Box::new(std::iter::once(Err(error))),
         }
     }
@@ -328,22 +329,29 @@ impl View for LsmView {
 /// Pairs of a view in key order, from both ends. After an error it ends.
 struct LsmRange {
     /// The shape outlives the entries, which read parts of it: so that closing a range frees nothing large but through it.
-    opened: Option<(Entries, Arc<Shape>)>,
+    opened: Option<(ReadAhead<Entries>, Arc<Shape>)>,
     state: Arc<ViewState>,
 }
 
+#[derive(Clone, Copy)]
+enum End {
+    Front,
+    Back,
+}
+
 impl LsmRange {
-    fn step(
-        &mut self,
-        take: impl Fn(&mut Entries) -> Option<lsm_tree::Result<lsm_tree::InternalValue>>,
-    ) -> Option<Result<(Bytes, LazyValue), StoreError>> {
+    fn step(&mut self, end: End) -> Option<Result<(Bytes, LazyValue), StoreError>> {
         let (entries, shape) = self.opened.as_mut()?;
+        let mut take = || match end {
+            End::Front => entries.next(|pointer| _ = shape.values.request(pointer)),
+            End::Back => entries.next_back(),
+        };
         let mut walked = Ok(());
         let step = if self.state.ended() {
             Err(Fault::Expired)
         } else {
             reading("reading a range", || {
-                while let Some(entry) = take(entries).transpose()? {
+                while let Some(entry) = take().transpose()? {
                     walked = work::step();
                     if walked.is_err() {
                         break;
@@ -363,7 +371,13 @@ impl LsmRange {
             Ok(Some(item)) => {
                 let (key, stored) = (item.key.user_key.into(), Bytes::from(item.value));
                 let value = match item.key.value_type {
-                    ValueType::Indirection => unread(stored, None, shape, self.state.home.clone()),
+                    ValueType::Indirection => unread(
+                        stored,
+                        None,
+                        Some(entries.reads()),
+                        &shape.values,
+                        self.state.home.clone(),
+                    ),
                     _ => stored.into(),
                 };
                 return Some(Ok((key, value)));
@@ -389,11 +403,17 @@ impl LsmRange {
 }
 
 /// The value behind an encoded pointer. `offset` is its place in its file, if that is known.
-fn unread(stored: Bytes, offset: Option<u64>, shape: &Shape, home: Arc<Generation>) -> LazyValue {
+fn unread(
+    stored: Bytes,
+    offset: Option<u64>,
+    reads: Option<Arc<Reads>>,
+    values: &Values,
+    home: Arc<Generation>,
+) -> LazyValue {
     let pointer = Pointer::decode(&stored).expect("only pointers have this type");
-    let file = shape.values.file_of(pointer.number).cloned();
+    let file = values.file_of(pointer.number).cloned();
     LazyValue::unread(Pointer::head(stored), pointer.value_bytes as usize, move || {
-        let value = file.and_then(|file| file.read(pointer, offset));
+        let value = file.and_then(|file| file.read(pointer, offset, reads.as_deref()));
         Ok(value.inspect_err(|fault| home.note(fault))?)
     })
 }
@@ -408,14 +428,13 @@ impl Iterator for LsmRange {
     type Item = StoreItem;
 
     fn next(&mut self) -> Option<StoreItem> {
-        self.step(|entries| entries.next()).map(|item| self.whole(item))
+        self.step(End::Front).map(|item| self.whole(item))
     }
 }
 
 impl DoubleEndedIterator for LsmRange {
     fn next_back(&mut self) -> Option<StoreItem> {
-        self.step(|entries| entries.next_back())
-            .map(|item| self.whole(item))
+        self.step(End::Back).map(|item| self.whole(item))
     }
 }
 

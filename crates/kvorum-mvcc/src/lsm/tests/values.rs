@@ -80,6 +80,31 @@ fn the_format_changes_with_the_feature_level_and_both_are_read_together() {
     assert!(store.view().request(&key(3)).unwrap().is_none());
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_range_is_the_same_whatever_the_page_cache_has_of_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::create(dir.path(), Options::default()).unwrap();
+    store.allow_level(VALUES_APART);
+    let mut model: Model = (0..500)
+        .map(|n| (key(n), large(n, [9_000, 100, 30_000][n as usize % 3])))
+        .collect();
+    write(
+        &store,
+        model.clone().into_iter().map(|(key, value)| (key, Some(value))),
+    );
+    store.flush().unwrap();
+    write(&store, (0..500).step_by(7).map(|n| (key(n), None)));
+    (0..500).step_by(7).for_each(|n| drop(model.remove(&key(n))));
+    let file = fs::File::open(store.shared.home.values().join("0")).unwrap();
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::Random).unwrap();
+    for cached_bytes in [0, 4096, 2 << 20] {
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        std::os::unix::fs::FileExt::read_exact_at(&file, &mut vec![0; cached_bytes], 0).unwrap();
+        assert!(all(&store).unwrap() == model, "{cached_bytes}");
+    }
+}
+
 #[test]
 fn a_value_that_looks_like_a_pointer_stays_itself() {
     let dir = tempfile::tempdir().unwrap();

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use super::Pointer;
+use super::ahead::Reads;
 use crate::lsm::fault::Fault;
 use crate::lsm::layout::{sync_dir, u64_at};
 use crate::lsm::write_behind::PIECE_BYTES;
@@ -144,16 +145,17 @@ impl ValueFile {
         Some(offset)
     }
 
-    /// `offset` is the result of [`Self::request`], or `None`.
+    /// `offset` is the result of [`Self::request`], or `None`. `reads` learns whether the disk was needed.
     pub(in crate::lsm) fn read(
         self: &Arc<Self>,
         pointer: Pointer,
         offset: Option<u64>,
+        reads: Option<&Reads>,
     ) -> Result<Bytes, Fault> {
         let read = || {
             let (open, number, value_bytes) = (self.open()?, pointer.number, pointer.value_bytes);
             let offset = offset.map_or_else(|| self.offset_of(&open, number), Ok)?;
-            let record = self.record(&open.file, number, offset, pointer.record_bytes.into())?;
+            let record = self.record(&open.file, number, offset, pointer.record_bytes.into(), reads)?;
             let (stored, value_bytes) = (1..record.len() - 8, value_bytes as usize);
             let value = match record[0] {
                 PLAIN => Some(Bytes::from(record).slice(stored)),
@@ -187,7 +189,7 @@ impl ValueFile {
                 .ok_or_else(|| damaged(number));
             let record = entry.and_then(|entry| {
                 let (start, end) = (u64_at(entry, 8), u64_at(entry, ENTRY_BYTES + 8));
-                self.record(&file, number, start, end.saturating_sub(start))
+                self.record(&file, number, start, end.saturating_sub(start), None)
             });
             let record = record.map_err(unreadable)?;
             to.append(number, &record)
@@ -217,12 +219,24 @@ impl ValueFile {
         Ok(entries)
     }
 
-    fn record(&self, file: &File, number: u64, offset: u64, bytes: u64) -> io::Result<Vec<u8>> {
+    fn record(
+        &self,
+        file: &File,
+        number: u64,
+        offset: u64,
+        bytes: u64,
+        reads: Option<&Reads>,
+    ) -> io::Result<Vec<u8>> {
         if bytes <= 8 || offset.saturating_add(bytes) > self.listing.record_bytes() {
             return Err(damaged(number));
         }
         let mut record = vec![0; bytes as usize];
-        file.read_exact_at(&mut record, offset)?;
+        let cached = reads.map_or(0, |reads| {
+            let cached = read_cached(file, &mut record, offset);
+            reads.note(cached < record.len());
+            cached
+        });
+        file.read_exact_at(&mut record[cached..], offset + cached as u64)?;
         let end = record.len() - 8;
         match xxh3_64_with_seed(&record[..end], number) == u64_at(&record, end) {
             true => Ok(record),
@@ -238,6 +252,18 @@ impl Drop for ValueFile {
             let _ = fs::remove_file(&self.path);
         }
     }
+}
+
+/// Reads as many bytes as need no wait for the disk, and returns their number. A file system that cannot tell gives none.
+#[cfg(target_os = "linux")]
+fn read_cached(file: &File, into: &mut [u8], offset: u64) -> usize {
+    let flags = rustix::io::ReadWriteFlags::NOWAIT;
+    rustix::io::preadv2(file, &mut [io::IoSliceMut::new(into)], offset, flags).unwrap_or(0)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_cached(_: &File, _: &mut [u8], _: u64) -> usize {
+    0
 }
 
 fn damaged(number: u64) -> io::Error {
