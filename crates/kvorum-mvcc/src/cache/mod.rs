@@ -22,7 +22,7 @@ pub(crate) use filter::KeyFilter;
 const SHARDS: usize = 16;
 /// What an entry takes beside its key and value: its slot, the index, and the allocator's rounding.
 const ENTRY_BYTES: usize = 144;
-/// Larger records are not cached. Each fills a block of the store, which has its own cache.
+/// Larger records are not cached. They come from the block cache of the store, or from the page cache.
 const RECORD_BYTES_MAX: usize = 4096;
 
 /// The newest state of a key.

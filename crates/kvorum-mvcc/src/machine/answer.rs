@@ -48,6 +48,11 @@ impl Answer {
         self.is_replicated || !self.is_partial
     }
 
+    /// Whether this member may have a caller who must read records afterwards.
+    pub fn is_read_later(&self) -> bool {
+        self.is_partial && self.bytes_max > 0
+    }
+
     /// Counts a record. Returns false if there is no room for it.
     fn take(&mut self, kv: &KeyValue) -> bool {
         self.bytes += kv_bytes(kv);

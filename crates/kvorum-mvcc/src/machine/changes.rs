@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use kvorum_model::{
     DeleteRangeRequest, DeleteRangeResponse, Error, Event, EventKind, KeyRange, KeyValue, LeaseProof,
-    PutRequest, PutResponse, RangeRequest, Reply,
+    PutRequest, PutResponse, RangeRequest, Reply, Revision,
 };
 
 use super::core::{Core, check_key};
@@ -250,6 +250,10 @@ impl<V: View> Core<V> {
         self.recent_writes += 1;
         let key: Bytes = written.kv.key.clone();
         self.shared.cache.update(&key, hash, &head);
+        if self.answer.is_read_later() {
+            // The reader finds a version that is replaced, which it cannot cache. The next such request shall need no reader.
+            self.shared.cache.offer(&key, hash, &head, Revision::MAX);
+        }
         let before = self.pending.insert(key, head);
         assert!(
             before.is_none_or(|before| before.prev(0) != main),

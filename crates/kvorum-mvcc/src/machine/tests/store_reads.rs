@@ -97,8 +97,12 @@ type Machine = StateMachine<Counted<MemStore>>;
 
 /// A machine with the keys `0` to `99`, without a cache.
 fn filled(has_index: bool) -> Machine {
+    filled_with_cache(has_index, 0)
+}
+
+fn filled_with_cache(has_index: bool, cache_bytes: usize) -> Machine {
     let options = Options {
-        cache_bytes: 0,
+        cache_bytes,
         ..Options::default()
     };
     let mut machine =
@@ -131,23 +135,36 @@ fn all_keys() -> RangeRequest {
 }
 
 #[test]
-fn the_caller_of_a_put_reads_the_previous_record_and_not_the_applier() {
-    let mut machine = filled(true);
+fn the_caller_of_a_put_reads_the_previous_record_and_the_next_one_finds_it_cached() {
+    let mut machine = filled_with_cache(true, 1 << 20);
     let level = kvorum_model::Setting::FeatureLevel(crate::FEATURE_LEVEL);
     machine
         .apply(&[entry(101, Command::ClusterSetting(level))])
         .unwrap();
-    let Command::Put(mut swap) = put("7", "new") else {
-        unreachable!()
+    let swap = |index, value| {
+        let Command::Put(mut swap) = put("7", value) else {
+            unreachable!()
+        };
+        swap.prev_kv = true;
+        entry(index, Command::Put(swap))
     };
-    swap.prev_kv = true;
-    let swap = entry(102, Command::Put(swap));
-    let origin = kvorum_model::Envelope::peek_origin(swap.command().unwrap()).unwrap();
+    let previous = |result: &Result<Reply, _>| match result {
+        Ok(Reply::Put(done)) => done.prev_kv.clone().unwrap().value,
+        other => panic!("{other:?}"),
+    };
+    let first = swap(102, "new");
+    let origin = kvorum_model::Envelope::peek_origin(first.command().unwrap()).unwrap();
     machine.limit_memory(crate::MemoryLimit::new(origin.member, origin.boot, 1 << 20));
-    machine.apply(&[swap]).unwrap();
+    machine.apply(&[first]).unwrap();
     assert_eq!(reads(&machine), 0);
     let answer = machine.take_unread()[0].read(&|_| usize::MAX).unwrap();
-    assert!(matches!(answer.result, Ok(Reply::Put(done)) if done.prev_kv.as_ref().unwrap().value == "value"));
+    assert_eq!(previous(&answer.result), "value");
+
+    let before = reads(&machine);
+    let outcome = machine.apply(&[swap(103, "newer")]).unwrap();
+    assert!(machine.take_unread().is_empty());
+    assert_eq!(previous(&outcome.replies[0].result), "new");
+    assert_eq!(reads(&machine), before);
 }
 
 #[test]
