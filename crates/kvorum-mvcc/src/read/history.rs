@@ -8,7 +8,7 @@ use kvorum_model::{Event, EventKind, KeyValue, Revision};
 use super::{ReadError, ReadView};
 use crate::cache::detached;
 use crate::events::event_bytes;
-use crate::layout::{Change, corrupt, data_key, history_key, read_change, read_record};
+use crate::layout::{Change, corrupt, data_key, history_key, read_change, read_record, record_sub};
 use crate::store::{LazyValue, Store, StoreError, View};
 
 /// The size of a block of the store. A larger value is most of the buffer that it lies in.
@@ -211,6 +211,28 @@ impl<S: Store> ReadView<S> {
             previous
                 .map(|previous| RequestedEvent::new(event.kind, (event.kv.clone(), None), Some(previous))),
         )
+    }
+
+    /// The record of a key at `at`, if a put has replaced it in the next revision. History names it, which saves a search of all levels.
+    pub(super) fn replaced_after(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, StoreError> {
+        let latest = self.shared().1.keys.latest(key, self.revision());
+        let Some(main) = latest
+            .map(|latest| latest.mod_revision)
+            .filter(|main| *main == at + 1)
+        else {
+            return Ok(None);
+        };
+        let Some(record) = self.store_view().request(&data_key(key, main))? else {
+            return Ok(None);
+        };
+        let stored = history_key(main, record_sub(record.head())?);
+        let change = self.store_view().get(&stored)?;
+        match change.map(|record| read_change(&stored, &record)).transpose()? {
+            Some(change) if change.key == key && (1..=at).contains(&change.prev) => {
+                self.version(key, change.prev)
+            }
+            _ => Ok(None),
+        }
     }
 
     fn request_version(&self, key: &[u8], main: Revision) -> Result<Option<RequestedRecord>, StoreError> {

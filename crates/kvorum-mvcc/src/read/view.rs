@@ -415,6 +415,11 @@ impl<S: Store> ReadView<S> {
         if let Some(head) = self.shared.cache.get(key, hash, at) {
             return Ok(head.into_live());
         }
+        if at < self.revision()
+            && let Some(kv) = self.replaced_after(key, at)?
+        {
+            return Ok(Some(kv));
+        }
         let indexed = || self.shared.keys.latest(key, at);
         let Some((stored, record)) = newest(
             &published.view,
