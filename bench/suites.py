@@ -52,7 +52,7 @@ SUITES = [
             Row("linearizable gets", "get", "get", warmup_min=10),
             Row("serializable gets", "get --serializable", "get"),
             Row("mixed, half of each", "mixed --reads 50", "put"),
-            Row("puts with `prev_kv`, of cached keys", "swap", "put"),
+            Row("puts with `prev_kv`", "swap", "put"),
             Row("puts in transactions of 10", "txn --txn-puts 10", "txn"),
             Row("keys in linearizable ranges of 100", "range --range-keys 100", "range"),
             Row("leases: grants", "lease --reads 0", "lease_grant"),
