@@ -129,7 +129,9 @@ class Page:
 
     def errors(self):
         """The browser's errors since the last call, except for requests that failed, which tests provoke."""
-        return [line["message"] for line in self.driver.get_log("browser") if line["source"] != "network"]
+        messages = [line["message"] for line in self.driver.get_log("browser") if line["source"] != "network"]
+        # A member that starts allows other members' pages only once it knows their addresses. The page asks again.
+        return [message for message in messages if not ("/status' from origin" in message and "CORS" in message)]
 
     def audit(self, name):
         """Runs axe-core in both themes. `KVORUM_SCREENSHOTS` names a directory for pictures of them."""
