@@ -16,7 +16,7 @@
 use kvorum_model::{Command, Setting};
 
 /// The newest feature level that this version can run.
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 /// The level of an empty state, and of clusters that were founded before there was another one.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 
@@ -58,6 +58,13 @@ pub(crate) const MASKED_SESSIONS: u32 = 6;
 
 /// From this level on, the store keeps large values in files of their own. Earlier versions cannot open such a store.
 pub(crate) const VALUES_APART: u32 = 6;
+
+/// From this level on, the state has a mark of each term, so that members notice a term that was led twice.
+pub(crate) const TERMS_MARKED: u32 = 7;
+
+/// From this level on, the ID of a session depends on the process that has registered it. A forced cluster or an old disk uses
+/// indexes again, and must not give a new client the session of an old one.
+pub(crate) const SESSIONS_BY_PROCESS: u32 = 7;
 
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {

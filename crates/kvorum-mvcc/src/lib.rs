@@ -35,6 +35,7 @@ mod sessions;
 mod snapshot;
 mod state;
 pub mod store;
+mod term_marks;
 mod terms;
 mod timeline;
 pub mod watch;
@@ -62,4 +63,5 @@ pub use store::work::walk_at_most;
 pub use store::{
     Batch, LazyIter, LazyValue, MemStore, MemView, SimStore, Store, StoreError, StoreItem, StoreIter, View,
 };
+pub use term_marks::TermMark;
 pub use terms::Terms;

@@ -12,6 +12,7 @@
 //! m h → samples of time and revision
 //! m w, m r → the wall times of revisions (see `timeline`)
 //! m t → runs of terms of the applied entries
+//! m v → marks of those terms
 //! m g → how far background removal has come (this member's own, never digested)
 //! ```
 
@@ -40,6 +41,7 @@ pub(crate) const CONFIGURATION_KEY: Bytes = Bytes::from_static(&[META, b'c']);
 pub(crate) const CLUSTER_KEY: Bytes = Bytes::from_static(&[META, b'u']);
 pub(crate) const SAMPLES_KEY: Bytes = Bytes::from_static(&[META, b'h']);
 pub(crate) const TERMS_KEY: Bytes = Bytes::from_static(&[META, b't']);
+pub(crate) const TERM_MARKS_KEY: Bytes = Bytes::from_static(&[META, b'v']);
 pub(crate) const REMOVAL_KEY: Bytes = Bytes::from_static(&[META, b'g']);
 /// IDs below this come from the counter; a hash that falls below it would only skip some.
 const COUNTED_IDS: u64 = 1 << 32;

@@ -1,6 +1,7 @@
 //! In which terms the applied entries were written: what tells two histories apart when the entries are gone.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -16,7 +17,7 @@ const RUNS_MAX: usize = 256;
 ///
 /// Of the first run only a part may be known. It is empty below the feature level that brought it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Terms(VecDeque<(u64, u64)>);
+pub struct Terms(Arc<VecDeque<(u64, u64)>>);
 
 impl Terms {
     /// The term of an applied entry, if it is still known.
@@ -25,17 +26,23 @@ impl Terms {
         Some(self.0.get(after.checked_sub(1)?)?.1)
     }
 
+    /// The first index and the term of each run, ascending.
+    pub fn runs(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.0.iter().copied()
+    }
+
     /// Notes an entry that is applied; the write to make, if it begins a run.
     pub(crate) fn note(&mut self, index: u64, term: u64) -> Option<(Bytes, Option<Bytes>)> {
         if self.0.back().is_some_and(|(_, last)| *last == term) {
             return None;
         }
-        self.0.push_back((index, term));
-        if self.0.len() > RUNS_MAX {
-            self.0.pop_front();
+        let runs = Arc::make_mut(&mut self.0);
+        runs.push_back((index, term));
+        if runs.len() > RUNS_MAX {
+            runs.pop_front();
         }
         let mut out = Vec::with_capacity(self.0.len() * 16);
-        for (first, term) in &self.0 {
+        for (first, term) in self.runs() {
             out.extend_from_slice(&first.to_le_bytes());
             out.extend_from_slice(&term.to_le_bytes());
         }
@@ -55,7 +62,7 @@ impl Terms {
             }
             runs.push_back(run);
         }
-        Ok(Terms(runs))
+        Ok(Terms(Arc::new(runs)))
     }
 }
 

@@ -14,8 +14,8 @@ use super::follow::changes_data;
 use super::unread::{Reads, Unread};
 use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateMachine};
 use crate::features::{
-    JOIN_TOKENS_APPLIED, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_MAKE_ROOM, TERMS_KNOWN,
-    asked_level,
+    JOIN_TOKENS_APPLIED, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_BY_PROCESS, SESSIONS_MAKE_ROOM,
+    TERMS_KNOWN, TERMS_MARKED, asked_level,
 };
 use crate::join_tokens::JoinTokens;
 use crate::outcome::outline;
@@ -160,6 +160,12 @@ impl<S: Store> StateMachine<S> {
         (core.state.index, core.state.term) = (index, term);
         if core.cluster.has(TERMS_KNOWN) {
             core.writes.extend(core.terms.note(index, term));
+        }
+        if core.term_marks.lacks(term)
+            && core.cluster.has(TERMS_MARKED)
+            && let Some(bytes) = bytes
+        {
+            core.writes.push(core.term_marks.add(index, term, bytes));
         }
         if let Payload::Config { configuration, .. } = &entry.payload {
             // A copy: the entry's bytes are part of a larger batch.
@@ -311,7 +317,7 @@ impl<V: View> Core<V> {
         let time_ms = self.state.time_ms;
         let caller = envelope.caller.as_ref();
         let Some(session) = envelope.session else {
-            let result = self.run(store, envelope.command, caller)?;
+            let result = self.run(store, envelope.command, caller, envelope.origin.boot)?;
             return Ok(self.ran(result));
         };
         let request = xxh3_64(request);
@@ -322,7 +328,7 @@ impl<V: View> Core<V> {
             Admission::Refused(error) => Ok(self.ran(Err(error))),
             Admission::Again(ran) => Ok(ran),
             Admission::Run => {
-                let result = self.run(store, envelope.command, caller)?;
+                let result = self.run(store, envelope.command, caller, envelope.origin.boot)?;
                 let ran = self.ran(result);
                 if self.cluster.has(SESSIONS_MAKE_ROOM) {
                     self.sessions.free_bytes(session.id, time_ms, &mut self.writes);
@@ -395,6 +401,7 @@ impl<V: View> Core<V> {
         store: &impl Store<View = V>,
         command: Command,
         caller: Option<&Caller>,
+        boot: u64,
     ) -> Result<Result<Reply, Error>, StoreError> {
         if let Some(error) = self.alarmed(&command) {
             return Ok(Err(error));
@@ -412,7 +419,8 @@ impl<V: View> Core<V> {
             Command::Txn(request) => self.txn(store, request).map(Reply::Txn),
             Command::Compact(revision) => self.compact(revision).map_err(ReadError::from),
             Command::Register => {
-                let (id, time_ms) = (self.state.index, self.state.time_ms);
+                let id = self.new_session_id(boot);
+                let time_ms = self.state.time_ms;
                 let room = if self.cluster.has(SESSIONS_MAKE_ROOM) {
                     self.sessions.make_room(&mut self.writes);
                     Ok(())
@@ -471,6 +479,15 @@ impl<V: View> Core<V> {
             Err(ReadError::Request(error)) => Ok(Err(error)),
             Err(ReadError::Store(error)) => Err(error),
             Err(ReadError::TooLarge { .. }) => unreachable!("applying sets no limit to an answer"),
+        }
+    }
+
+    /// The ID of the session that the present entry registers. `boot` is the random number of the proposing process.
+    fn new_session_id(&self, boot: u64) -> u64 {
+        match self.cluster.has(SESSIONS_BY_PROCESS) {
+            // The two highest bits stay clear: the API marks IDs with them.
+            true => self.state.index ^ (boot >> 32 << 30),
+            false => self.state.index,
         }
     }
 

@@ -27,6 +27,7 @@ use crate::samples::Samples;
 use crate::sessions::Sessions;
 use crate::state::{ClusterState, State};
 use crate::store::{Store, StoreError, View};
+use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Timeline;
 
@@ -54,6 +55,7 @@ pub(super) struct Core<V> {
     pub timeline: Timeline,
     pub sampler: Sampler,
     pub terms: Terms,
+    pub term_marks: TermMarks,
     pub sessions: Sessions,
     pub leases: Leases,
     pub following: Option<Arc<Following>>,
@@ -95,6 +97,7 @@ impl<V: View> Core<V> {
             timeline: Timeline::default(),
             sampler: Sampler::new(published.state.revision),
             terms: Terms::default(),
+            term_marks: TermMarks::default(),
             sessions: Sessions::default(),
             leases: Leases::default(),
             following: None,

@@ -50,6 +50,7 @@ use crate::state::{
     CONFIGURATION_KEY, ClusterState, FORMAT, SAMPLES_KEY, STATE_KEY, State, StateError, TERMS_KEY,
 };
 use crate::store::{Batch, Store, StoreError, View};
+use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Timeline;
 pub use founding::Founding;
@@ -305,6 +306,7 @@ impl<S: Store> StateMachine<S> {
             Some(record) => Terms::decode(&record)?,
             None => Terms::default(),
         };
+        let term_marks = TermMarks::load(&view)?;
         let sessions = Sessions::load(&view)?;
         let leases = Leases::load(&view)?;
         let removal = Removal::load(&view)?;
@@ -318,6 +320,8 @@ impl<S: Store> StateMachine<S> {
                 cluster: Arc::clone(&cluster),
                 auth: Arc::clone(&auth),
                 following: following.clone(),
+                terms: terms.clone(),
+                term_marks: term_marks.clone(),
                 removed: removal.removed(),
                 filter: None,
                 life_changes: Vec::new(),
@@ -339,6 +343,7 @@ impl<S: Store> StateMachine<S> {
             timeline,
             sampler,
             terms,
+            term_marks,
             sessions,
             leases,
             following,
@@ -579,6 +584,8 @@ impl<S: Store> StateMachine<S> {
             cluster: Arc::clone(&self.core.cluster),
             auth: Arc::clone(&self.core.auth),
             following: self.core.following.clone(),
+            terms: self.core.terms.clone(),
+            term_marks: self.core.term_marks.clone(),
             removed: self.removal.removed(),
             filter: self.core.filter.clone(),
             life_changes: self.core.life_changes.clone(),

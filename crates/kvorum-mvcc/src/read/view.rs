@@ -24,6 +24,8 @@ use crate::layout::{data_key, read_record};
 use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
 use crate::state::{ClusterState, State};
 use crate::store::{Store, StoreError, View};
+use crate::term_marks::{TermMark, TermMarks};
+use crate::terms::Terms;
 use crate::timeline::Times;
 
 /// One published state: everything in it is of the same applied entry.
@@ -34,6 +36,8 @@ pub(crate) struct Published<V> {
     pub cluster: Arc<ClusterState>,
     pub auth: Arc<AuthState>,
     pub following: Option<Arc<Following>>,
+    pub terms: Terms,
+    pub term_marks: TermMarks,
     /// Compactions up to this revision are removed from the store, too.
     pub removed: Revision,
     /// All keys of the view, once they are gathered.
@@ -193,6 +197,16 @@ impl<S: Store> ReadView<S> {
     /// Term and index of the last applied entry.
     pub fn applied(&self) -> (u64, u64) {
         (self.published.state.term, self.published.state.index)
+    }
+
+    /// In which terms the applied entries were written.
+    pub fn terms(&self) -> &Terms {
+        &self.published.terms
+    }
+
+    /// The first command of each recent term, in ascending order.
+    pub fn term_marks(&self) -> &[TermMark] {
+        self.published.term_marks.all()
     }
 
     /// The latest time of an applied entry, in ms.
