@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
+use kvorum_api::activity::OTHER_HISTORY;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::units::{format_duration, format_size};
 use kvorum_client::proto::v1::{self, Role, Suffrage};
@@ -30,7 +31,7 @@ type Commits = BTreeMap<bytes::Bytes, u64>;
 /// Arguments of `status`.
 #[derive(Args)]
 #[command(
-    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, or has stopped following etcd."
+    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, has met another history, or has stopped following etcd."
 )]
 pub struct StatusArgs {
     /// Show the given endpoints only, not all members
@@ -280,7 +281,9 @@ pub async fn run(args: StatusArgs) -> Result<(), Failure> {
             .is_ok_and(|status| !status.majority_contact)
     };
     let has_stopped = following.is_some_and(|(_, state)| state.phase() == v1::FollowPhase::Stopped);
-    match has_stopped || answers.iter().any(is_cut_off) {
+    let mut errors = answered(&answers).flat_map(|status| &status.errors);
+    let has_rival = errors.any(|error| error.starts_with(OTHER_HISTORY));
+    match has_stopped || has_rival || answers.iter().any(is_cut_off) {
         true => Err(Failure::new(Code::Unavailable, "")),
         false => Ok(()),
     }

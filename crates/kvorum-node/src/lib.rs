@@ -11,7 +11,8 @@
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
 //! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `damage` (a
 //! damaged store), `preference` (who should lead), `health`, [`discovery`] (a cluster that looks after itself),
-//! [`peers`] (what members decide about each other, beside the replica), [`adoption`] (whose etcd data they take over).
+//! [`peers`] (what members decide about each other, beside the replica), [`adoption`] (whose etcd data they take over),
+//! [`history`] (whether two members have committed the same entries, and which one stops if not).
 
 pub mod adoption;
 mod apply_driver;
@@ -19,6 +20,7 @@ mod clock;
 mod damage;
 pub mod discovery;
 mod health;
+pub mod history;
 mod housekeeping;
 mod installs;
 mod interface;

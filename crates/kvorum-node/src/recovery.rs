@@ -13,9 +13,14 @@ use kvorum_raft::{
 use kvorum_wal::{Base, Disk, Recovered, Wal, WalError, Write};
 
 use crate::apply_driver::{ApplyDriver, ApplyError, configuration};
+use crate::history::forcing_note;
 use crate::interface::{ApplyReport, Options};
 use crate::log_driver::{LogDriver, encoded, entry_from_log, entry_to_log};
 use crate::node::Node;
+
+/// A forced cluster skips so many terms. The lost members may have held elections without the survivor, and clients such as Patroni
+/// refuse a term below one that they have seen.
+const FORCED_TERMS: Term = 1000;
 
 /// Why a replica cannot start from its directory.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +63,10 @@ pub fn founding_write(founders: &[u64]) -> Write {
 /// The write with which an operator makes a member the only one of its cluster, without the consent of a majority. The member
 /// then elects itself, and commits its whole log.
 pub fn sole_voter_write(raft: &Raft) -> Write {
-    let (id, old, term) = (raft.id(), raft.latest_configuration(), raft.term() + 1);
+    let id = raft.id();
+    let old = raft.latest_configuration();
+    let term = raft.term() + FORCED_TERMS;
+    let index = raft.last().index + 1;
     let others = || old.members().into_iter().filter(move |other| *other != id);
     let mut configuration = Configuration::of_voters([id]);
     configuration.removed = old.removed.iter().copied().chain(others()).collect();
@@ -71,12 +79,17 @@ pub fn sole_voter_write(raft: &Raft) -> Write {
         },
         session: None,
         caller: None,
-        command: Command::Batch(others().map(Command::RemoveMember).collect()),
+        command: Command::Batch(
+            others()
+                .map(Command::RemoveMember)
+                .chain([forcing_note(id, index)])
+                .collect(),
+        ),
     };
     let context = removal.encode();
     let entry = Entry {
         term,
-        index: raft.last().index + 1,
+        index,
         kind: EntryKind::Config,
         data: ConfigEntry {
             configuration,

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-const FILES: [&str; 14] = [
+const FILES: &[&str] = &[
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 14] = [
     "kv_pb/kv.proto",
     "raft_pb/raft.proto",
     "kvorum/v1/kvorum.proto",
+    "kvorum/v1/history.proto",
     "kvorum/v1/upgrade.proto",
     "kvorum/v1/follow.proto",
     "kvorum/v1/inspect.proto",

@@ -19,6 +19,7 @@ pub(crate) mod log_disk;
 pub(crate) mod ownership;
 pub(crate) mod placement;
 pub(crate) mod space;
+pub(crate) mod yielded;
 
 use std::path::{Path, PathBuf};
 

@@ -84,6 +84,13 @@ impl Discovery<'_> {
         }))
     }
 
+    /// The peer addresses of all other members of the roster.
+    pub(crate) fn others(&self) -> Vec<String> {
+        let members = self.roster.members.iter().enumerate();
+        let others = members.filter(|(ordinal, _)| *ordinal != self.roster.own);
+        others.map(|(_, member)| member.address.to_string()).collect()
+    }
+
     pub(crate) fn wanted(&self) -> Wanted {
         let names = self.roster.members.iter().map(|member| member.name.clone());
         Wanted::new(names.collect(), self.roster.size)

@@ -168,6 +168,23 @@ impl Member {
         });
     }
 
+    /// Compares histories with the members at `addresses` if this one is the sole voter, now and from time to time. Returns whether
+    /// it may serve clients.
+    pub(super) async fn look_for_rivals(
+        &self,
+        addresses: Vec<String>,
+        stopped: &watch::Receiver<bool>,
+    ) -> bool {
+        let mut stopped = stopped.clone();
+        tokio::select! {
+            () = self.net.look_for_rivals(&addresses) => {}
+            _ = stopped.wait_for(|stopped| *stopped) => return false,
+            _ = self.ended() => return false,
+        }
+        tokio::spawn(self.net.clone().keep_looking_for_rivals(addresses));
+        self.ended.borrow().is_none()
+    }
+
     pub(super) fn is_voter(&self) -> bool {
         let status = self.handle.status();
         status.configuration.voters.contains(&status.id)

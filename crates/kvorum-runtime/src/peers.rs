@@ -15,6 +15,7 @@
 
 pub(crate) mod dial;
 pub(crate) mod handshake;
+pub(crate) mod history;
 pub(crate) mod lanes;
 pub(crate) mod membership_check;
 pub(crate) mod name_discovery;
@@ -52,6 +53,7 @@ use tonic::transport::Channel;
 
 use self::dial::Calls;
 use self::handshake::encode;
+use self::history::OwnHistory;
 use self::lanes::{Answers, Outbox, ResponseTimeout, run_lane};
 use self::refusals::refusal;
 use crate::ending::OnEnd;
@@ -75,6 +77,7 @@ pub(super) struct Shared {
     pub(super) calls: Calls,
     /// Lock order: `links` before `peers`.
     links: Mutex<Links>,
+    history: OwnHistory,
     pub(super) replica: ReplicaHandle,
     pub(super) inbox: InputSender,
     pub(super) on_end: OnEnd,
@@ -101,24 +104,25 @@ impl Drop for Peer {
 }
 
 impl PeerNet {
-    /// Starts without peers. [`Self::learn`] adds them.
+    /// Starts without peers. [`Self::learn`] adds them. The connections run on the current runtime.
     pub(crate) fn new(
         calls: Calls,
         links: Links,
+        history: OwnHistory,
         replica: ReplicaHandle,
         inbox: InputSender,
         on_end: OnEnd,
         metrics: Arc<Metrics>,
-        runtime: tokio::runtime::Handle,
     ) -> Self {
         let shared = Arc::new(Shared {
             calls,
             links: Mutex::new(links),
+            history,
             replica,
             inbox,
             on_end,
             metrics,
-            runtime,
+            runtime: tokio::runtime::Handle::current(),
             peers: RwLock::default(),
         });
         PeerNet { shared }

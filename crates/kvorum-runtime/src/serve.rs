@@ -274,6 +274,11 @@ impl Start<'_> {
             discovery.map(Discovery::wanted),
         )?;
         adoption::serve_when_ready(options, has_adopted, &member, listeners, runtime, stopped)?;
+        let others = discovery.map_or_else(|| crate::directory::others(options), Discovery::others);
+        if !runtime.block_on(member.look_for_rivals(others, stopped)) {
+            // The caller finds the reason, and ends the member.
+            listeners.clients.clear();
+        }
         if let Some((discovery, lobby)) = discovery.zip(lobby) {
             let formed = discovery.formed(&lobby, listeners.calls(options), &member, stopped, report);
             match runtime.block_on(formed) {

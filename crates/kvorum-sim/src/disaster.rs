@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_node::history::History;
 use kvorum_raft::{LogId, MemberId};
 
 use crate::env::{Env, Event};
@@ -102,4 +103,32 @@ pub(crate) fn disorder(env: &mut Env, hosts: &Hosts) -> Option<String> {
         }
     }
     None
+}
+
+/// Without a disaster, no comparison of two members may find a difference, whatever other faults have done to them.
+pub(crate) fn check_no_false_alarm(env: &mut Env, hosts: &Hosts) {
+    // A planted bug is there to prove another check.
+    if env.disaster || env.bug.is_some() {
+        return;
+    }
+    let processes: Vec<_> = hosts.values().filter_map(Host::process).collect();
+    let histories = processes
+        .iter()
+        .map(|process| History::of(&process.machine().reader().view()));
+    let histories: Vec<History> = histories
+        .collect::<Result<_, _>>()
+        .expect("configurations are intact");
+    for (process, own) in processes.iter().zip(&histories) {
+        let raft = process.node().raft();
+        let is_sole_voter = raft.latest_configuration().is_sole_voter(process.id);
+        for other in &histories {
+            let is_beyond = is_sole_voter && other.applied.index > raft.last().index;
+            if is_beyond || own.difference(other).is_some() {
+                return env.fail(format!(
+                    "member {} would refuse its own history: {own:?}, {other:?}",
+                    process.id
+                ));
+            }
+        }
+    }
 }

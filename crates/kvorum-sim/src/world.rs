@@ -386,6 +386,7 @@ impl World {
             Event::Administer => nemesis.administer(env, hosts),
             Event::CheckService => {
                 self.service.look(env, hosts);
+                disaster::check_no_false_alarm(env, hosts);
                 env.schedule(service::LOOK_INTERVAL, Event::CheckService);
             }
             Event::Disaster(step) => disaster::go_on(env, hosts, step),

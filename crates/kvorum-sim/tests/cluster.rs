@@ -3,6 +3,8 @@
 //! Determinism comes first: every other test waits for it, because without it no seed means anything.
 #![allow(clippy::unwrap_used)]
 
+mod forks;
+
 use std::sync::OnceLock;
 
 use kvorum_sim::{Bug, Mark, Marks, Plan, Report, Trial, run, run_all};

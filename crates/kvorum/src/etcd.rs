@@ -56,9 +56,11 @@ pub fn run(args: &EtcdArgs) -> Result<(), Failure> {
 /// Logs why the member ends, in the form that start scripts wait for.
 fn log_end(error: &str, format: LogFormat, data_dir: &Path) {
     // Scripts delete the data directory after a fatal error. They must not if it holds the data of another program or
-    // process.
+    // process, or writes that the other members lack.
     let is_foreign = error.starts_with("data directory ")
-        && (!is_initialized(data_dir) || error.contains("is in use by process"));
+        && (!is_initialized(data_dir)
+            || error.contains("is in use by process")
+            || error.contains("another history"));
     let is_foreign =
         is_foreign || data_dir.join("member/snap").exists() || data_dir.join("etcd-backup").exists();
     if error == ServeError::Removed.to_string() {

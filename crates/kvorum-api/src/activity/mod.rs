@@ -44,6 +44,14 @@ pub type Certificates = Arc<dyn Fn() -> Vec<pb::Certificate> + Send + Sync>;
 /// Tells how the backup stands; cheap.
 pub type BackupReport = Arc<dyn Fn() -> pb::BackupStatus + Send + Sync>;
 
+/// Lists facts about a member, in words for an operator.
+pub type Lines = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
+
+/// How the error in a member's status begins that names a peer with other committed entries.
+pub const OTHER_HISTORY: &str = "another history";
+/// How the error in a member's report begins that names a directory with data that was set aside.
+pub const SET_ASIDE: &str = "data was set aside in ";
+
 /// What a report needs from the rest of the member. The default is for a member without peers and files.
 #[derive(Clone, Default)]
 #[non_exhaustive]
@@ -54,6 +62,10 @@ pub struct Surroundings {
     pub certificates: Option<Certificates>,
     /// The continuous backup.
     pub backup: Option<BackupReport>,
+    /// The peers with another history; cheap.
+    pub rivals: Option<Lines>,
+    /// The directories with data that was set aside. It reads the disk.
+    pub set_aside: Option<Lines>,
     /// The watch hub.
     pub watch: Option<WatchHandle>,
     /// Whether other hosts can reach a client port that does not require certificates.
@@ -103,6 +115,11 @@ impl Activity {
     /// The way to other members, if there is one.
     pub fn ask_peer(&self) -> Option<AskPeer> {
         lock(&self.surroundings).ask_peer.clone()
+    }
+
+    fn rivals(&self) -> Vec<String> {
+        let list = lock(&self.surroundings).rivals.clone();
+        list.map(|list| list()).unwrap_or_default()
     }
 
     /// How the backup stands, if there is one.

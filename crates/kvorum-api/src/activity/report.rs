@@ -9,7 +9,7 @@ use kvorum_proto::kvorum::v1 as pb;
 use kvorum_raft::Role;
 use tonic::Status;
 
-use super::{lock, now_ms};
+use super::{SET_ASIDE, lock, now_ms};
 use crate::blocking::blocking;
 use crate::handle::ReplicaHandle;
 use crate::member_list::{members, suffrage};
@@ -69,7 +69,7 @@ pub fn status_of_member(handle: &ReplicaHandle, metrics: &Metrics, started: Inst
             .get(&status.id)
             .map_or(0, |record| record.feature_level),
         cluster_feature_level: status.cluster.feature_level,
-        errors: [errors(&status), handle.problems()].concat(),
+        errors: [errors(&status), handle.problems(), metrics.activity().rivals()].concat(),
         members: members(&status),
     }
 }
@@ -116,9 +116,16 @@ pub async fn answer_peer(
             Some(read) => blocking(move || read()).await?,
             None => Vec::new(),
         };
+        let mut status = status_of_member(handle, metrics, activity.started);
+        if let Some(list) = surroundings.set_aside {
+            let dirs = blocking(move || list()).await?;
+            status
+                .errors
+                .extend(dirs.iter().map(|dir| format!("{SET_ASIDE}{dir}")));
+        }
         let journal = lock(&activity.journal).report(checkup);
         response.report = Some(pb::MemberReport {
-            status: Some(status_of_member(handle, metrics, activity.started)),
+            status: Some(status),
             disk_free_bytes: activity.disk_free_bytes.load(Ordering::Relaxed),
             quota_bytes: metrics.detail().quota_bytes,
             slow_watchers: slow_watchers.len() as u64,

@@ -12,6 +12,7 @@ use super::dialer::Backoff;
 use super::hello::{Hello, Rejection};
 use super::outages::{Failure, Outages};
 use super::verdicts::{Conclusion, Responder, Verdict, Verdicts};
+use crate::history::Rivals;
 
 /// How long to keep connections to a removed member, in microseconds. It may lead until its removal is committed, which
 /// takes answers, and it must learn of the removal.
@@ -58,6 +59,7 @@ pub struct Links {
     strange: BTreeMap<MemberId, BTreeSet<String>>,
     /// Peers that report that they have committed a different history than this member.
     apart: BTreeSet<MemberId>,
+    rivals: Rivals,
     outages: Outages,
     verdicts: Verdicts,
     /// Set while all peers are asked whether this member was removed: the number of rounds, and the pauses between
@@ -77,6 +79,7 @@ impl Links {
             processes: BTreeMap::new(),
             strange: BTreeMap::new(),
             apart: BTreeSet::new(),
+            rivals: Rivals::default(),
             outages: Outages::default(),
             verdicts: Verdicts::default(),
             inquiry: None,
@@ -232,7 +235,20 @@ impl Links {
     /// # Errors
     /// The reason for the refusal.
     pub fn judge(&mut self, hello: &Hello) -> Result<(), Rejection> {
+        self.check_no_rival(hello.boot)?;
         self.acquaintance.judge(hello)
+    }
+
+    /// The peers with another history. Their requests and messages are refused.
+    pub fn rivals(&mut self) -> &mut Rivals {
+        &mut self.rivals
+    }
+
+    fn check_no_rival(&self, boot: u64) -> Result<(), Rejection> {
+        match self.rivals.refuses(boot) {
+            true => Err(Rejection::OtherHistory(self.own().name.clone())),
+            false => Ok(()),
+        }
     }
 
     /// Checks a message of member `from`, whose process `boot` was accepted earlier: it may have been removed or
@@ -241,6 +257,7 @@ impl Links {
     /// # Errors
     /// Why its messages are no longer accepted.
     pub fn check(&self, now: Micros, from: MemberId, boot: u64) -> Result<(), Rejection> {
+        self.check_no_rival(boot)?;
         // While this member answers it, the answers tell it of its removal.
         if !self.seeks(now, from) {
             self.acquaintance.check_not_removed(from)?;

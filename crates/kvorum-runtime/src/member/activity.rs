@@ -19,12 +19,26 @@ pub(super) fn surroundings(
     certificates: Option<Certificates>,
 ) -> Surroundings {
     let mut surroundings = Surroundings::default();
-    surroundings.ask_peer = Some(reports::asker(net));
+    surroundings.ask_peer = Some(reports::asker(net.clone()));
+    surroundings.rivals = Some(Arc::new(move || net.describe_rivals()));
+    let dirs = options.clone();
+    surroundings.set_aside = Some(Arc::new(move || set_aside(&dirs)));
     surroundings.certificates = certificates;
     surroundings.watch = Some(watch);
     surroundings.is_exposed = is_exposed(options);
     surroundings.compacts = options.etcd.compaction.map(|policy| policy != Compaction::Off);
     surroundings
+}
+
+/// The directories with data that was set aside.
+fn set_aside(options: &ServeOptions) -> Vec<String> {
+    let dirs = [&options.data_dir]
+        .into_iter()
+        .chain(&options.log_dir)
+        .chain(&options.store_dir);
+    let entries = dirs.flat_map(std::fs::read_dir).flatten().flatten();
+    let found = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"set-aside-"));
+    found.map(|entry| entry.path().display().to_string()).collect()
 }
 
 /// Whether a client on another host is served without a certificate.

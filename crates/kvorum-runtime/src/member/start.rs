@@ -36,7 +36,7 @@ use crate::backup::{self, Backed};
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::space::{SpaceWatch, report_free_space};
-use crate::directory::{Directory, store_error};
+use crate::directory::{Directory, store_error, yielded};
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::ending::StartError;
@@ -45,6 +45,7 @@ use crate::member::node_options::{node_options, random};
 use crate::member::shutdown::{Ending, task, thread};
 use crate::peers::dial::Calls;
 use crate::peers::handshake::own_hello;
+use crate::peers::history::OwnHistory;
 use crate::peers::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::peers::service::{self as peer_service, DrainSignal, PeerService};
 use crate::peers::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
@@ -70,6 +71,10 @@ impl Member {
         extensions: &Extensions,
         wanted: Option<Wanted>,
     ) -> Result<Member, ServeError> {
+        if let Some(why) = yielded::objection(&directory.path, &directory.identity) {
+            let dir = directory.path;
+            return Err(StartError::Directory { dir, why }.into());
+        }
         let mut recovered = Recovered::open(options, directory)?;
         let wiring = Wiring::new(options, &recovered, runtime.handle());
         let (node, formation) = (&mut recovered.replica.node, &extensions.formation);
@@ -281,15 +286,22 @@ impl Network {
             initial_members(options, identity),
         );
         let cluster = apply.machine().cluster();
+        let history = OwnHistory::new(
+            apply.machine().reader(),
+            handle.status().commit,
+            directory.path.clone(),
+        );
+        let context = runtime.enter();
         let net = PeerNet::new(
             calls,
             links,
+            history,
             handle.clone(),
             inbox.clone(),
             Arc::new(move |end| ending.report(end)),
             metrics.clone(),
-            runtime.clone(),
         );
+        drop(context);
         net.watch_leader(&options.data_dir);
         let _ = net.learn(&cluster);
         let (built, stage) = (Built::default(), Stage::default());

@@ -73,14 +73,14 @@ pub(crate) fn decode(hello: Option<wire::Hello>) -> Result<Hello, Status> {
 }
 
 /// Encodes `number` as 16 big-endian bytes. 0 is encoded as no bytes.
-fn bytes_of(number: u128) -> Bytes {
+pub(super) fn bytes_of(number: u128) -> Bytes {
     match number {
         0 => Bytes::new(),
         number => Bytes::copy_from_slice(&number.to_be_bytes()),
     }
 }
 
-fn number(bytes: &[u8]) -> Result<u128, Status> {
+pub(super) fn number(bytes: &[u8]) -> Result<u128, Status> {
     match bytes {
         [] => Ok(0),
         _ => {

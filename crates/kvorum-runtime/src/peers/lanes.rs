@@ -13,9 +13,12 @@ use kvorum_node::{Input, Lane, PeerBody, PeerMessage};
 use kvorum_proto::kvorum::v1::Frame;
 use kvorum_raft::{MessageBody, Token};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use crate::peers::dial::{CONNECT_TIMEOUT, greet};
+use crate::peers::dial::{CONNECT_TIMEOUT, client_on, greet};
+use crate::peers::history::Compared;
 use crate::peers::{Shared, note_unsent};
 use crate::threads::inbox::InputSender;
 
@@ -96,6 +99,11 @@ pub(crate) async fn run_lane(
                 tracing::debug!(peer = %format_args!("{id:016x}"), address, ?lane, "connected to peer");
                 dialer.connected();
                 let _open = Open::new(&outbox.peer_metrics);
+                // The set ends its task when the connection ends.
+                let mut comparing = JoinSet::new();
+                if let Some(channel) = stream.to_compare.clone() {
+                    comparing.spawn(shared.clone().keep_comparing(channel));
+                }
                 if pump(stream, &mut outbox, &timeout).await.is_none() {
                     return;
                 }
@@ -134,15 +142,24 @@ impl Drop for Open {
 struct Opened {
     frames: mpsc::Sender<Frame>,
     answers: Streaming<Frame>,
+    /// The connection, if histories are to be compared on it while it is open.
+    to_compare: Option<Channel>,
 }
 
 async fn open(shared: &Shared, id: u64, address: &str, lane: Lane) -> Result<Opened, Status> {
-    let mut client = shared.calls.connect(address).await?;
+    let channel = shared.calls.channel(address).await?;
+    let compared = shared.compare(channel.clone()).await?;
+    let to_compare = (lane == Lane::Control && compared == Compared::Alike).then(|| channel.clone());
+    let mut client = client_on(channel);
     let (frames, receiver) = mpsc::channel(FRAMES_MAX);
     let hello = shared.links().hello(id);
     let (hello, answers) = greet(&mut client, hello, lane, &frames, receiver).await?;
     shared.note_opened(id, address, &hello)?;
-    Ok(Opened { frames, answers })
+    Ok(Opened {
+        frames,
+        answers,
+        to_compare,
+    })
 }
 
 /// The peer's responses to appends.

@@ -62,6 +62,7 @@ pub(crate) fn routes(service: &PeerService) -> RoutesBuilder {
     RoutesBuilder::default()
         .service(methods(service.clone()))
         .service(inspection)
+        .service(super::history::service(service.net.clone()))
         .service(discovery::service(
             service.handle.clone(),
             service.identity.clone(),

@@ -1,6 +1,7 @@
 //! What is wrong with a cluster: findings from the reports of its members. `docs/operations/doctor.md` lists them.
 
 mod backup;
+mod copies;
 
 use kvorum_model::Alarm;
 use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};
@@ -103,6 +104,8 @@ impl Cluster<'_> {
         for report in self.reports {
             let of_member = match &report.status {
                 Some(status) => vec![
+                    copies::other_history(status),
+                    copies::set_aside(status),
                     slow_disk(report),
                     self.slow_member(status),
                     self.slow_network(report),
@@ -249,7 +252,7 @@ impl Cluster<'_> {
 
     fn slow_member(&self, status: &StatusResponse) -> Option<Finding> {
         let behind = self.leader()?.commit_index.saturating_sub(status.applied_index);
-        let (problem, cause) = match status.errors.first() {
+        let (problem, cause) = match status.errors.iter().find(|error| !copies::covers(error)) {
             Some(error) => (format!("{} is not well.", status.name), format!("It reports: {error}.")),
             None if behind > ENTRIES_BEHIND_MAX => (
                 format!("{} is {behind} entries behind the leader.", status.name),

@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, Member, PATIENCE, client, turn};
 use crate::program::{eventually, run, try_run};
 
 /// Members `n0`, `n1`, ... that know each other, and are not started.
-async fn roster(count: usize, settings: &[&str]) -> Cluster {
+pub async fn roster(count: usize, settings: &[&str]) -> Cluster {
     let (turn, dir) = (
         turn().await,
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),

@@ -38,6 +38,7 @@ mod load;
 mod memory;
 mod messages;
 mod moving;
+mod old_disks;
 mod one_member;
 mod output;
 mod peer_tls;

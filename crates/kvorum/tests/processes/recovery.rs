@@ -15,7 +15,7 @@ fn text(path: &Path) -> &str {
 }
 
 /// Members with etcd's flags that are not started yet.
-async fn planned(count: usize) -> Cluster {
+pub async fn planned(count: usize) -> Cluster {
     let (turn, dir) = (
         turn().await,
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
@@ -32,7 +32,7 @@ fn flags(cluster: &Cluster, at: usize, more: &[(&str, &str)]) -> Vec<(String, St
     settings(&cluster.members[at], &all.collect::<Vec<_>>(), more)
 }
 
-fn start(cluster: &mut Cluster, at: usize, more: &[(&str, &str)]) {
+pub fn start(cluster: &mut Cluster, at: usize, more: &[(&str, &str)]) {
     let command = command(cluster.dir.path(), Words::Variables, &flags(cluster, at, more));
     cluster.members[at].start_as(command);
 }

@@ -1,0 +1,42 @@
+//! The note of a member that has yielded to another history of its cluster. Without it, a supervisor would restart a sole voter,
+//! which would take writes again until the next contact.
+//!
+//! The note is one line: the incarnation of the directory, and the cause. A note of an earlier member means nothing.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use kvorum_node::shell::word;
+use kvorum_wal::RealDisk;
+use kvorum_wal::disk::replace_file_durably;
+
+use super::identity::Identity;
+
+pub(crate) const FILE: &str = "other-history";
+
+pub(crate) fn note(dir: &Path, incarnation: u128, cause: &str) -> io::Result<()> {
+    let line = format!("{incarnation:032x} {cause}\n");
+    replace_file_durably(&RealDisk, &dir.join(FILE), line.as_bytes())
+}
+
+/// Why the member in `dir` must not start, and what to do.
+pub(crate) fn objection(dir: &Path, identity: &Identity) -> Option<String> {
+    let line = match std::fs::read_to_string(dir.join(FILE)) {
+        Ok(line) => line,
+        Err(error) if error.kind() == ErrorKind::NotFound => return None,
+        Err(error) => return Some(format!("cannot read its file `{FILE}`: {error}")),
+    };
+    let cause = line.strip_prefix(&format!("{:032x} ", identity.incarnation))?;
+    Some(advice(dir, &identity.name, cause.trim_end()))
+}
+
+pub(crate) fn advice(dir: &Path, name: &str, cause: &str) -> String {
+    format!(
+        "{cause}, and this member lacks a majority of the later configuration, so it does not serve; its files are kept, and may \
+         have writes that the others lack: `kvorum restore {} --data-dir NEW_DIR` makes a new cluster of them; to return to the \
+         others, move this directory aside, run `kvorum member replace {}` on them, and start this member with --join (with \
+         --discover, only move it aside); if they are gone for good, delete the file `{FILE}`",
+        word(&dir.to_string_lossy()),
+        word(name)
+    )
+}

@@ -1,0 +1,272 @@
+//! Compares this member's history with those of its peers, and carries out what [`kvorum_node::history`] decides.
+//!
+//! A member compares before it opens a connection, and again and again while that is open: a peer that is merely behind may still
+//! begin another history. A sole voter also asks the addresses in its settings, because its disk may be older than its peers.
+
+mod message;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Once};
+use std::time::{Duration, Instant};
+
+use kvorum_api::activity::OTHER_HISTORY;
+use kvorum_api::service::Service;
+use kvorum_mvcc::{LsmStore, Reader};
+use kvorum_node::NodeStatus;
+use kvorum_node::history::{Difference, History, Membership, Rival, Witness};
+use kvorum_node::shell::word;
+use kvorum_proto::kvorum::v1::HistoryWitness;
+use kvorum_proto::kvorum::v1::peer_history_client::PeerHistoryClient;
+use kvorum_raft::Index;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use crate::directory::yielded;
+use crate::ending::End;
+use crate::peers::dial::{CONNECT_TIMEOUT, explained};
+use crate::peers::{PeerNet, Shared};
+use crate::threads::clock;
+
+/// Between two comparisons with one peer.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// How long a comparison waits for this member's replica.
+const REPLICA_PATIENCE: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(5);
+/// A member that yields lets its answer leave first, so that the other side can tell the operator.
+const ANSWER_GRACE: Duration = Duration::from_millis(50);
+
+/// Where this member's history is.
+pub(crate) struct OwnHistory {
+    state: Reader<LsmStore>,
+    /// Until this entry is applied, the state lacks a part of what the member had committed before its start.
+    committed_at_start: Index,
+    data_dir: PathBuf,
+    yielding: Once,
+}
+
+impl OwnHistory {
+    pub(crate) fn new(state: Reader<LsmStore>, committed_at_start: Index, data_dir: PathBuf) -> OwnHistory {
+        OwnHistory {
+            state,
+            committed_at_start,
+            data_dir,
+            yielding: Once::new(),
+        }
+    }
+
+    fn read(&self) -> History {
+        History::of(&self.state.view()).expect("the applier stores only configurations that it has decoded")
+    }
+}
+
+/// How a comparison has ended, unless the histories differ.
+#[derive(PartialEq, Eq)]
+pub(super) enum Compared {
+    Alike,
+    /// The peer runs an older version, or has no data yet.
+    Unsupported,
+}
+
+pub(super) fn service(net: PeerNet) -> Service<PeerNet> {
+    Service::new("kvorum.v1.PeerHistory", net)
+        .unary("Compare", |net, request| Box::pin(net.answer_comparison(request)))
+}
+
+impl PeerNet {
+    async fn answer_comparison(
+        &self,
+        request: Request<HistoryWitness>,
+    ) -> Result<Response<HistoryWitness>, Status> {
+        let shared = self.shared.clone();
+        let peer = message::decode(request.into_inner())?;
+        if !shared.witness().await?.history.is_comparable(&peer.history) {
+            return Ok(Response::new(HistoryWitness::default()));
+        }
+        if shared.meet_witness(peer).await?.is_some() {
+            self.shared.runtime.spawn(async move {
+                sleep(ANSWER_GRACE).await;
+                shared.yield_if_outvoted();
+            });
+        }
+        Ok(Response::new(message::encode(self.shared.witness().await?)))
+    }
+
+    /// If this member is the sole voter, compares its history with whatever runs at `addresses`.
+    pub(crate) async fn look_for_rivals(&self, addresses: &[String]) {
+        if addresses.is_empty() || sole_voter_end(&self.shared.replica.status()).is_none() {
+            return;
+        }
+        while !self.shared.has_replayed() {
+            sleep(POLL).await;
+        }
+        let mut questions = JoinSet::new();
+        for address in addresses {
+            let address = address.clone();
+            let shared = self.shared.clone();
+            let question = async move { shared.compare(shared.calls.channel(&address).await?).await };
+            questions.spawn(timeout(CONNECT_TIMEOUT, question));
+        }
+        // A difference is recorded, and silence is normal at these addresses.
+        questions.join_all().await;
+    }
+
+    /// Repeats [`Self::look_for_rivals`] for ever. A later cluster does not call a member that it has removed.
+    pub(crate) async fn keep_looking_for_rivals(self, addresses: Vec<String>) {
+        loop {
+            sleep(INTERVAL).await;
+            self.look_for_rivals(&addresses).await;
+        }
+    }
+
+    /// A line for each peer with another history, with the command that ends the conflict.
+    pub(crate) fn describe_rivals(&self) -> Vec<String> {
+        let own = self.shared.history.read().membership;
+        let mut links = self.shared.links();
+        links.rivals().expire(clock::now(), &own);
+        links.rivals().all().map(|rival| describe(rival, &own)).collect()
+    }
+}
+
+impl Shared {
+    /// Compares histories with the process behind `channel`.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if they differ. Other codes if the comparison has failed.
+    pub(super) async fn compare(&self, channel: Channel) -> Result<Compared, Status> {
+        let mut client = PeerHistoryClient::new(channel);
+        let peer = match client.compare(message::encode(self.witness().await?)).await {
+            Ok(answer) => message::decode(answer.into_inner())?,
+            Err(status) if status.code() == Code::Unimplemented => return Ok(Compared::Unsupported),
+            Err(status) => return Err(explained(status)),
+        };
+        let is_known_to_peer = peer.refused_boots.contains(&self.replica.identity().boot);
+        let Some(difference) = self.meet_witness(peer).await? else {
+            return Ok(Compared::Alike);
+        };
+        if !is_known_to_peer {
+            // If this fails, the peer misses only the report to its operator.
+            let report = client.compare(message::encode(self.witness().await?));
+            let _ = timeout(REPLICA_PATIENCE, report).await;
+        }
+        self.yield_if_outvoted();
+        Err(Status::failed_precondition(format!(
+            "it has {OTHER_HISTORY}: {difference}"
+        )))
+    }
+
+    /// Compares again and again. Rivals go on, too, because their configurations may change.
+    pub(super) async fn keep_comparing(self: Arc<Self>, channel: Channel) {
+        loop {
+            sleep(INTERVAL).await;
+            // A difference is recorded on both sides, which then refuse each other's messages.
+            let _ = self.compare(channel.clone()).await;
+        }
+    }
+
+    /// A member that cannot apply entries must still vote and fetch a snapshot, so it shows what it has.
+    fn has_replayed(&self) -> bool {
+        let (_, applied) = self.history.state.view().applied();
+        applied >= self.history.committed_at_start
+            || self.replica.damage().is_some()
+            || self.replica.status().space_exhausted
+    }
+
+    async fn witness(&self) -> Result<Witness, Status> {
+        await_replica(|| self.has_replayed()).await?;
+        let history = self.history.read();
+        let mut links = self.links();
+        let refused_boots = links.rivals().refused_boots();
+        let own = links.own();
+        Ok(Witness {
+            member: own.member,
+            incarnation: own.incarnation,
+            boot: own.boot,
+            name: own.name.clone(),
+            history,
+            refused_boots,
+        })
+    }
+
+    async fn meet_witness(&self, peer: Witness) -> Result<Option<Difference>, Status> {
+        let mut status = self.replica.status();
+        if sole_voter_end(&status).is_some_and(|end| end < peer.history.applied.index) {
+            // The status may be older than the peer's message. The next but one is newer for certain.
+            for _ in 0..2 {
+                await_replica(|| !Arc::ptr_eq(&status, &self.replica.status())).await?;
+                status = self.replica.status();
+            }
+        }
+        let own = self.witness().await?;
+        let mut links = self.links();
+        let rivals = links.rivals();
+        let name = peer.name.clone();
+        let is_new = !rivals.refuses(peer.boot);
+        rivals.expire(clock::now(), &own.history.membership);
+        let difference = rivals.meet(clock::now(), &own, sole_voter_end(&status), peer);
+        if let Some(difference) = difference.filter(|_| is_new) {
+            tracing::error!(
+                peer = name,
+                "the peer has {OTHER_HISTORY}: {difference}; the two refuse each other; run `kvorum doctor`"
+            );
+        }
+        Ok(difference)
+    }
+
+    fn yield_if_outvoted(&self) {
+        let own = self.history.read().membership;
+        let Some(winner) = self.links().rivals().winner(&own).cloned() else {
+            return;
+        };
+        let hello = self.links().own().clone();
+        let dir = &self.history.data_dir;
+        self.history.yielding.call_once(|| {
+            let cause = format!(
+                "{} has {OTHER_HISTORY} of this cluster ({})",
+                winner.witness.name, winner.difference
+            );
+            // This blocks the replica for an fsync, which does no harm to a member that stops.
+            if let Err(error) = yielded::note(dir, hello.incarnation, &cause) {
+                tracing::error!(
+                    "cannot note in the data directory that this member must not start again: {error}"
+                );
+            }
+            (self.on_end)(End::Stranger(yielded::advice(dir, &hello.name, &cause)));
+        });
+    }
+}
+
+fn sole_voter_end(status: &NodeStatus) -> Option<Index> {
+    status
+        .configuration
+        .is_sole_voter(status.id)
+        .then_some(status.last.index)
+}
+
+async fn await_replica(holds: impl Fn() -> bool) -> Result<(), Status> {
+    let deadline = Instant::now() + REPLICA_PATIENCE;
+    while !holds() {
+        if Instant::now() >= deadline {
+            return Err(Status::unavailable(
+                "histories cannot be compared while a member replays its log",
+            ));
+        }
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
+fn describe(rival: &Rival, own: &Membership) -> String {
+    let name = &rival.witness.name;
+    let replace = match rival.is_member_of(own) {
+        true => format!(", and run `kvorum member replace {}`", word(name)),
+        false => String::new(),
+    };
+    format!(
+        "{OTHER_HISTORY} is on {name}: {}; to go on without its writes, stop {name}, move its data directory aside{replace}; if \
+         this side has no majority or the wrong data, stop all members and run `kvorum restore DIR --data-dir NEW_DIR` with the \
+         directory to keep",
+        rival.difference
+    )
+}

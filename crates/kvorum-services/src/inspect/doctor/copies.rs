@@ -1,0 +1,45 @@
+//! Findings about data that the cluster does not have: on a peer with another history, or set aside on a member's disk.
+
+use kvorum_api::activity::{OTHER_HISTORY, SET_ASIDE};
+use kvorum_node::shell::word;
+use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
+use kvorum_proto::kvorum::v1::{Finding, StatusResponse};
+
+use super::finding;
+
+/// Whether this error of a member has a finding here.
+pub(super) fn covers(error: &str) -> bool {
+    error.starts_with(OTHER_HISTORY) || error.starts_with(SET_ASIDE)
+}
+
+pub(super) fn other_history(status: &StatusResponse) -> Option<Finding> {
+    let error = status
+        .errors
+        .iter()
+        .find(|error| error.starts_with(OTHER_HISTORY))?;
+    let texts = [
+        &format!(
+            "{} has met a member that has committed other writes.",
+            status.name
+        ),
+        "A member was started on an old copy of its data, or the cluster was forced while others went on. Each side may have writes that the other lacks.",
+        &format!("Choose one side. {} reports: {error}.", status.name),
+        "kvorum status",
+    ];
+    finding("other-history", Critical, texts)
+}
+
+pub(super) fn set_aside(status: &StatusResponse) -> Option<Finding> {
+    let dirs: Vec<&str> = status
+        .errors
+        .iter()
+        .filter_map(|error| error.strip_prefix(SET_ASIDE))
+        .collect();
+    let texts = [
+        &format!("{} has set data aside: {}.", status.name, dirs.join(", ")),
+        "It may be the only copy of some writes, so the member does not delete it.",
+        "To look at it, restore it as a cluster of its own. Delete it when you no longer need it.",
+        &format!("kvorum restore {} --data-dir NEW_DIR", word(dirs.first()?)),
+    ];
+    finding("set-aside", Warning, texts)
+}
