@@ -116,6 +116,7 @@ impl LsmStore {
     /// Writes the `CURRENT` that names this store, which is flushed.
     pub(super) fn switch_to(&self, record: InstallRecord) -> Result<(), StoreError> {
         let home = &self.shared.home;
+        home.anchor.check()?;
         let marker = home.path().join(layout::UNFINISHED);
         if marker.exists() {
             fs::remove_file(&marker)

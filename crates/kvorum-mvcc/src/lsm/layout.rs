@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -157,9 +158,32 @@ fn live() -> std::sync::MutexGuard<'static, BTreeSet<PathBuf>> {
     LIVE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The directory in which a store was opened. Files are written by path, so after a late mount they would replace those of
+/// another store.
+#[derive(Clone)]
+pub(super) struct Anchor {
+    path: PathBuf,
+    opened: Arc<File>,
+}
+
+impl Anchor {
+    /// Fails if the path leads to another directory now.
+    pub(super) fn check(&self) -> Result<(), Fault> {
+        match (self.opened.metadata(), fs::metadata(&self.path)) {
+            (Ok(own), Ok(found)) if own.dev() != found.dev() || own.ino() != found.ino() => {
+                Err(Fault::Invalid(format!(
+                    "{} was replaced by another directory; start the member again",
+                    self.path.display()
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 /// An open generation: keeps its directory for as long as a store, a view or an iterator reads it.
 pub(super) struct Generation {
-    dir: PathBuf,
+    pub(super) anchor: Anchor,
     path: PathBuf,
     pub(super) number: u64,
     /// The first damage that any reader or worker found in it.
@@ -172,6 +196,8 @@ impl Generation {
         let dir = dir
             .canonicalize()
             .map_err(|error| Fault::io(format_args!("opening {}", dir.display()), &error))?;
+        let opened =
+            File::open(&dir).map_err(|error| Fault::io(format_args!("opening {}", dir.display()), &error))?;
         let path = generation_path(&dir, number);
         if !live().insert(path.clone()) {
             return Err(Fault::Invalid(format!(
@@ -180,7 +206,10 @@ impl Generation {
             )));
         }
         Ok(Arc::new(Self {
-            dir,
+            anchor: Anchor {
+                path: dir,
+                opened: Arc::new(opened),
+            },
             path,
             number,
             damage: OnceLock::new(),
@@ -205,7 +234,7 @@ impl Generation {
 
     /// The store's directory.
     pub(super) fn dir(&self) -> &Path {
-        &self.dir
+        &self.anchor.path
     }
 
     /// Where the tree keeps its files.
@@ -228,10 +257,13 @@ impl Drop for Generation {
     fn drop(&mut self) {
         let mut live = live();
         live.remove(&self.path);
+        if self.anchor.check().is_err() {
+            return;
+        }
         // Kept unless another generation is known to be current: without a readable pointer nothing is removed.
         // What cannot be removed now is removed at the next start.
         let is_replaced =
-            matches!(Current::read(&self.dir), Ok(Some(current)) if current.generation != self.number);
+            matches!(Current::read(self.dir()), Ok(Some(current)) if current.generation != self.number);
         if is_replaced || self.path.join(UNFINISHED).exists() {
             let _ = fs::remove_dir_all(&self.path);
         }

@@ -351,6 +351,7 @@ fn open_tree(
         .with_compaction_filter_factory(Some(Arc::new(workers::BetweenRecords::new(
             signals,
             home.tables(),
+            home.anchor.clone(),
         ))));
     match guarded("opening the tree", || config.open())? {
         AnyTree::Standard(tree) => Ok(tree),
@@ -368,6 +369,7 @@ fn open_tables_max() -> usize {
 
 impl Shared {
     fn current(&self) -> Result<Current, Fault> {
+        self.home.anchor.check()?;
         match Current::read(self.home.dir())? {
             Some(current) if current.generation == self.home.number => Ok(current),
             _ => Err(Fault::Invalid("another store has taken this one's place".into())),

@@ -19,6 +19,7 @@ use lsm_tree::compaction::{CompactionFilter, Factory, Verdict};
 use lsm_tree::{AbstractTree, SeqNo};
 
 use super::fault::{Fault, STOPPED, caught, guarded};
+use super::layout::Anchor;
 use super::manifest::{self, Manifest};
 use super::memtable::{MemRange, Memtable};
 use super::shape::{Shape, Tables};
@@ -167,11 +168,16 @@ impl Control {
 pub(super) struct BetweenRecords {
     signals: Arc<Signals>,
     tables: PathBuf,
+    anchor: Anchor,
 }
 
 impl BetweenRecords {
-    pub(super) fn new(signals: Arc<Signals>, tables: PathBuf) -> Self {
-        Self { signals, tables }
+    pub(super) fn new(signals: Arc<Signals>, tables: PathBuf, anchor: Anchor) -> Self {
+        Self {
+            signals,
+            tables,
+            anchor,
+        }
     }
 }
 
@@ -184,6 +190,7 @@ impl Factory for BetweenRecords {
         Box::new(Merge {
             signals: self.signals.clone(),
             behind: WriteBehind::new(self.tables.clone()),
+            anchor: self.anchor.clone(),
             begun: Instant::now(),
             bytes: 0,
         })
@@ -194,6 +201,7 @@ impl Factory for BetweenRecords {
 struct Merge {
     signals: Arc<Signals>,
     behind: WriteBehind,
+    anchor: Anchor,
     begun: Instant,
     bytes: u64,
 }
@@ -207,6 +215,11 @@ impl CompactionFilter for Merge {
         self.behind.wrote(bytes)?;
         let before = self.bytes >> 20;
         self.bytes += bytes as u64;
+        if self.bytes >> 20 > before {
+            self.anchor
+                .check()
+                .map_err(|fault| io::Error::other(fault.to_string()))?;
+        }
         if self.bytes >> 20 > before && self.signals.reclaims.load(Ordering::Relaxed) {
             let due = Duration::from_millis(self.bytes * 1000 / RECLAIM_BYTES_PER_SECOND);
             thread::sleep(due.saturating_sub(self.begun.elapsed()));
@@ -528,12 +541,15 @@ impl Shared {
         stated.owed += usize::from(mark.is_some());
         drop(stated);
         self.note_l0_runs()?;
+        self.home.anchor.check()?;
         shape::prune(&self.tree)?;
         self.settle()
     }
 
     /// Writes the manifest if the last one is not durable, and then says what it makes durable.
     fn settle(&self) -> Result<(), Fault> {
+        // Each flush and each merge begins and ends here.
+        self.home.anchor.check()?;
         let mut stated = lock(&self.manifest);
         if stated.durable {
             return Ok(());
@@ -622,7 +638,7 @@ impl Shared {
         // Alone: no table is being written that is not registered yet.
         let _alone = self.tables_busy.write().unwrap_or_else(PoisonError::into_inner);
         // A step that failed after it had changed the tree did not get as far as to adopt its tables.
-        if self.know_tables().is_err() {
+        if self.know_tables().is_err() || self.home.anchor.check().is_err() {
             return;
         }
         let stated = lock(&self.manifest);

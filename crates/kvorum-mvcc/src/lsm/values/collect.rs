@@ -243,6 +243,7 @@ impl Shared {
         for run in &runs {
             let retired: Vec<Arc<ValueFile>> =
                 files[run.clone()].iter_mut().filter_map(Option::take).collect();
+            self.home.anchor.check()?;
             let mut writer = Writer::new(self.home.values(), &self.value_file_ids);
             for (file, at) in retired.iter().zip(run.clone()) {
                 let numbers = &mut live[at];
