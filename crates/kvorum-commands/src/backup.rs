@@ -84,7 +84,7 @@ struct RestoreArgs {
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     member: MemberArgs,
-    /// Add this to the revision, and drop the history, so that watchers start over [default: a billion or more]
+    /// Add this to the revision, and drop the history, so that watchers start over [default: above the backup, and for one member above earlier restores]
     #[arg(long, value_name = "N", conflicts_with = "file", value_parser = clap::value_parser!(u64).range(1..))]
     bump_revision: Option<u64>,
     /// Go on with the revision of the moment, and keep the history. Restart all clients then

@@ -3,26 +3,28 @@
 use std::io::Write;
 use std::path::Path;
 
+use kvorum_api::activity::now_ms;
 use kvorum_api::backup_options::BackupMoment;
 use kvorum_api::options::ServeOptions;
 use kvorum_backup::{Archive, BaseReader, Key, Location, Plan, Point};
 use tempfile::TempDir;
 
 use super::replay::{Replay, failed, plan};
+use super::revisions::{fixed_bump, rising_bump};
 use super::state::{State, new_store};
 use super::{
     Progress, RestoreError, RestoreOptions, RestoreReport, SnapshotFormat, refusal, restore_with, tools,
 };
 use crate::backup::point_of;
 
-/// The usual bump is a multiple of this, and at least half of it above the newest revision that the backup knows.
-const BUMP_UNIT: u64 = 1_000_000_000;
+const CLOCK_BEHIND: &str = "this machine's clock is behind the backup, so revisions of another restore may be used again; set the \
+                            clock and restore again, or restart all clients";
 
 /// A backup and a moment in it.
 pub struct BackupSource {
     pub(super) archive: Archive,
     pub(super) plan: Plan,
-    newest_revision: i64,
+    newest: Point,
 }
 
 /// Opens the backup in a directory or in `s3://BUCKET/PREFIX`. Blocks.
@@ -48,7 +50,7 @@ impl BackupSource {
         Ok(BackupSource {
             archive: archive.clone(),
             plan: plan(&catalog, at).map_err(failed)?,
-            newest_revision: catalog.newest().map_or(0, |newest| newest.revision),
+            newest: catalog.newest().unwrap_or_default(),
         })
     }
 
@@ -62,7 +64,7 @@ impl BackupSource {
         let source = |plan| BackupSource {
             archive: archive.clone(),
             plan,
-            newest_revision: 0,
+            newest: catalog.newest().unwrap_or_default(),
         };
         Ok(catalog
             .spans()
@@ -77,8 +79,8 @@ impl BackupSource {
         &self.plan.notes
     }
 
-    /// Fills `options.data_dir`, as [`restore_from`](super::restore_from) does. Without a `bump`, the new cluster goes on far above
-    /// all revisions that the backup knows. Also returns the moment.
+    /// Fills `options.data_dir`, as [`restore_from`](super::restore_from) does. Without a `bump`, the new cluster goes on above
+    /// all revisions that the backup knows, and a cluster of one also above earlier restores. Also returns the moment.
     ///
     /// # Errors
     /// As [`restore_from`](super::restore_from), and if an object is missing or altered.
@@ -89,23 +91,39 @@ impl BackupSource {
         progress: Progress<'_>,
     ) -> Result<(RestoreReport, Point), RestoreError> {
         let (mut moment, mut notes) = (Point::default(), Vec::new());
+        let is_alone = options.initial_members().len() == 1;
         let mut report = self.around_damage(&mut notes, |way| {
             restore_with(options, |_, store| {
                 let mut replay = Replay::begin(options, &self.archive, way, store, progress)?;
                 replay.run_to(self.plan.stop, progress)?;
                 moment = point_of(&replay.machine().reader().view())?;
-                let ahead = (self.newest_revision - moment.revision).max(0) as u64;
+                let usual = match is_alone {
+                    true => rising_bump(moment.revision, &self.newest, now_ms()),
+                    false => fixed_bump(moment.revision, &self.newest),
+                };
                 let how = RestoreOptions {
-                    bump_revision: bump.unwrap_or((ahead + BUMP_UNIT / 2).next_multiple_of(BUMP_UNIT)),
+                    bump_revision: bump.unwrap_or(usual),
                     ..RestoreOptions::default()
                 };
                 Ok((State::of_machine(replay.into_machine(), 0), how))
             })
         })?;
-        if report.restored.revision < self.newest_revision && bump != Some(0) {
+        if report.restored.revision < self.newest.revision && bump != Some(0) {
             notes.push(format!(
                 "the old cluster went on to revision {}, so revisions are used again; bump by more, or restart all clients",
-                self.newest_revision
+                self.newest.revision
+            ));
+        }
+        if bump.is_none() && is_alone {
+            if now_ms() < self.newest.wall_ms {
+                notes.push(CLOCK_BEHIND.to_owned());
+            }
+        } else if bump != Some(0) {
+            notes.push(format!(
+                "this bump does not depend on earlier restores; to go on above one that clients have used, restore every member \
+                 with the same --bump-revision (or --initial-revision-bump) above their last revision; {} is above the restores \
+                 without that option so far",
+                rising_bump(moment.revision, &self.newest, now_ms())
             ));
         }
         report.notes.extend(notes);

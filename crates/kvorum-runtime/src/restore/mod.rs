@@ -8,6 +8,7 @@
 mod backup;
 mod past;
 mod replay;
+mod revisions;
 mod saved;
 pub(crate) mod state;
 pub(crate) mod survivor;

@@ -536,7 +536,7 @@ pub(super) static TABLE: &[Setting] = &[
     number!(
         "initial-revision-bump",
         "Add this to the revision of initial-snapshot or initial-backup and drop the history, so that watchers start over. A \
-         backup is always bumped, by default by a billion",
+         backup is always bumped, by default above its earlier restores",
         more.formation.initial_revision_bump
     ),
     setting!(

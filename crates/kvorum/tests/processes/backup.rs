@@ -393,3 +393,47 @@ async fn a_restore_gets_around_a_damaged_base_and_overwrites_no_file() {
     run(&save).await;
     try_run(&save).await.failed(1, &["exists"]);
 }
+
+#[tokio::test]
+async fn a_later_restore_goes_on_above_an_earlier_one_unless_members_must_agree() {
+    let dir = scratch();
+    let to = dir.path().join("backup");
+    let cluster = Cluster::start(1, &["--backup-to", text(&to)]).await;
+    let member = &cluster.members[0];
+    wait_for_backup(member, 1).await;
+    put(&member.client(), "k", "good").await;
+    wait_for_backup(member, put(&member.client(), "k", "bad").await).await;
+    let restore = async |more: &[&str]| {
+        let target = scratch();
+        let words = [
+            "backup",
+            "restore",
+            text(&to),
+            "-o",
+            "json",
+            "--name=a",
+            "--data-dir",
+            text(target.path()),
+        ];
+        try_run(&[&words, more].concat()).await
+    };
+    let revision = |ran: &crate::program::Ran| {
+        serde_json::from_str::<Value>(&ran.stdout).unwrap()["new_revision"]
+            .as_i64()
+            .unwrap()
+    };
+    let first = revision(&restore(&[]).await);
+    assert!(revision(&restore(&["--at=2"]).await) > first);
+    for fixed in [
+        "--bump-revision=1000000000",
+        "--initial-cluster=a=127.0.0.1:2380,b=127.0.0.1:2381",
+    ] {
+        let ran = restore(&["--at=2", fixed]).await;
+        assert!(
+            ran.stderr.contains("does not depend on earlier restores"),
+            "{ran:?}"
+        );
+        assert_eq!(revision(&ran), 1_000_000_002);
+    }
+    assert_eq!(revision(&restore(&["--keep-revisions"]).await), 3);
+}
