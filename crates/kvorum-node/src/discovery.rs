@@ -12,10 +12,14 @@
 //! - A permission ends within seconds, and when the member gets data.
 //! - It serves no client before [`is_formed`].
 //! - It remembers durably that it was removed, and that it has met another cluster ([`Standing::has_met_other`]).
-//! - It discards obsolete data only after the cluster of that data has admitted it again.
+//! - It looks at its disk again before it acts on an answer, because a disk may be mounted late.
+//! - It sets obsolete data aside only after the cluster of that data has admitted it again, and deletes none that
+//!   [may be the only copy](Content::may_be_only_copy).
 
+mod content;
 mod size;
 
+pub use self::content::{Content, Evidence, Owner};
 pub use self::size::{Size, Wanted, is_formed};
 use crate::status::NodeStatus;
 
@@ -64,6 +68,10 @@ pub struct Standing {
     /// Whether it has waited for [`Obstacle::OtherCluster`] since it last ran. That cluster may have succeeded its own, so a pause
     /// of that cluster must not bring its own back. Only the member itself needs this.
     pub has_met_other: bool,
+    /// How far its data has come. `None` if it has none, has not read it yet, or runs version 0.3.
+    pub content: Option<Content>,
+    /// The voters of its latest configuration, each with its ordinal if that is known. Empty unless it runs.
+    pub voters: Vec<Option<usize>>,
 }
 
 impl Standing {
@@ -71,6 +79,7 @@ impl Standing {
     /// nothing yet.
     pub fn of(status: &NodeStatus, wanted: &Wanted, token: &str, uuid: u128, caller: u64) -> Standing {
         let leads = status.connected && status.leader == status.id;
+        let ordinal = |id| wanted.ordinal(&status.cluster.members.get(id)?.name);
         Standing {
             token: token.to_owned(),
             wanted: wanted.now(&status.cluster).to_vec(),
@@ -80,9 +89,44 @@ impl Standing {
             // While a configuration is joint, the cluster may still need the vote of a removed member.
             has_removed_caller: status.cluster.removed.contains(&caller)
                 && !status.configuration.contains(caller),
+            content: Some(Content::of(status)),
+            voters: status.configuration.voters.iter().map(ordinal).collect(),
             ..Standing::default()
         }
     }
+
+    /// Whether a new cluster could begin with its data, as far as is known.
+    pub fn is_candidate(&self) -> bool {
+        matches!(self.holding, Holding::Data(_) | Holding::Obsolete(_))
+            && self.content.is_none_or(|content| content.has_state)
+    }
+}
+
+/// The voters that answer without their data, if the others are no majority. Only this calls for a new cluster: a silent member
+/// may come back, and a leader may be out of reach.
+pub fn lost_majority(token: &str, answers: &[Option<Standing>]) -> Option<Vec<usize>> {
+    let members = answers.iter().flatten().filter(|peer| peer.token == token);
+    if members.clone().any(|peer| peer.has_leader) {
+        return None;
+    }
+    let newest = members
+        .filter(|peer| peer.is_candidate() && !peer.voters.is_empty())
+        .max_by_key(|peer| {
+            peer.content
+                .map(|content| (content.last.term, content.last.index))
+        })?;
+    let is_lost = |ordinal: &usize| {
+        let answer = answers.get(*ordinal).and_then(Option::as_ref);
+        answer.is_some_and(|peer| {
+            matches!(
+                peer.holding,
+                Holding::Nothing | Holding::Memory | Holding::Obsolete(_)
+            )
+        })
+    };
+    let mut lost: Vec<usize> = newest.voters.iter().flatten().copied().filter(is_lost).collect();
+    lost.sort_unstable();
+    (2 * lost.len() >= newest.voters.len()).then_some(lost)
 }
 
 /// What a starting member does next. Numbers are ordinals.
@@ -117,7 +161,7 @@ pub enum Obstacle {
     TwoClusters(usize, usize),
     /// The cluster has this size, and so does not want this member.
     NotWanted(usize),
-    /// These members have data, but none leads.
+    /// No member has a leader. These have data; others may belong to the cluster without having received its state.
     NoLeader(Vec<usize>),
     /// These members do not answer.
     Silent(Vec<usize>),
@@ -131,6 +175,8 @@ pub enum Obstacle {
     NoPermission,
     /// Ordinal 0 is about to found the cluster.
     Founder,
+    /// This member has a leader, which does not answer the one that asks.
+    LeaderUnreachable(usize),
 }
 
 /// The next step of the member `own`. `answers` has an element for each ordinal that was asked, and the member's own standing.
@@ -184,8 +230,16 @@ fn join(own: usize, standing: &Standing, peers: &[(usize, &Standing)]) -> Option
         .clone()
         .filter(|(_, uuid, peer)| peer.leads_in != 0 && *uuid != 0);
     let Some((ordinal, uuid, leader)) = leaders.clone().max_by_key(|(_, _, peer)| peer.leads_in) else {
-        let ordinals: Vec<usize> = with_data.map(|(ordinal, ..)| ordinal).collect();
-        return (!ordinals.is_empty()).then_some(Step::Wait(Obstacle::NoLeader(ordinals)));
+        // A member without its state still proves that a cluster exists.
+        with_data.clone().next()?;
+        let follower = with_data
+            .clone()
+            .find(|(_, _, peer)| peer.has_leader && peer.leads_in == 0);
+        let holders = with_data.filter(|(_, _, peer)| peer.is_candidate());
+        return Some(Step::Wait(match follower {
+            Some((ordinal, ..)) => Obstacle::LeaderUnreachable(ordinal),
+            None => Obstacle::NoLeader(holders.map(|(ordinal, ..)| ordinal).collect()),
+        }));
     };
     let obstacle = if let Some((other, ..)) = leaders.find(|(_, other, _)| *other != uuid) {
         Obstacle::TwoClusters(ordinal, other)
@@ -207,7 +261,10 @@ fn obstacle_to_founding(own: usize, standing: &Standing, answers: &[Option<Stand
         (!silent.is_empty()).then_some(Obstacle::Silent(silent))
     };
     if own >= size {
-        return Some(Obstacle::NotWanted(size));
+        return Some(match standing.holding {
+            Holding::Obsolete(_) => Obstacle::ObsoleteData(own),
+            _ => Obstacle::NotWanted(size),
+        });
     }
     let wanted = (0..size).filter_map(|ordinal| Some((ordinal, answer(ordinal)?)));
     let of_wanted = wanted.clone().find_map(|(ordinal, peer)| match peer.holding {

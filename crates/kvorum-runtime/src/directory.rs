@@ -5,6 +5,7 @@
 //! identity    the member's ID, name and cluster (see `identity`)
 //! log/        the Raft log and the vote (kvorum-wal)
 //! store/      the state machine's LSM tree (kvorum-mvcc)
+//! set-aside-* earlier data that may be the only copy (see `aside`)
 //! ```
 //!
 //! The log and the store can be placed in other directories. The Raft vote is stored twice: in the log and in the file
@@ -13,15 +14,19 @@
 //! Options that start or join a cluster are used only until the log has been created. If the identity says that a log
 //! was created and the log is missing, the member has lost its data and does not start.
 
+pub(crate) mod aside;
+pub(crate) mod claim;
 pub(crate) mod force;
 pub(crate) mod identity;
 pub(crate) mod log_disk;
+pub(crate) mod notes;
 pub(crate) mod ownership;
 pub(crate) mod placement;
 pub(crate) mod space;
 pub(crate) mod yielded;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use kvorum_api::options::ServeOptions;
 use kvorum_mvcc::{LsmStore, StoreError};
@@ -32,6 +37,7 @@ use kvorum_wal::{Disk, Recovered, Wal, WalError};
 use tokio::sync::watch;
 use tonic::Status;
 
+use self::claim::{Anchors, Claim};
 use self::identity::{Identity, IdentityError, configured_member_id, configured_token_hash};
 use self::log_disk::LogDisk;
 use self::placement::{refuse_strange_content, replace_it};
@@ -64,7 +70,7 @@ pub(crate) struct Directory {
     begins: bool,
     log_dir: Option<PathBuf>,
     store_dir: Option<PathBuf>,
-    _lock: RealLock,
+    pub(crate) claim: Claim,
 }
 
 impl Directory {
@@ -89,7 +95,7 @@ impl Directory {
         if founds && matches!(Identity::load(&disk, &path), Ok(None)) {
             placement::refuse_nested_cluster(&path).map_err(directory_error)?;
         }
-        let lock = prepare(options)?;
+        let claim = prepare(options)?;
         let known = Identity::load(&disk, &path).map_err(|error| directory_error(error.to_string()))?;
         let identity = match known {
             // Reuses the stored identity. Exception: a joining member whose first start was interrupted joins again.
@@ -114,52 +120,118 @@ impl Directory {
                     join(options, calls, runtime)?
                 } else if joins_by_itself(options) || !callers.is_empty() {
                     let join_endpoints = JoinEndpoint::all(options, callers);
-                    runtime.block_on(self_join::join(
-                        options,
-                        calls,
-                        incarnation()?,
-                        &join_endpoints,
-                        stopped,
-                    ))?
+                    let joined = self_join::join(options, calls, incarnation()?, &join_endpoints, stopped);
+                    runtime.block_on(async {
+                        tokio::select! {
+                            identity = joined => identity,
+                            replaced = claim.anchors.replaced() => Err(directory_error(replaced.to_string())),
+                        }
+                    })?
                 } else if options.bootstrap {
                     found(options)?
                 } else {
                     return Err(directory_error(NEITHER.to_owned()));
                 };
-                identity
-                    .store(&disk, &path)
-                    .map_err(|error| identity_error(&path, error))?;
+                store_first_identity(&path, &claim, &identity)?;
                 identity
             }
         };
         if !identity.started && !identity.initial_members.is_empty() {
             ask_peers(options, calls, &identity, runtime)?;
         }
-        Ok(Directory {
-            disk,
+        Ok(Directory::of(options, identity, claim))
+    }
+
+    /// The directory of `options`, in which `identity` is stored.
+    pub(crate) fn of(options: &ServeOptions, identity: Identity, claim: Claim) -> Directory {
+        Directory {
+            disk: RealDisk,
             log_disk: LogDisk::default(),
-            path,
+            path: options.data_dir.clone(),
             identity,
             begins: false,
             log_dir: options.log_dir.clone(),
             store_dir: options.store_dir.clone(),
-            _lock: lock,
-        })
+            claim,
+        }
+    }
+
+    /// Extends the claim to a directory that may have been created since.
+    fn anchor(&mut self, dir: &Path) -> Result<(), StartError> {
+        let added = self.claim.anchors.add(dir);
+        added.map_err(|error| self.unusable(format!("cannot open {}: {error}", dir.display())))?;
+        self.log_disk.anchors = self.claim.anchors.clone();
+        self.check_claim()
+    }
+
+    fn check_claim(&self) -> Result<(), StartError> {
+        self.claim
+            .anchors
+            .check()
+            .map_err(|replaced| self.unusable(replaced.to_string()))
+    }
+
+    fn unusable(&self, why: String) -> StartError {
+        StartError::Directory {
+            dir: self.path.clone(),
+            why,
+        }
+    }
+
+    /// The error for a missing `log` or `store`, which was expected in `dir`.
+    fn gone(&self, part: &str, dir: &Path) -> StartError {
+        self.unusable(format!(
+            "its {part} is gone from {}; mount its disk, or correct --{part}-dir; otherwise this member lost its data: {}",
+            dir.display(),
+            replace_it(&self.identity.name)
+        ))
+    }
+
+    /// Refuses to go on with another store, or with none, while the member's own lies in the data directory.
+    fn refuse_overlooked_store(&self, recovered: &Recovered) -> Result<(), StartError> {
+        let configured = self.store_dir();
+        let usual = self.path.join("store");
+        if !usual.join("CURRENT").exists() || usual.canonicalize().ok() == configured.canonicalize().ok() {
+            return Ok(());
+        }
+        // The first start with a restored store moves the base of the log to that store.
+        let is_unused = self.identity.is_restored() && recovered.base.index == 0;
+        if is_unused || LsmStore::exists(&configured) == Ok(false) {
+            return Err(self.unusable(format!(
+                "its store is in {}, but --store-dir is {}; start without --store-dir, or move the store there, after moving \
+                 any other store out of the way",
+                usual.display(),
+                configured.display()
+            )));
+        }
+        tracing::warn!(
+            "the store in {} is not used, because --store-dir is {}",
+            usual.display(),
+            configured.display()
+        );
+        Ok(())
+    }
+
+    /// Refuses a store whose cluster, with this UUID, is not that of the identity. Its terms and indexes may fit the log.
+    pub(crate) fn refuse_foreign_store(&self, uuid: u128) -> Result<(), StartError> {
+        let own = self.identity.cluster_uuid;
+        if own == 0 || uuid == 0 || own == uuid {
+            return Ok(());
+        }
+        Err(self.unusable(format!(
+            "the store in {} belongs to another cluster than the log; mount the right disk, or correct --store-dir",
+            self.store_dir().display()
+        )))
     }
 
     /// Opens the log. Creates it if this is the member's first start.
     pub(crate) fn open_log(&mut self) -> Result<(Wal<LogDisk>, Recovered), StartError> {
         let dir = self.log_dir();
+        self.anchor(&dir)?;
         let mark = self.identity.log_mark();
         let exists = Wal::exists(&self.disk, &dir).map_err(log_error)?;
         if !exists && self.identity.started {
-            return Err(StartError::Directory {
-                dir: self.path.clone(),
-                why: format!(
-                    "its log is gone; this member lost its data: {}",
-                    replace_it(&self.identity.name)
-                ),
-            });
+            return Err(self.gone("log", &dir));
         }
         if !exists {
             let first = if self.identity.initial_members.is_empty() {
@@ -172,6 +244,7 @@ impl Directory {
             wal.prepare_next().map_err(log_error)?;
             wal.close().map_err(log_error)?;
             self.begins = true;
+            self.anchor(&dir)?;
         }
         if !self.identity.started {
             self.identity.started = true;
@@ -183,10 +256,11 @@ impl Directory {
     /// Opens the store. A missing store is created empty and later rebuilt from the log. Fails if the store is missing
     /// and the log no longer has all entries. The inner error says why the store is damaged.
     pub(crate) fn open_store(
-        &self,
+        &mut self,
         recovered: &Recovered,
         options: &kvorum_mvcc::lsm::Options,
     ) -> Result<Result<LsmStore, String>, StartError> {
+        self.refuse_overlooked_store(recovered)?;
         let dir = self.store_dir();
         let opened = |result| match result {
             Ok(store) => Ok(Ok(store)),
@@ -200,21 +274,16 @@ impl Directory {
             dir: dir.clone(),
             why: format!("{error}; make this user its owner, or choose another --store-dir"),
         })?;
+        self.anchor(&dir)?;
         if LsmStore::exists(&dir) != Ok(false) {
             return opened(LsmStore::open(&dir, options.clone()));
         }
-        if recovered.base.index > 0 {
+        if recovered.base.index > 0 || self.identity.is_restored() {
             // Data without the file that points to it is a damaged store, not a missing one.
             if let Err(StoreError::Corrupt(why)) = LsmStore::open(&dir, options.clone()) {
                 return Ok(Err(why));
             }
-            return Err(StartError::Directory {
-                dir: self.path.clone(),
-                why: format!(
-                    "its store is gone; this member lost its data: {}",
-                    replace_it(&self.identity.name)
-                ),
-            });
+            return Err(self.gone("store", &dir));
         }
         if !self.begins {
             tracing::warn!(
@@ -264,13 +333,37 @@ impl Directory {
     }
 
     pub(crate) fn store_identity(&self) -> Result<(), StartError> {
+        self.check_claim()?;
         let stored = self.identity.store(&self.disk, &self.path);
         stored.map_err(|error| identity_error(&self.path, error))
     }
 }
 
+/// Gives a directory its identity, unless data has arrived there since the member found it empty.
+pub(crate) fn store_first_identity(dir: &Path, claim: &Claim, identity: &Identity) -> Result<(), StartError> {
+    let unusable = |why: String| StartError::Directory {
+        dir: dir.to_owned(),
+        why,
+    };
+    claim
+        .anchors
+        .check()
+        .map_err(|replaced| unusable(replaced.to_string()))?;
+    if is_initialized(dir) {
+        return Err(unusable(
+            "it was replaced by another directory's files while this member waited; start the member again"
+                .to_owned(),
+        ));
+    }
+    notes::clear(dir)
+        .map_err(|error| unusable(format!("cannot remove the notes about earlier data: {error}")))?;
+    identity
+        .store(&RealDisk, dir)
+        .map_err(|error| identity_error(dir, error))
+}
+
 /// Creates the data directory if it is missing, checks its owner, and locks it.
-pub(crate) fn prepare(options: &ServeOptions) -> Result<RealLock, StartError> {
+pub(crate) fn prepare(options: &ServeOptions) -> Result<Claim, StartError> {
     let (disk, path) = (RealDisk, options.data_dir.clone());
     let directory_error = |why: String| StartError::Directory {
         dir: path.clone(),
@@ -306,7 +399,25 @@ pub(crate) fn prepare(options: &ServeOptions) -> Result<RealLock, StartError> {
     for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
         ownership::check(elsewhere).map_err(directory_error)?;
     }
-    lock(&path)
+    let mut anchors = Anchors::default();
+    for dir in [
+        &path,
+        &placement::log_dir(options),
+        &placement::store_dir(options),
+    ] {
+        anchors
+            .add(dir)
+            .map_err(|error| directory_error(format!("cannot open {}: {error}", dir.display())))?;
+    }
+    let _lock = Arc::new(lock(&path)?);
+    if aside::resume(options)
+        .map_err(|error| directory_error(format!("cannot finish setting earlier data aside: {error}")))?
+    {
+        // The directories of the log and the store have moved.
+        drop(_lock);
+        return prepare(options);
+    }
+    Ok(Claim { anchors, _lock })
 }
 
 /// Keeps other processes away from a data directory.

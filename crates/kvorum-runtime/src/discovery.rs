@@ -34,6 +34,8 @@ use crate::serve::Extensions;
 const PAUSE: Duration = Duration::from_millis(250);
 /// The same for a running member without a leader.
 const RUNNING_PAUSE: Duration = Duration::from_secs(2);
+/// Files that have changed must rest this long before a waiting member uses them: somebody may still be copying.
+const REST: Duration = Duration::from_secs(2);
 /// How often a started member checks whether it may serve.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -115,9 +117,16 @@ impl Discovery<'_> {
         let mut survey = Survey::new(&self.token, &self.roster, listeners.calls(options));
         let incarnation = incarnation()?;
         loop {
+            lobby.hold(volume.holding(), volume.content());
             let mut own = lobby.standing();
-            own.has_met_other = volume.met_other().exists();
+            own.has_met_other = volume.evidence().has_met_other();
             let answers = unless_stopped(runtime, stopped, survey.ask(volume.member(), own))?;
+            if volume.has_changed() {
+                drop(volume);
+                unless_stopped(runtime, stopped, files_at_rest(options, &lobby, report))?;
+                volume = Volume::open(options, self.formation, self.backup_key_file)?;
+                continue;
+            }
             let objection = volume.objection().filter(|_| self.roster.own == 0);
             let why = match (next(self.roster.own, &answers), objection) {
                 (Step::Return, _) => break,
@@ -130,19 +139,21 @@ impl Discovery<'_> {
                 }
                 (Step::Join(leader, uuid), _) => {
                     match unless_stopped(runtime, stopped, survey.admission(leader, uuid, incarnation))? {
+                        Ok(_) if volume.has_changed() => continue,
                         Ok(identity) => break volume.join(identity)?,
                         Err(status) => advice::not_admitted(&self.roster.members[leader].name, &status),
                     }
                 }
                 (Step::Retire, _) => {
                     volume.note_removal()?;
-                    lobby.hold(volume.holding());
                     continue;
                 }
                 (Step::Wait(obstacle), _) => {
                     if matches!(obstacle, Obstacle::OtherCluster(_)) {
                         volume.note_other(true)?;
                     }
+                    // The next answers, and the next advice, name the revision.
+                    volume.read();
                     advice::advice(&obstacle, &self.roster, &answers, &survey, &volume)
                 }
                 (step, _) => unreachable!("{step:?} is not carried out"),
@@ -152,7 +163,7 @@ impl Discovery<'_> {
         }
         volume.note_other(false)?;
         volume.remember()?;
-        lobby.hold(volume.holding());
+        lobby.hold(volume.holding(), volume.content());
         if let Holding::Data(uuid) = volume.holding() {
             self.uuid.set(uuid);
         }
@@ -206,10 +217,25 @@ impl Discovery<'_> {
             if next(self.roster.own, &answers) == Step::Retire {
                 return;
             }
-            if let Some(text) = advice::lost_majority(&self.roster, &status, &answers).filter(|_| !is_told) {
+            if let Some(text) = advice::lost_majority(&self.roster, &answers).filter(|_| !is_told) {
                 tracing::warn!("{text}");
                 is_told = true;
             }
+        }
+    }
+}
+
+/// Waits until the member's files no longer change.
+async fn files_at_rest(options: &ServeOptions, lobby: &Lobby, report: Report<'_>) {
+    tracing::info!("the data directory has changed; reading it again");
+    // It may have data now, so nobody may found a cluster meanwhile.
+    lobby.hold(Holding::Data(0), None);
+    loop {
+        lobby.wait_for("the files in the data directory are changing", report);
+        let before = volume::listing(options);
+        tokio::time::sleep(REST).await;
+        if volume::listing(options) == before {
+            return;
         }
     }
 }

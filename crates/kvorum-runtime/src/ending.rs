@@ -75,7 +75,9 @@ pub enum ServeError {
     #[error("{0}")]
     Listen(String),
     /// The member was removed from the cluster.
-    #[error("this member was removed from the cluster; its data directory is no longer needed")]
+    #[error(
+        "this member was removed from the cluster; keep its data directory until `kvorum status` shows that the cluster has the data"
+    )]
     Removed,
     /// The member stopped itself, because it could not guarantee correct behaviour any longer.
     #[error("this member stopped: {0}")]

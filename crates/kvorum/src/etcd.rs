@@ -63,11 +63,17 @@ fn log_end(error: &str, format: LogFormat, data_dir: &Path) {
             || error.contains("another history"));
     let is_foreign =
         is_foreign || data_dir.join("member/snap").exists() || data_dir.join("etcd-backup").exists();
+    // Nor if a disk was mounted late, or not yet, or if data is set aside there.
+    let is_misplaced = ["replaced by another directory", "mount its disk", "--store-dir"]
+        .iter()
+        .any(|words| error.contains(words));
+    let mut entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
+    let has_aside = entries.any(|entry| entry.file_name().to_string_lossy().starts_with("set-aside-"));
     if error == ServeError::Removed.to_string() {
         let error = "the member has been permanently removed from the cluster";
         tracing::warn!(error, "server error");
     } else if format == LogFormat::Json {
-        match is_foreign {
+        match is_foreign || is_misplaced || has_aside {
             true => tracing::error!(error, "member failed"),
             false => tracing::error!(target: "fatal", error, "member failed"),
         }

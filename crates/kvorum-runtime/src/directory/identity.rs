@@ -139,6 +139,13 @@ impl Identity {
         )?)
     }
 
+    /// Whether a restore has made this directory: it mixes the restored content into the lower half of the token hash. The log of
+    /// such a member never has all of its state.
+    pub(crate) fn is_restored(&self) -> bool {
+        !self.initial_members.is_empty()
+            && self.token_hash as u64 != token_hash(&self.token, &self.initial_members) as u64
+    }
+
     /// The cluster ID that the Raft core uses. It never changes.
     pub fn cluster_id(&self) -> u64 {
         (self.token_hash >> 64) as u64

@@ -3,6 +3,8 @@
 //! The log preallocates its segments, so on most file systems its writes need no new space. Copy-on-write file systems
 //! (btrfs, ZFS) still need free blocks for each write. Without them the write fails and has no effect, so [`LogDisk`]
 //! retries it until there is space. Meanwhile the member reports a full disk and rejects client writes.
+//!
+//! It also keeps the log from touching a disk that is mounted over its own.
 
 use std::io;
 use std::path::Path;
@@ -12,6 +14,7 @@ use std::time::Duration;
 use kvorum_wal::disk::{ListedFile, LockError, RealFile, RealLock, is_no_space};
 use kvorum_wal::{Disk, DiskFile, RealDisk};
 
+use crate::directory::claim::Anchors;
 use crate::directory::space::{Part, SpaceWatch};
 
 /// Pause between two attempts on a full disk.
@@ -21,6 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Default)]
 pub(crate) struct LogDisk {
     space: Arc<OnceLock<Arc<SpaceWatch>>>,
+    pub(super) anchors: Anchors,
 }
 
 /// A file of the log.
@@ -68,10 +72,12 @@ impl Disk for LogDisk {
     type Lock = RealLock;
 
     fn open(&self, path: &Path) -> io::Result<LogFile> {
+        self.anchors.check()?;
         RealDisk.open(path).map(|file| self.file(file))
     }
 
     fn open_or_create(&self, path: &Path) -> io::Result<LogFile> {
+        self.anchors.check()?;
         RealDisk.open_or_create(path).map(|file| self.file(file))
     }
 
@@ -80,11 +86,17 @@ impl Disk for LogDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.retry_while_full(|| RealDisk.rename(from, to))
+        self.retry_while_full(|| {
+            self.anchors.check()?;
+            RealDisk.rename(from, to)
+        })
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.retry_while_full(|| RealDisk.remove(path))
+        self.retry_while_full(|| {
+            self.anchors.check()?;
+            RealDisk.remove(path)
+        })
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<ListedFile>> {

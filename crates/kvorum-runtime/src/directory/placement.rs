@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use kvorum_api::options::ServeOptions;
 use kvorum_node::shell::word;
 
+use super::aside::is_aside;
+
 /// The entries of a data directory that hold a member's data, besides `identity`.
 const DATA: [&str; 3] = ["log", "store", "vote"];
 /// The entries that a member may create before its log.
@@ -17,9 +19,24 @@ const PRELIMINARY: [&str; 3] = ["lock", "identity", "identity.tmp"];
 /// The advice for a member that has lost its data.
 pub(crate) fn replace_it(name: &str) -> String {
     format!(
-        "run `kvorum member replace {}`, then start this member with an empty directory and --join",
+        "run `kvorum member replace {}`, then start this member with an empty directory and --join; keep the \
+         old files until it serves",
         word(name)
     )
+}
+
+pub(crate) fn log_dir(options: &ServeOptions) -> PathBuf {
+    options
+        .log_dir
+        .clone()
+        .unwrap_or_else(|| options.data_dir.join("log"))
+}
+
+pub(crate) fn store_dir(options: &ServeOptions) -> PathBuf {
+    options
+        .store_dir
+        .clone()
+        .unwrap_or_else(|| options.data_dir.join("store"))
 }
 
 /// Whether the directory is the data directory of a member, even of one whose identity is damaged.
@@ -46,10 +63,12 @@ fn is_configured(options: &ServeOptions, entry: &Path) -> bool {
     parts.any(|part| part.starts_with(entry))
 }
 
-/// A member's directory directly below `dir`.
+/// A member's directory directly below `dir` that is not set aside.
 pub(crate) fn member_below(dir: &Path) -> Option<PathBuf> {
     let entries = std::fs::read_dir(dir).ok()?.flatten();
-    entries.map(|entry| entry.path()).find(|entry| is_member(entry))
+    entries
+        .map(|entry| entry.path())
+        .find(|entry| !is_aside(entry) && is_member(entry))
 }
 
 /// Refuses to start a new cluster inside a member's directory, or directly above one.
@@ -116,35 +135,6 @@ fn other_entries(options: &ServeOptions, dir: &Path) -> std::io::Result<Vec<Path
     Ok(entries)
 }
 
-/// Deletes the log, the vote and the store. Their directories stay, because they may be mount points.
-pub(crate) fn delete_data(options: &ServeOptions) -> std::io::Result<()> {
-    let dir = &options.data_dir;
-    let [log, store, vote] = DATA.map(|name| dir.join(name));
-    let parts = [
-        options.log_dir.as_ref().unwrap_or(&log),
-        options.store_dir.as_ref().unwrap_or(&store),
-    ];
-    for part in parts.into_iter().filter(|part| part.exists()) {
-        for entry in std::fs::read_dir(part)? {
-            let entry = entry?.path();
-            let stays = entry.ends_with("lost+found")
-                || parts.iter().chain([&dir]).any(|other| other.starts_with(&entry))
-                || part == dir
-                    && (holds_nothing(&entry) || PRELIMINARY.iter().any(|own| entry.ends_with(own)));
-            match entry.is_dir() {
-                _ if stays => {}
-                true => std::fs::remove_dir_all(entry)?,
-                false => std::fs::remove_file(entry)?,
-            }
-        }
-        std::fs::File::open(part)?.sync_all()?;
-    }
-    match vote.exists() {
-        true => std::fs::remove_file(vote),
-        false => Ok(()),
-    }
-}
-
 /// Whether the data directory also holds files of other programs, which may depend on its mode.
 pub(crate) fn is_used_by_others(options: &ServeOptions) -> bool {
     let is_other = |entry: &PathBuf| !DATA.iter().any(|own| entry.ends_with(own));
@@ -202,15 +192,21 @@ pub(crate) fn refuse_strange_content(options: &ServeOptions, dir: &Path) -> Resu
 }
 
 /// Whether a directory entry holds no data: hidden entries, sockets, empty directories such as mount points, the file
-/// system's `lost+found`, and `fixtures`, which has the certificates of `--auto-tls`.
+/// system's `lost+found`, and `fixtures`, which has the certificates of `--auto-tls`. Data that is set aside is in nobody's way.
 pub(crate) fn holds_nothing(entry: &Path) -> bool {
     let name = entry.file_name().unwrap_or_default();
-    if name == "lost+found" || name == "fixtures" || name.as_encoded_bytes().starts_with(b".") {
+    if is_aside(entry)
+        || name == "lost+found"
+        || name == "fixtures"
+        || name.as_encoded_bytes().starts_with(b".")
+    {
         return true;
     }
     match std::fs::symlink_metadata(entry) {
         Ok(found) if found.is_dir() => {
-            std::fs::read_dir(entry).is_ok_and(|mut entries| entries.next().is_none())
+            let is_inert = |inner: PathBuf| is_aside(&inner) || inner.ends_with("lost+found");
+            std::fs::read_dir(entry)
+                .is_ok_and(|mut entries| entries.all(|inner| inner.is_ok_and(|inner| is_inert(inner.path()))))
         }
         Ok(found) => found.file_type().is_socket(),
         Err(_) => false,

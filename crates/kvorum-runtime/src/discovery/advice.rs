@@ -1,15 +1,20 @@
 //! What a waiting member tells its operator: why it waits, and what to do.
+//!
+//! No advice deletes data. A new cluster may lack writes, so it is advised only if the answers show that the old one cannot go on.
 
 use kvorum_api::formation_options::Roster;
 use kvorum_node::NodeStatus;
-use kvorum_node::discovery::{Holding, Obstacle, Standing, Wanted};
+use kvorum_node::discovery::{self, Holding, Obstacle, Standing, Wanted};
 use tonic::Status;
 
 use super::survey::Survey;
 use super::volume::Volume;
+use crate::directory::aside;
 
-const RESTORE: &str = "found a new cluster with a new cluster-token, from a backup or the data directory of a stopped member \
-                       (initial-snapshot)";
+const RESTORE: &str = "found a new cluster with a new cluster-token and new data directories, from a backup or the directory with \
+                       the newest data (initial-snapshot); keep the old directories until the new cluster has the data";
+const SET_ASIDE: &str =
+    "stop this member, and move the files of its data directory into a subdirectory set-aside-NAME";
 
 pub(super) fn advice(
     obstacle: &Obstacle,
@@ -21,21 +26,23 @@ pub(super) fn advice(
     let name = |ordinal: &usize| roster.members[*ordinal].name.as_str();
     let names = |ordinals: &[usize]| ordinals.iter().map(name).collect::<Vec<_>>().join(", ");
     let answer = |ordinal: usize| answers[ordinal].clone().unwrap_or_default();
+    let described = |ordinal: usize| describe(name(&ordinal), &answer(ordinal));
     let content = || match answer(0).has_snapshot {
         true => format!("from the initial-snapshot of {}", name(&0)),
         false => format!("that is empty, unless {} has initial-snapshot", name(&0)),
     };
     let choose = || {
         format!(
-            "find out which of the two has the data that you want; for the other one, empty this directory; for this one, stop \
-             the other cluster and delete {}",
+            "this directory has the data of {}; find out which of the two clusters you want; for the other one, {SET_ASIDE}; \
+             for this one, stop the other cluster and delete {}",
+            described(roster.own),
             volume.met_other().display()
         )
     };
     match obstacle {
         Obstacle::ForeignData(ordinal) if *ordinal == roster.own => format!(
             "the data directory belongs to another installation, with the cluster-token `{}`; set that token on all members to \
-             run the old cluster, or empty the directory",
+             run the old cluster, or {SET_ASIDE}",
             volume.token()
         ),
         Obstacle::ForeignData(ordinal) => format!(
@@ -43,8 +50,9 @@ pub(super) fn advice(
             name(ordinal)
         ),
         Obstacle::OtherCluster(ordinal) => format!(
-            "{} runs another cluster than that of this data directory, with the same cluster-token; {}",
+            "{} runs another cluster than that of this data directory, with the same cluster-token, and has the data of {}; {}",
             name(ordinal),
+            described(*ordinal),
             choose()
         ),
         Obstacle::MetOtherCluster => format!(
@@ -58,18 +66,31 @@ pub(super) fn advice(
         ),
         Obstacle::TwoClusters(one, other) => format!(
             "{} and {} lead different clusters; stop the members of the wrong one, and give each cluster its own cluster-token",
-            name(one),
-            name(other)
+            described(*one),
+            described(*other)
         ),
         Obstacle::NotWanted(size) => format!(
             "the size of the cluster is {size}, so it does not need this member; stop it, or run `kvorum cluster resize {}`",
             roster.own + 1
         ),
-        Obstacle::NoLeader(ordinals) => format!(
-            "the cluster has no leader; its data is on {}; start the other members that have data; if a majority has lost its \
-             data, {RESTORE}",
-            names(ordinals)
+        Obstacle::NoLeader(_) => format!(
+            "the cluster has no leader; {}",
+            lost_majority(roster, answers).unwrap_or_else(|| without_leader(roster, answers))
         ),
+        Obstacle::LeaderUnreachable(ordinal) => {
+            let failures = silent(answers).map(|ordinal| {
+                format!(
+                    "; no answer from {} ({})",
+                    name(&ordinal),
+                    survey.failure(ordinal)
+                )
+            });
+            format!(
+                "{} has a leader, but this member does not reach it{}; check the network, and the names and addresses in discover",
+                name(ordinal),
+                failures.collect::<String>()
+            )
+        }
         Obstacle::Silent(ordinals) => format!(
             "no answer from {} ({}); start them, and check their names and addresses",
             names(ordinals),
@@ -88,13 +109,21 @@ pub(super) fn advice(
             )
         }
         Obstacle::ObsoleteData(ordinal) => format!(
-            "{} was removed from a cluster that does not answer; start that cluster; if it is lost, empty the data directory of \
-             that member",
-            name(ordinal)
+            "{} was removed from a cluster that does not answer; start that cluster; {}; if the cluster is lost, {RESTORE}",
+            name(ordinal),
+            candidates(roster, answers)
+        ),
+        Obstacle::AllLost if answers.iter().flatten().any(Standing::is_candidate) => format!(
+            "a cluster existed, and its members are empty; of former members, {}; mount the data directories again, or {RESTORE}",
+            candidates(roster, answers)
         ),
         Obstacle::AllLost => format!(
-            "a cluster existed, but no member has its data; mount the data directories again, or give all members a new \
+            "a cluster existed, but no member has its data{}; mount the data directories again, or give all members a new \
              cluster-token, and `kvorum cluster found` founds a cluster {}",
+            aside::list(volume.dir())
+                .iter()
+                .map(|place| format!("; earlier data is in {}", place.display()))
+                .collect::<String>(),
             content()
         ),
         Obstacle::NoPermission => format!(
@@ -121,28 +150,84 @@ pub(super) fn not_formed(wanted: &Wanted, status: &NodeStatus) -> String {
             "the new cluster serves when all members have joined; missing: {}",
             wanted.awaited(&status.cluster, &status.configuration).join(", ")
         ),
+        false if !status.connected => {
+            "this member needs a leader to get the data of the cluster, and has none".to_owned()
+        }
         false => "this member copies the data of the cluster, and then becomes a voter".to_owned(),
     }
 }
 
-/// The advice of a running member, if so many voters answer without data that no majority is left.
-pub(super) fn lost_majority(
-    roster: &Roster,
-    status: &NodeStatus,
-    answers: &[Option<Standing>],
-) -> Option<String> {
-    let is_empty = |answer: &Standing| matches!(answer.holding, Holding::Nothing | Holding::Memory);
-    let members = roster.members.iter().zip(answers);
-    let empty = members.filter(|(_, answer)| answer.as_ref().is_some_and(is_empty));
-    let empty: Vec<&str> = empty.map(|(member, _)| member.name.as_str()).collect();
-    let has_data = |id| {
-        let known = status.cluster.members.get(&id);
-        known.is_none_or(|known| !empty.contains(&known.name.as_str()))
-    };
-    (!empty.is_empty() && !status.configuration.has_quorum(has_data)).then(|| {
-        format!(
-            "no majority is left, because these members have no data: {}; mount their data again, or {RESTORE}",
-            empty.join(", ")
+/// The advice if so many voters answer without data that no majority is left.
+pub(super) fn lost_majority(roster: &Roster, answers: &[Option<Standing>]) -> Option<String> {
+    let lost = discovery::lost_majority(&answers[roster.own].as_ref()?.token, answers)?;
+    let lost: Vec<&str> = lost
+        .iter()
+        .map(|ordinal| roster.members[*ordinal].name.as_str())
+        .collect();
+    Some(format!(
+        "{}; no majority is left, because these members have no data: {}; mount their data again, or {RESTORE}",
+        candidates(roster, answers),
+        lost.join(", ")
+    ))
+}
+
+fn without_leader(roster: &Roster, answers: &[Option<Standing>]) -> String {
+    let has_data = |peer: &Standing| peer.is_candidate() && matches!(peer.holding, Holding::Data(_));
+    let candidates = candidates(roster, answers);
+    match answers
+        .iter()
+        .all(|answer| answer.as_ref().is_some_and(|peer| !has_data(peer)))
+    {
+        true => format!("{candidates}; mount the data directories again, or {RESTORE}"),
+        false => format!(
+            "{candidates}; start the other members that have data, and check that they reach each other"
+        ),
+    }
+}
+
+/// Names each member whose data could begin a new cluster, the newest first, and those of which that is unknown.
+fn candidates(roster: &Roster, answers: &[Option<Standing>]) -> String {
+    let token = answers[roster.own].as_ref().map(|own| &own.token);
+    let mut found: Vec<(&str, &Standing)> = roster
+        .members
+        .iter()
+        .zip(answers)
+        .filter_map(|(member, answer)| Some((member.name.as_str(), answer.as_ref()?)))
+        .filter(|(_, peer)| peer.is_candidate() && Some(&peer.token) == token)
+        .collect();
+    found.sort_by_key(|(_, peer)| {
+        std::cmp::Reverse(
+            peer.content
+                .map(|content| (content.last.term, content.last.index)),
         )
-    })
+    });
+    let found: Vec<String> = found.iter().map(|(name, peer)| describe(name, peer)).collect();
+    let known = match found.is_empty() {
+        true => "no member that answers has its data".to_owned(),
+        false => format!("its data is on {}", found.join(", ")),
+    };
+    let unknown: Vec<&str> = silent(answers)
+        .map(|ordinal| roster.members[ordinal].name.as_str())
+        .collect();
+    match unknown.is_empty() {
+        true => known,
+        false => format!(
+            "{known}; no answer from {}, which may have newer data",
+            unknown.join(", ")
+        ),
+    }
+}
+
+fn describe(name: &str, standing: &Standing) -> String {
+    match standing.content {
+        Some(content) => format!(
+            "{name} (revision {}, log up to entry {} of term {})",
+            content.revision, content.last.index, content.last.term
+        ),
+        None => format!("{name} (revision unknown)"),
+    }
+}
+
+fn silent(answers: &[Option<Standing>]) -> impl Iterator<Item = usize> {
+    (0..answers.len()).filter(|ordinal| answers[*ordinal].is_none())
 }

@@ -7,7 +7,7 @@ use kvorum_api::etcd_options::Serves;
 use kvorum_api::options::ServeOptions;
 use kvorum_api::routes::{Answering, Rest, RoutesBuilder};
 use kvorum_api::service::Service;
-use kvorum_node::discovery::{Holding, Standing};
+use kvorum_node::discovery::{Content, Holding, Standing};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::plain;
 use kvorum_port::sockets::Socket;
@@ -87,7 +87,7 @@ impl Lobby {
         let discovery = Service::new("kvorum.v1.PeerDiscovery", self.desk.clone())
             .unary("Survey", |desk, _: Request<SurveyRequest>| {
                 let name = desk.state().name.clone();
-                Box::pin(async move { Ok(Response::new(encode(name, desk.standing()))) })
+                Box::pin(async move { Ok(encode(name, desk.standing())) })
             })
             .unary("Admit", |desk, _: Request<AdmitRequest>| {
                 Box::pin(async { Err::<Response<AdmitResponse>, _>(desk.refusal()) })
@@ -101,16 +101,19 @@ impl Lobby {
         self.desk.standing()
     }
 
-    pub(super) fn hold(&self, holding: Holding) {
-        self.desk.state().standing.holding = holding;
+    pub(super) fn hold(&self, holding: Holding, content: Option<Content>) {
+        let standing = &mut self.desk.state().standing;
+        standing.holding = holding;
+        standing.content = content;
     }
 
     /// Tells clients, the log and the supervisor why the member waits.
     pub(super) fn wait_for(&self, why: &str, report: Report<'_>) {
         let mut state = self.desk.state();
-        if state.waits_for != why {
-            (state.waits_for, state.unlogged_since) = (why.to_owned(), Some(Instant::now()));
+        if !without_revisions(&state.waits_for).eq(without_revisions(why)) {
+            state.unlogged_since = Some(Instant::now());
         }
+        why.clone_into(&mut state.waits_for);
         let has_lasted = state
             .unlogged_since
             .is_some_and(|since| since.elapsed() > LASTING);
@@ -124,6 +127,12 @@ impl Lobby {
             description: format!("waiting: {why}"),
         });
     }
+}
+
+/// The parts of a reason that stay the same while another cluster takes writes.
+fn without_revisions(why: &str) -> impl Iterator<Item = &str> {
+    why.split(['(', ')'])
+        .filter(|part| !part.contains("log up to entry"))
 }
 
 fn serve(sockets: std::io::Result<Vec<(Socket, RoutesBuilder)>>) -> Result<HttpServer, StartError> {

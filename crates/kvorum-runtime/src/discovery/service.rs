@@ -24,9 +24,7 @@ pub(crate) struct Answers {
 /// Members that were not started with `discover` refuse both methods.
 pub(crate) fn service(handle: ReplicaHandle, identity: Identity) -> Service<Answers> {
     Service::new("kvorum.v1.PeerDiscovery", Answers { handle, identity })
-        .unary("Survey", |own, request| {
-            Box::pin(async { own.survey(request).map(Response::new) })
-        })
+        .unary("Survey", |own, request| Box::pin(async { own.survey(request) }))
         .unary("Admit", |own, request| {
             Box::pin(async { own.admit(request).await.map(Response::new) })
         })
@@ -52,7 +50,7 @@ impl Answers {
         ))
     }
 
-    fn survey(&self, request: Request<SurveyRequest>) -> Result<SurveyResponse, Status> {
+    fn survey(&self, request: Request<SurveyRequest>) -> Result<Response<SurveyResponse>, Status> {
         Ok(encode(
             self.identity.name.clone(),
             self.standing(request.get_ref().member_id)?,

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use kvorum_api::formation_options::Roster;
 use kvorum_api::options::InitialMember;
-use kvorum_node::discovery::{Holding, Standing};
+use kvorum_node::discovery::{Content, Holding, Standing};
 use kvorum_proto::kvorum::v1::peer_discovery_client::PeerDiscoveryClient;
 use kvorum_proto::kvorum::v1::{self as wire, AdmitRequest, SurveyRequest, SurveyResponse};
 use tokio::task::JoinSet;
-use tonic::Status;
+use tonic::metadata::MetadataMap;
+use tonic::{Response, Status};
 
 use super::service::ADMISSION_TIMEOUT;
 use crate::directory::identity::Identity;
@@ -16,6 +17,11 @@ use crate::peers::dial::{Calls, explained};
 
 /// How long to wait for the answer of one member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Metadata of an answer, each a list of numbers with commas between them. Version 0.3 sends none. This one has
+/// [`Standing::content`]: 1 if it has the state, the revision, and the term and index of the last entry.
+const CONTENT: &str = "kvorum-content";
+/// [`Standing::voters`], with `-` for an unknown ordinal.
+const VOTERS: &str = "kvorum-voters";
 
 pub(super) struct Survey<'a> {
     roster: &'a Roster,
@@ -122,10 +128,10 @@ async fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Statu
 
 async fn ask(calls: &Calls, peer: &InitialMember, member_id: u64) -> Result<Standing, Status> {
     let mut client = PeerDiscoveryClient::new(calls.channel(&peer.address.to_string()).await?);
-    let answer = client.survey(SurveyRequest { member_id }).await?.into_inner();
+    let (metadata, answer, _) = client.survey(SurveyRequest { member_id }).await?.into_parts();
     // A stale name may lead to another member, whose answer must not count twice.
     match answer.name == peer.name {
-        true => Ok(decode(answer)),
+        true => Ok(decode(answer, &metadata)),
         false => Err(Status::unavailable(format!(
             "{} answers at {}",
             answer.name, peer.address
@@ -138,7 +144,7 @@ pub(super) fn number(bytes: &[u8]) -> u128 {
     bytes.try_into().map_or(0, u128::from_be_bytes)
 }
 
-pub(super) fn encode(name: String, standing: Standing) -> SurveyResponse {
+pub(super) fn encode(name: String, standing: Standing) -> Response<SurveyResponse> {
     let (holding, uuid) = match standing.holding {
         Holding::Nothing => (wire::Holding::Nothing, 0),
         Holding::Memory => (wire::Holding::Memory, 0),
@@ -146,7 +152,7 @@ pub(super) fn encode(name: String, standing: Standing) -> SurveyResponse {
         Holding::Data(uuid) => (wire::Holding::Data, uuid),
         _ => (wire::Holding::Foreign, 0),
     };
-    SurveyResponse {
+    let mut response = Response::new(SurveyResponse {
         name,
         cluster_token: standing.token,
         wanted: standing.wanted,
@@ -158,10 +164,41 @@ pub(super) fn encode(name: String, standing: Standing) -> SurveyResponse {
         is_permitted: standing.is_permitted,
         has_removed_caller: standing.has_removed_caller,
         has_snapshot: standing.has_snapshot,
+    });
+    let mut add = |key, text: String| {
+        response
+            .metadata_mut()
+            .insert(key, text.parse().expect("numbers are ASCII"));
+    };
+    if let Some(Content {
+        has_state,
+        revision,
+        last,
+        ..
+    }) = standing.content
+    {
+        add(
+            CONTENT,
+            format!("{},{revision},{},{}", u8::from(has_state), last.term, last.index),
+        );
     }
+    let voters = standing
+        .voters
+        .iter()
+        .map(|voter| voter.map_or("-".to_owned(), |ordinal| ordinal.to_string()));
+    add(VOTERS, voters.collect::<Vec<_>>().join(","));
+    response
 }
 
-fn decode(answer: SurveyResponse) -> Standing {
+fn numbers(metadata: &MetadataMap, key: &str) -> Vec<Option<u64>> {
+    let text = metadata.get(key).and_then(|value| value.to_str().ok());
+    text.unwrap_or_default()
+        .split_terminator(',')
+        .map(|number| number.parse().ok())
+        .collect()
+}
+
+fn decode(answer: SurveyResponse, metadata: &MetadataMap) -> Standing {
     let (mut standing, uuid) = (Standing::default(), number(&answer.cluster_uuid));
     standing.holding = match wire::Holding::try_from(answer.holding) {
         Ok(wire::Holding::Nothing) => Holding::Nothing,
@@ -175,5 +212,13 @@ fn decode(answer: SurveyResponse) -> Standing {
     (standing.has_leader, standing.leads_in) = (answer.has_leader, answer.leads_in);
     (standing.can_remember, standing.is_permitted) = (answer.can_remember, answer.is_permitted);
     (standing.has_removed_caller, standing.has_snapshot) = (answer.has_removed_caller, answer.has_snapshot);
+    if let [Some(has_state), Some(revision), Some(term), Some(index), ..] = numbers(metadata, CONTENT)[..] {
+        let content = standing.content.insert(Content::default());
+        content.has_state = has_state == 1;
+        content.revision = revision as i64;
+        content.last = kvorum_raft::LogId { term, index };
+    }
+    let voters = numbers(metadata, VOTERS).into_iter();
+    standing.voters = voters.map(|voter| usize::try_from(voter?).ok()).collect();
     standing
 }

@@ -1,28 +1,31 @@
 //! The data directory and the founded-file of a member in the lobby.
 
+use std::cell::OnceCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use kvorum_api::formation_options::FormationOptions;
 use kvorum_api::options::ServeOptions;
-use kvorum_node::discovery::Holding;
-use kvorum_wal::disk::{RealDisk, RealLock, read_file, replace_file_durably};
+use kvorum_node::NodeStatus;
+use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
+use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
 
+use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
+use crate::directory::notes::{MET_OTHER, OBSOLETE, REMOVED, REMOVED_ID};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_strange_content};
-use crate::directory::{self, identity_error};
+use crate::directory::{self, Directory, aside, identity_error};
 use crate::ending::StartError;
+use crate::member::node_options::node_options;
+use crate::member::recover;
+use crate::restore::survivor::apply_log;
 use crate::restore::{
     BackupSource, RestoreError, RestoreOptions, RestoreReport, Source, discard_partial, open_backup,
     restore_from,
 };
 
-/// While this file exists beside an identity that has not started, log and store are those of an earlier identity.
-const OBSOLETE: &str = ".obsolete";
-/// Has the ID of a member that was removed.
-const REMOVED: &str = ".removed";
-/// Exists once the member has met another cluster with its token.
-const MET_OTHER: &str = ".met-another-cluster";
+/// Deep enough for the tables of a store.
+const DEPTH_MAX: usize = 5;
 /// The founded-file has this line, and then the token of the member's last cluster.
 const FOUNDED: &str =
     "This member has been in a kvorum cluster, so it founds no other one by itself. The cluster-token was:\n";
@@ -34,7 +37,9 @@ pub(super) struct Volume<'a> {
     identity: Option<Identity>,
     /// The content of the founded-file.
     memory: Option<Vec<u8>>,
-    lock: Option<RealLock>,
+    claim: Claim,
+    /// The replica in the files, once they have been read; `None` inside if that failed.
+    stored: OnceCell<Option<NodeStatus>>,
 }
 
 impl<'a> Volume<'a> {
@@ -45,40 +50,141 @@ impl<'a> Volume<'a> {
         backup_key_file: Option<&'a Path>,
     ) -> Result<Volume<'a>, StartError> {
         let dir = &options.data_dir;
-        let lock = Some(directory::prepare(options)?);
+        let claim = directory::prepare(options)?;
         let identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
         let memory = formation.founded_file.as_deref().map_or(Ok(None), read_memory)?;
-        let volume = Volume {
+        let mut volume = Volume {
             options,
             formation,
             backup_key_file,
             identity,
             memory,
-            lock,
+            claim,
+            stored: OnceCell::new(),
         };
-        if volume.identity.is_none() {
-            for used in [dir]
-                .into_iter()
-                .chain(&options.log_dir)
-                .chain(&options.store_dir)
-            {
-                refuse_strange_content(options, used).map_err(|why| volume.unusable(why))?;
-            }
-        }
-        volume.discard_obsolete()?;
+        volume.refuse_strange_content()?;
+        volume.convert_old_notes()?;
         Ok(volume)
     }
 
-    pub(super) fn holding(&self) -> Holding {
-        match &self.identity {
-            Some(identity) if identity.token != self.options.cluster_token => Holding::Foreign,
-            Some(identity) if is_removed(&self.options.data_dir, identity.member) => {
-                Holding::Obsolete(identity.cluster_uuid)
-            }
-            Some(identity) => Holding::Data(identity.cluster_uuid),
-            None if self.memory.is_some() => Holding::Memory,
-            None => Holding::Nothing,
+    fn refuse_strange_content(&self) -> Result<(), StartError> {
+        if self.identity.is_some() {
+            return Ok(());
         }
+        let options = self.options;
+        let mut used = [&options.data_dir]
+            .into_iter()
+            .chain(&options.log_dir)
+            .chain(&options.store_dir);
+        used.try_for_each(|dir| refuse_strange_content(options, dir).map_err(|why| self.unusable(why)))
+    }
+
+    /// The notes of version 0.3 do not say which data they are about.
+    fn convert_old_notes(&mut self) -> Result<(), StartError> {
+        let dir = &self.options.data_dir;
+        let Some(identity) = self
+            .identity
+            .clone()
+            .filter(|_| matches!(self.holding(), Holding::Data(_)))
+        else {
+            return Ok(());
+        };
+        if OBSOLETE.exists(dir) && !identity.started {
+            return self.set_aside();
+        }
+        if MET_OTHER.exists(dir) && MET_OTHER.read(dir).is_none() {
+            self.note_other(true)?;
+        }
+        // If its own log does not confirm a true note, a peer tells the member again.
+        let is_removed = |status: &NodeStatus| !status.configuration.contains(status.id);
+        let is_noted = REMOVED_ID.read(dir) == Some(identity.member.into()) && !REMOVED.exists(dir);
+        if is_noted && self.read().is_some_and(is_removed) {
+            return self.note_removal();
+        }
+        self.write(|dir| REMOVED_ID.remove(dir))
+    }
+
+    /// Whether a disk was mounted, or files were put there or taken away, since this was opened.
+    pub(super) fn has_changed(&self) -> bool {
+        let dir = &self.options.data_dir;
+        let memory = self
+            .formation
+            .founded_file
+            .as_deref()
+            .map_or(Ok(None), read_memory);
+        self.claim.anchors.check().is_err()
+            || !dir.join("lock").exists()
+            || !Identity::load(&RealDisk, dir).is_ok_and(|identity| identity == self.identity)
+            || !memory.is_ok_and(|memory| memory == self.memory)
+            || self.refuse_strange_content().is_err()
+    }
+
+    pub(super) fn evidence(&self) -> Evidence {
+        let dir = &self.options.data_dir;
+        let mut evidence = Evidence::default();
+        evidence.owner = self.identity.as_ref().map(|identity| {
+            let mut owner = Owner::default();
+            owner.has_token = identity.token == self.options.cluster_token;
+            owner.uuid = identity.cluster_uuid;
+            owner.incarnation = identity.incarnation;
+            owner
+        });
+        evidence.removed = REMOVED.read(dir);
+        evidence.met_other = MET_OTHER.read(dir);
+        evidence.remembers = self.memory.is_some() || !aside::list(dir).is_empty();
+        evidence
+    }
+
+    pub(super) fn holding(&self) -> Holding {
+        self.evidence().holding()
+    }
+
+    /// What [`Volume::read`] has found.
+    pub(super) fn content(&self) -> Option<Content> {
+        self.stored.get()?.as_ref().map(Content::of)
+    }
+
+    /// Recovers the member's log and store as a start does, once. The files of another installation are left alone.
+    pub(super) fn read(&self) -> Option<&NodeStatus> {
+        let identity = self
+            .identity
+            .as_ref()
+            .filter(|identity| identity.started && self.holding() != Holding::Foreign)?;
+        let warn =
+            |error: &StartError| tracing::warn!("cannot tell which revision the data directory has: {error}");
+        self.stored
+            .get_or_init(|| self.recover(identity).inspect_err(warn).ok())
+            .as_ref()
+    }
+
+    fn recover(&self, identity: &Identity) -> Result<NodeStatus, StartError> {
+        let mut directory = Directory::of(self.options, identity.clone(), self.claim.clone());
+        let store_options = kvorum_mvcc::lsm::Options {
+            memtable_bytes: self.options.memtable_bytes as u64,
+            cache_bytes: self.options.cache_bytes as u64,
+            ..kvorum_mvcc::lsm::Options::default()
+        };
+        let memory = self.options.memory_parts();
+        let machine_options = kvorum_mvcc::Options {
+            cache_bytes: memory.records,
+            hint_bytes: memory.places,
+            key_index_bytes: memory.key_index,
+            skip: self.options.skip_entries.iter().copied().collect(),
+            ..kvorum_mvcc::Options::default()
+        };
+        let node_options = node_options(self.options, identity, 0)?;
+        let (mut replica, damage) = recover(&mut directory, node_options, &store_options, machine_options)?;
+        if let Some(why) = damage {
+            return Err(self.unusable(why));
+        }
+        let mut status = replica.node.status();
+        apply_log(&mut replica, status.commit).map_err(StartError::Other)?;
+        status.revision = replica.apply.machine().revision();
+        Ok(status)
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        &self.options.data_dir
     }
 
     pub(super) fn member(&self) -> u64 {
@@ -92,20 +198,26 @@ impl<'a> Volume<'a> {
 
     /// The file that says that the member has met another cluster.
     pub(super) fn met_other(&self) -> PathBuf {
-        self.options.data_dir.join(MET_OTHER)
+        self.options.data_dir.join(MET_OTHER.0)
     }
 
     pub(super) fn note_other(&self, is_met: bool) -> Result<(), StartError> {
-        let noted = match (is_met, self.met_other().exists()) {
-            (true, false) => replace_file_durably(&RealDisk, &self.met_other(), b""),
-            (false, true) => std::fs::remove_file(self.met_other()),
-            _ => Ok(()),
-        };
-        noted.map_err(|error| self.unusable(error.to_string()))
+        self.write(|dir| match &self.identity {
+            Some(identity) if is_met => MET_OTHER.write(dir, identity.incarnation),
+            _ => MET_OTHER.remove(dir),
+        })
     }
 
     pub(super) fn note_removal(&self) -> Result<(), StartError> {
-        note_removal(&self.options.data_dir, self.member()).map_err(|error| self.unusable(error.to_string()))
+        self.write(|dir| note_removal(dir, self.member()))
+    }
+
+    /// Changes the data directory, if it is still the one that was opened.
+    fn write<T>(&self, change: impl FnOnce(&Path) -> io::Result<T>) -> Result<T, StartError> {
+        let checked = self.claim.anchors.check().map_err(io::Error::from);
+        checked
+            .and_then(|()| change(self.dir()))
+            .map_err(|error| self.unusable(error.to_string()))
     }
 
     pub(super) fn snapshot(&self) -> Option<&Path> {
@@ -147,8 +259,7 @@ impl<'a> Volume<'a> {
             return self.store(directory::found(self.options)?);
         }
         // A restore needs an empty directory.
-        std::fs::remove_file(dir.join("lock")).map_err(|error| self.unusable(error.to_string()))?;
-        self.lock = None;
+        self.write(|dir| std::fs::remove_file(dir.join("lock")))?;
         discard_partial(dir);
         let (source, restored) = match &self.formation.initial_snapshot {
             Some(snapshot) => (
@@ -164,6 +275,7 @@ impl<'a> Volume<'a> {
         report.notes.iter().for_each(|note| tracing::warn!("{note}"));
         let (revision, keys) = (report.restored.revision, report.restored.keys);
         tracing::info!(revision, keys, "founding a cluster from {source}");
+        self.claim = directory::prepare(self.options)?;
         self.identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
         Ok(())
     }
@@ -186,18 +298,33 @@ impl<'a> Volume<'a> {
         Ok(report)
     }
 
-    /// Makes the directory that of the admitted member. The cluster has agreed that earlier data in it is not needed.
+    /// Makes the directory that of the admitted member.
     pub(super) fn join(&mut self, identity: Identity) -> Result<(), StartError> {
         tracing::info!(member = %format_args!("{:016x}", identity.member), "joining the cluster");
         if self.identity.is_some() {
-            // Until the new identity is stored, the old one must not look like it.
-            let old = self.identity.clone().map(|old| Identity { started: true, ..old });
-            old.map_or(Ok(()), |old| self.store(old))?;
-            replace_file_durably(&RealDisk, &self.marker(), b"")
-                .map_err(|error| self.unusable(error.to_string()))?;
+            self.set_aside()?;
         }
-        self.store(identity)?;
-        self.discard_obsolete()
+        self.store(identity)
+    }
+
+    fn set_aside(&mut self) -> Result<(), StartError> {
+        let content = self.read().map(Content::of);
+        let place = self.write(|_| {
+            aside::set_aside(self.options)
+                .map_err(|error| io::Error::other(format!("cannot set its data aside: {error}")))
+        })?;
+        self.identity = None;
+        self.stored.take();
+        if content.is_some_and(|content| !content.may_be_only_copy()) {
+            return self.write(|_| aside::delete(&place));
+        }
+        tracing::warn!(
+            revision = content.map(|content| content.revision),
+            "set aside the data that this member had before its removal, in {}; `kvorum restore` reads it; delete it when you \
+             have seen that the cluster has your data",
+            place.display()
+        );
+        Ok(())
     }
 
     /// Writes the founded-file. The member must not start before.
@@ -217,31 +344,9 @@ impl<'a> Volume<'a> {
     }
 
     fn store(&mut self, identity: Identity) -> Result<(), StartError> {
-        let dir = &self.options.data_dir;
-        identity
-            .store(&RealDisk, dir)
-            .map_err(|error| identity_error(dir, error))?;
+        directory::store_first_identity(self.dir(), &self.claim, &identity)?;
         self.identity = Some(identity);
         Ok(())
-    }
-
-    fn marker(&self) -> PathBuf {
-        self.options.data_dir.join(OBSOLETE)
-    }
-
-    fn discard_obsolete(&self) -> Result<(), StartError> {
-        let discard = || {
-            if self.identity.as_ref().is_some_and(|identity| !identity.started) {
-                tracing::info!("deleting the data that this member had before its removal");
-                placement::delete_data(self.options)?;
-            }
-            std::fs::remove_file(self.marker())?;
-            std::fs::File::open(&self.options.data_dir)?.sync_all()
-        };
-        match self.marker().exists() {
-            true => discard().map_err(|error| self.unusable(format!("cannot delete obsolete data: {error}"))),
-            false => Ok(()),
-        }
     }
 
     fn unusable(&self, why: String) -> StartError {
@@ -252,11 +357,37 @@ impl<'a> Volume<'a> {
 
 /// Keeps a removed member from running again, also while no peer tells it.
 pub(super) fn note_removal(dir: &Path, member: u64) -> io::Result<()> {
-    replace_file_durably(&RealDisk, &dir.join(REMOVED), member.to_string().as_bytes())
+    let identity = Identity::load(&RealDisk, dir).map_err(io::Error::other)?;
+    let identity = identity.filter(|identity| identity.member == member);
+    let identity = identity.ok_or_else(|| io::Error::other("it no longer has this member's identity"))?;
+    REMOVED.write(dir, identity.incarnation)?;
+    REMOVED_ID.write(dir, member.into())
 }
 
-fn is_removed(dir: &Path, member: u64) -> bool {
-    std::fs::read_to_string(dir.join(REMOVED)).is_ok_and(|id| id == member.to_string())
+/// The member's files with their sizes. They change while somebody copies or deletes there.
+pub(super) fn listing(options: &ServeOptions) -> Vec<(PathBuf, u64)> {
+    let mut found = Vec::new();
+    let identity = options.data_dir.join("identity");
+    let restoring = options.data_dir.join(".restoring");
+    let mut level = vec![
+        identity,
+        restoring,
+        placement::log_dir(options),
+        placement::store_dir(options),
+    ];
+    for _ in 0..=DEPTH_MAX {
+        for path in std::mem::take(&mut level) {
+            level.extend(
+                std::fs::read_dir(&path)
+                    .into_iter()
+                    .flatten()
+                    .flatten()
+                    .map(|entry| entry.path()),
+            );
+            found.extend(path.metadata().map(|metadata| (path, metadata.len())));
+        }
+    }
+    found
 }
 
 /// A missing directory may be a disk that is not mounted, so it does not count as a missing file.

@@ -86,6 +86,9 @@ impl Member {
             node.keep_size(wanted.clone());
             wiring.handle.set_wanted(wanted);
         }
+        let anchors = recovered.directory.claim.anchors.clone();
+        let ending = wiring.ending.clone();
+        runtime.spawn(async move { ending.report(End::Stranger(anchors.replaced().await.to_string())) });
         let network = Network::open(options, &recovered, &wiring, calls, peer_listeners)?;
         run_threads(options, &extensions.backup, recovered, wiring, network)
     }
@@ -124,13 +127,25 @@ impl Recovered {
         };
         let (identity, boot) = (directory.identity.clone(), random()? as u64);
         let node_options = node_options(options, &identity, boot)?;
-        let record = node_options.record.clone();
+        let mut record = node_options.record.clone();
         let (mut replica, damage) = recover(
             &mut directory,
             node_options,
             &store_options,
             machine_options.clone(),
         )?;
+        // With etcd's flags, the list of members outranks --initial-advertise-peer-urls, which may be stale.
+        let cluster = replica.apply.machine().cluster();
+        if let Some(listed) = cluster
+            .members
+            .get(&identity.member)
+            .filter(|_| options.etcd.identity.is_some())
+        {
+            record
+                .peer_addresses
+                .retain(|address| !listed.peer_addresses.contains(address));
+            record.peer_addresses.extend(listed.peer_addresses.clone());
+        }
         warn_if_apart(options, &identity, replica.node.raft().latest_configuration());
         let piece_bytes = options.memtable_bytes / 4;
         let limit = kvorum_mvcc::MemoryLimit::new(identity.member, boot, piece_bytes);
@@ -582,6 +597,7 @@ pub(crate) fn recover(
         Err(why) | Ok(Err(OpenError::Store(StoreError::Corrupt(why)))) => why,
         Ok(Err(error)) => return Err(StartError::other(error)),
         Ok(Ok(machine)) => {
+            directory.refuse_foreign_store(machine.cluster().uuid)?;
             let install = machine.store().install_record().map_err(StartError::other)?;
             let installed = install.map(|record| (record.index, record.term));
             let replica = assemble(node_options, wal, recovered, machine, installed, clock::now());

@@ -9,11 +9,13 @@ use std::path::Path;
 
 use kvorum_api::options::ServeOptions;
 use kvorum_mvcc::{LsmStore, SkipEntry, StateMachine, lsm};
+use kvorum_node::discovery::Content;
 use kvorum_node::recovery::{Replica, assemble};
 use kvorum_node::shell::word;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Wal};
 
+use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
 use crate::member::node_options::node_options;
@@ -21,6 +23,9 @@ use crate::threads::clock;
 
 /// Approximate size of the entries that are applied as one batch, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
+const NO_STORE: &str = "its `store` is empty; if the store is elsewhere, symlink it into this directory";
+const NO_STATE: &str =
+    "its member never received the data of its cluster; use the directory of another member, or a backup";
 
 /// The command that starts a new cluster from this data directory, quoted for a shell.
 pub(crate) fn rescue_command(data_dir: &Path) -> String {
@@ -52,7 +57,7 @@ impl Survivor {
         let disk = RealDisk;
         let identity = Identity::load(&disk, from).map_err(|error| error.to_string())?;
         let identity = identity.filter(|identity| identity.started).ok_or_else(|| {
-            match crate::directory::placement::member_below(from) {
+            match crate::directory::placement::member_below(from).or_else(|| aside::list(from).pop()) {
                 Some(below) => format!("it contains no data of a member; {} does", below.display()),
                 None => "it contains no data of a member".to_owned(),
             }
@@ -79,6 +84,7 @@ impl Survivor {
         let (last, mark) = (recovered.last_index, recovered.commit_mark);
         let open_store = match LsmStore::exists(&store_dir).map_err(|error| error.to_string())? {
             true => LsmStore::open,
+            false if identity.is_restored() => return Err(NO_STORE.to_owned()),
             false => LsmStore::create,
         };
         let store = open_store(&store_dir, lsm::Options::default()).map_err(|error| error.to_string())?;
@@ -94,6 +100,9 @@ impl Survivor {
         let installed = install.map(|record| (record.index, record.term));
         let replica = assemble(options, wal, recovered, machine, installed, clock::now());
         let mut replica = replica.map_err(|error| error.to_string())?;
+        if !Content::of(&replica.node.status()).has_state {
+            return Err(NO_STATE.to_owned());
+        }
         let known = mark.max(replica.apply.applied().index);
         apply_log(&mut replica, last)?;
         Ok(Survivor {
@@ -115,12 +124,15 @@ pub(crate) fn apply_log(replica: &mut Replica<LogDisk, LsmStore>, last: u64) -> 
     Ok(())
 }
 
-/// Copies a directory to a new one, durably.
+/// Copies a directory to a new one, durably, without what is set aside in it.
 pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if aside::is_aside(&from) || from.ends_with("lost+found") {
+            continue;
+        }
         match std::fs::metadata(&from)?.is_dir() {
             true => copy(&from, &to)?,
             false => std::fs::copy(&from, &to).and_then(|_| std::fs::File::open(&to)?.sync_all())?,

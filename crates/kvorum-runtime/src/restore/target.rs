@@ -13,7 +13,7 @@ use kvorum_wal::disk::RealDisk;
 use super::RestoreError;
 use crate::directory::identity::Identity;
 use crate::directory::log_options;
-use crate::directory::placement;
+use crate::directory::{notes, placement};
 
 /// Creates `options.data_dir`: fills a temporary directory first, and moves it into place when it is complete.
 pub(super) fn make<T>(
@@ -97,6 +97,11 @@ fn is_empty(path: &Path) -> bool {
 /// Moves the content of `from` into `to`. The file `identity` moves last, so that no member can start from an
 /// incomplete directory.
 fn move_content(from: &Path, to: &Path) -> std::io::Result<()> {
+    // A restore takes long: a disk may have been mounted, or a member started.
+    if !is_empty(to) {
+        return Err(std::io::Error::other("it is no longer empty"));
+    }
+    notes::clear(to)?;
     let mut names = std::fs::read_dir(from)?
         .map(|entry| Ok(entry?.file_name()))
         .collect::<std::io::Result<Vec<_>>>()?;

@@ -1,12 +1,15 @@
 //! Lives of clusters that look after themselves (`kvorum_node::discovery`), with whole replicas. An operator installs, resizes and
-//! installs anew; pods crash, start late, cannot be reached, and lose their volumes. `KVORUM_SIM_LIVES` sets the number of worlds.
+//! installs anew; pods crash, start late, cannot be reached, lose their volumes, get them late, or get old copies of them.
+//! `KVORUM_SIM_LIVES` sets the number of worlds.
 //!
-//! In all worlds only one cluster serves, and a leader has every acknowledged write. In *gentle* ones a volume is lost only while
-//! the cluster can bear it, and the cluster must reach its size and its best leader without help.
+//! In all worlds only one cluster serves, no member deletes the last copy of a write, and no directory counts as a source before it
+//! has its state. A leader has every acknowledged write, unless a copy was put back. In *gentle* worlds a volume is lost only while
+//! the cluster can bear it. There the cluster must reach its size and its best leader without help, and nobody advises a new one.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod pod;
+mod volume;
 mod world;
 
 use kvorum_node::discovery::Size;
@@ -50,6 +53,7 @@ impl Life {
         let (size, world) = (self.size(), &mut self.world);
         (world.settings.size, world.replicas, world.served) = (size, size, None);
         world.acknowledged.clear();
+        world.is_rolled_back = false;
         // Without an answer from every listed member, founding needs a permission.
         world.is_permitting = !world.settings.can_remember || size < NAMES.len();
         for pod in &mut world.pods {
@@ -100,9 +104,10 @@ impl Life {
         is_done
     }
 
-    fn lose_volumes(&mut self) {
-        let world = &mut self.world;
-        let can_bear = world.leader().is_some_and(|(_, status)| {
+    /// Whether the cluster is complete, and survives the loss of a volume.
+    fn can_bear_loss(&self) -> bool {
+        let world = &self.world;
+        world.leader().is_some_and(|(_, status)| {
             let (voters, size) = (
                 &status.configuration.voters,
                 Size::of(&status.cluster).map(Size::get),
@@ -118,7 +123,69 @@ impl Life {
                 && voters.len() >= 3
                 && !status.configuration.is_joint()
                 && voters.iter().all(has_volume)
-        });
+        })
+    }
+
+    /// Some pods start on the empty directories below their mount points.
+    fn mount_late(&mut self) {
+        if !self.can_bear_loss() || self.world.is_permitting {
+            return;
+        }
+        let world = &mut self.world;
+        let count = world.random.between(1, world.replicas as u64) as usize;
+        let mut disks = Vec::new();
+        for pod in &mut world.pods[..count] {
+            pod.stop(world.now);
+            disks.push((pod.volume.take(), std::mem::take(&mut pod.notes)));
+        }
+        let had_advised = world.has_advised_founding;
+        let delay = world.random.below(10 * SECOND);
+        world.until(delay, |_| false);
+        for (pod, (volume, notes)) in world.pods.iter_mut().zip(disks) {
+            if pod.volume.is_some() {
+                pod.stop(world.now + SECOND);
+            }
+            world.aside.extend(std::mem::replace(&mut pod.volume, volume));
+            pod.notes = notes;
+        }
+        self.settle(false);
+        // A majority without its disks is a reason for that advice.
+        if 2 * count >= self.world.replicas {
+            self.world.has_advised_founding = had_advised;
+        }
+    }
+
+    /// Copies a volume, lets the cluster grow or shrink and come back, and puts the copy in the volume's place.
+    fn roll_back(&mut self) {
+        // No other member corrects the copy of a sole voter.
+        if self.world.random.one_in(2) {
+            self.resize(1);
+        }
+        let size = self.world.replicas;
+        let at = self.world.random.below(size as u64) as usize;
+        let Some(copy) = self.world.pods[at]
+            .volume
+            .as_ref()
+            .map(|volume| volume.crashed(0))
+        else {
+            return;
+        };
+        for size in [self.size(), size] {
+            self.resize(size);
+            self.world.until(10 * SECOND, |_| false);
+        }
+        let world = &mut self.world;
+        world.pods[at].stop(world.now + SECOND);
+        world.pods[at].volume = Some(copy);
+        world.is_rolled_back = true;
+        for volume in world.pods.iter_mut().filter_map(|pod| pod.volume.as_mut()) {
+            volume.earlier.clear();
+        }
+    }
+
+    fn lose_volumes(&mut self) {
+        let can_bear = self.can_bear_loss();
+        let world = &mut self.world;
         // A permission that is still being given is the operator's word that nothing is lost.
         let is_vouched_for = world.is_permitting && world.served.is_some() && world.bug.is_none();
         let count = match self.is_gentle {
@@ -145,7 +212,7 @@ impl Life {
         let world = &mut self.world;
         let at = world.random.below(NAMES.len() as u64) as usize;
         let end = world.now + world.random.below(12 * SECOND);
-        match world.random.below(16) {
+        match world.random.below(20) {
             0..=3 => world.pods[at].stop(end),
             4..=6 => world.pods[at].cut_until = end,
             7 => world.pods.iter_mut().for_each(|pod| pod.stop(end)),
@@ -154,7 +221,9 @@ impl Life {
                 self.resize(size);
             }
             12..=14 => self.lose_volumes(),
-            _ if world.served.is_some() => self.install_anew(),
+            15..=16 => self.mount_late(),
+            17..=18 if !self.is_gentle && world.served.is_some() => self.roll_back(),
+            19 if world.served.is_some() => self.install_anew(),
             _ => {}
         }
     }
@@ -200,6 +269,7 @@ impl Life {
             let pause = *self.world.random.pick(&[SECOND / 2, 3 * SECOND, 15 * SECOND]);
             let pause = self.world.random.below(pause);
             self.world.until(pause, |_| false);
+            self.world.check_sources();
             self.disturb();
         }
         self.world.until(25 * SECOND, |_| false);
@@ -207,7 +277,10 @@ impl Life {
         // A resize that was given up may have taken effect.
         let is_healed = self.resize(self.world.replicas) && self.settle(self.is_gentle);
         self.world.failure.take().map_or(Ok(()), Err)?;
-        if let Some((at, _)) = self.world.leader() {
+        if self.is_gentle && is_healed && self.world.has_advised_founding {
+            return Err("a member has advised a new cluster without need".to_owned());
+        }
+        if let Some((at, _)) = self.world.leader().filter(|_| !self.world.is_rolled_back) {
             let machine = self.world.pods[at]
                 .running
                 .as_ref()
@@ -267,9 +340,11 @@ impl Life {
 fn one_cluster_serves_and_heals_itself() {
     let worlds = std::env::var("KVORUM_SIM_LIVES").map_or(30, |text| text.parse().unwrap());
     let (mut rejoined, mut writes) = (0, 0);
+    let mut snapshots = 0;
     for seed in 0..worlds {
         let mut life = Life::new(seed, None);
         life.play().unwrap_or_else(|why| panic!("world {seed}: {why}"));
+        snapshots += life.world.snapshots;
         (rejoined, writes) = (
             rejoined + life.world.rejoined,
             writes + life.world.acknowledged.len() as u64,
@@ -279,6 +354,7 @@ fn one_cluster_serves_and_heals_itself() {
         rejoined > worlds / 10,
         "only {rejoined} members came back with old volumes"
     );
+    assert!(snapshots > worlds, "only {snapshots} snapshots have arrived");
     assert!(writes > worlds * 10, "only {writes} writes were acknowledged");
 }
 
@@ -289,12 +365,19 @@ fn planted_bugs_are_found() {
         (Bug::Forgets, "two clusters"),
         (Bug::SameToken, "two clusters"),
         (Bug::StopsEarly, "does not reach its size"),
+        (Bug::DeletesObsolete, "the last copy"),
+        (Bug::NoteById, "stale note"),
+        (Bug::LooksOnce, "writes over data"),
+        (Bug::IdentityIsData, "without its state"),
     ] {
         let finds = |seed| {
             Life::new(seed, Some(bug))
                 .play()
                 .is_err_and(|why| why.contains(finding))
         };
-        assert!((0..500).any(finds), "{bug:?} was not found");
+        let seed = (0..500)
+            .position(finds)
+            .unwrap_or_else(|| panic!("{bug:?} was not found"));
+        println!("{bug:?} is found in world {seed}");
     }
 }

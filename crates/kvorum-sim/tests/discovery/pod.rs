@@ -1,19 +1,17 @@
 //! One name of the roster: its volume, and its process in the lobby or with a whole replica.
 
-use std::collections::VecDeque;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use kvorum_model::MemberRecord;
-use kvorum_mvcc::{Applied, MemStore, StateMachine};
-use kvorum_node::discovery::{Holding, Standing, Wanted};
-use kvorum_node::recovery::{Replica, assemble, founding_write};
-use kvorum_node::{Effect, Input, Options};
+use kvorum_mvcc::{Applied, MemStore, SnapshotSink, StateMachine, Store};
+use kvorum_node::discovery::{Evidence, Holding, Owner, Standing, Wanted};
+use kvorum_node::recovery::Replica;
+use kvorum_node::{Effect, Input};
 use kvorum_raft::{Micros, Persist};
-use kvorum_wal::{SimDisk, Wal, Write};
+use kvorum_wal::SimDisk;
+
+use crate::volume::Volume;
 
 pub const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
-/// As in the program, every founding gives ordinal 0 the same ID.
-pub const FOUNDER: u64 = 1 << 40;
 
 /// What all members of an installation are started with.
 #[derive(Clone)]
@@ -31,53 +29,19 @@ impl Settings {
     }
 }
 
-pub struct Volume {
-    pub id: u64,
-    pub token: String,
-    /// The UUID that its cluster has, or will get. Members of different clusters refuse each other's messages.
-    pub cluster: u128,
-    pub is_named: bool,
-    pub is_removed: bool,
-    pub has_met_other: bool,
-    incarnation: u128,
-    disk: SimDisk,
-}
-
-impl Volume {
-    pub fn new(id: u64, token: &str, cluster: u128, incarnation: u128) -> Volume {
-        let disk = SimDisk::new(incarnation as u64);
-        let first = if id == FOUNDER {
-            founding_write(&[id])
-        } else {
-            Write::default()
-        };
-        let wal = Wal::create(disk.clone(), Path::new("/log"), log_options(), b"log", &first);
-        wal.unwrap().close().unwrap();
-        Volume {
-            id,
-            token: token.to_owned(),
-            cluster,
-            is_named: id != FOUNDER,
-            is_removed: false,
-            has_met_other: false,
-            incarnation,
-            disk,
-        }
-    }
-}
-
-fn log_options() -> kvorum_wal::Options {
-    kvorum_wal::Options {
-        batch_bytes_max: 16 << 10,
-        recover_bytes_max: 16 << 10,
-        segment_bytes: 64 << 10,
-        ..kvorum_wal::Options::small()
-    }
+/// The hidden files of a data directory. They stay when the volume is deleted or replaced by a copy.
+#[derive(Default)]
+pub struct Notes {
+    pub removed: Option<u128>,
+    pub removed_id: Option<u64>,
+    pub met_other: Option<u128>,
 }
 
 pub struct Lobby {
     pub holding: Holding,
     pub incarnation: u128,
+    /// The keys that were acknowledged when it entered.
+    pub earlier: BTreeSet<u64>,
     pub permitted_until: Micros,
     /// The answers of the current survey, which ends at `decides_at`.
     pub answers: Vec<Option<Standing>>,
@@ -89,11 +53,17 @@ pub struct Running {
     /// Writes that a crash would lose.
     persists: VecDeque<Persist>,
     pub serves: bool,
+    /// The peers that wait for a snapshot, and the index that it must have.
+    wanted: BTreeMap<u64, u64>,
+    /// Snapshots to send, by peer, and received ones, by their place on the stage.
+    pub built: BTreeMap<u64, StateMachine<MemStore>>,
+    pub staged: BTreeMap<u64, StateMachine<MemStore>>,
 }
 
 #[derive(Default)]
 pub struct Pod {
     pub volume: Option<Volume>,
+    pub notes: Notes,
     /// It has a founded-file.
     pub remembers: bool,
     pub settings: Option<Settings>,
@@ -108,63 +78,50 @@ pub struct Pod {
 impl Pod {
     pub fn stop(&mut self, starts_at: Micros) {
         if let Some(volume) = &mut self.volume {
-            volume.disk = volume.disk.crash(starts_at);
+            *volume = volume.crashed(starts_at);
         }
         (self.lobby, self.running, self.starts_at) = (None, None, starts_at);
     }
 
-    pub fn enter_lobby(&mut self, settings: &Settings, incarnation: u128, decides_at: Micros) {
-        let holding = match &self.volume {
-            Some(volume) if volume.token != settings.token => Holding::Foreign,
-            Some(volume) if volume.is_removed => Holding::Obsolete(volume.cluster),
-            Some(volume) => Holding::Data(if volume.is_named { volume.cluster } else { 0 }),
-            None if self.remembers => Holding::Memory,
-            None => Holding::Nothing,
-        };
+    pub fn evidence(&self) -> Evidence {
+        let mut evidence = Evidence::default();
+        evidence.owner = self.volume.as_ref().map(|volume| {
+            let mut owner = Owner::default();
+            owner.has_token = volume.token == self.settings.as_ref().unwrap().token;
+            owner.uuid = if volume.is_named { volume.cluster } else { 0 };
+            owner.incarnation = volume.incarnation;
+            owner
+        });
+        evidence.removed = self.notes.removed;
+        evidence.met_other = self.notes.met_other;
+        evidence.remembers = self.remembers;
+        evidence
+    }
+
+    pub fn enter_lobby(
+        &mut self,
+        settings: &Settings,
+        incarnation: u128,
+        earlier: BTreeSet<u64>,
+        decides_at: Micros,
+    ) {
         self.settings = Some(settings.clone());
         self.lobby = Some(Lobby {
-            holding,
+            holding: self.evidence().holding(),
             incarnation,
+            earlier,
             permitted_until: 0,
             answers: vec![None; NAMES.len()],
             decides_at,
         });
     }
 
-    /// Starts the replica. Its store is rebuilt from the log.
+    /// Starts the replica.
     pub fn run(&mut self, name: &str, boot: u64, now: Micros) {
-        let (volume, settings) = (self.volume.as_ref().unwrap(), self.settings.as_ref().unwrap());
-        let options = Options {
-            raft: kvorum_raft::Options {
-                boot,
-                seed: boot,
-                append_bytes_max: 4 << 10,
-                promote_lag_bytes: 1 << 10,
-                retain_bytes_max: u64::MAX,
-                ..kvorum_testkit::raft_options(volume.id)
-            },
-            record: MemberRecord {
-                id: volume.id,
-                name: name.to_owned(),
-                peer_addresses: vec![format!("{name}:1")],
-                incarnation: volume.incarnation,
-                ..MemberRecord::default()
-            },
-            fresh_uuid: volume.cluster,
-            held_requests_max: 64,
-            forward_bytes_max: 1 << 16,
-            batch_bytes_max: 1 << 16,
-            log_writes_open_max: 2,
-            lease_checkpoint_interval: 300_000_000,
-            keeps_addresses: false,
-            compacts_by_age: false,
-            history_ms: kvorum_mvcc::HISTORY_MS,
-            key_bytes_max: kvorum_model::limits::KEY_BYTES_MAX as u64,
-        };
-        let (wal, recovered) =
-            Wal::open(volume.disk.clone(), Path::new("/log"), log_options(), b"log").unwrap();
-        let machine = StateMachine::open(MemStore::new(), kvorum_mvcc::Options::default()).unwrap();
-        let mut replica = assemble(options, wal, recovered, machine, None, now).unwrap();
+        let settings = self.settings.as_ref().unwrap();
+        let volume = self.volume.as_mut().unwrap();
+        let mut replica = volume.open(name, boot, now);
+        volume.install_record = None;
         replica.node.keep_size(settings.wanted());
         replica
             .node
@@ -174,6 +131,9 @@ impl Pod {
             replica,
             persists: VecDeque::new(),
             serves: false,
+            wanted: BTreeMap::new(),
+            built: BTreeMap::new(),
+            staged: BTreeMap::new(),
         }));
     }
 
@@ -186,7 +146,7 @@ impl Pod {
             (standing.wanted, standing.holding) = (wanted.names()[..settings.size].to_vec(), lobby.holding);
             (standing.can_remember, standing.is_permitted) =
                 (settings.can_remember, now < lobby.permitted_until);
-            standing.has_met_other = self.volume.as_ref().is_some_and(|volume| volume.has_met_other);
+            standing.has_met_other = self.evidence().has_met_other();
             return Some(standing);
         }
         let (status, volume) = (
@@ -205,8 +165,34 @@ impl Running {
             .then(|| Input::Persisted(self.replica.log.write(&mut self.persists).unwrap()))
     }
 
+    /// Flushes the store, after which the log is purged and new members need snapshots.
+    pub fn flush(&mut self) -> Input {
+        self.replica.apply.machine().store().flush().unwrap();
+        Input::Applied(self.replica.apply.progress())
+    }
+
+    fn build_snapshots(&mut self, inputs: &mut VecDeque<Input>) {
+        let apply = &self.replica.apply;
+        for (peer, _) in self
+            .wanted
+            .extract_if(.., |_, index| *index <= apply.applied().index)
+        {
+            let mut frames = apply.machine().snapshot();
+            let mut sink = SnapshotSink::new(MemStore::new()).unwrap();
+            while let Some(frame) = frames.next_frame().unwrap() {
+                sink.push(frame).unwrap();
+            }
+            self.built
+                .insert(peer, sink.finish(kvorum_mvcc::Options::default()).unwrap());
+            inputs.push_back(Input::SnapshotBuilt {
+                peer,
+                meta: apply.snapshot_meta().unwrap(),
+            });
+        }
+    }
+
     /// Returns the effects that concern the world, and the results of applied commands.
-    pub fn step(&mut self, now: Micros, input: Input) -> (Vec<Effect>, Vec<Applied>) {
+    pub fn step(&mut self, volume: &mut Volume, now: Micros, input: Input) -> (Vec<Effect>, Vec<Applied>) {
         let (mut inputs, mut effects) = (VecDeque::from([input]), Vec::new());
         let (mut outside, mut replies) = (Vec::new(), Vec::new());
         while let Some(input) = inputs.pop_front() {
@@ -225,12 +211,37 @@ impl Running {
                         to,
                         bytes_max,
                     } => {
-                        let entries = self.replica.log.reader().fetch(from, to, bytes_max).unwrap();
+                        let entries = self
+                            .replica
+                            .log
+                            .reader()
+                            .fetch(from, to, bytes_max)
+                            .unwrap_or_default();
                         inputs.push_back(Input::Fetched { id, entries });
+                    }
+                    Effect::Purge(base) => {
+                        inputs.extend(self.sync());
+                        volume.store = self.replica.apply.machine().store().crash();
+                        self.replica.log.purge(&base).unwrap();
+                    }
+                    Effect::BuildSnapshot { peer, at_least } => {
+                        self.wanted.insert(peer, at_least);
+                    }
+                    Effect::Install { staged, meta } => {
+                        let machine = self.staged.remove(&staged).unwrap();
+                        machine.store().flush().unwrap();
+                        volume.store = machine.store().crash();
+                        volume.install_record = Some(meta.last);
+                        let report = self.replica.apply.install(machine);
+                        inputs.push_back(Input::Installed { meta, report });
+                    }
+                    Effect::DropStaged(staged) => {
+                        self.staged.remove(&staged);
                     }
                     effect => outside.push(effect),
                 }
             }
+            self.build_snapshots(&mut inputs);
         }
         (outside, replies)
     }

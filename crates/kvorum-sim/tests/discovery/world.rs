@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_model::{Command, Envelope, MemberRecord, Origin, PutRequest};
-use kvorum_node::discovery::{Holding, Obstacle, Step, is_formed, next};
+use kvorum_mvcc::{MemStore, StateMachine};
+use kvorum_node::discovery::{Holding, Obstacle, Step, is_formed, lost_majority, next};
 use kvorum_node::{AdminReply, AdminRequest, Effect, Input, NodeStatus, PeerMessage, Proposal};
-use kvorum_raft::Micros;
+use kvorum_raft::{LogId, Message, Micros};
 use kvorum_testkit::Random;
 
-use crate::pod::{FOUNDER, NAMES, Pod, Settings, Volume};
+use crate::pod::{NAMES, Pod, Settings};
+use crate::volume::{FOUNDER, Volume};
 
 pub const SECOND: Micros = 1_000_000;
 const TICK: Micros = 50_000;
@@ -24,6 +26,22 @@ pub enum Bug {
     SameToken,
     /// Pods are stopped without waiting for their removal.
     StopsEarly,
+    /// An admitted member deletes its obsolete data.
+    DeletesObsolete,
+    /// The note of a removal counts for every member with that ID.
+    NoteById,
+    /// A waiting member does not look at its disk again.
+    LooksOnce,
+    /// Every directory with an identity counts as a source for a new cluster.
+    IdentityIsData,
+}
+
+/// A snapshot on its way.
+struct Transfer {
+    cluster: u128,
+    message: Message,
+    state: StateMachine<MemStore>,
+    arrives_at: Micros,
 }
 
 pub struct World {
@@ -41,6 +59,17 @@ pub struct World {
     pub acknowledged: BTreeSet<u64>,
     /// How often a member with obsolete data has joined again.
     pub rejoined: u64,
+    /// How many snapshots have arrived.
+    pub snapshots: u64,
+    /// Whether a waiting member has advised a new cluster.
+    pub has_advised_founding: bool,
+    /// Whether an old copy was put back in this installation. Members may then lack writes, and stop because of that.
+    pub is_rolled_back: bool,
+    /// Volumes that members have set aside, or that a mount hides.
+    pub aside: Vec<Volume>,
+    /// The incarnations that have learned of their removal.
+    removed: BTreeSet<u128>,
+    transfers: Vec<Transfer>,
     pub failure: Option<String>,
     messages: Vec<(u128, PeerMessage)>,
     /// Requests for admission by their numbers: the ordinal and incarnation of the caller.
@@ -61,6 +90,12 @@ impl World {
             served: None,
             acknowledged: BTreeSet::new(),
             rejoined: 0,
+            snapshots: 0,
+            has_advised_founding: false,
+            is_rolled_back: false,
+            aside: Vec::new(),
+            removed: BTreeSet::new(),
+            transfers: Vec::new(),
             failure: None,
             messages: Vec::new(),
             admissions: BTreeMap::new(),
@@ -100,15 +135,11 @@ impl World {
     fn tick(&mut self) {
         self.now += TICK;
         for (cluster, message) in std::mem::take(&mut self.messages) {
-            let is_for = |volume: &Volume| (volume.cluster, volume.id) == (cluster, message.to);
-            let receiver = self
-                .pods
-                .iter()
-                .position(|pod| pod.volume.as_ref().is_some_and(is_for));
-            if let Some(at) = receiver.filter(|at| self.is_reachable(*at)) {
+            if let Some(at) = self.find(cluster, message.to).filter(|at| self.is_reachable(*at)) {
                 self.step(at, Input::Peer(message));
             }
         }
+        self.deliver_snapshots();
         for at in 0..NAMES.len() {
             self.supervise(at);
             self.wait_in_lobby(at);
@@ -134,6 +165,120 @@ impl World {
         }
     }
 
+    /// The ordinal of a running member.
+    fn find(&self, cluster: u128, id: u64) -> Option<usize> {
+        let is_it = |volume: &Volume| volume.cluster == cluster && volume.id == id;
+        self.pods
+            .iter()
+            .position(|pod| pod.running.is_some() && pod.volume.as_ref().is_some_and(is_it))
+    }
+
+    fn deliver_snapshots(&mut self) {
+        let due: Vec<Transfer> = self
+            .transfers
+            .extract_if(.., |transfer| transfer.arrives_at <= self.now)
+            .collect();
+        for Transfer {
+            cluster,
+            message,
+            state,
+            ..
+        } in due
+        {
+            let Some(sender) = self.find(cluster, message.from) else {
+                continue;
+            };
+            let peer = message.to;
+            let receiver = self
+                .find(cluster, peer)
+                .filter(|at| self.is_reachable(*at) && self.is_reachable(sender));
+            if let Some(at) = receiver {
+                let staged = self.number();
+                let (term, index) = state.applied();
+                let terms = state.terms().clone();
+                self.pods[at]
+                    .running
+                    .as_mut()
+                    .unwrap()
+                    .staged
+                    .insert(staged, state);
+                self.snapshots += 1;
+                self.step(
+                    at,
+                    Input::SnapshotReceived {
+                        staged,
+                        last: LogId { term, index },
+                        terms,
+                        message,
+                    },
+                );
+            }
+            self.step(
+                sender,
+                Input::SnapshotSent {
+                    peer,
+                    ok: receiver.is_some(),
+                },
+            );
+        }
+    }
+
+    /// A directory that counts as a source has at least what was acknowledged before its member joined.
+    pub fn check_sources(&mut self) {
+        for volume in self.pods.iter().filter_map(|pod| pod.volume.as_ref()) {
+            let is_source = volume.content().has_state || self.bug == Some(Bug::IdentityIsData);
+            if is_source && volume.restores(&volume.earlier) != volume.earlier {
+                self.failure = Some(format!("member {} is a source without its state", volume.id));
+            }
+        }
+    }
+
+    /// Gets the former volume of an admitted member out of the way.
+    fn discard(&mut self, old: Volume) {
+        if old.content().may_be_only_copy() && self.bug != Some(Bug::DeletesObsolete) {
+            return self.aside.push(old);
+        }
+        let mut only_here = old.restores(&self.acknowledged);
+        for other in self
+            .pods
+            .iter()
+            .filter_map(|pod| pod.volume.as_ref())
+            .chain(&self.aside)
+        {
+            only_here = &only_here - &other.restores(&only_here);
+        }
+        if let Some(key) = only_here.first() {
+            self.failure = Some(format!("the last copy of the write {key} is deleted"));
+        }
+    }
+
+    fn note_removal(&mut self, at: usize) {
+        let pod = &mut self.pods[at];
+        let Some(volume) = &pod.volume else { return };
+        pod.notes.removed = Some(volume.incarnation);
+        pod.notes.removed_id = Some(volume.id);
+        self.removed.insert(volume.incarnation);
+    }
+
+    /// Lets a waiting member look at its disk. Returns whether it holds something else than before.
+    fn looks_again(&mut self, at: usize) -> bool {
+        let pod = &mut self.pods[at];
+        let mut evidence = pod.evidence();
+        if let Some(volume) = &pod.volume {
+            if self.bug == Some(Bug::NoteById) && pod.notes.removed_id == Some(volume.id) {
+                evidence.removed = Some(volume.incarnation);
+            }
+            if matches!(evidence.holding(), Holding::Obsolete(_))
+                && !self.removed.contains(&volume.incarnation)
+            {
+                self.failure = Some(format!("{} retires because of a stale note", NAMES[at]));
+            }
+        }
+        let holding = &mut pod.lobby.as_mut().unwrap().holding;
+        self.bug != Some(Bug::LooksOnce)
+            && std::mem::replace(holding, evidence.holding()) != evidence.holding()
+    }
+
     fn is_reachable(&self, at: usize) -> bool {
         self.pods[at].cut_until <= self.now
     }
@@ -145,7 +290,12 @@ impl World {
             self.pods[at].stop(now);
         } else if !runs && at < self.replicas && now >= pod.starts_at {
             let incarnation = self.number().into();
-            self.pods[at].enter_lobby(&self.settings, incarnation, now + self.random.below(SECOND));
+            self.pods[at].enter_lobby(
+                &self.settings,
+                incarnation,
+                self.acknowledged.clone(),
+                now + self.random.below(SECOND),
+            );
         }
     }
 
@@ -178,15 +328,23 @@ impl World {
         lobby.answers.fill(None);
         lobby.decides_at = self.now + TICK + self.random.below(2 * SECOND);
         let incarnation = lobby.incarnation;
+        if self.looks_again(at) {
+            return;
+        }
+        let lobby = self.pods[at].lobby.as_mut().unwrap();
         match (next(at, &answers), lobby.holding) {
             (Step::Found, _) => self.start(at, Some((FOUNDER, incarnation, incarnation))),
             (Step::Return, _) => self.start(at, None),
             (Step::Retire, Holding::Data(uuid)) => {
                 lobby.holding = Holding::Obsolete(uuid);
-                self.pods[at].volume.as_mut().unwrap().is_removed = true;
+                self.note_removal(at);
             }
             (Step::Wait(Obstacle::OtherCluster(_)), _) => {
-                self.pods[at].volume.as_mut().unwrap().has_met_other = true
+                self.pods[at].notes.met_other =
+                    self.pods[at].volume.as_ref().map(|volume| volume.incarnation);
+            }
+            (Step::Wait(Obstacle::NoLeader(_)), _) => {
+                self.has_advised_founding |= lost_majority(&self.settings.token, &answers).is_some();
             }
             (Step::Join(leader, uuid), _) => self.ask_for_admission(at, incarnation, leader, uuid),
             _ => {}
@@ -220,17 +378,28 @@ impl World {
 
     /// Leaves the lobby; with a new volume if its ID, cluster and incarnation are given.
     fn start(&mut self, at: usize, new: Option<(u64, u128, u128)>) {
-        let (boot, pod) = (self.number(), &mut self.pods[at]);
-        let settings = pod.settings.as_ref().unwrap();
-        if let Some((id, cluster, incarnation)) = new {
-            self.rejoined += u64::from(pod.volume.is_some());
-            if pod.volume.as_ref().is_some_and(|old| old.cluster != cluster) {
-                self.failure = Some(format!("{} deletes the data of another cluster", NAMES[at]));
-            }
-            pod.volume = Some(Volume::new(id, &settings.token, cluster, incarnation));
+        if self.looks_again(at) {
+            return;
         }
+        let settings = self.pods[at].settings.clone().unwrap();
+        let lobby = self.pods[at].lobby.take().unwrap();
+        if let Some((id, cluster, incarnation)) = new {
+            let mut volume = Volume::new(id, &settings.token, cluster, incarnation);
+            if !self.is_rolled_back && id != FOUNDER {
+                volume.earlier = lobby.earlier;
+            }
+            if let Some(old) = self.pods[at].volume.replace(volume) {
+                self.rejoined += 1;
+                if lobby.holding != Holding::Obsolete(cluster) {
+                    self.failure = Some(format!("{} writes over data that is not obsolete", NAMES[at]));
+                }
+                self.discard(old);
+            }
+        }
+        let boot = self.number();
+        let pod = &mut self.pods[at];
         pod.remembers = settings.can_remember && self.bug != Some(Bug::Forgets);
-        pod.volume.as_mut().unwrap().has_met_other = false;
+        pod.notes.met_other = None;
         pod.run(NAMES[at], boot, self.now);
     }
 
@@ -238,7 +407,8 @@ impl World {
         let Some(running) = &mut self.pods[at].running else {
             return;
         };
-        if let Some(input) = running.sync() {
+        let flushed = self.random.one_in(100).then(|| running.flush());
+        for input in flushed.into_iter().chain(running.sync()) {
             self.step(at, input);
         }
         self.step(at, Input::Tick);
@@ -299,7 +469,7 @@ impl World {
             return;
         };
         let (cluster, before) = (volume.cluster, running.replica.apply.machine().revision());
-        let (effects, replies) = running.step(now, input);
+        let (effects, replies) = running.step(volume, now, input);
         let puts = replies
             .iter()
             .filter(|reply| reply.origin.boot == 0 && reply.revision > before);
@@ -308,6 +478,22 @@ impl World {
         for effect in effects {
             match effect {
                 Effect::Send(message) if is_reachable => self.messages.push((cluster, message)),
+                Effect::SendSnapshot(message) => {
+                    let state = self.pods[at]
+                        .running
+                        .as_mut()
+                        .unwrap()
+                        .built
+                        .remove(&message.to)
+                        .unwrap();
+                    let arrives_at = now + self.random.below(3 * SECOND);
+                    self.transfers.push(Transfer {
+                        cluster,
+                        message,
+                        state,
+                        arrives_at,
+                    });
+                }
                 Effect::AdminDone { id, result } => {
                     let (joiner, incarnation) = self.admissions.remove(&id).unwrap();
                     let waits = self.pods[joiner]
@@ -323,12 +509,14 @@ impl World {
                 }
                 Effect::Removed => {
                     let status = self.status(at).unwrap();
-                    self.pods[at].volume.as_mut().unwrap().is_removed =
-                        !status.configuration.contains(status.id);
+                    if !status.configuration.contains(status.id) {
+                        self.note_removal(at);
+                    }
                     return self.pods[at].stop(now + SECOND);
                 }
+                Effect::Fatal(_) if self.is_rolled_back => return self.pods[at].stop(now + SECOND),
                 Effect::Fatal(why) => self.failure = Some(format!("{} stops: {why}", NAMES[at])),
-                Effect::PeerLostData(id) => {
+                Effect::PeerLostData(id) if !self.is_rolled_back => {
                     self.failure = Some(format!("member {id} came back without its data"))
                 }
                 _ => {}

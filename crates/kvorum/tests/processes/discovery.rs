@@ -1,5 +1,7 @@
 //! Members with `--discover`: what they do to real directories, and what they tell operators. The simulator tests their decisions.
 
+mod disks;
+
 use std::path::Path;
 
 use crate::cluster::{Cluster, Member, PATIENCE, client, turn};
@@ -102,7 +104,7 @@ async fn members_found_replace_themselves_leave_and_come_back() {
     }
     cluster.members[1..].iter_mut().for_each(Member::start);
     cluster.members[1]
-        .wait_for_log("the cluster has no leader; its data is on n0")
+        .wait_for_log("the cluster has no leader; its data is on n0 (revision 3, ")
         .await;
     cluster.members[0]
         .wait_for_log("no majority is left, because these members have no data: n1, n2")

@@ -77,3 +77,57 @@ async fn a_saved_snapshot_becomes_a_new_cluster() {
     let found = member.client().get("after").await.unwrap().unwrap();
     assert_eq!(&found.value[..], b"restore");
 }
+
+#[tokio::test]
+async fn a_directory_that_never_received_its_state_is_no_source() {
+    let place = tempfile::tempdir().unwrap();
+    let mut member = Member::new("a", place.path(), &[]);
+    let absent = crate::program::free_port();
+    member.settings.push(format!(
+        "--initial-cluster=a={},b=127.0.0.1:{absent}",
+        member.peer
+    ));
+    member.start();
+    member.wait_for_log("listening").await;
+    member.kill().await;
+    let source = member.data_dir.to_str().unwrap();
+    let target = format!("{source}-anew");
+    for command in [
+        &["restore", source, "--data-dir", &target][..],
+        &["snapshot", "save", &target, "--data-dir", source],
+    ] {
+        crate::program::try_run(command)
+            .await
+            .failed(1, &["never received the data"]);
+    }
+}
+
+#[tokio::test]
+async fn a_restored_member_serves_only_with_the_restored_store() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let old = &mut cluster.members[0];
+    old.client().put("k", "v").await.unwrap();
+    old.kill().await;
+    let mut member = Member::new("anew", cluster.dir.path(), &[]);
+    let source = old.data_dir.to_str().unwrap();
+    run(&[
+        "restore",
+        source,
+        "--name=anew",
+        "--data-dir",
+        member.data_dir.to_str().unwrap(),
+    ])
+    .await;
+    let elsewhere = format!("{source}-ssd");
+    for store in [&elsewhere, &format!("{source}/store")] {
+        member
+            .refused(&["--store-dir", store])
+            .await
+            .failed(1, &["its store is in", "move the store there"]);
+    }
+    std::fs::rename(member.data_dir.join("store"), &elsewhere).unwrap();
+    member.refused(&[]).await.failed(1, &["its store is gone"]);
+    member.settings.push(format!("--store-dir={elsewhere}"));
+    member.start();
+    assert_eq!(member.wait_for_status().await.keys, 1);
+}

@@ -1,0 +1,91 @@
+//! What a member's disk holds, and what that is worth.
+
+use kvorum_model::Revision;
+use kvorum_raft::LogId;
+
+use super::Holding;
+use crate::status::NodeStatus;
+
+/// How far the log and the store of a member have come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Content {
+    /// Whether it has received the state of its cluster. If not, it is no source for a new cluster.
+    pub has_state: bool,
+    /// The applied revision. The log may have later writes.
+    pub revision: Revision,
+    /// The last entry of the log. Of the members of one history, the one with the highest term and then index has the most.
+    pub last: LogId,
+}
+
+impl Content {
+    /// That of a replica.
+    pub fn of(status: &NodeStatus) -> Content {
+        // A member that joins has the earlier writes once it has the entry that added it.
+        let configuration = &status.configuration;
+        let was_added = configuration.contains(status.id) || configuration.removed.contains(&status.id);
+        // An initial member writes the first entry by itself.
+        let has_begun = status.last.index > 1 || status.revision > 1;
+        Content {
+            has_state: was_added && has_begun,
+            revision: status.revision,
+            last: status.last,
+        }
+    }
+
+    /// Whether it must be set aside when its member joins again.
+    ///
+    /// The admission does not prove that the cluster has these entries. If it went on from an old disk of a sole voter, it has
+    /// the same UUID, and other entries under the same terms and indexes.
+    pub fn may_be_only_copy(&self) -> bool {
+        self.last.index > 0
+    }
+}
+
+/// The identity in a data directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Owner {
+    /// Whether it has the cluster token of the settings.
+    pub has_token: bool,
+    /// The UUID of its cluster, or 0.
+    pub uuid: u128,
+    /// The random ID of its data.
+    pub incarnation: u128,
+}
+
+/// What a starting member finds on its disks.
+///
+/// Notes outlast the data that they are about, for example `rm -r DIR/*`, and another cluster gives out the same member IDs. So a
+/// note counts only for the incarnation that it names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Evidence {
+    /// `None` if the directory has no member.
+    pub owner: Option<Owner>,
+    /// The incarnation that was removed from its cluster.
+    pub removed: Option<u128>,
+    /// The incarnation that has met another cluster.
+    pub met_other: Option<u128>,
+    /// Whether a founded-file, or data that is set aside, shows that a cluster existed.
+    pub remembers: bool,
+}
+
+impl Evidence {
+    /// See [`Standing::holding`](super::Standing::holding).
+    pub fn holding(&self) -> Holding {
+        match self.owner {
+            Some(owner) if !owner.has_token => Holding::Foreign,
+            Some(owner) if self.removed == Some(owner.incarnation) => Holding::Obsolete(owner.uuid),
+            Some(owner) => Holding::Data(owner.uuid),
+            None if self.remembers => Holding::Memory,
+            None => Holding::Nothing,
+        }
+    }
+
+    /// See [`Standing::has_met_other`](super::Standing::has_met_other).
+    pub fn has_met_other(&self) -> bool {
+        self.owner
+            .is_some_and(|owner| self.met_other == Some(owner.incarnation))
+    }
+}
