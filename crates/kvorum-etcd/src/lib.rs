@@ -5,7 +5,7 @@
 //! - [`Export`] writes a state as a snapshot.
 //! - [`Directory`] adds the log and the membership of a stopped member to its database.
 //!
-//! Memory does not grow with the number of keys. No reader trusts its input or changes it.
+//! The memory of a conversion does not grow with the number of keys. No reader trusts its input or changes it.
 
 // This crate reads and writes files.
 #![allow(clippy::disallowed_methods)]
@@ -21,7 +21,7 @@ mod tests;
 
 pub use bolt::is_database;
 pub use database::{Converted, Database, Status};
-pub use directory::{Directory, Member, Position, Replay, has_log};
+pub use directory::{Directory, KeyScan, Member, Position, Replay, has_log};
 pub use export::Export;
 
 use kvorum_mvcc::StoreError;

@@ -308,6 +308,31 @@ fn an_interrupted_compaction_and_a_bump_are_completed() {
 }
 
 #[test]
+fn the_hash_for_comparing_members_ignores_compaction_and_later_changes() {
+    let hash = |changes: &[Change<'_>]| {
+        let reader = crate::bolt::Reader::open(file(&database(changes, 0, 0))).unwrap();
+        crate::directory::keys::scan(&reader, 5, 6, &mut |_, _| true)
+            .unwrap()
+            .hash
+    };
+    let all: [Change; 6] = [
+        (2, 0, b"a", 1),
+        (3, 0, b"b", 1),
+        (4, 0, b"a", 2),
+        (5, 0, b"b", 0),
+        (6, 0, b"c", 1),
+        (7, 0, b"a", 3),
+    ];
+    assert_eq!(hash(&all), hash(&all[2..]));
+    assert_eq!(hash(&all), hash(&[all[2], all[4]]));
+    for lost in 2..5 {
+        let mut rest = all.to_vec();
+        rest.remove(lost);
+        assert_ne!(hash(&all), hash(&rest));
+    }
+}
+
+#[test]
 fn what_kvorum_cannot_store_is_refused_with_a_remedy() {
     let refusal = |changes: &[Change<'_>]| converted(&database(changes, 0, 0)).err().unwrap().to_string();
     assert!(refusal(&[(2, 0, b"a", 1), (2, 1, b"a", 0)]).contains("changed one key twice"));

@@ -53,6 +53,8 @@ struct Entry {
 
 #[derive(Clone, Message)]
 struct State {
+    #[prost(uint64, tag = "1")]
+    term: u64,
     #[prost(uint64, tag = "3")]
     commit: u64,
 }
@@ -63,6 +65,17 @@ struct Snapshot {
     index: u64,
     #[prost(uint64, tag = "2")]
     term: u64,
+    #[prost(message, optional, tag = "3")]
+    roles: Option<Roles>,
+}
+
+/// Raft's own list of the members (`ConfState`).
+#[derive(Clone, Message)]
+pub(super) struct Roles {
+    #[prost(uint64, repeated, tag = "1")]
+    pub voters: Vec<u64>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub learners: Vec<u64>,
 }
 
 /// An entry whose data stays in its file.
@@ -85,6 +98,12 @@ pub(super) struct Log {
     pub commit: u64,
     /// The newest snapshot that is committed.
     pub snapshot: Position,
+    /// The roles as of that snapshot. etcd 3.4 does not log them.
+    pub roles: Roles,
+    /// All committed snapshots, oldest first.
+    pub snapshots: Vec<Position>,
+    /// The member's current term.
+    pub term: u64,
     /// Contiguous.
     entries: Vec<Stored>,
 }
@@ -110,8 +129,13 @@ pub(super) fn files(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 impl Log {
-    pub(super) fn read(dir: &Path) -> Result<Log, Error> {
-        let files = files(dir)?;
+    pub(super) fn read(dirs: &[&Path]) -> Result<Log, Error> {
+        let mut files = dirs
+            .iter()
+            .map(|dir| files(dir))
+            .collect::<io::Result<Vec<_>>>()?
+            .concat();
+        files.sort();
         if let Some(pair) = files.windows(2).find(|pair| pair[1].0 - pair[0].0 != 1) {
             return Err(damaged(format!(
                 "the log file after {} is missing",
@@ -138,11 +162,12 @@ impl Log {
                             bytes,
                         });
                     }
-                    STATE => log.commit = decode::<State>(record.data, "the state of the log")?.commit,
-                    SNAPSHOT => {
-                        let snapshot: Snapshot = decode(record.data, "a snapshot of the log")?;
-                        snapshots.push(Position::new(snapshot.term, snapshot.index));
+                    STATE => {
+                        let state: State = decode(record.data, "the state of the log")?;
+                        log.commit = state.commit;
+                        log.term = state.term;
                     }
+                    SNAPSHOT => snapshots.push(decode::<Snapshot>(record.data, "a snapshot of the log")?),
                     CRC => {}
                     other => {
                         return Err(damaged(format!(
@@ -155,12 +180,13 @@ impl Log {
         if log.metadata.member == 0 {
             return Err(damaged("the log does not name its member"));
         }
-        let committed = snapshots
-            .into_iter()
-            .filter(|snapshot| snapshot.index <= log.commit);
-        log.snapshot = committed
-            .max_by_key(|snapshot| snapshot.index)
-            .unwrap_or_default();
+        snapshots.retain(|snapshot| snapshot.index <= log.commit);
+        snapshots.sort_by_key(|snapshot| snapshot.index);
+        for snapshot in snapshots {
+            log.snapshot = Position::new(snapshot.term, snapshot.index);
+            log.roles = snapshot.roles.unwrap_or_default();
+            log.snapshots.push(log.snapshot);
+        }
         // A snapshot from the leader has replaced the entries that were written before it.
         if log
             .entries

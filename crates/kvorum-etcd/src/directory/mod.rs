@@ -3,20 +3,26 @@
 //! Its database lags behind its log, and so does the commit index in the log. Acknowledged writes may lie beyond both. A
 //! conversion therefore applies the whole log, as this member would if it were elected.
 
+pub(crate) mod keys;
 mod log;
 mod members;
 mod requests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
+use kvorum_model::{Alarm, Command, Revision};
 use kvorum_mvcc::exchange::Extras;
 use kvorum_mvcc::{ApplyEntry, MemoryLimit, Payload, Store};
+use kvorum_proto::etcdserverpb::AlarmType;
+use kvorum_proto::etcdserverpb::alarm_request::AlarmAction;
 
+pub use self::keys::KeyScan;
 use self::log::{Log, Stored};
 pub use self::members::Member;
 use self::members::Members;
+use crate::bolt::Reader;
 use crate::database::{Converted, Database};
 use crate::{Error, Progress, damaged};
 
@@ -66,8 +72,11 @@ pub fn has_log(dir: &Path) -> bool {
 #[derive(Debug)]
 pub struct Directory {
     database: Database,
+    /// The pages of `database`.
+    pages: Reader,
     log: Log,
     members: Members,
+    committed_members: Members,
     /// The entries that the database lacks.
     unapplied: Vec<Stored>,
     _lock: File,
@@ -76,6 +85,11 @@ pub struct Directory {
 impl Directory {
     /// Reads the log, and checks that it fits the database. `snap` is `member/snap`; `wal` is `member/wal` or `--wal-dir`.
     pub fn open(snap: &Path, wal: &Path) -> Result<Directory, Error> {
+        Directory::open_with(snap, &[wal], 1)
+    }
+
+    /// Like [`Directory::open`], for a log whose files are spread over `wal`, and for this value of `--max-learners`.
+    pub fn open_with(snap: &Path, wal: &[&Path], learners_max: usize) -> Result<Directory, Error> {
         let open = |name: &str| {
             let path = snap.join(name);
             File::open(&path).map_err(|error| damaged(format!("cannot open {}: {error}", path.display())))
@@ -91,13 +105,13 @@ impl Directory {
             TryLockError::Error(error) => Error::Io(error),
         })?;
         let log = Log::read(wal)?;
-        let mut database = Database::open(open("db")?).map_err(in_database)?;
+        let mut file = open("db")?;
+        let mut database = Database::open(file.try_clone()?).map_err(in_database)?;
         if database.consistent_index()? < log.snapshot.index {
             // The member stopped while it installed the leader's database.
             let received = open(&format!("{:016x}.snap.db", log.snapshot.index));
-            let received =
-                received.map_err(|_| inconsistent("the database is older than the last snapshot"))?;
-            database = Database::open(received).map_err(in_database)?;
+            file = received.map_err(|_| inconsistent("the database is older than the last snapshot"))?;
+            database = Database::open(file.try_clone()?).map_err(in_database)?;
         }
         let (applied, last) = (database.consistent_index()?, log.last().index);
         if applied.max(log.commit) > last {
@@ -110,19 +124,20 @@ impl Directory {
             let lacking = || inconsistent(&format!("the log lacks the entries after {index}"));
             log.after(index).ok_or_else(lacking)
         };
-        let of_snapshot = match (database.storage_version().is_empty(), log.snapshot.index) {
-            (true, 0) => Some(Members::default()),
-            (true, _) => Members::of_snapshot(snap, log.snapshot)?,
-            (false, _) => None,
-        };
-        let (mut members, as_of) = match of_snapshot {
-            Some(members) => (members, log.snapshot.index),
-            None => (Members::of_database(&database)?, applied),
-        };
-        for entry in after(as_of)?.iter().filter(|entry| entry.is_configuration) {
-            members.apply(log.data(entry)?)?;
+        let learners_max = members::learners_max(&database, learners_max)?;
+        let mut members = Members::stored(snap, &database, &log)?;
+        let mut before_pending = None;
+        for entry in after(members.stored_at)?
+            .iter()
+            .filter(|entry| entry.is_configuration)
+        {
+            // A leader proposes a change only when the one before is committed, so only the last can be pending.
+            before_pending = (entry.position.index > applied.max(log.commit)).then(|| members.clone());
+            members.apply(log.data(entry)?, learners_max)?;
         }
         Ok(Directory {
+            committed_members: before_pending.unwrap_or_else(|| members.clone()),
+            pages: Reader::open(file)?,
             unapplied: after(applied)?.to_vec(),
             database,
             log,
@@ -148,9 +163,56 @@ impl Directory {
 
     /// The highest index that this member knows to be committed.
     pub fn committed(&self) -> u64 {
-        self.log
-            .commit
-            .max(self.last().index - self.unapplied.len() as u64)
+        self.log.commit.max(self.applied())
+    }
+
+    /// The last entry that the database includes.
+    pub fn applied(&self) -> u64 {
+        self.last().index - self.unapplied.len() as u64
+    }
+
+    /// The highest term that this member has seen.
+    pub fn term(&self) -> u64 {
+        self.log.term.max(self.last().term)
+    }
+
+    /// The size of the database, with its free pages.
+    pub fn database_bytes(&self) -> u64 {
+        self.pages.bytes()
+    }
+
+    /// The revision of the last compaction in the database; 0 for none.
+    pub fn compacted(&self) -> Result<Revision, Error> {
+        Ok(self.database.extras().map_err(in_database)?.compacted)
+    }
+
+    /// Reads all keys of the database. Hashes those as of `from`, which must not be compacted, and each later change up to `to`.
+    pub fn scan(&self, from: Revision, to: Revision, progress: Progress<'_>) -> Result<KeyScan, Error> {
+        keys::scan(&self.pages, from, to, progress).map_err(in_database)
+    }
+
+    /// The members that the alarm CORRUPT names after the whole log.
+    pub fn corrupt_members(&self) -> Result<BTreeSet<u64>, Error> {
+        let alarms = self.database.extras().map_err(in_database)?.alarms.into_iter();
+        let mut named: BTreeSet<u64> = alarms
+            .filter_map(|(alarm, member)| (alarm == Alarm::Corrupt).then_some(member))
+            .collect();
+        for entry in self.unapplied.iter().filter(|entry| !entry.is_configuration) {
+            let request = requests::alarm(self.log.data(entry)?)?;
+            if let Some(request) = request.filter(|request| request.alarm() == AlarmType::Corrupt) {
+                match request.action() {
+                    AlarmAction::Activate => named.insert(request.member_id),
+                    AlarmAction::Deactivate => named.remove(&request.member_id),
+                    AlarmAction::Get => continue,
+                };
+            }
+        }
+        Ok(named)
+    }
+
+    /// The members without a last change that may be uncommitted. etcd would count their votes.
+    pub fn committed_members(&self) -> &BTreeMap<u64, Member> {
+        &self.committed_members.present
     }
 
     /// The members after the whole log, by ID. There are none if this member has never received its cluster's state.
@@ -172,11 +234,19 @@ impl Directory {
             .machine
             .limit_memory(MemoryLimit::new(1, 1, PIECE_BYTES));
         for entry in self.unapplied.iter().filter(|entry| !entry.is_configuration) {
-            let Some((payload, key_bytes)) = self.command(entry, &replay)? else {
+            let Some(envelope) = requests::translate(entry.position.index, self.log.data(entry)?, &replay)?
+            else {
                 continue;
             };
-            converted.key_bytes = converted.key_bytes.max(key_bytes);
             let machine = &mut converted.machine;
+            // Unlike the state machine, etcd keeps leases and their keys during this alarm.
+            if matches!(envelope.command, Command::LeaseRevoke { .. })
+                && machine.cluster().has_alarm(Alarm::Corrupt)
+            {
+                continue;
+            }
+            converted.key_bytes = converted.key_bytes.max(requests::key_bytes(&envelope.command));
+            let payload = Payload::Command(envelope.encode());
             let (term, applied) = machine.applied();
             let index = applied + 1;
             let failed = |why| damaged(format!("cannot apply entry {}: {why}", entry.position.index));
@@ -202,17 +272,6 @@ impl Directory {
             }
         }
         Ok(extras)
-    }
-
-    /// The command of an entry, and the length of its longest key.
-    fn command(&self, entry: &Stored, replay: &Replay) -> Result<Option<(Payload, usize)>, Error> {
-        let envelope = requests::translate(entry.position.index, self.log.data(entry)?, replay)?;
-        Ok(envelope.map(|envelope| {
-            (
-                Payload::Command(envelope.encode()),
-                requests::key_bytes(&envelope.command),
-            )
-        }))
     }
 }
 

@@ -98,6 +98,14 @@ pub(super) fn is_checkpoint(data: Bytes) -> Result<bool, Error> {
     Ok(matches!(parse(data)?.change, Some(Change::Checkpoint(()))))
 }
 
+/// The request, if it concerns an alarm.
+pub(super) fn alarm(data: Bytes) -> Result<Option<pb::AlarmRequest>, Error> {
+    match parse(data)?.change {
+        Some(Change::Alarm(request)) => Ok(Some(request)),
+        _ => Ok(None),
+    }
+}
+
 /// The command of the entry at `index`; `None` if it changes nothing.
 pub(super) fn translate(index: u64, data: Bytes, replay: &Replay) -> Result<Option<Envelope>, Error> {
     let Request { header, change } = parse(data)?;
