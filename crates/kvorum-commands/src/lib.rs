@@ -34,6 +34,7 @@ pub mod send;
 pub mod signals;
 pub mod snapshot;
 pub mod status;
+pub mod swap;
 mod table;
 pub mod tree;
 pub mod txn;

@@ -3,7 +3,10 @@
 //! Their logs differ, so only one directory is converted, and Raft copies the result to the others. Like a leader, the founder
 //! needs a majority whose logs are not ahead of its own. It therefore has every acknowledged write.
 //!
-//! Each member asks the others for their [`Standing`] again and again, and calls [`next`] with the answers. Answers may be late
+//! **Compare before trust.** A member becomes a candidate only if its keys agree with those of a majority, and the alarm CORRUPT does
+//! not name it. If no member qualifies, all wait without a choice until an operator chooses one. Only that can drop writes.
+//!
+//! Each member asks the others for their [`Evidence`] again and again, and calls [`decide`] with the answers. Answers may be late
 //! or missing. The caller must follow these rules:
 //!
 //! - It makes a [`Choice`] durable before it shows it or acts on it.
@@ -15,7 +18,15 @@
 //!
 //! **Limit.** If a candidate fails before the others have its data, they wait until it is back.
 
-use kvorum_raft::{Configuration, Index, MemberId, Term};
+mod candidates;
+mod evidence;
+mod released;
+
+use kvorum_raft::{Index, MemberId, Term};
+
+pub use self::evidence::{Evidence, Keys, Span};
+#[allow(deprecated)]
+pub use self::released::next;
 
 /// The end of a member's etcd log. Ranks order as Raft compares logs; the ID breaks ties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +45,10 @@ impl Rank {
     pub fn new(term: Term, index: Index, member: MemberId) -> Rank {
         Rank { term, index, member }
     }
+
+    fn is_ahead_of(self, other: Rank) -> bool {
+        (self.term, self.index) > (other.term, other.index)
+    }
 }
 
 /// What a member has committed itself to.
@@ -48,7 +63,7 @@ pub enum Choice {
     Founder(Rank),
 }
 
-/// What a member tells the others.
+/// The part of a member's [`Evidence`] that it stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Standing {
@@ -69,6 +84,10 @@ impl Standing {
             choice,
         }
     }
+
+    fn is_candidate(&self) -> bool {
+        self.choice == Choice::Supports(self.rank)
+    }
 }
 
 /// What a member does next.
@@ -83,36 +102,43 @@ pub enum Step {
     WaitForMajority,
     /// Wait for this member to convert its directory, or to find a majority.
     WaitFor(MemberId),
+    /// Hash the revisions that this member shares with each other one, and wait until they have done so.
+    Compare,
+    /// No majority agrees on the data. Wait for more members, or until an operator chooses one.
+    WaitForOperator,
 }
 
-/// The next step of a member that has no founder yet. `configuration` is the newest one in its etcd log, `peers` are the
-/// answers of other members, and `meets_etcd` says whether one of the members has answered as etcd.
-pub fn next(own: &Standing, configuration: &Configuration, peers: &[Standing], meets_etcd: bool) -> Step {
-    let founded = peers
-        .iter()
-        .find(|peer| matches!(peer.choice, Choice::Founder(_)));
-    if let Some(peer) = founded {
+/// The next step of a member that has no founder yet. `peers` are the answers of other members, and `meets_etcd` says whether one of
+/// the members has answered as etcd.
+pub fn decide(own: &Evidence, peers: &[Evidence], meets_etcd: bool) -> Step {
+    let standings = || peers.iter().map(|peer| peer.standing);
+    if let Some(peer) = standings().find(|peer| matches!(peer.choice, Choice::Founder(_))) {
         return Step::Choose(peer.choice);
     }
-    let is_majority = |counts: &dyn Fn(&Standing) -> bool| {
-        let agrees =
-            |id| id == own.rank.member || peers.iter().any(|peer| peer.rank.member == id && counts(peer));
-        own.is_voter && configuration.has_quorum(agrees)
-    };
-    let is_candidate = |member: &Standing| member.choice == Choice::Supports(member.rank);
-    let above = |rank: Rank| {
-        let candidates = peers.iter().filter(|peer| is_candidate(peer) && peer.rank > rank);
-        let best = candidates.map(|peer| peer.rank).max();
+    let support = |is_acceptable: &dyn Fn(&Evidence) -> bool| {
+        let candidates = peers
+            .iter()
+            .filter(|peer| peer.standing.is_candidate() && is_acceptable(peer));
+        let best = candidates.map(|peer| peer.standing.rank).max();
         best.map(|best| Step::Choose(Choice::Supports(best)))
     };
-    match own.choice {
-        Choice::Founder(_) => Step::Choose(own.choice),
-        Choice::Supports(_) if is_candidate(own) => match is_majority(&|peer| peer.choice == own.choice) {
-            true => Step::Choose(Choice::Founder(own.rank)),
-            false => above(own.rank).unwrap_or(Step::WaitForMajority),
-        },
+    let above = |rank: Rank| support(&|peer| peer.standing.rank > rank);
+    let Standing { rank, choice, .. } = own.standing;
+    match choice {
+        Choice::Founder(_) => Step::Choose(choice),
+        Choice::Supports(candidate) if candidate == rank => {
+            let supports = |id| {
+                id == rank.member || standings().any(|peer| peer.rank.member == id && peer.choice == choice)
+            };
+            // A member gives up committed writes only for a founder that it has supported.
+            let is_early = own.is_chosen && standings().any(|peer| peer.choice == Choice::None);
+            match own.committed.has_quorum(supports) && !is_early {
+                true => Step::Choose(Choice::Founder(rank)),
+                false => above(rank).unwrap_or(Step::WaitForMajority),
+            }
+        }
         Choice::Supports(candidate) => {
-            let has_given_up = peers.iter().any(|peer| {
+            let has_given_up = standings().any(|peer| {
                 let supports_another = matches!(peer.choice, Choice::Supports(other) if other > candidate);
                 peer.rank.member == candidate.member && supports_another
             });
@@ -120,13 +146,7 @@ pub fn next(own: &Standing, configuration: &Configuration, peers: &[Standing], m
             better.unwrap_or(Step::WaitFor(candidate.member))
         }
         Choice::None if meets_etcd => Step::WaitForEtcd,
-        Choice::None => above(own.rank).unwrap_or_else(|| {
-            let ahead = peers.iter().filter(|peer| peer.is_voter && peer.rank > own.rank);
-            match ahead.map(|peer| peer.rank).max() {
-                Some(best) => Step::WaitFor(best.member),
-                None if is_majority(&|peer| peer.rank < own.rank) => Step::Choose(Choice::Supports(own.rank)),
-                None => Step::WaitForMajority,
-            }
-        }),
+        Choice::None => support(&|peer| peer.is_chosen || !rank.is_ahead_of(peer.standing.rank))
+            .unwrap_or_else(|| candidates::nominate(own, peers)),
     }
 }

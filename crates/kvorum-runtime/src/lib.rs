@@ -23,6 +23,7 @@ mod restore;
 mod serve;
 mod threads;
 
+pub use adoption::{SwapError, Unswap, choose_founder};
 pub use directory::force::force_new_cluster;
 pub use directory::placement::choose_data_dir;
 pub use directory::{has_data, is_initialized};

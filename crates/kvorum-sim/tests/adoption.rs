@@ -1,9 +1,10 @@
 //! The agreement on the member whose etcd directory is taken over (`kvorum_node::adoption`), in random worlds. Members start,
-//! crash and go back to etcd in any order; answers are lost or late. `KVORUM_SIM_ADOPTIONS` sets the number of worlds.
+//! crash and go back to etcd in any order; answers are lost or late. Some databases are damaged, and some logs end with a pending
+//! change of the members. `KVORUM_SIM_ADOPTIONS` sets the number of worlds.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use kvorum_node::adoption::{Choice, Rank, Standing, Step, next};
+use kvorum_node::adoption::{Choice, Evidence, Keys, Rank, Span, Standing, Step, decide};
 use kvorum_raft::Configuration;
 use kvorum_testkit::Random;
 
@@ -16,6 +17,12 @@ enum Bug {
     NoFence,
     /// Ranks are taken from the stored commit index, which lags.
     RankOfCommit,
+    /// Members do not tell their hashes.
+    NoComparison,
+    /// Members do not read the alarms.
+    AlarmIgnored,
+    /// A change of the members counts before it is committed.
+    PendingCounts,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,8 +41,16 @@ struct Member {
     /// The log that it has converted.
     converted: Option<(u64, u64)>,
     /// The answers of its current round. They may be very old when it ends.
-    answers: Vec<Standing>,
+    answers: Vec<Evidence>,
     meets_etcd: bool,
+    /// Members with different numbers have different keys. 0 is what clients wrote.
+    damage: u64,
+    /// Whether this process has hashed its keys.
+    has_hashed: bool,
+    /// The member that the last entry of its log removes.
+    pending_removal: Option<u64>,
+    is_chosen: bool,
+    waits_for_operator: bool,
 }
 
 struct World {
@@ -49,6 +64,8 @@ struct World {
     founder: Option<Rank>,
     /// How often a member changed its candidate.
     changes: u64,
+    /// The member that the alarm CORRUPT names.
+    corrupt: Option<u64>,
 }
 
 impl World {
@@ -57,6 +74,8 @@ impl World {
         let (voters, learners) = (random.between(1, 5), random.below(2));
         let mut configuration = Configuration::of_voters(1..=voters);
         configuration.learners.extend(voters + 1..=voters + learners);
+        let is_sick = random.one_in(3);
+        let corrupt = (is_sick && random.one_in(3)).then(|| random.between(1, voters));
         let member = |id| Member {
             id,
             runs: Runs::Etcd,
@@ -65,12 +84,23 @@ impl World {
             converted: None,
             answers: Vec::new(),
             meets_etcd: false,
+            damage: if is_sick && random.one_in(3) {
+                random.between(1, 2)
+            } else {
+                0
+            },
+            has_hashed: false,
+            pending_removal: None,
+            is_chosen: false,
+            waits_for_operator: false,
         };
+        let members = (1..=voters + learners).map(member).collect();
         World {
             random,
             bug,
             configuration,
-            members: (1..=voters + learners).map(member).collect(),
+            members,
+            corrupt,
             term: 1,
             acknowledged: (1, 1),
             founder: None,
@@ -96,17 +126,56 @@ impl World {
             .collect();
         self.term += 1;
         let written = (self.term, index + 1);
-        reached
-            .iter()
-            .for_each(|id| self.members[*id as usize - 1].log = written);
-        if self.configuration.has_quorum(|id| reached.contains(&id)) {
+        let is_committed = self.configuration.has_quorum(|id| reached.contains(&id));
+        if is_committed {
             self.acknowledged = written;
         }
+        let removes = !is_committed && self.random.one_in(2);
+        let removal = removes.then(|| self.random.between(1, self.members.len() as u64));
+        for id in reached {
+            let member = &mut self.members[id as usize - 1];
+            // Later writes are under way.
+            let more = if id == leader { 3 } else { self.random.below(4) };
+            member.log = (written.0, written.1 + more);
+            member.pending_removal = removal;
+        }
+    }
+
+    fn evidence(&self, at: usize) -> Evidence {
+        let member = &self.members[at];
+        let mut evidence = Evidence::new(member.standing, &self.configuration);
+        evidence
+            .latest
+            .voters
+            .retain(|id| member.pending_removal != Some(*id));
+        if self.bug == Some(Bug::PendingCounts) {
+            evidence.committed = evidence.latest.clone();
+        }
+        evidence
+            .corrupt
+            .extend(self.corrupt.filter(|_| self.bug != Some(Bug::AlarmIgnored)));
+        evidence.is_chosen = member.is_chosen;
+        // One write per term changes a key.
+        let applied = member.log.0.min(self.acknowledged.0);
+        let hashes =
+            (1..=applied).map(|revision| (Span::new(0, revision as i64), revision << 8 | member.damage));
+        evidence.keys = match member.has_hashed {
+            _ if self.bug == Some(Bug::NoComparison) => Keys::Unknown,
+            true => Keys::Read {
+                applied,
+                span: Span::new(0, applied as i64),
+                hashes: hashes.collect(),
+            },
+            false => Keys::Unread,
+        };
+        evidence
     }
 
     fn restart(&mut self, at: usize, runs: Runs) {
         let member = &mut self.members[at];
         (member.answers, member.meets_etcd) = (Vec::new(), false);
+        member.has_hashed = !self.random.one_in(8);
+        member.waits_for_operator = false;
         if self.bug == Some(Bug::ChoiceNotDurable) && matches!(member.standing.choice, Choice::Supports(_)) {
             member.standing.choice = Choice::None;
         }
@@ -123,20 +192,17 @@ impl World {
     }
 
     fn ask(&mut self, at: usize, other: usize) {
-        let (runs, answer) = (self.members[other].runs, self.members[other].standing);
+        let runs = self.members[other].runs;
+        let answer = self.evidence(other);
         let member = &mut self.members[at];
-        if at != other
-            && !member
-                .answers
-                .iter()
-                .any(|known| known.rank.member == answer.rank.member)
-        {
+        if at != other && !member.answers.iter().any(|known| known.id() == answer.id()) {
             member.meets_etcd |= runs == Runs::Etcd;
             member.answers.extend((runs == Runs::Kvorum).then_some(answer));
         }
     }
 
     fn step(&mut self, at: usize) -> Result<(), String> {
+        let evidence = self.evidence(at);
         let member = &mut self.members[at];
         let (answers, meets_etcd) = (
             std::mem::take(&mut member.answers),
@@ -146,7 +212,9 @@ impl World {
         if member.runs != Runs::Kvorum || matches!(own.choice, Choice::Founder(_)) {
             return Ok(());
         }
-        match next(&own, &self.configuration, &answers, meets_etcd) {
+        let step = decide(&evidence, &answers, meets_etcd);
+        member.waits_for_operator = step == Step::WaitForOperator;
+        match step {
             Step::Choose(Choice::Supports(rank)) if rank == own.rank && member.converted.is_none() => {
                 member.converted = Some(member.log);
             }
@@ -162,7 +230,7 @@ impl World {
                     return Err(format!("two founders: {rank:?} and {:?}", self.founder));
                 }
             }
-            _ => {}
+            _ => member.has_hashed = true,
         }
         Ok(())
     }
@@ -172,7 +240,18 @@ impl World {
             return Ok(());
         };
         let member = |id: u64| &self.members[id as usize - 1];
-        if member(founder.member).converted < Some(self.acknowledged) {
+        let is_chosen = member(founder.member).is_chosen;
+        if !is_chosen && self.corrupt == Some(founder.member) {
+            return Err(format!("the alarm names {founder:?}"));
+        }
+        if !is_chosen
+            && !self
+                .configuration
+                .has_quorum(|id| member(id).damage == member(founder.member).damage)
+        {
+            return Err(format!("no majority has the keys of {founder:?}"));
+        }
+        if !is_chosen && member(founder.member).converted < Some(self.acknowledged) {
             return Err(format!("{founder:?} lacks the write at {:?}", self.acknowledged));
         }
         match self
@@ -184,9 +263,20 @@ impl World {
         }
     }
 
+    /// Lets the members go on without faults.
+    fn settle(&mut self) -> Result<(), String> {
+        let count = self.members.len();
+        for at in (0..count).cycle().take(10 * count) {
+            (0..count).for_each(|other| self.ask(at, other));
+            self.step(at)?;
+            self.check()?;
+        }
+        Ok(())
+    }
+
     fn play(&mut self) -> Result<(), String> {
         let count = self.members.len();
-        (0..self.random.below(4)).for_each(|_| self.etcd_writes());
+        (0..self.random.below(6)).for_each(|_| self.etcd_writes());
         let loss = self.random.between(2, 6);
         for _ in 0..self.random.below(400) {
             let at = self.random.below(count as u64) as usize;
@@ -217,8 +307,10 @@ impl World {
         }
         // In the end all run kvorum. Only a member that has made no choice may stay away.
         let away = self.random.below(count as u64) as usize;
+        let is_present = |id| id != self.members[away].id;
         let is_needed = self.members[away].standing.choice != Choice::None
-            || !self.configuration.has_quorum(|id| id != self.members[away].id);
+            || !self.configuration.has_quorum(is_present)
+            || (0..count).any(|at| !self.evidence(at).founded().has_quorum(is_present));
         for at in 0..count {
             self.restart(
                 at,
@@ -229,10 +321,20 @@ impl World {
                 },
             );
         }
-        for at in (0..count).cycle().take(8 * count) {
-            (0..count).for_each(|other| self.ask(at, other));
-            self.step(at)?;
-            self.check()?;
+        self.settle()?;
+        let offered = (0..count)
+            .filter(|at| self.members[*at].waits_for_operator && self.members[*at].standing.is_voter);
+        let offered: Vec<usize> = offered.collect();
+        if !offered.is_empty() {
+            let is_sound = |id: u64| {
+                let member = &self.members[id as usize - 1];
+                member.runs == Runs::Kvorum && member.damage == 0 && self.corrupt != Some(id)
+            };
+            if self.configuration.has_quorum(is_sound) {
+                return Err("a sound majority waits for the operator".to_owned());
+            }
+            self.members[*self.random.pick(&offered)].is_chosen = true;
+            self.settle()?;
         }
         let mut running = self.members.iter().filter(|member| member.runs == Runs::Kvorum);
         match running.all(|member| matches!(member.standing.choice, Choice::Founder(_))) {
@@ -249,11 +351,17 @@ fn worlds() -> u64 {
 #[test]
 fn members_agree_on_one_founder_that_has_every_acknowledged_write() {
     let mut changes = 0;
+    let mut choices = 0;
     for seed in 0..worlds() {
         let mut world = World::new(seed, None);
         world.play().unwrap_or_else(|why| panic!("world {seed}: {why}"));
         changes += world.changes;
+        choices += u64::from(world.members.iter().any(|member| member.is_chosen));
     }
+    assert!(
+        choices > worlds() / 100,
+        "the operator chose only {choices} times"
+    );
     assert!(
         changes > worlds() / 100,
         "candidates competed only {changes} times"
@@ -266,6 +374,9 @@ fn planted_bugs_are_found() {
         (Bug::ChoiceNotDurable, "could start on a majority"),
         (Bug::NoFence, "lacks the write"),
         (Bug::RankOfCommit, "lacks the write"),
+        (Bug::NoComparison, "no majority has the keys"),
+        (Bug::AlarmIgnored, "the alarm names"),
+        (Bug::PendingCounts, "no majority has the keys"),
     ] {
         let finds = |seed| {
             World::new(seed, Some(bug))
@@ -274,4 +385,39 @@ fn planted_bugs_are_found() {
         };
         assert!((0..200_000).any(finds), "{bug:?} was not found");
     }
+}
+
+/// A member of three whose log ends at `index`, with these hashes of the revisions up to 1, 2 and so on.
+fn with_keys(id: u64, index: u64, hashes: &[u64]) -> Evidence {
+    let standing = Standing::new(Rank::new(1, index, id), true, Choice::None);
+    let mut member = Evidence::new(standing, &Configuration::of_voters(1..=3));
+    member.keys = Keys::Read {
+        applied: index,
+        span: Span::new(0, hashes.len() as i64),
+        hashes: hashes
+            .iter()
+            .zip(1..)
+            .map(|(hash, revision)| (Span::new(0, revision), *hash))
+            .collect(),
+    };
+    member
+}
+
+#[test]
+fn a_member_that_is_behind_a_difference_does_not_decide_it() {
+    let behind = with_keys(1, 1, &[7]);
+    let mut peers = [with_keys(2, 2, &[7, 8]), with_keys(3, 2, &[7, 9])];
+    assert_eq!(decide(&behind, &peers, false), Step::WaitForOperator);
+    peers[0].corrupt.insert(3);
+    assert_eq!(decide(&behind, &peers, false), Step::WaitFor(2));
+}
+
+#[test]
+fn a_database_that_has_skipped_a_write_or_is_unreadable_does_not_found() {
+    let own = with_keys(1, 2, &[7, 8]);
+    let mut peers = [with_keys(2, 2, &[7, 8]), with_keys(3, 2, &[7])];
+    assert_eq!(decide(&own, &peers, false), Step::WaitFor(2));
+    peers[1].keys = Keys::Damaged;
+    assert_eq!(decide(&own, &peers, false), Step::WaitFor(2));
+    assert_eq!(decide(&own, &peers[1..], false), Step::WaitForOperator);
 }

@@ -48,6 +48,10 @@ pub enum Command {
     Cluster(kvorum_commands::cluster::ClusterArgs),
     /// Let a cluster that follows etcd take over from it
     Promote(kvorum_commands::follow::PromoteArgs),
+    /// Choose whose etcd data the cluster takes over, if no majority agrees
+    Choose(kvorum_commands::swap::ChooseArgs),
+    /// Give a data directory back to etcd, as it was before kvorum took it over
+    Unswap(kvorum_commands::swap::UnswapArgs),
     /// Save the endpoints, certificates and user of clusters, and switch between them
     Context(context::ContextArgs),
     /// Print the script that completes commands and keys in a shell
@@ -81,12 +85,15 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "alarm", "auth", "user", "role", "cert", "bench", "send",
         ],
     ),
-    ("Replace etcd", &["etcd", "etcdctl", "etcdutl", "promote"]),
+    (
+        "Replace etcd",
+        &["etcd", "etcdctl", "etcdutl", "promote", "choose", "unswap"],
+    ),
     ("Set up the shell", &["context", "completion"]),
 ];
 
 /// Examples for the help of commands.
-const EXAMPLES: [(&str, &str); 39] = [
+const EXAMPLES: [(&str, &str); 41] = [
     (
         "context",
         "kvorum context add prod --endpoints 10.0.0.1:2379,10.0.0.2:2379 --cacert certs/ca.crt\n  kvorum context use prod",
@@ -154,6 +161,8 @@ const EXAMPLES: [(&str, &str); 39] = [
     ("etcdctl", "kvorum etcdctl endpoint health"),
     ("etcdutl", "kvorum etcdutl snapshot status backup.db"),
     ("promote", "kvorum promote --endpoints 10.0.0.4:2379"),
+    ("choose", "kvorum choose --data-dir /var/lib/etcd"),
+    ("unswap", "kvorum unswap --data-dir /var/lib/etcd"),
     ("lease", "kvorum lease grant 60"),
     (
         "member",
@@ -310,6 +319,8 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Backup(args) => kvorum_commands::backup::run(args),
         Command::Cluster(args) => kvorum_commands::cluster::run(args),
         Command::Promote(args) => kvorum_commands::follow::promote(args),
+        Command::Choose(args) => kvorum_commands::swap::choose(&args),
+        Command::Unswap(args) => kvorum_commands::swap::unswap(&args),
         Command::Context(args) => context::run(args),
         Command::Completion(args) => completion::run(&args, definition()),
         Command::Version => {

@@ -2,163 +2,230 @@
 //!
 //! ```text
 //! member/snap, member/wal   etcd's files, until the founder is known; then they move to etcd-backup/member
-//! member/wal/FENCE          a directory with the name of etcd's last possible log file. etcd fails to open it
+//! member/wal/FENCE          see `fence`
 //!     choice                this member's standing (`kvorum.v1.Adoption`)
+//!     heritage              its term and addresses in etcd
 //! store/                    the converted data of a candidate
+//!     .converted            marks it as a mere copy of etcd's data. No other store is ever deleted
 //! identity                  written last
 //! ```
 //!
 //! The fence appears in one step, with the first choice. Before that, a crash leaves at most a `store/`, which the next start
 //! removes. After a choice that names the founder, each start repeats [`Files::finish`] until the identity is there.
+//!
+//! Files on another mount stay there: etcd's log moves to `etcd-backup` in its own directory, and `member/snap` does not move.
 
-use std::fs;
-use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use kvorum_api::options::ServeOptions;
 use kvorum_proto::kvorum::v1::Adoption;
-use kvorum_wal::disk::{read_file, replace_file_durably, sync_parent};
-use kvorum_wal::{Disk, RealDisk};
+use kvorum_wal::disk::{read_file, replace_file_durably};
+use kvorum_wal::{Disk, RealDisk, Wal};
 use prost::Message;
 
-use super::BACKUP;
+use super::message::Heritage;
+use super::moves::{
+    create_dir, crosses_mount, entries_named, move_into, move_into_or, remove_file, remove_if_empty, rename,
+};
+use super::{BACKUP, choosing, fence};
 use crate::directory::identity::Identity;
 
-const FENCE: &str = "ffffffffffffffff-ffffffffffffffff.wal";
 const CHOICE: &str = "choice";
-const README: &str = "kvorum has taken over this data directory. This entry keeps etcd from starting here, because etcd \
-                      would serve old data or none.\nSee the page \"Moving from etcd\" for the way back.\n";
+const HERITAGE: &str = "heritage";
+const CONVERTED: &str = ".converted";
+const RECORD_BYTES_MAX: usize = 64 * 1024;
 
+#[derive(Debug)]
 pub(super) struct Files {
-    data: PathBuf,
+    pub(super) data: PathBuf,
     pub(super) snap: PathBuf,
+    /// etcd's log.
     pub(super) wal: PathBuf,
+    /// kvorum's log. With `--wal-dir`, both share a directory.
+    pub(super) log: PathBuf,
     pub(super) store: PathBuf,
-    pub(super) fence: PathBuf,
-    /// Where `wal` goes. A log on another disk stays on that disk.
-    wal_backup: PathBuf,
 }
 
 impl Files {
     pub(super) fn of(options: &ServeOptions) -> Files {
-        let data = options.data_dir.clone();
-        let wal = options.log_dir.clone().unwrap_or_else(|| data.join("member/wal"));
-        // `member/wal` may be a link to another disk, too.
-        let wal_backup = match options.log_dir.is_some() || wal.is_symlink() {
-            true => wal.join(BACKUP),
-            false => data.join(BACKUP).join("member/wal"),
-        };
+        Files::at(
+            &options.data_dir,
+            options.log_dir.as_deref(),
+            options.store_dir.as_deref(),
+        )
+    }
+
+    pub(super) fn at(data: &Path, wal_dir: Option<&Path>, store_dir: Option<&Path>) -> Files {
+        let place =
+            |given: Option<&Path>, default: &str| given.map_or_else(|| data.join(default), Path::to_owned);
         Files {
+            data: data.to_owned(),
             snap: data.join("member/snap"),
-            store: options.store_dir.clone().unwrap_or_else(|| data.join("store")),
-            fence: wal.join(FENCE),
-            wal_backup,
-            wal,
-            data,
+            wal: place(wal_dir, "member/wal"),
+            log: place(wal_dir, "log"),
+            store: place(store_dir, "store"),
         }
     }
 
-    /// The files of an earlier etcd that are in the way of this one's.
-    pub(super) fn old_backup(&self) -> Option<PathBuf> {
-        [self.data.join(BACKUP), self.wal_backup.clone()]
-            .into_iter()
-            .find(|dir| dir.exists())
+    pub(super) fn snap_backup(&self) -> PathBuf {
+        self.data.join(BACKUP).join("member/snap")
+    }
+
+    /// The places to which etcd's log moves: beside the database, or within its own directory.
+    pub(super) fn wal_backups(&self) -> [PathBuf; 2] {
+        [self.data.join(BACKUP).join("member/wal"), self.wal.join(BACKUP)]
+    }
+
+    /// The directories to which files of etcd were moved.
+    pub(super) fn backups(&self) -> Vec<PathBuf> {
+        let places = [self.data.join(BACKUP), self.wal.join(BACKUP)];
+        places.into_iter().filter(|dir| dir.exists()).collect()
+    }
+
+    /// Whether kvorum's log exists, or may exist.
+    pub(super) fn has_log(&self) -> bool {
+        self.log.is_dir() && Wal::exists(&RealDisk, &self.log).unwrap_or(true)
+    }
+
+    /// Whether the directory is that of a member of kvorum.
+    pub(super) fn has_member(&self) -> bool {
+        self.data.join("identity").exists() || self.has_log()
     }
 
     pub(super) fn choice(&self) -> io::Result<Option<Adoption>> {
-        if !self.fence.is_dir() {
-            return Ok(None);
-        }
-        let bytes = read_file(&RealDisk, &self.fence.join(CHOICE), 4096)?;
-        let choice = bytes.and_then(|bytes| Adoption::decode(&bytes[..]).ok());
-        let damaged = || io::Error::other(format!("{} is damaged", self.fence.join(CHOICE).display()));
-        choice.ok_or_else(damaged).map(Some)
+        self.record(CHOICE)
+    }
+
+    /// `None` after a choice of version 0.3.0, too.
+    pub(super) fn heritage(&self) -> io::Result<Option<Heritage>> {
+        self.record(HERITAGE)
+    }
+
+    fn record<M: Message + Default>(&self, name: &str) -> io::Result<Option<M>> {
+        let path = fence::path(&self.wal).join(name);
+        let bytes = read_file(&RealDisk, &path, RECORD_BYTES_MAX)?;
+        let record = bytes.map(|bytes| M::decode(&bytes[..])).transpose();
+        record.map_err(|_| io::Error::other(format!("{} is damaged", path.display())))
     }
 
     /// Stores a choice durably. From then on, etcd refuses the directory.
-    pub(super) fn choose(&self, choice: &Adoption) -> io::Result<()> {
-        if self.fence.is_dir() {
-            return replace_file_durably(&RealDisk, &self.fence.join(CHOICE), &choice.encode_to_vec());
-        }
-        let partial = self.wal.join(".kvorum-fence");
-        RealDisk.create_dir(&partial)?;
-        replace_file_durably(&RealDisk, &partial.join("README"), README.as_bytes())?;
-        replace_file_durably(&RealDisk, &partial.join(CHOICE), &choice.encode_to_vec())?;
-        rename(&partial, &self.fence)
+    pub(super) fn choose(&self, choice: &Adoption, heritage: &Heritage) -> io::Result<()> {
+        fence::store(
+            &self.wal,
+            &[
+                (HERITAGE, &heritage.encode_to_vec()),
+                (CHOICE, &choice.encode_to_vec()),
+            ],
+        )
     }
 
     /// Creates the directory of the store, empty and private.
     pub(super) fn prepare_store(&self) -> io::Result<()> {
-        self.remove_store()?;
-        RealDisk.create_dir(&self.store)?;
-        sync_parent(&RealDisk, &self.store)
+        self.clear_store()?;
+        create_dir(&self.store)?;
+        replace_file_durably(&RealDisk, &self.store.join(CONVERTED), b"")
     }
 
-    /// Removes a converted store. Its directory stays if it has other files, or is a mount point.
-    pub(super) fn remove_store(&self) -> io::Result<()> {
-        for entry in entries(&self.store)? {
-            let name = entry.file_name().unwrap_or_default().to_string_lossy();
+    /// Removes the store if it is a conversion of etcd's files. Its directory stays if it has other files, or is a mount point.
+    pub(super) fn remove_conversion(&self) -> io::Result<()> {
+        if !self.store.join(CONVERTED).exists() {
+            return Ok(());
+        }
+        for entry in entries_named(&self.store, is_of_store)? {
             match entry.is_dir() {
-                true if name.starts_with("g-") => fs::remove_dir_all(&entry)?,
-                false if name.starts_with("CURRENT") => fs::remove_file(&entry)?,
-                _ => {}
+                true => fs::remove_dir_all(&entry)?,
+                false => fs::remove_file(&entry)?,
             }
         }
-        match fs::remove_dir(&self.store) {
-            Ok(()) => sync_parent(&RealDisk, &self.store),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(_) => RealDisk.sync_dir(&self.store),
+        RealDisk.sync_dir(&self.store)?;
+        remove_file(&self.store.join(CONVERTED))?;
+        remove_if_empty(&self.store)
+    }
+
+    /// Makes room for a new store. One of unknown origin may be the only copy of an earlier cluster's data.
+    fn clear_store(&self) -> io::Result<()> {
+        self.remove_conversion()?;
+        if !entries_named(&self.store, is_of_store)?.is_empty() {
+            let name = self.unused_aside();
+            self.set_aside(&self.store, is_of_store, &name, "store")?;
+            tracing::warn!("moved an earlier store to {}", self.data.join(name).display());
         }
+        Ok(())
+    }
+
+    /// A name for data that is set aside.
+    pub(super) fn unused_aside(&self) -> String {
+        let is_unused = |name: &String| {
+            [&self.data, &self.log, &self.store]
+                .iter()
+                .all(|dir| !dir.join(name).exists())
+        };
+        let mut names = (1..=u32::MAX).map(|number| format!("set-aside-swap-{number}"));
+        names.find(is_unused).expect("no directory has that many entries")
+    }
+
+    /// Moves files of `dir` to `aside/part` in the data directory. That becomes a link if they have to stay on their mount.
+    pub(super) fn set_aside(
+        &self,
+        dir: &Path,
+        is_wanted: fn(&str) -> bool,
+        aside: &str,
+        part: &str,
+    ) -> io::Result<()> {
+        let place = self.data.join(aside).join(part);
+        let nearby = dir.join(aside);
+        move_into_or(&entries_named(dir, is_wanted)?, &place, &nearby)?;
+        if nearby.exists() && !place.exists() {
+            std::os::unix::fs::symlink(std::path::absolute(nearby)?, &place)?;
+            RealDisk.sync_dir(&self.data.join(aside))?;
+        }
+        Ok(())
     }
 
     /// Moves etcd's files aside, and makes the directory that of a member. Returns where etcd's files are.
-    pub(super) fn finish(&self, identity: &Identity, is_founder: bool) -> io::Result<PathBuf> {
-        let backup = self.data.join(BACKUP);
-        let snap_backup = backup.join("member/snap");
-        for dir in [&backup, &backup.join("member"), &self.wal_backup] {
-            RealDisk.create_dir(dir)?;
-            sync_parent(&RealDisk, dir)?;
-        }
-        // An etcd that was started by mistake creates `member/snap` again.
-        if !snap_backup.exists() {
-            rename(&self.snap, &snap_backup)?;
-        }
-        for entry in entries(&self.wal)? {
-            let is_etcds = ["wal", "tmp", "broken"]
-                .iter()
-                .any(|end| entry.extension().is_some_and(|own| own == *end));
-            if is_etcds && entry.is_file() {
-                rename(
-                    &entry,
-                    &self.wal_backup.join(entry.file_name().unwrap_or_default()),
-                )?;
+    pub(super) fn finish(&self, identity: &Identity, is_founder: bool) -> io::Result<Vec<PathBuf>> {
+        create_dir(&self.data.join(BACKUP).join("member"))?;
+        // An etcd that was started by mistake creates `member/snap` again. A relative link would not survive the move.
+        if !self.snap_backup().exists() && !self.snap.is_symlink() {
+            match rename(&self.snap, &self.snap_backup()) {
+                Err(error) if crosses_mount(&error) => {}
+                moved => moved?,
             }
         }
-        if !is_founder {
-            self.remove_store()?;
+        let log = etcds_log_files(&self.wal)?;
+        let [beside_database, nearby] = self.wal_backups();
+        match self.wal == self.log || self.wal.is_symlink() {
+            true => move_into(&log, &nearby)?,
+            false => move_into_or(&log, &beside_database, &nearby)?,
         }
+        match is_founder {
+            true => remove_file(&self.store.join(CONVERTED))?,
+            false => self.clear_store()?,
+        }
+        choosing::forget(&self.data)?;
         identity.store(&RealDisk, &self.data).map_err(io::Error::other)?;
-        Ok(backup)
+        let mut places = self.backups();
+        places.extend((!self.snap_backup().exists()).then(|| self.snap.clone()));
+        Ok(places)
     }
 }
 
-/// None if the directory is missing.
-fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    match fs::read_dir(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        entries => entries?.map(|entry| Ok(entry?.path())).collect(),
-    }
+/// The files that etcd keeps in the directory of its log.
+pub(super) fn etcds_log_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = entries_named(dir, |name| {
+        [".wal", ".tmp", ".broken"].iter().any(|end| name.ends_with(end))
+    })?;
+    found.retain(|entry| entry.is_file());
+    Ok(found)
 }
 
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    let named = |error| {
-        io::Error::other(format!(
-            "cannot move {} to {}: {error}",
-            from.display(),
-            to.display()
-        ))
-    };
-    fs::rename(from, to).map_err(named)?;
-    sync_parent(&RealDisk, to)?;
-    sync_parent(&RealDisk, from)
+pub(super) fn is_of_store(name: &str) -> bool {
+    name.starts_with("g-") || name.starts_with("CURRENT")
+}
+
+/// Whether a file belongs to kvorum's log.
+pub(super) fn is_of_log(name: &str) -> bool {
+    let is_segment = name.strip_suffix(".log").is_some_and(|number| number.len() == 16);
+    is_segment || name.starts_with("spare-") || ["vote", "vote.tmp", "lock"].contains(&name)
 }

@@ -1,24 +1,26 @@
 //! A member of etcd on its way to kvorum: it takes the steps that [`kvorum_node::adoption`] decides.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use kvorum_api::options::ServeOptions;
-use kvorum_model::MemberRecord;
-use kvorum_node::adoption::{self, Choice, Rank, Standing, Step};
-use kvorum_proto::kvorum::v1::{Adoption, IntroduceResponse};
+use kvorum_model::{MemberRecord, Revision};
+use kvorum_node::adoption::{self, Choice, Evidence, Keys, Rank, Span, Standing, Step};
 use kvorum_raft::Configuration;
 use tokio::sync::watch;
 
 use super::files::Files;
-use super::{message, unusable};
+use super::message::{self, Heritage};
+use super::survey::{Round, Survey};
+use super::{advice, checks, choosing, unusable};
 use crate::directory::others;
 use crate::ending::StartError;
 use crate::listeners::Listeners;
-use crate::peers::starting::{Found, Starting};
+use crate::peers::starting::Starting;
 use crate::restore::state::{State, new_store};
 
 /// Between two rounds of questions.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(50);
 /// Between two lines about the progress of a conversion, and before the first warning of a wait.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 const WHY: &str = "this member is taking over its data directory from etcd";
@@ -28,45 +30,67 @@ pub(crate) struct Adopter<'a> {
     options: &'a ServeOptions,
     files: Files,
     etcd: kvorum_etcd::Directory,
+    /// The members whose votes etcd would count.
     pub(crate) configuration: Configuration,
+    /// The members before and after a pending change.
     pub(crate) members: Vec<MemberRecord>,
-    standing: Standing,
-    /// Whether this process has converted the directory, or has begun to.
-    has_store: bool,
+    own: Evidence,
+    /// The size of the records in the database; 0 until they are read.
+    data_bytes: u64,
+    /// When this process has begun to convert the directory.
+    converted_at: Option<Instant>,
 }
 
 impl<'a> Adopter<'a> {
     pub(super) fn open(options: &'a ServeOptions, choice: Choice) -> Result<Adopter<'a>, StartError> {
         let files = Files::of(options);
-        let etcd =
-            kvorum_etcd::Directory::open(&files.snap, &files.wal).map_err(|error| refusal(options, error))?;
-        let (mut configuration, mut members) = (Configuration::default(), Vec::new());
-        for (&id, member) in etcd.members() {
-            match member.is_learner {
-                true => configuration.learners.insert(id),
-                false => configuration.voters.insert(id),
-            };
-            let address = |url: &String| {
-                let rest = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
-                rest.trim_end_matches('/').to_owned()
-            };
-            members.push(MemberRecord {
-                id,
-                name: member.name.clone(),
-                peer_addresses: member.peer_urls.iter().map(address).collect(),
-                ..MemberRecord::default()
-            });
-        }
+        let etcd = kvorum_etcd::Directory::open_with(&files.snap, &[&files.wal], options.etcd.learners_max);
+        let etcd = etcd.map_err(|error| refusal(options, error))?;
+        let configuration = configuration_of(etcd.committed_members());
         let rank = Rank::new(etcd.last().term, etcd.last().index, etcd.member_id());
-        Ok(Adopter {
+        let standing = Standing::new(rank, configuration.is_voter(rank.member), choice);
+        let mut own = Evidence::new(standing, &configuration);
+        own.latest = configuration_of(etcd.members());
+        own.keys = Keys::Unread;
+        // If the alarms are damaged, reading the keys or converting them reports it.
+        own.corrupt = etcd.corrupt_members().unwrap_or_default();
+        let mut members = etcd.committed_members().clone();
+        members.extend(etcd.members().clone());
+        let members = members.into_iter().map(|(id, member)| MemberRecord {
+            id,
+            peer_addresses: addresses_of(&member).collect(),
+            name: member.name,
+            ..MemberRecord::default()
+        });
+        let mut adopter = Adopter {
             options,
             files,
-            standing: Standing::new(rank, configuration.is_voter(rank.member), choice),
             etcd,
             configuration,
-            members,
-            has_store: false,
-        })
+            members: members.collect(),
+            own,
+            data_bytes: 0,
+            converted_at: None,
+        };
+        if choice == Choice::None {
+            adopter.check()?;
+        }
+        Ok(adopter)
+    }
+
+    /// Runs before this member answers, so that no other member fences its directory in reliance on this one.
+    fn check(&mut self) -> Result<(), StartError> {
+        let options = self.options;
+        checks::places(&self.files).map_err(|why| refusal(options, why))?;
+        self.files
+            .remove_conversion()
+            .map_err(|error| refusal(options, error))?;
+        if checks::space(&self.files, self.etcd.database_bytes()).is_err() {
+            // Most of the database may be free pages.
+            self.hash_next(&BTreeSet::new(), &watch::channel(false).1)?;
+            checks::space(&self.files, self.data_bytes).map_err(|why| refusal(options, why))?;
+        }
+        Ok(())
     }
 
     /// The IDs of the cluster and of this member.
@@ -76,12 +100,12 @@ impl<'a> Adopter<'a> {
 
     /// Makes this member the founder of a cluster without the others.
     pub(crate) fn go_alone(&mut self) -> Result<(), StartError> {
-        let own = self.standing.rank;
-        self.configuration = Configuration::of_voters([own.member]);
+        let own = self.own.standing.rank;
+        self.own.latest = Configuration::of_voters([own.member]);
         // Its peer address is the one in its flags from now on.
         self.members.clear();
         self.convert(&watch::channel(false).1)?;
-        self.choose(Choice::Founder(own))
+        self.choose(Choice::Founder(own), &Round::default())
     }
 
     /// Returns when the founder is known, and stored.
@@ -91,39 +115,45 @@ impl<'a> Adopter<'a> {
         runtime: &tokio::runtime::Runtime,
         stopped: &watch::Receiver<bool>,
     ) -> Result<(), StartError> {
-        let (calls, service) = (
-            listeners.calls(self.options),
-            Starting::new(&self.options.name, WHY),
-        );
-        self.introduce(&service);
-        let _server = service.serve(listeners)?;
-        let peers = self.members.iter().filter(|member| member.id != self.ids().1);
-        let addresses = match self.members.is_empty() {
-            true => others(self.options),
-            false => peers.flat_map(|member| member.peer_addresses.clone()).collect(),
-        };
-        let (mut reported, mut since) = (String::new(), Instant::now());
-        while !matches!(self.standing.choice, Choice::Founder(_)) {
+        let options = self.options;
+        let rank = self.own.standing.rank;
+        let mut survey = self.survey(listeners, runtime);
+        survey.publish(&self.own, self.data_bytes);
+        let _server = survey.service.serve(listeners)?;
+        let mut reported = String::new();
+        let mut since = Instant::now();
+        while !matches!(self.own.standing.choice, Choice::Founder(_)) {
             if *stopped.borrow() {
                 return Err(StartError::Stopped);
             }
-            let found = service.survey(&calls, runtime.handle(), &addresses);
-            let meets_etcd = found.iter().any(|(_, found)| matches!(found, Found::Etcd));
-            let peers = self.standings(&found)?;
-            match adoption::next(&self.standing, &self.configuration, &peers, meets_etcd) {
-                Step::Choose(Choice::Supports(rank)) if rank == self.standing.rank && !self.has_store => {
+            self.own.is_chosen = choosing::is_chosen(&options.data_dir, rank);
+            survey.publish(&self.own, self.data_bytes);
+            let round = survey.ask(&self.own).map_err(|why| unusable(options, why))?;
+            match adoption::decide(&self.own, &round.peers, round.meets_etcd) {
+                // Also after a restart: an interrupted `--force-new-cluster` may have replaced the store.
+                Step::Choose(Choice::Supports(chosen) | Choice::Founder(chosen))
+                    if chosen == rank && self.converted_at.is_none() =>
+                {
                     self.convert(stopped)?;
                     since = Instant::now();
                 }
-                Step::Choose(choice) => {
-                    self.choose(choice)?;
-                    self.introduce(&service);
+                Step::Choose(Choice::Supports(chosen)) if chosen == rank && self.expects_voter(&round) => {
+                    std::thread::sleep(PAUSE)
                 }
+                Step::Choose(choice) => self.choose(choice, &round)?,
+                _ if self.hash_next(&survey.spans, stopped)? => {}
                 wait => {
-                    let why = self.describe(wait, &found);
-                    if why != reported && (meets_etcd || since.elapsed() >= REPORT_INTERVAL) {
+                    if wait == Step::WaitForOperator
+                        && self.own.standing.is_voter
+                        && self.own.keys != Keys::Damaged
+                    {
+                        choosing::offer(&options.data_dir, rank).map_err(|error| refusal(options, error))?;
+                    }
+                    let why = advice::describe(options, wait, &self.own, &round);
+                    if why != reported && (round.meets_etcd || since.elapsed() >= REPORT_INTERVAL) {
                         tracing::warn!("{why}");
-                        (reported, since) = (why, Instant::now());
+                        reported = why;
+                        since = Instant::now();
                     }
                     std::thread::sleep(PAUSE);
                 }
@@ -132,119 +162,131 @@ impl<'a> Adopter<'a> {
         Ok(())
     }
 
-    fn introduce(&self, service: &Starting) {
-        let (cluster_id, member_id) = self.ids();
-        service.identify(
-            cluster_id,
-            member_id,
-            Some(message::encode(cluster_id, &self.standing)),
-        );
-    }
-
-    /// The standings of the members of this cluster.
-    ///
-    /// # Errors
-    /// The cluster runs as kvorum already, and this member must not join it.
-    fn standings(&self, found: &[(String, Found)]) -> Result<Vec<Standing>, StartError> {
-        let mut standings = Vec::new();
-        for (_, found) in found {
-            let Some((answer, adoption)) = self.adopting(found) else {
-                continue;
-            };
-            let standing = message::decode(&adoption);
-            let lacks_writes =
-                matches!(standing.choice, Choice::Founder(founder) if founder.index < self.etcd.committed());
-            let why = match answer {
-                _ if answer.caller_has_run => {
-                    "this member has run in it before, so this directory is an old copy"
-                }
-                _ if answer.caller_is_unknown => "this member does not belong to it",
-                _ if lacks_writes => "this directory has committed writes that it lacks",
-                _ => {
-                    standings.push(standing);
-                    continue;
-                }
-            };
-            return Err(unusable(
-                self.options,
-                format!(
-                    "it holds data of etcd, but the cluster runs as kvorum on {}, and {why}; nothing was changed; add this \
-                     member again with an empty directory, or stop all members and put etcd's data back on each",
-                    answer.name
-                ),
-            ));
+    fn survey(&self, listeners: &Listeners, runtime: &tokio::runtime::Runtime) -> Survey {
+        let listed = self.etcd.committed_members().iter().chain(self.etcd.members());
+        let peers = listed.filter(|(id, _)| **id != self.own.id());
+        let mut addresses: BTreeSet<String> = peers.flat_map(|(_, member)| addresses_of(member)).collect();
+        if !self.configuration.contains(self.own.id()) {
+            // It has not received the list that includes itself.
+            addresses.extend(others(self.options));
         }
-        Ok(standings)
+        let named = self.members.iter().filter(|member| !member.name.is_empty());
+        let mut names: BTreeMap<u64, String> = named.map(|member| (member.id, member.name.clone())).collect();
+        names.insert(self.own.id(), self.options.name.clone());
+        Survey {
+            service: Starting::new(&self.options.name, WHY),
+            calls: listeners.calls(self.options),
+            runtime: runtime.handle().clone(),
+            cluster_id: self.etcd.cluster_id(),
+            committed: self.etcd.committed(),
+            own_addresses: self.listed_addresses(),
+            addresses,
+            spans: BTreeSet::new(),
+            names,
+        }
     }
 
-    /// The answer of a member that has, or has had, a directory of this etcd cluster.
-    fn adopting<'f>(&self, found: &'f Found) -> Option<(&'f IntroduceResponse, Adoption)> {
-        let Found::Kvorum(answer) = found else { return None };
-        Some((
-            answer,
-            answer
-                .adoption
-                .filter(|adoption| adoption.cluster_id == self.ids().0)?,
-        ))
+    /// The peer addresses of this member in etcd's list, after and before a pending change.
+    fn listed_addresses(&self) -> Vec<String> {
+        let lists = [self.etcd.members(), self.etcd.committed_members()];
+        let mut own: Vec<_> = lists.iter().filter_map(|list| list.get(&self.own.id())).collect();
+        own.dedup_by_key(|member| member.peer_urls.clone());
+        own.into_iter().flat_map(addresses_of).collect()
     }
 
-    fn describe(&self, wait: Step, found: &[(String, Found)]) -> String {
-        let absent = found.iter().filter(|(_, found)| self.adopting(found).is_none());
-        let absent = absent.map(|(address, found)| match found {
-            Found::Kvorum(_) => format!("{address} runs kvorum with other data"),
-            Found::Etcd => format!("{address} runs etcd"),
-            Found::Nothing(why) if why.contains(address.as_str()) => why.clone(),
-            Found::Nothing(why) => format!("{address}: {why}"),
-        });
-        let absent = absent.collect::<Vec<_>>().join("; ");
-        match wait {
-            Step::WaitForEtcd => format!(
-                "kvorum and etcd cannot be members of one cluster ({absent}); this member has changed nothing and serves \
-                 nothing: stop all members and start all as kvorum, or start etcd here again"
-            ),
-            Step::WaitFor(id) => {
-                let known = self
-                    .members
-                    .iter()
-                    .find(|member| member.id == id && !member.name.is_empty());
-                let name = known.map_or(format!("{id:016x}"), |member| member.name.clone());
-                let absent = if absent.is_empty() {
-                    absent
-                } else {
-                    format!(" ({absent})")
-                };
-                format!("waiting for member {name}, whose etcd data is the newest{absent}")
+    /// Whether to give an absent voter a moment to start. It may be the only one that can contradict the newest keys of this member.
+    fn expects_voter(&self, round: &Round) -> bool {
+        let revision = |member: &Evidence| member.keys.span().map(|span| span.revision);
+        let find = |id: u64| {
+            round
+                .peers
+                .iter()
+                .chain([&self.own])
+                .find(|member| member.id() == id)
+        };
+        let is_current = |id| find(id).is_some_and(|member| revision(member) >= revision(&self.own));
+        self.converted_at
+            .is_some_and(|at| at.elapsed() < 2 * self.options.election_timeout)
+            && self.configuration.voters.iter().any(|id| find(*id).is_none())
+            && !self.configuration.has_quorum(is_current)
+    }
+
+    /// Computes a hash that is missing for a comparison with one of `spans`. Returns false if none is missing.
+    fn hash_next(
+        &mut self,
+        spans: &BTreeSet<Span>,
+        stopped: &watch::Receiver<bool>,
+    ) -> Result<bool, StartError> {
+        match self.scan_next(spans, &mut progress("hashed", stopped)) {
+            Ok(has_scanned) => Ok(has_scanned),
+            Err(kvorum_etcd::Error::Cancelled) => Err(StartError::Stopped),
+            Err(kvorum_etcd::Error::Damaged(why))
+                if self.configuration.voters.iter().any(|id| *id != self.own.id()) =>
+            {
+                tracing::warn!("this member needs the data of the others: {why}");
+                self.own.keys = Keys::Damaged;
+                Ok(true)
             }
-            _ => format!(
-                "waiting for a majority of the members to start as kvorum on their etcd data ({absent}); if they are lost \
-                 for good, start this member with --force-new-cluster"
-            ),
+            Err(error) => Err(refusal(self.options, error)),
         }
+    }
+
+    fn scan_next(
+        &mut self,
+        spans: &BTreeSet<Span>,
+        progress: kvorum_etcd::Progress<'_>,
+    ) -> Result<bool, kvorum_etcd::Error> {
+        match &mut self.own.keys {
+            Keys::Unread => {
+                let compacted = self.etcd.compacted()?;
+                let scan = self.etcd.scan(compacted, Revision::MAX, progress)?;
+                let span = Span::new(compacted, scan.revision);
+                self.data_bytes = scan.bytes;
+                self.own.keys = Keys::Read {
+                    applied: self.etcd.applied(),
+                    span,
+                    hashes: [(span, scan.hash)].into(),
+                };
+            }
+            Keys::Read { span, hashes, .. } => {
+                let mut shared = spans.iter().filter_map(|other| span.shared_with(*other));
+                let Some(missing) = shared.find(|shared| !hashes.contains_key(shared)) else {
+                    return Ok(false);
+                };
+                let scan = self.etcd.scan(missing.compacted, missing.revision, progress)?;
+                hashes.insert(missing, scan.hash);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
     }
 
     fn convert(&mut self, stopped: &watch::Receiver<bool>) -> Result<(), StartError> {
         let (options, started) = (self.options, Instant::now());
-        let Rank { term, index, .. } = self.standing.rank;
+        let Rank { term, index, .. } = self.own.standing.rank;
         tracing::info!(term, index, "converting etcd's data directory");
-        self.has_store = true;
+        self.converted_at = Some(started);
         self.files
             .prepare_store()
             .map_err(|error| refusal(options, error))?;
         let store = new_store(options, &self.files.store).map_err(|error| refusal(options, error))?;
-        let mut reported = started;
-        let mut progress = |read: u64, total: u64| {
-            if reported.elapsed() >= REPORT_INTERVAL {
-                reported = Instant::now();
-                tracing::info!("converted {} of at most {} MiB", read >> 20, total >> 20);
-            }
-            !*stopped.borrow()
-        };
+        let mut progress = progress("converted", stopped);
         let mut state =
             State::of_etcd(options, &self.etcd, store, &mut progress).map_err(|error| match error {
                 kvorum_etcd::Error::Cancelled => StartError::Stopped,
                 error => refusal(options, error),
             })?;
-        let report = state.found(options, &self.configuration, self.members.clone(), 0);
+        if !self.own.stays() {
+            tracing::warn!(
+                "ignored the pending removal of this member, because the cluster needs its data; remove it again"
+            );
+        }
+        let configuration = self.own.founded();
+        let members = self
+            .members
+            .iter()
+            .filter(|member| configuration.contains(member.id));
+        let report = state.found(options, configuration, members.cloned().collect(), 0);
         let report = report.map_err(|error| refusal(options, error))?;
         report.notes.iter().for_each(|note| tracing::warn!("{note}"));
         let (revision, keys) = (report.restored.revision, report.restored.keys);
@@ -257,10 +299,34 @@ impl<'a> Adopter<'a> {
         Ok(())
     }
 
-    fn choose(&mut self, choice: Choice) -> Result<(), StartError> {
+    fn choose(&mut self, choice: Choice, round: &Round) -> Result<(), StartError> {
+        if self.own.standing.choice == Choice::None {
+            // A conversion has taken its space already. A member that is behind gets more data than it has.
+            let data_bytes = self.converted_at.map_or(round.data_bytes, |_| 0);
+            checks::space(&self.files, data_bytes).map_err(|why| refusal(self.options, why))?;
+            if round
+                .peers
+                .iter()
+                .any(|peer| self.own.keys.differ_from(&peer.keys) == Some(true))
+            {
+                tracing::warn!(
+                    "the members of etcd have different data, and all get that of one: {}",
+                    advice::findings(&self.own, round)
+                );
+            }
+        }
+        let heritage = Heritage {
+            term: self.etcd.term(),
+            addresses: match self.members.is_empty() {
+                true => Vec::new(),
+                false => self.listed_addresses(),
+            },
+        };
         // Even after an error the choice may be on disk, and then the store must stay.
-        self.standing.choice = choice;
-        let stored = self.files.choose(&message::encode(self.ids().0, &self.standing));
+        self.own.standing.choice = choice;
+        let stored = self
+            .files
+            .choose(&message::encode(self.ids().0, &self.own.standing), &heritage);
         stored.map_err(|error| {
             unusable(
                 self.options,
@@ -272,10 +338,40 @@ impl<'a> Adopter<'a> {
 
 impl Drop for Adopter<'_> {
     fn drop(&mut self) {
-        if self.has_store && self.standing.choice == Choice::None {
+        if self.converted_at.is_some() && self.own.standing.choice == Choice::None {
             // If this fails, the next conversion removes it.
-            let _ = self.files.remove_store();
+            let _ = self.files.remove_conversion();
         }
+    }
+}
+
+fn configuration_of(members: &BTreeMap<u64, kvorum_etcd::Member>) -> Configuration {
+    let mut configuration = Configuration::default();
+    for (&id, member) in members {
+        match member.is_learner {
+            true => configuration.learners.insert(id),
+            false => configuration.voters.insert(id),
+        };
+    }
+    configuration
+}
+
+fn addresses_of(member: &kvorum_etcd::Member) -> impl Iterator<Item = String> {
+    member.peer_urls.iter().map(|url| {
+        let rest = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
+        rest.trim_end_matches('/').to_owned()
+    })
+}
+
+/// Logs the progress of a pass over the database, and cancels it when the member is asked to stop.
+fn progress(done: &'static str, stopped: &watch::Receiver<bool>) -> impl FnMut(u64, u64) -> bool {
+    let mut reported = Instant::now();
+    move |read, total| {
+        if reported.elapsed() >= REPORT_INTERVAL {
+            reported = Instant::now();
+            tracing::info!("{done} {} of at most {} MiB", read >> 20, total >> 20);
+        }
+        !*stopped.borrow()
     }
 }
 

@@ -1,25 +1,38 @@
 //! Takes over a data directory of etcd, before the member opens it as its own.
 //!
 //! The members agree on a founder ([`kvorum_node::adoption`]), which converts its directory. The others begin with an empty log
-//! under their old IDs, and get the founder's state as a snapshot. [`files`] keeps each step safe from crashes.
+//! under their old IDs, and get the founder's state as a snapshot. [`files`] keeps each step safe from crashes. Every refusal
+//! comes before the fence ([`checks`]), and [`unswap`] is the way back.
 
+mod advice;
+mod checks;
+mod choosing;
+mod error;
+mod fence;
 mod files;
 mod member;
 mod message;
+mod moves;
+mod survey;
+mod unswap;
 
 use kvorum_api::etcd_ids::first_8;
-use kvorum_api::options::ServeOptions;
-use kvorum_mvcc::LsmStore;
+use kvorum_api::options::{Address, ServeOptions};
+use kvorum_mvcc::{LsmStore, lsm};
 use kvorum_node::adoption::Choice;
 use kvorum_proto::kvorum::v1::Adoption;
-use kvorum_wal::{RealDisk, Wal};
+use kvorum_wal::{HardState, RealDisk, Wal, Write};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
+pub use self::choosing::choose_founder;
+pub use self::error::SwapError;
+pub(crate) use self::fence::{fence, is_only_fence};
 use self::files::Files;
 pub(crate) use self::member::Adopter;
+pub use self::unswap::Unswap;
 use crate::directory::identity::Identity;
-use crate::directory::{incarnation, lock};
+use crate::directory::{incarnation, is_initialized, lock, log_options, store_error};
 use crate::ending::{ServeError, StartError};
 use crate::listeners::Listeners;
 use crate::member::Member;
@@ -33,20 +46,79 @@ pub(crate) const BACKUP: &str = "etcd-backup";
 /// # Errors
 /// The directory cannot be taken over, or the member is asked to stop.
 pub(crate) fn run(
-    options: &ServeOptions,
+    options: &mut ServeOptions,
     listeners: &mut Listeners,
     runtime: &tokio::runtime::Runtime,
     stopped: &watch::Receiver<bool>,
 ) -> Result<bool, ServeError> {
+    let mut has_waited = false;
     if let Some(mut adopter) = open(options)? {
         // With open ports, clients would hang, and probes that only connect would succeed.
         listeners.clients.retain(|client| client.is_shared);
         adopter.agree(listeners, runtime, stopped)?;
         finish(options)?;
-        return Ok(true);
+        has_waited = true;
     }
     finish(options)?;
-    Ok(false)
+    inherit(options)?;
+    if is_initialized(&options.data_dir) {
+        fence(options);
+    }
+    Ok(has_waited)
+}
+
+/// Gives a member that has no state of its cluster yet the term and the addresses that it had in etcd.
+fn inherit(options: &mut ServeOptions) -> Result<(), StartError> {
+    let files = Files::of(options);
+    // Opening the directory reports a damaged identity.
+    let identity = Identity::load(&RealDisk, &files.data).ok().flatten();
+    let Some(identity) = identity.filter(|identity| identity.cluster_uuid == 0) else {
+        return Ok(());
+    };
+    let Some(stored) = outcome(options) else {
+        return Ok(());
+    };
+    let heritage = files
+        .heritage()
+        .map_err(|error| unusable(options, error.to_string()))?
+        .unwrap_or_default();
+    if !identity.started && !files.has_log() {
+        create_log(
+            options,
+            &identity,
+            heritage.term.max(message::decode(&stored).rank.term),
+        )?;
+    }
+    let addresses: Vec<Address> = heritage
+        .addresses
+        .iter()
+        .flat_map(|address| address.parse())
+        .collect();
+    if let Some(flags) = options.etcd.identity.as_mut().filter(|_| !addresses.is_empty()) {
+        options.advertise_peer = addresses.first().cloned();
+        flags.advertise_peer = addresses;
+    }
+    Ok(())
+}
+
+/// Begins the log at `term`, so that the first leader is elected above it. Clients such as Patroni take a lower term for stale data.
+fn create_log(options: &ServeOptions, identity: &Identity, term: u64) -> Result<(), StartError> {
+    let files = Files::of(options);
+    let _lock = lock(&files.data)?;
+    // Beside an existing log, a missing store counts as lost.
+    if LsmStore::exists(&files.store) == Ok(false) {
+        LsmStore::create(&files.store, lsm::Options::default())
+            .map_err(|error| store_error(&files.store, error))?;
+    }
+    let first = Write {
+        hard_state: Some(HardState { term, vote: 0 }),
+        ..Write::default()
+    };
+    let log_options = log_options(options.log_dir.is_some(), &files.data);
+    let mut wal = Wal::create(RealDisk, &files.log, log_options, &identity.log_mark(), &first)
+        .map_err(StartError::other)?;
+    wal.prepare_next().map_err(StartError::other)?;
+    wal.close().map_err(StartError::other)
 }
 
 /// Opens the client ports of a member that has taken over etcd's directory only when it can serve. Before, it would answer as a
@@ -59,6 +131,8 @@ pub(crate) fn serve_when_ready(
     runtime: &tokio::runtime::Runtime,
     stopped: &watch::Receiver<bool>,
 ) -> Result<(), ServeError> {
+    // A new member has its directory only now.
+    fence(options);
     let handle = &member.handle;
     let has_data = || {
         handle
@@ -83,11 +157,16 @@ pub(crate) fn serve_when_ready(
 /// Opens etcd's files, if this member has to take them over and knows no founder yet.
 pub(crate) fn open(options: &ServeOptions) -> Result<Option<Adopter<'_>>, StartError> {
     let (files, dir) = (Files::of(options), &options.data_dir);
+    if dir.join(unswap::JOURNAL).exists() {
+        return Err(unusable(
+            options,
+            "`kvorum unswap` has not finished here; run it again".to_owned(),
+        ));
+    }
     if !kvorum_etcd::has_log(&files.wal) {
         return Ok(None);
     }
-    let log_dir = options.log_dir.clone().unwrap_or_else(|| dir.join("log"));
-    if dir.join("identity").exists() || Wal::exists(&RealDisk, &log_dir).unwrap_or(true) {
+    if files.has_member() {
         let why = format!(
             "it holds the data of both kvorum and etcd, as after a restore with etcd's tools; nothing was changed; to keep \
              kvorum's data, move {} and the .wal files in {} elsewhere; to use etcd's, stop all members, and on each move \
@@ -105,7 +184,7 @@ pub(crate) fn open(options: &ServeOptions) -> Result<Option<Adopter<'_>>, StartE
         .map_err(|error| unusable(options, error.to_string()))?;
     match (
         stored.map(|stored| message::decode(&stored).choice),
-        files.old_backup(),
+        files.backups().first(),
     ) {
         (Some(Choice::Founder(_)), _) => Ok(None),
         (None, Some(backup)) => Err(unusable(
@@ -128,22 +207,20 @@ pub(crate) fn outcome(options: &ServeOptions) -> Option<Adoption> {
 /// Makes the directory that of a member, if the founder is known and that is not done yet.
 fn finish(options: &ServeOptions) -> Result<(), StartError> {
     let (files, dir) = (Files::of(options), &options.data_dir);
-    let log_dir = options.log_dir.clone().unwrap_or_else(|| dir.join("log"));
-    let is_done = || dir.join("identity").exists() || Wal::exists(&RealDisk, &log_dir).unwrap_or(true);
-    let Some(stored) = outcome(options).filter(|_| !is_done()) else {
+    let Some(stored) = outcome(options).filter(|_| !files.has_member()) else {
         return Ok(());
     };
     let standing = message::decode(&stored);
     let (Choice::Founder(founder), _lock) = (standing.choice, lock(dir)?) else {
         return Ok(());
     };
-    if is_done() {
+    if files.has_member() {
         return Ok(());
     }
     let is_founder = founder == standing.rank;
     if is_founder && LsmStore::exists(&files.store) != Ok(true) {
         let why = format!(
-            "the converted data in {} is gone; start anew with an empty directory",
+            "the converted data in {} is gone; stop all members, run `kvorum unswap` on each, and start them again",
             files.store.display()
         );
         return Err(unusable(options, why));
@@ -162,14 +239,15 @@ fn finish(options: &ServeOptions) -> Result<(), StartError> {
         initial_members: Vec::new(),
         started: false,
     };
-    let backup = files
+    let places = files
         .finish(&identity, is_founder)
         .map_err(|error| unusable(options, error.to_string()))?;
+    let places: Vec<_> = places.iter().map(|place| place.to_string_lossy()).collect();
     tracing::info!(
-        founder = %format_args!("{:016x}", founder.member),
-        "took over the data directory from etcd; delete etcd's files in {} when they are no longer needed",
-        backup.display()
-    );
+           founder = %format_args!("{:016x}", founder.member),
+           "took over the data directory from etcd; delete etcd's files in {} when they are no longer needed",
+    places.join(" and ")
+       );
     Ok(())
 }
 

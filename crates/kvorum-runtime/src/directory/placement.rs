@@ -203,6 +203,7 @@ pub(crate) fn holds_nothing(entry: &Path) -> bool {
         return true;
     }
     match std::fs::symlink_metadata(entry) {
+        Ok(_) if crate::adoption::is_only_fence(entry) => true,
         Ok(found) if found.is_dir() => {
             let is_inert = |inner: PathBuf| is_aside(&inner) || inner.ends_with("lost+found");
             std::fs::read_dir(entry)

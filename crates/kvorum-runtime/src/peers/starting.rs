@@ -1,9 +1,11 @@
 //! The peer port of a member that has not opened its data directory yet, and its questions to other members. Such a member only
 //! introduces itself.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use kvorum_api::routes::RoutesBuilder;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_proto::kvorum::v1::peer_server::Peer;
@@ -11,8 +13,10 @@ use kvorum_proto::kvorum::v1::{
     Adoption, Frame, Hello, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest,
     PeerChangeResponse, PeerJoinRequest, PeerWriteRequest, PeerWriteResponse, SnapshotChunk, SnapshotDone,
 };
+use kvorum_raft::MEMBERS_MAX;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::ending::StartError;
@@ -22,6 +26,8 @@ use crate::peers::service::{self as peer_service, FrameStream};
 
 /// How long to wait for the response of one member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The metadata in which the request and the response of an introduction carry more than their released messages can.
+const ATTACHMENT: &str = "kvorum-adoption-bin";
 
 /// The peer service of a starting member. Clones share the introduction.
 #[derive(Clone)]
@@ -30,6 +36,14 @@ pub(crate) struct Starting {
     why: &'static str,
     introduction: Arc<Mutex<IntroduceResponse>>,
     callers: Option<mpsc::UnboundedSender<Hello>>,
+    attachments: Arc<Mutex<Attachments>>,
+}
+
+#[derive(Default)]
+struct Attachments {
+    own: Option<Bytes>,
+    /// The last one of each caller, by member ID.
+    received: BTreeMap<u64, Bytes>,
 }
 
 impl Starting {
@@ -42,6 +56,7 @@ impl Starting {
             why,
             introduction: Arc::new(Mutex::new(introduction)),
             callers: None,
+            attachments: Arc::default(),
         }
     }
 
@@ -57,6 +72,18 @@ impl Starting {
         (own.cluster_id, own.member_id, own.adoption) = (cluster_id, member_id, adoption);
     }
 
+    /// Sends these bytes with each question and each answer from now on.
+    pub(crate) fn attach(&self, attachment: Bytes) {
+        self.attachments().own = Some(attachment);
+    }
+
+    /// What callers have attached since the last call.
+    pub(crate) fn take_attachments(&self) -> Vec<Bytes> {
+        std::mem::take(&mut self.attachments().received)
+            .into_values()
+            .collect()
+    }
+
     /// Tells callers that this member wants to force a new cluster.
     pub(crate) fn announce_force(&self) {
         self.introduction().is_forcing = true;
@@ -69,20 +96,53 @@ impl Starting {
         runtime: &Handle,
         addresses: &[String],
     ) -> Vec<(String, Found)> {
-        let ask = |address: &String| {
-            let (calls, address, own) = (calls.clone(), address.clone(), self.introduction().clone());
-            runtime.spawn(async move {
-                match introduce(&calls, &address, &own.name, own.member_id).await {
-                    Ok(answer) => Found::Kvorum(answer),
-                    Err(_) if calls.is_etcd_at(&address).await => Found::Etcd,
-                    Err(status) => Found::Nothing(status.message().to_owned()),
-                }
-            })
-        };
+        let replies = self.exchange(calls, runtime, addresses).into_iter();
+        replies.map(|reply| (reply.address, reply.found)).collect()
+    }
+
+    /// Like [`Starting::survey`], with the attachments of the answers.
+    pub(crate) fn exchange(&self, calls: &Calls, runtime: &Handle, addresses: &[String]) -> Vec<Reply> {
+        let ask = |address: &String| runtime.spawn(self.clone().ask(calls.clone(), address.clone()));
         let asked: Vec<_> = addresses.iter().map(ask).collect();
-        let answers = asked.into_iter().map(|answer| runtime.block_on(answer));
-        let answers = answers.map(|answer| answer.unwrap_or_else(|error| Found::Nothing(error.to_string())));
-        addresses.iter().cloned().zip(answers).collect()
+        let replies = asked.into_iter().zip(addresses).map(|(reply, address)| {
+            runtime.block_on(reply).unwrap_or_else(|error| Reply {
+                address: address.clone(),
+                found: Found::Nothing(error.to_string()),
+                attachment: None,
+            })
+        });
+        replies.collect()
+    }
+
+    async fn ask(self, calls: Calls, address: String) -> Reply {
+        let IntroduceResponse { name, member_id, .. } = self.introduction().clone();
+        let mut request = Request::new(IntroduceRequest { name, member_id });
+        self.attach_to(request.metadata_mut());
+        let answer = send(&calls, &address, request).await;
+        let attachment = answer
+            .as_ref()
+            .ok()
+            .and_then(|answer| attachment(answer.metadata()));
+        let found = match answer {
+            Ok(answer) => Found::Kvorum(answer.into_inner()),
+            Err(_) if calls.is_etcd_at(&address).await => Found::Etcd,
+            Err(status) => Found::Nothing(status.message().to_owned()),
+        };
+        Reply {
+            address,
+            found,
+            attachment,
+        }
+    }
+
+    fn attach_to(&self, metadata: &mut MetadataMap) {
+        if let Some(own) = &self.attachments().own {
+            metadata.insert_bin(ATTACHMENT, MetadataValue::from_bytes(own));
+        }
+    }
+
+    fn attachments(&self) -> std::sync::MutexGuard<'_, Attachments> {
+        self.attachments.lock().expect("no panic while held")
     }
 
     fn introduction(&self) -> std::sync::MutexGuard<'_, IntroduceResponse> {
@@ -94,7 +154,12 @@ impl Starting {
         let socket = listeners.peer_socket().map_err(StartError::other)?;
         let routes = RoutesBuilder::default().service(peer_service::methods(self.clone()));
         let (phase, _) = watch::channel(Phase::Serving);
-        let sockets = vec![(socket, routes.build())];
+        let routes = routes.build();
+        let mut sockets = vec![(socket, routes.clone())];
+        // Peers may know any of the addresses in `--listen-peer-urls`.
+        for further in listeners.peers.iter().skip(1) {
+            sockets.push((further.once_more().map_err(StartError::other)?, routes.clone()));
+        }
         HttpServer::start(sockets, HttpLimits::default(), 1, phase, |_| {
             std::future::pending()
         })
@@ -148,8 +213,19 @@ impl Peer for Starting {
         self.not_yet()
     }
 
-    async fn introduce(&self, _: Request<IntroduceRequest>) -> Result<Response<IntroduceResponse>, Status> {
-        Ok(Response::new(self.introduction().clone()))
+    async fn introduce(
+        &self,
+        request: Request<IntroduceRequest>,
+    ) -> Result<Response<IntroduceResponse>, Status> {
+        if let Some(attachment) = attachment(request.metadata()) {
+            let received = &mut self.attachments().received;
+            if received.len() < MEMBERS_MAX {
+                received.insert(request.get_ref().member_id, attachment);
+            }
+        }
+        let mut response = Response::new(self.introduction().clone());
+        self.attach_to(response.metadata_mut());
+        Ok(response)
     }
 }
 
@@ -161,15 +237,29 @@ pub(crate) async fn introduce(
     member_id: u64,
 ) -> Result<IntroduceResponse, Status> {
     let name = name.to_owned();
-    let question = async {
-        let mut client = calls.connect(address).await?;
-        Ok(client
-            .introduce(IntroduceRequest { name, member_id })
-            .await?
-            .into_inner())
-    };
+    let request = Request::new(IntroduceRequest { name, member_id });
+    send(calls, address, request).await.map(Response::into_inner)
+}
+
+async fn send(
+    calls: &Calls,
+    address: &str,
+    request: Request<IntroduceRequest>,
+) -> Result<Response<IntroduceResponse>, Status> {
+    let question = async { calls.connect(address).await?.introduce(request).await };
     let answer = tokio::time::timeout(ANSWER_TIMEOUT, question).await;
     answer.unwrap_or_else(|_| Err(Status::unavailable("no answer")))
+}
+
+fn attachment(metadata: &MetadataMap) -> Option<Bytes> {
+    metadata.get_bin(ATTACHMENT)?.to_bytes().ok()
+}
+
+/// The result of a question to one address.
+pub(crate) struct Reply {
+    pub(crate) address: String,
+    pub(crate) found: Found,
+    pub(crate) attachment: Option<Bytes>,
 }
 
 /// What runs at a peer address.

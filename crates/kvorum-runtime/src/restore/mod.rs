@@ -243,6 +243,7 @@ fn restore_with(
         target::complete(options, partial, identity)?;
         Ok(report)
     })
+    .inspect(|_| crate::adoption::fence(options))
 }
 
 /// An error whose message says everything.

@@ -146,6 +146,11 @@ impl State {
         store: LsmStore,
         progress: kvorum_etcd::Progress<'_>,
     ) -> Result<State, kvorum_etcd::Error> {
+        if etcd.committed() == 0 && etcd.members().is_empty() {
+            let why =
+                "this member has never received its cluster's data; use the directory of another member";
+            return Err(kvorum_etcd::Error::Unsupported(why.to_owned()));
+        }
         let replay = Replay::new(
             options.election_timeout.as_millis() as u64,
             options.auth.bcrypt_cost,

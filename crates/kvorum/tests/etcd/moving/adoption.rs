@@ -1,12 +1,16 @@
 //! kvorum starts on the directories of etcd's members.
 
+mod comparing;
+mod directories;
+mod members;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kvorum_client::prefix_range;
 use kvorum_client::proto::etcd::{PutRequest, RangeRequest};
+use kvorum_client::{Client, prefix_range};
 use tokio::task::JoinSet;
 
 use super::Program::{Etcd, Kvorum};
@@ -52,17 +56,60 @@ fn copy(from: &Path, to: &Path) {
     );
 }
 
-/// The IDs of the cluster and of its members.
+/// The IDs of the cluster and of its voters.
 async fn ids(member: &Member, user: Option<&str>) -> (u64, u64, Vec<u64>) {
     let list = client_as(member, user)
         .await
         .etcd_member_list(true)
         .await
         .unwrap();
-    let mut members: Vec<u64> = list.members.iter().map(|member| member.id).collect();
+    let mut members: Vec<u64> = list
+        .members
+        .iter()
+        .filter(|member| !member.is_learner)
+        .map(|member| member.id)
+        .collect();
     members.sort_unstable();
     let header = list.header.unwrap();
     (header.cluster_id, header.member_id, members)
+}
+
+async fn id(member: &Member) -> u64 {
+    ids(member, None).await.1
+}
+
+async fn term(client: &Client) -> u64 {
+    let request = RangeRequest {
+        key: "app/".into(),
+        ..Default::default()
+    };
+    client.range(request).await.unwrap().header.unwrap().raft_term
+}
+
+/// The position of etcd's leader.
+async fn leader(cluster: &Cluster) -> usize {
+    eventually("etcd has a leader", PATIENCE, async || {
+        for (at, member) in cluster.members.iter().enumerate() {
+            let status = member.client().etcd_status().await.ok()?;
+            if status.leader == status.header?.member_id {
+                return Some(at);
+            }
+        }
+        None
+    })
+    .await
+}
+
+async fn stop(member: &mut Member) {
+    member.terminate();
+    member.end(PATIENCE).await;
+}
+
+fn is_fenced(member: &Member) -> bool {
+    member
+        .data_dir
+        .join("member/wal/ffffffffffffffff-ffffffffffffffff.wal")
+        .exists()
 }
 
 async fn started(count: usize) -> Cluster {
@@ -77,121 +124,146 @@ async fn started(count: usize) -> Cluster {
 #[tokio::test]
 #[ignore = "needs the reference: tools/etcd-diff/run"]
 async fn a_cluster_that_is_killed_under_writes_is_adopted_with_every_acknowledged_write() {
-    for seed in 0..rounds() {
-        let (mut cluster, mut random) = (started(3).await, fastrand::Rng::with_seed(seed));
-        let lease = cluster.members[0]
-            .client()
-            .lease_grant(10_000, 0)
-            .await
-            .unwrap()
-            .id;
-        let server = Arc::new(Server::connect("etcd", &cluster.endpoints(0)).await);
-        add_users(&cluster.members[0]).await;
-        let before = ids(&cluster.members[1], Some("root")).await;
-        let token = server.log_in(0, "app", "app").await.unwrap();
-        // The revision of each acknowledged write.
-        let (acknowledged, mut writers) = (Arc::new(Mutex::new(BTreeMap::new())), JoinSet::new());
-        for writer in 0..9 {
-            let (server, token, acknowledged) = (server.clone(), token.clone(), acknowledged.clone());
-            writers.spawn(async move {
-                for number in 0..100_000 {
-                    // The last writer's requests reach the log and are refused there.
-                    let key = format!(
-                        "{}/{writer}/{number}",
-                        if writer == 8 { "forbidden" } else { "app" }
-                    );
-                    let put = PutRequest {
-                        key: key.clone().into(),
-                        lease: if number % 3 == 0 { lease } else { 0 },
-                        ..Default::default()
-                    };
-                    if let Answer::Put(put) = server.call(writer, Request::Put(put), Some(&token)).await {
-                        acknowledged
-                            .lock()
-                            .unwrap()
-                            .insert(key, put.header.unwrap().revision);
-                    }
+    // A round mostly waits for elections.
+    let every_other = async |first| {
+        for seed in (first..rounds()).step_by(2) {
+            killed_under_writes(seed).await;
+        }
+    };
+    tokio::join!(every_other(0), every_other(1));
+}
+
+async fn killed_under_writes(seed: u64) {
+    let (mut cluster, mut random) = (started(3).await, fastrand::Rng::with_seed(seed));
+    let lease = cluster.members[0]
+        .client()
+        .lease_grant(10_000, 0)
+        .await
+        .unwrap()
+        .id;
+    let server = Arc::new(Server::connect("etcd", &cluster.endpoints(0)).await);
+    let leader = leader(&cluster).await;
+    let learners = members::change_at_random(&cluster.members[leader].client(), &mut random).await;
+    add_users(&cluster.members[0]).await;
+    let admin = client_as(&cluster.members[leader], Some("root")).await;
+    let term_before = term(&admin).await;
+    let before = ids(&cluster.members[1], Some("root")).await;
+    let token = server.log_in(0, "app", "app").await.unwrap();
+    // The revision of each acknowledged write.
+    let (acknowledged, mut writers) = (Arc::new(Mutex::new(BTreeMap::new())), JoinSet::new());
+    for writer in 0..9 {
+        let (server, token, acknowledged) = (server.clone(), token.clone(), acknowledged.clone());
+        writers.spawn(async move {
+            for number in 0..100_000 {
+                // The last writer's requests reach the log and are refused there.
+                let key = format!(
+                    "{}/{writer}/{number}",
+                    if writer == 8 { "forbidden" } else { "app" }
+                );
+                let put = PutRequest {
+                    key: key.clone().into(),
+                    lease: if number % 3 == 0 { lease } else { 0 },
+                    ..Default::default()
+                };
+                if let Answer::Put(put) = server.call(writer, Request::Put(put), Some(&token)).await {
+                    acknowledged
+                        .lock()
+                        .unwrap()
+                        .insert(key, put.header.unwrap().revision);
                 }
-            });
+            }
+        });
+    }
+    let last = if seed.is_multiple_of(2) {
+        leader
+    } else {
+        random.usize(..3)
+    };
+    let order = [1, 2, 0].map(|offset| (last + offset) % 3);
+    let mut possible_learners = vec![Vec::from_iter(learners.values().cloned())];
+    for (at, count) in order
+        .into_iter()
+        .zip([random.usize(50..300), random.usize(..2) * 50, 0])
+    {
+        let enough = acknowledged.lock().unwrap().len() + count;
+        let has_enough = async || (acknowledged.lock().unwrap().len() >= enough).then_some(());
+        eventually("etcd acknowledges writes", PATIENCE, has_enough).await;
+        if at == last && at == leader {
+            possible_learners.push(members::leave_pending(&admin, &learners, &mut random).await);
         }
-        let order = [0, 1, 2].map(|at| (at + random.clone().usize(..3)) % 3);
-        for (at, count) in order
-            .into_iter()
-            .zip([random.usize(50..300), random.usize(..2) * 50, 0])
-        {
-            let enough = acknowledged.lock().unwrap().len() + count;
-            let has_enough = async || (acknowledged.lock().unwrap().len() >= enough).then_some(());
-            eventually("etcd acknowledges writes", PATIENCE, has_enough).await;
-            cluster.members[at].kill().await;
-        }
-        writers.shutdown().await;
-        let originals = [0, 1, 2].map(|at| files(&cluster.members[at].data_dir));
+        cluster.members[at].kill().await;
+    }
+    writers.shutdown().await;
+    let originals = [0, 1, 2].map(|at| files(&cluster.members[at].data_dir));
 
-        // Any majority will do, and its members may be killed at any moment.
-        let late = random.usize(..3);
-        let early = [(late + 1) % 3, (late + 2) % 3];
-        early.iter().for_each(|at| start(&mut cluster, *at, Kvorum, &[]));
-        for moment in [
-            "converting etcd's data",
-            "converted etcd's data",
-            "took over the data directory",
-        ] {
-            let has_logged = |at: &&usize| {
-                std::fs::read_to_string(&cluster.members[**at].log)
-                    .unwrap()
-                    .contains(moment)
-            };
-            let at = *eventually(moment, PATIENCE, async || early.iter().find(has_logged)).await;
-            tokio::time::sleep(Duration::from_millis(random.u64(..3) * random.u64(..80))).await;
-            cluster.members[at].kill().await;
-            start(&mut cluster, at, Kvorum, &[]);
-        }
-        client_as(&cluster.members[early[0]], Some("app"))
-            .await
-            .put("app/after", "1")
-            .await
-            .unwrap();
-        start(&mut cluster, late, Kvorum, &[]);
-        // The first answer is not that of a learner, after which etcd's clients cancel their watches.
-        let address = &cluster.members[late].client;
-        eventually("the port opens", PATIENCE, async || {
-            tokio::net::TcpStream::connect(address).await.ok()
-        })
-        .await;
-        let first = server.call(late, Request::Put(PutRequest::default()), None).await;
-        assert!(!format!("{first:?}").contains("learner"), "{first:?}");
-
-        let (key, range_end) = prefix_range(b"");
-        let all = RangeRequest {
-            key,
-            range_end,
-            ..Default::default()
+    // Any majority will do, and its members may be killed at any moment.
+    let late = random.usize(..3);
+    let early = [(late + 1) % 3, (late + 2) % 3];
+    early.iter().for_each(|at| start(&mut cluster, *at, Kvorum, &[]));
+    for moment in [
+        "converting etcd's data",
+        "converted etcd's data",
+        "took over the data directory",
+    ] {
+        let has_logged = |at: &&usize| {
+            std::fs::read_to_string(&cluster.members[**at].log)
+                .unwrap()
+                .contains(moment)
         };
-        let kvs = client_as(&cluster.members[late], Some("root"))
-            .await
-            .range(all)
-            .await
-            .unwrap()
-            .kvs;
-        let found: BTreeMap<_, _> = kvs
-            .iter()
-            .map(|kv| (str::from_utf8(&kv.key).unwrap(), kv.mod_revision))
-            .collect();
-        for (key, revision) in &*acknowledged.lock().unwrap() {
-            assert_eq!(found.get(key.as_str()), Some(revision), "seed {seed}: {key}");
-        }
-        assert!(found.keys().all(|key| key.starts_with("app/")), "seed {seed}");
-        assert_eq!(ids(&cluster.members[1], Some("root")).await, before);
-        let first = summary(&cluster.members[0]).await;
-        assert_eq!(
-            first.leases[0].2.len(),
-            kvs.iter().filter(|kv| kv.lease == lease).count()
-        );
-        for (member, original) in cluster.members.iter().zip(originals) {
-            assert_eq!(summary(member).await, first);
-            assert_eq!(files(&member.data_dir.join("etcd-backup")), original);
-            assert!(member.data_dir.join("member/wal").is_dir());
-        }
+        let at = *eventually(moment, PATIENCE, async || early.iter().find(has_logged)).await;
+        tokio::time::sleep(Duration::from_millis(random.u64(..3) * random.u64(..80))).await;
+        cluster.members[at].kill().await;
+        start(&mut cluster, at, Kvorum, &[]);
+    }
+    client_as(&cluster.members[early[0]], Some("app"))
+        .await
+        .put("app/after", "1")
+        .await
+        .unwrap();
+    start(&mut cluster, late, Kvorum, &[]);
+    // The first answer is not that of a learner, after which etcd's clients cancel their watches.
+    let address = &cluster.members[late].client;
+    eventually("the port opens", PATIENCE, async || {
+        tokio::net::TcpStream::connect(address).await.ok()
+    })
+    .await;
+    let first = server.call(late, Request::Put(PutRequest::default()), None).await;
+    assert!(!format!("{first:?}").contains("learner"), "{first:?}");
+
+    let (key, range_end) = prefix_range(b"");
+    let all = RangeRequest {
+        key,
+        range_end,
+        ..Default::default()
+    };
+    let kvs = client_as(&cluster.members[late], Some("root"))
+        .await
+        .range(all)
+        .await
+        .unwrap()
+        .kvs;
+    let found: BTreeMap<_, _> = kvs
+        .iter()
+        .map(|kv| (str::from_utf8(&kv.key).unwrap(), kv.mod_revision))
+        .collect();
+    for (key, revision) in &*acknowledged.lock().unwrap() {
+        assert_eq!(found.get(key.as_str()), Some(revision), "seed {seed}: {key}");
+    }
+    assert!(found.keys().all(|key| key.starts_with("app/")), "seed {seed}");
+    assert_eq!(ids(&cluster.members[1], Some("root")).await, before);
+    let admin = client_as(&cluster.members[leader], Some("root")).await;
+    let learners = Vec::from_iter(members::learners(&admin).await.into_values());
+    assert!(possible_learners.contains(&learners), "seed {seed}: {learners:?}");
+    assert!(term(&admin).await > term_before, "seed {seed}");
+    let first = summary(&cluster.members[0]).await;
+    assert_eq!(
+        first.leases[0].2.len(),
+        kvs.iter().filter(|kv| kv.lease == lease).count()
+    );
+    for (member, original) in cluster.members.iter().zip(originals) {
+        assert_eq!(summary(member).await, first);
+        assert_eq!(files(&member.data_dir.join("etcd-backup")), original);
+        assert!(is_fenced(member));
     }
 }
 

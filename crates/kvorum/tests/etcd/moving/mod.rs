@@ -51,6 +51,7 @@ fn flags(cluster: &Cluster, at: usize) -> Vec<String> {
         ("bcrypt-cost", "4"),
         ("election-timeout", "500"),
         ("snapshot-count", "150"),
+        ("strict-reconfig-check", "false"),
     ];
     let flags = settings(&cluster.members[at], &all.collect::<Vec<_>>(), &more).into_iter();
     flags.map(|(name, value)| format!("--{name}={value}")).collect()

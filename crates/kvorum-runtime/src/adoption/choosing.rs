@@ -1,0 +1,60 @@
+//! The operator's choice of a founder, for members whose etcd data differs.
+//!
+//! A waiting member serves no clients, so the choice is a file. The member offers it, and the command renames it. The file names the
+//! end of etcd's log, so that a choice lapses when etcd has run again.
+
+use std::path::Path;
+use std::{fs, io};
+
+use kvorum_node::adoption::Rank;
+use kvorum_wal::RealDisk;
+use kvorum_wal::disk::replace_file_durably;
+
+use super::SwapError;
+use super::moves::{remove_file, rename};
+
+const OFFERED: &str = ".kvorum-undecided";
+const CHOSEN: &str = ".kvorum-chosen";
+
+/// Makes the cluster take over the etcd data in `data_dir`, although no majority agrees with it.
+///
+/// # Errors
+/// The member has not asked for a choice, or the directory cannot be written.
+pub fn choose_founder(data_dir: &Path) -> Result<(), SwapError> {
+    if data_dir.join(CHOSEN).try_exists()? {
+        return Ok(());
+    }
+    match data_dir.join(OFFERED).try_exists()? {
+        true => Ok(rename(&data_dir.join(OFFERED), &data_dir.join(CHOSEN))?),
+        false => Err(SwapError::NoChoiceNeeded),
+    }
+}
+
+/// Lets the operator choose this member.
+pub(super) fn offer(data_dir: &Path, rank: Rank) -> io::Result<()> {
+    if names(&data_dir.join(OFFERED), rank) || is_chosen(data_dir, rank) {
+        return Ok(());
+    }
+    forget(data_dir)?;
+    replace_file_durably(&RealDisk, &data_dir.join(OFFERED), line(rank).as_bytes())
+}
+
+pub(super) fn is_chosen(data_dir: &Path, rank: Rank) -> bool {
+    names(&data_dir.join(CHOSEN), rank)
+}
+
+pub(super) fn forget(data_dir: &Path) -> io::Result<()> {
+    remove_file(&data_dir.join(OFFERED))?;
+    remove_file(&data_dir.join(CHOSEN))
+}
+
+fn names(file: &Path, rank: Rank) -> bool {
+    fs::read_to_string(file).is_ok_and(|text| text == line(rank))
+}
+
+fn line(rank: Rank) -> String {
+    format!(
+        "member {:016x} term {} index {}\n",
+        rank.member, rank.term, rank.index
+    )
+}

@@ -1,0 +1,86 @@
+//! Keeps etcd from starting on a directory of kvorum, where it would serve old data or none, and delete a log in `--wal-dir`.
+//!
+//! The fence is a directory with the name of etcd's last possible log file. etcd fails to open it.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use kvorum_api::options::ServeOptions;
+use kvorum_wal::RealDisk;
+use kvorum_wal::disk::replace_file_durably;
+
+use super::moves::{create_dir, entries, rename};
+
+const NAME: &str = "ffffffffffffffff-ffffffffffffffff.wal";
+/// The fence while it is built or removed.
+const PARTIAL: &str = ".kvorum-fence";
+const README: &str = "kvorum uses this data directory. This entry keeps etcd from starting here, because etcd \
+                      would serve old data or none.\nSee the page \"Moving from etcd\" for the way back.\n";
+
+/// The fence in the log directory `wal`.
+pub(super) fn path(wal: &Path) -> PathBuf {
+    wal.join(NAME)
+}
+
+/// Stores files in the fence, each with its name. A new fence appears with all of them in one step.
+pub(super) fn store(wal: &Path, files: &[(&str, &[u8])]) -> io::Result<()> {
+    let fill = |dir: &Path| {
+        files
+            .iter()
+            .try_for_each(|(name, bytes)| replace_file_durably(&RealDisk, &dir.join(name), bytes))
+    };
+    if path(wal).is_dir() {
+        return fill(&path(wal));
+    }
+    remove(wal)?;
+    let partial = wal.join(PARTIAL);
+    create_dir(&partial)?;
+    replace_file_durably(&RealDisk, &partial.join("README"), README.as_bytes())?;
+    fill(&partial)?;
+    rename(&partial, &path(wal))
+}
+
+/// Removes the fence in one step, and what an interrupted change of it has left.
+pub(super) fn remove(wal: &Path) -> io::Result<()> {
+    let partial = wal.join(PARTIAL);
+    if partial.exists() {
+        fs::remove_dir_all(&partial)?;
+    }
+    if path(wal).exists() {
+        rename(&path(wal), &partial)?;
+        fs::remove_dir_all(&partial)?;
+    }
+    Ok(())
+}
+
+/// Fences the directory of a member with etcd's flags, against an etcd with or without `--wal-dir`. A failure is only logged,
+/// because a member must start on a full disk, too.
+pub(crate) fn fence(options: &ServeOptions) {
+    if options.etcd.identity.is_none() {
+        return;
+    }
+    for wal in options
+        .log_dir
+        .iter()
+        .chain([&options.data_dir.join("member/wal")])
+    {
+        if let Err(error) = store(wal, &[]) {
+            tracing::error!(
+                "cannot create {}: {error}; until a later start creates it, etcd would start here with an empty store",
+                path(wal).display()
+            );
+        }
+    }
+}
+
+/// Whether an entry of a directory holds only a fence, without the record of a takeover.
+pub(crate) fn is_only_fence(entry: &Path) -> bool {
+    let holds_only = |is_expected: fn(&Path) -> bool| {
+        entries(entry).is_ok_and(|all| all.iter().all(|entry| is_expected(entry)))
+    };
+    match entry.file_name().and_then(|name| name.to_str()) {
+        Some("member" | "wal") => entry.is_dir() && holds_only(is_only_fence),
+        Some(NAME) => holds_only(|file| file.ends_with("README")),
+        _ => false,
+    }
+}

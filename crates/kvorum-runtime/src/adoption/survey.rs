@@ -1,0 +1,146 @@
+//! The questions of a member to the other members of its etcd cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_node::adoption::{Choice, Evidence, Span};
+use kvorum_proto::kvorum::v1::IntroduceResponse;
+use prost::Message;
+use tokio::runtime::Handle;
+
+use super::message::{self, Report};
+use crate::peers::dial::Calls;
+use crate::peers::starting::{Found, Starting};
+
+/// The answers to one round of questions.
+#[derive(Default)]
+pub(super) struct Round {
+    pub(super) peers: Vec<Evidence>,
+    pub(super) meets_etcd: bool,
+    /// For each address without a member of this cluster: what is there.
+    pub(super) absent: Vec<String>,
+    /// The size of the records in the largest database.
+    pub(super) data_bytes: u64,
+    names: BTreeMap<u64, String>,
+}
+
+impl Round {
+    pub(super) fn name(&self, id: u64) -> String {
+        self.names
+            .get(&id)
+            .cloned()
+            .unwrap_or_else(|| format!("{id:016x}"))
+    }
+}
+
+pub(super) struct Survey {
+    pub(super) service: Starting,
+    pub(super) calls: Calls,
+    pub(super) runtime: Handle,
+    pub(super) cluster_id: u64,
+    /// The highest index that this member knows to be committed.
+    pub(super) committed: u64,
+    pub(super) own_addresses: Vec<String>,
+    /// Those in etcd's list, and those of callers: a member that is behind does not know all others.
+    pub(super) addresses: BTreeSet<String>,
+    /// The revisions in the databases of all members that this one or its callers have met.
+    pub(super) spans: BTreeSet<Span>,
+    pub(super) names: BTreeMap<u64, String>,
+}
+
+impl Survey {
+    /// Tells the others this from now on.
+    pub(super) fn publish(&mut self, own: &Evidence, data_bytes: u64) {
+        self.spans.extend(own.keys.span());
+        let mut report = Report::of(own, &self.spans);
+        report.cluster_id = self.cluster_id;
+        report.addresses = self.own_addresses.clone();
+        report.data_bytes = data_bytes;
+        // First, because a standing without a report is that of a version that does not compare.
+        self.service.attach(report.encode_to_vec().into());
+        let adoption = message::encode(self.cluster_id, &own.standing);
+        self.service.identify(self.cluster_id, own.id(), Some(adoption));
+    }
+
+    /// Asks all members. Blocks.
+    ///
+    /// # Errors
+    /// The cluster runs as kvorum already, and this member must not join it.
+    pub(super) fn ask(&mut self, own: &Evidence) -> Result<Round, String> {
+        let callers = self
+            .service
+            .take_attachments()
+            .into_iter()
+            .flat_map(Report::decode);
+        for caller in callers.filter(|caller| caller.cluster_id == self.cluster_id) {
+            self.spans.extend(caller.spans());
+            self.addresses.extend(caller.addresses);
+        }
+        let addresses = Vec::from_iter(self.addresses.iter().cloned());
+        let mut round = Round::default();
+        for reply in self.service.exchange(&self.calls, &self.runtime, &addresses) {
+            let address = reply.address;
+            match reply.found {
+                Found::Kvorum(answer) => {
+                    let Some(adoption) = answer
+                        .adoption
+                        .filter(|adoption| adoption.cluster_id == self.cluster_id)
+                    else {
+                        round
+                            .absent
+                            .push(format!("{address} runs kvorum with other data"));
+                        continue;
+                    };
+                    let mut peer = Evidence::new(message::decode(&adoption), &own.committed);
+                    self.check_welcome(own, &peer, &answer)?;
+                    if let Some(report) = reply.attachment.and_then(|bytes| Report::decode(bytes).ok()) {
+                        report.complete(&mut peer);
+                        round.data_bytes = round.data_bytes.max(report.data_bytes);
+                    }
+                    if round
+                        .peers
+                        .iter()
+                        .chain([own])
+                        .all(|known| known.id() != peer.id())
+                    {
+                        self.spans.extend(peer.keys.span());
+                        self.names.insert(peer.id(), answer.name);
+                        round.peers.push(peer);
+                    }
+                }
+                Found::Etcd => {
+                    round.meets_etcd = true;
+                    round.absent.push(format!("{address} runs etcd"));
+                }
+                Found::Nothing(why) if why.contains(&address) => round.absent.push(why),
+                Found::Nothing(why) => round.absent.push(format!("{address}: {why}")),
+            }
+        }
+        round.names = self.names.clone();
+        Ok(round)
+    }
+
+    fn check_welcome(
+        &self,
+        own: &Evidence,
+        peer: &Evidence,
+        answer: &IntroduceResponse,
+    ) -> Result<(), String> {
+        let why = match peer.standing.choice {
+            _ if answer.caller_has_run => {
+                "this member has run in it before, so this directory is an old copy"
+            }
+            _ if answer.caller_is_unknown => "this member does not belong to it",
+            Choice::Founder(founder)
+                if founder.index < self.committed && own.standing.choice != Choice::Supports(founder) =>
+            {
+                "this directory has committed writes that it lacks"
+            }
+            _ => return Ok(()),
+        };
+        Err(format!(
+            "it holds data of etcd, but the cluster runs as kvorum on {}, and {why}; etcd's files are unchanged; add this \
+             member again with another, empty directory, or stop all members and run `kvorum unswap` on each",
+            answer.name
+        ))
+    }
+}

@@ -1,0 +1,180 @@
+//! Undoes a swap: gives the data directory back to etcd, with etcd's data as of the swap.
+//!
+//! Nothing moves until etcd's files were read whole, and kvorum's data is set aside, never deleted. While files move, the journal
+//! keeps kvorum from starting, and the fence etcd. Each step can be repeated, so a second run completes an interrupted one.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use kvorum_model::Revision;
+use kvorum_node::adoption::Rank;
+use kvorum_wal::disk::{LockError, RealLock, replace_file_durably};
+use kvorum_wal::{Disk, RealDisk};
+
+use super::files::{Files, etcds_log_files, is_of_log, is_of_store};
+use super::moves::{entries_named, move_into, remove_file, remove_if_empty, rename};
+use super::{BACKUP, SwapError, choosing, fence, message};
+use crate::directory::identity::Identity;
+
+/// Exists while files move. It names the directory for kvorum's data.
+pub(super) const JOURNAL: &str = "unswapping";
+/// The files of a member beside its log and its store.
+const MEMBER_FILES: [&str; 4] = ["identity", "identity.tmp", "vote", ".force-new-cluster-used"];
+
+/// A directory that can go back to etcd. It is locked until this value is dropped.
+pub struct Unswap {
+    files: Files,
+    aside: String,
+    revision: Revision,
+    _etcd: kvorum_etcd::Directory,
+    _lock: Option<RealLock>,
+}
+
+impl Unswap {
+    /// Checks the directories of a stopped member, and changes no data. `None` if they are etcd's already.
+    ///
+    /// # Errors
+    /// The member runs, or etcd would not have its data as of the swap.
+    pub fn check(
+        data_dir: &Path,
+        wal_dir: Option<&Path>,
+        store_dir: Option<&Path>,
+    ) -> Result<Option<Unswap>, SwapError> {
+        let files = Files::at(data_dir, wal_dir, store_dir);
+        let lock = lock(data_dir)?;
+        let journal = data_dir.join(JOURNAL);
+        let begun = journal
+            .try_exists()?
+            .then(|| fs::read_to_string(&journal))
+            .transpose()?;
+        let swapped = files.choice()?.map(|stored| message::decode(&stored).rank);
+        if swapped.is_none() && begun.is_none() {
+            if files.has_member() || !kvorum_etcd::has_log(&files.wal) || !files.snap.exists() {
+                return Err(SwapError::NotSwapped);
+            }
+            if !fence::path(&files.wal).exists() {
+                return Ok(None);
+            }
+        }
+        let etcd = open_etcd(&files)?;
+        if matches!(Identity::load(&RealDisk, data_dir), Ok(Some(own)) if own.member != etcd.member_id()) {
+            return Err(SwapError::OtherMember(files.wal));
+        }
+        let found = Rank::new(etcd.last().term, etcd.last().index, etcd.member_id());
+        if let Some(swapped) = swapped.filter(|swapped| found < *swapped) {
+            return Err(SwapError::NoEtcdData(format!(
+                "the log ends at entry {}, but had {} at the swap",
+                found.index, swapped.index
+            )));
+        }
+        let compacted = etcd.compacted().map_err(unusable)?;
+        let scan = etcd.scan(compacted, 0, &mut |_, _| true).map_err(unusable)?;
+        Ok(Some(Unswap {
+            aside: begun.unwrap_or_else(|| files.unused_aside()),
+            files,
+            revision: scan.revision,
+            _etcd: etcd,
+            _lock: lock,
+        }))
+    }
+
+    /// The revision of etcd's database. Its log may have a few more.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Moves the files. Returns the data directory that now has kvorum's data, if there was any.
+    ///
+    /// # Errors
+    /// A file cannot be moved.
+    pub fn run(self) -> Result<Option<PathBuf>, SwapError> {
+        let data = &self.files.data;
+        replace_file_durably(&RealDisk, &data.join(JOURNAL), self.aside.as_bytes())?;
+        self.set_kvorum_aside()?;
+        self.put_etcd_back()?;
+        fence::remove(&self.files.wal)?;
+        fence::remove(&data.join("member/wal"))?;
+        remove_file(&data.join("lock"))?;
+        remove_file(&data.join(JOURNAL))?;
+        Ok(Some(data.join(&self.aside)).filter(|aside| aside.exists()))
+    }
+
+    fn set_kvorum_aside(&self) -> io::Result<()> {
+        let files = &self.files;
+        choosing::forget(&files.data)?;
+        // Version 0.3.0 leaves the mark of a conversion in place when it completes the swap.
+        if !files.has_member() {
+            files.remove_conversion()?;
+        }
+        files.set_aside(&files.store, is_of_store, &self.aside, "store")?;
+        files.set_aside(&files.log, is_of_log, &self.aside, "log")?;
+        let own = entries_named(&files.data, |name| MEMBER_FILES.contains(&name))?;
+        move_into(&own, &files.data.join(&self.aside))?;
+        remove_if_empty(&files.data.join("store"))?;
+        remove_if_empty(&files.data.join("log"))
+    }
+
+    fn put_etcd_back(&self) -> io::Result<()> {
+        let files = &self.files;
+        let aside = files.data.join(&self.aside);
+        if files.snap_backup().exists() {
+            // An etcd that was started by mistake has left an empty database.
+            if files.snap.exists() {
+                move_into(std::slice::from_ref(&files.snap), &aside)?;
+            }
+            rename(&files.snap_backup(), &files.snap)?;
+        }
+        for backup in files.wal_backups() {
+            for file in etcds_log_files(&backup)? {
+                // Such an etcd may also have preallocated a file of the same name.
+                if file.extension().is_some_and(|end| end == "tmp") {
+                    remove_file(&files.wal.join(file.file_name().unwrap_or_default()))?;
+                }
+                move_into(&[file], &files.wal)?;
+            }
+            remove_if_empty(&backup)?;
+        }
+        let backup = files.data.join(BACKUP);
+        remove_if_empty(&backup.join("member"))?;
+        remove_if_empty(&backup)?;
+        // Whatever else was put there would be in the way of the next swap.
+        match backup.exists() {
+            true => move_into(&[backup], &aside),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Creates no file: the command may run as another user than the member.
+fn lock(data_dir: &Path) -> Result<Option<RealLock>, SwapError> {
+    let path = data_dir.join("lock");
+    let lock = path.try_exists()?.then(|| RealDisk.lock(&path));
+    lock.transpose().map_err(|error| match error {
+        LockError::Held { .. } => SwapError::InUse,
+        LockError::Io(error) => error.into(),
+    })
+}
+
+/// Opens etcd's files wherever an interrupted move has left them.
+fn open_etcd(files: &Files) -> Result<kvorum_etcd::Directory, SwapError> {
+    let backups = files.wal_backups();
+    let places = backups.iter().chain([&files.wal]).map(PathBuf::as_path);
+    let wal: Vec<&Path> = places.filter(|dir| kvorum_etcd::has_log(dir)).collect();
+    if wal.is_empty() {
+        return Err(SwapError::NoEtcdData(format!("no log is in {BACKUP}")));
+    }
+    let snap_backup = files.snap_backup();
+    let snap = if snap_backup.exists() {
+        &snap_backup
+    } else {
+        &files.snap
+    };
+    kvorum_etcd::Directory::open_with(snap, &wal, 1).map_err(unusable)
+}
+
+fn unusable(error: kvorum_etcd::Error) -> SwapError {
+    match error {
+        kvorum_etcd::Error::InUse => SwapError::InUse,
+        other => SwapError::NoEtcdData(other.to_string()),
+    }
+}
