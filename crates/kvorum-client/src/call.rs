@@ -85,6 +85,8 @@ pub(crate) struct Call {
     kind: Kind,
     /// The member answers without asking the others.
     is_local: bool,
+    /// The name of metadata that is sent with the value `true`.
+    flag: Option<&'static str>,
 }
 
 /// What is sent and received in a call.
@@ -104,12 +106,18 @@ impl Call {
             message: Outgoing::new(message),
             kind: Kind::Unary,
             is_local: false,
+            flag: None,
         }
     }
 
     /// Makes a read local, for methods whose request has no field for that.
     pub(crate) fn local(self, is_local: bool) -> Self {
         Call { is_local, ..self }
+    }
+
+    /// Sets an option for which the request has no field.
+    pub(crate) fn flag(self, flag: Option<&'static str>) -> Self {
+        Call { flag, ..self }
     }
 
     /// The only request on a stream, whose first answer counts.
@@ -141,6 +149,10 @@ impl Call {
         if self.is_local {
             let local = AsciiMetadataValue::from_static("local");
             head.metadata_mut().insert("kvorum-consistency", local);
+        }
+        if let Some(flag) = self.flag {
+            let set = AsciiMetadataValue::from_static("true");
+            head.metadata_mut().insert(flag, set);
         }
         let mut grpc = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         grpc.ready()
@@ -260,6 +272,13 @@ impl Client {
             .write_until(deadline, Retries::Always, &mut doubtful, &call)
             .await;
         (result.and_then(answer), doubtful)
+    }
+
+    /// As [`Client::write_idempotent`], for a call with options.
+    pub(crate) async fn write_idempotent_call(&self, call: &Call) -> Result<Bytes, Error> {
+        let deadline = Instant::now() + self.timeout;
+        self.write_until(deadline, Retries::Always, &mut false, call)
+            .await
     }
 
     /// Sends a change of the cluster itself. Sessions do not cover it.
