@@ -39,6 +39,7 @@ func run() error {
 	}
 	clientPort := flags.Int("client-port", 2379, "port for clients, on 127.0.0.1")
 	peerPort := flags.Int("peer-port", 2380, "port for peers, on 127.0.0.1")
+	flags.StringVar(&config.ClusterState, "initial-cluster-state", embed.ClusterStateFlagNew, "new or existing")
 	untilStdinCloses := flags.Bool("until-stdin-closes", false, "end when standard input is closed")
 	if err := flags.Parse(os.Args[1:]); err != nil {
 		return err

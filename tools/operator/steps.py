@@ -1,0 +1,96 @@
+"""The table of steps, and one run of them."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import membership
+import moving
+import recovery
+import volumes
+from checks import check, check_logs
+from cluster import Kind
+from processes import append
+from world import World
+
+
+@dataclass(frozen=True)
+class Step:
+    act: Callable[[World], None]
+    weight: float
+    is_possible: bool = True
+
+
+def table(world: World) -> list[Step]:
+    cluster = world.cluster
+    kind = cluster.kind
+    size = len(cluster.members)
+    is_etcd = kind is Kind.ETCD
+    is_kvorum = not is_etcd
+    has_majority = len(cluster.intact) >= cluster.majority
+    can_set_aside = kind is Kind.DISCOVER and not world.is_0_3
+    recoveries = [
+        Step(recovery.restore_directory, 2 if has_majority else 8, bool(recovery.readable_members(world))),
+        Step(recovery.found_from_set_aside, 1 if has_majority else 8, can_set_aside and bool(cluster.intact)),
+        Step(recovery.restore_snapshot, 2, has_majority or bool(world.snapshots)),
+        Step(recovery.force_new_cluster, 4, kind.has_etcd_flags and bool(cluster.intact)),
+        Step(recovery.reinstall, 5 if kind is Kind.DISCOVER and size == 1 else 0.5),
+    ]
+    if not has_majority:
+        return recoveries
+    return [
+        *recoveries,
+        Step(membership.stop, 5, bool(cluster.started)),
+        Step(membership.kill, 5, bool(cluster.started)),
+        Step(membership.start, 20, cluster.voting != cluster.intact),
+        Step(membership.restart_all, 5),
+        Step(membership.replace, 3 if cluster.intact == cluster.members else 12, size >= 3),
+        Step(membership.change_address, 8 if is_etcd else 3),
+        Step(membership.start_former_member, 2, is_kvorum and bool(membership.former_members(world))),
+        Step(membership.switch_to_discover, 1, kind is Kind.LISTED),
+        Step(volumes.resize, 25 if size == 1 else 5),
+        Step(volumes.copy_disks, 5),
+        Step(volumes.roll_back_one, 10, is_kvorum and size > 1 and bool(volumes.copies_of_a_member(world))),
+        Step(volumes.roll_back_majority, 6, is_kvorum and bool(volumes.copies_of_all_members(world))),
+        Step(volumes.empty_directory, 5 if size > 1 else 1, is_kvorum),
+        Step(volumes.mount_late, 4, kind is Kind.DISCOVER or (is_kvorum and size > 1)),
+        Step(volumes.change_directories, 4),
+        Step(recovery.save_snapshot, 3),
+        Step(recovery.restore_backup, 4, cluster.backup is not None),
+        Step(recovery.restore_unfinished_directory, 2, kind is Kind.DISCOVER and size >= 3),
+        Step(moving.swap, 20, is_etcd),
+        Step(moving.swap_with_pending_removal, 4, is_etcd and size == 3),
+        Step(moving.swap_with_sick_member, 4, is_etcd and size == 3),
+        Step(moving.swap_with_mounted_log, 2, is_etcd),
+        Step(moving.follow_and_promote, 10, is_etcd),
+        Step(moving.unswap, 15, cluster.before_swap is not None),
+        Step(moving.unswap_without_etcd_files, 2, kind is Kind.ETCD_FLAGS),
+        Step(moving.start_etcd_by_mistake, 3, kind is Kind.ETCD_FLAGS),
+        Step(moving.go_back_to_etcd, 3 if kind is Kind.ETCD_FLAGS else 0.5, is_kvorum),
+    ]
+
+
+def choose(world: World) -> Step:
+    possible = [step for step in table(world) if step.is_possible]
+    return world.random.choices(possible, [step.weight for step in possible])[0]
+
+
+def play(world: World, steps: int) -> None:
+    """Raises `Violation` at the first one."""
+    journal = world.root / "steps.log"
+    membership.found(world)
+    check(world)
+    number = 0
+    # A run does not end with a lost majority, because only a cluster that serves shows what it has kept.
+    while number < steps or len(world.cluster.intact) < world.cluster.majority:
+        number += 1
+        step = choose(world)
+        append(journal, f"step {number}: {step.act.__name__}")
+        step.act(world)
+        check(world)
+        check_logs(world)
+        assert world.writer.is_alive()
+    append(journal, "at the end, all members serve after a restart")
+    membership.restart_all(world)
+    check(world)
+    membership.ensure_all(world)
+    check_logs(world)
