@@ -9,7 +9,7 @@ use kvorum_backup::{Archive, Point};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::{self, Moment, format_time};
 use kvorum_client::proto::v1::BackupStatus;
-use kvorum_runtime::{BackupSource, SnapshotFormat, open_backup};
+use kvorum_runtime::restore::{Backup, RestoreOptions, SnapshotFormat, Source, open_backup, restore_from};
 use serde_json::{Value, json};
 
 use crate::inspect::words::{count, size};
@@ -141,14 +141,14 @@ impl SourceArgs {
 }
 
 /// Finds a moment, and prints what the user should know about it. A time ago counts from this machine's clock.
-pub(crate) fn find(archive: &Archive, at: Option<Moment>) -> Result<BackupSource, Failure> {
+pub(crate) fn find(archive: &Archive, at: Option<Moment>) -> Result<Backup, Failure> {
     let at = match at {
         Some(Moment::Revision(revision)) => BackupMoment::Revision(revision),
         Some(Moment::Time(ms)) => BackupMoment::Time(ms),
         Some(Moment::Ago(ms @ 1..)) => BackupMoment::Time(kvorum_api::activity::now_ms().saturating_sub(ms)),
         _ => BackupMoment::Newest,
     };
-    let source = BackupSource::new(archive, at).map_err(failure)?;
+    let source = Backup::new(archive, at).map_err(failure)?;
     source
         .notes()
         .iter()
@@ -202,7 +202,7 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
 fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let (archive, options) = (args.source.open()?, args.skip.options()?);
     let sources = match args.all {
-        true => BackupSource::all(&archive).map_err(failure)?,
+        true => Backup::all(&archive).map_err(failure)?,
         false => vec![find(&archive, args.at)?],
     };
     let scratch = args.scratch.clone().unwrap_or_else(std::env::temp_dir);
@@ -246,9 +246,13 @@ fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         ));
     }
     let source = find(&args.source.open()?, args.at)?;
-    let bump = args.bump_revision.or(args.keep_revisions.then_some(0));
-    let restored = progress::shown(|progress| source.restore(&options, bump, progress));
-    let (report, moment) = restored.map_err(failure)?;
+    let mut how = RestoreOptions::default();
+    how.bump_revision = args.bump_revision.unwrap_or(0);
+    how.keep_revisions = args.keep_revisions;
+    let restored =
+        progress::shown(|progress| restore_from(&options, Source::Backup(&source), &how, progress));
+    let report = restored.map_err(failure)?;
+    let moment = report.moment.expect("the source is a backup");
     crate::restore::print_notes(&report);
     let (keys, revision) = (report.restored.keys, report.restored.revision);
     let lines = [

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use kvorum_api::{InitialMember, ServeOptions};
 use kvorum_cli::failure::{self, Failure};
-use kvorum_runtime::{self as runtime, RestoreError, RestoreOptions, RestoreReport, Source};
+use kvorum_runtime::restore::{
+    Error, ErrorKind, Progress, RestoreOptions, RestoreReport, Source, restore_from,
+};
 
 use crate::{is_dash, progress};
 
@@ -95,7 +97,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     let mut how = RestoreOptions::default();
     (how.skip_hash_check, how.bump_revision) = (args.skip_hash_check, args.bump_revision.unwrap_or(0));
     let report = from(&args.file, |source, progress| {
-        runtime::restore_from(&options, source, &how, progress)
+        restore_from(&options, source, &how, progress)
     })?;
     print_notes(&report);
     let (keys, revision) = (report.restored.keys, report.restored.revision);
@@ -117,7 +119,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
 /// Runs `work` on a file, or on standard input for `-`, and shows its progress.
 pub(crate) fn from<T>(
     path: &Path,
-    work: impl FnOnce(Source<'_>, runtime::Progress<'_>) -> Result<T, RestoreError>,
+    work: impl FnOnce(Source<'_>, Progress<'_>) -> Result<T, Error>,
 ) -> Result<T, Failure> {
     let mut stdin = std::io::stdin();
     let source = match is_dash(path.as_os_str()) {
@@ -127,15 +129,14 @@ pub(crate) fn from<T>(
     progress::shown(|progress| work(source, progress)).map_err(|error| failure(path, &error))
 }
 
-pub(crate) fn failure(path: &Path, error: &RestoreError) -> Failure {
-    match error {
-        RestoreError::Read(error) => {
-            Failure::error(format!("cannot read {}: {}", path.display(), failure::os(error)))
-        }
-        RestoreError::Snapshot(_) | RestoreError::Hash | RestoreError::Start(_) => {
-            Failure::error(error.to_string()).context(&path.display().to_string())
-        }
-        other => Failure::error(other.to_string()),
+pub(crate) fn failure(path: &Path, error: &Error) -> Failure {
+    if let Some(error) = error.read_error() {
+        return Failure::error(format!("cannot read {}: {}", path.display(), failure::os(error)));
+    }
+    let failure = Failure::error(error.to_string());
+    match error.kind() == ErrorKind::Target || error.directory().is_some() {
+        true => failure,
+        false => failure.context(&path.display().to_string()),
     }
 }
 

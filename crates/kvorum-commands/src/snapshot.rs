@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use kvorum_cli::failure::Failure;
-use kvorum_runtime::{self as runtime, SnapshotFormat};
+use kvorum_runtime::restore::{SnapshotFormat, inspect, save_directory};
 
 use crate::new_file::NewFile;
 pub use crate::restore::{RestoreArgs, restore};
@@ -84,7 +84,7 @@ pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
 }
 
 fn show(args: &StatusArgs) -> Result<(), Failure> {
-    let status = restore::from(&args.file, runtime::inspect_from)?;
+    let status = restore::from(&args.file, inspect)?;
     let (summary, format) = (status.summary, status.etcd.map_or("kvorum", |_| "etcd"));
     let (revision, keys, bytes) = (summary.revision, summary.keys, summary.bytes);
     let sha256: String = summary.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -140,8 +140,8 @@ async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure>
         true => std::env::temp_dir(),
         false => std::path::absolute(&args.file)?.with_file_name(""),
     };
-    let saved = progress::shown(|progress| runtime::save_directory(dir, &scratch, format, out, progress));
-    let (bytes, in_doubt) = saved.map_err(|error| Failure::error(error.to_string()))?;
-    restore::print_in_doubt(in_doubt);
-    Ok(bytes)
+    let saved = progress::shown(|progress| save_directory(dir, &scratch, format, out, progress));
+    let saved = saved.map_err(|error| Failure::error(error.to_string()))?;
+    restore::print_in_doubt(saved.in_doubt);
+    Ok(saved.bytes)
 }

@@ -19,7 +19,8 @@ mod following;
 mod listeners;
 mod member;
 mod peers;
-mod restore;
+mod released;
+pub mod restore;
 mod serve;
 mod threads;
 
@@ -32,9 +33,13 @@ pub use kvorum_api::etcd_options::ETCD_VERSION;
 pub use kvorum_follow::FollowOptions;
 pub use member::MakeRoutes;
 pub use member::availability::Availability;
+#[allow(deprecated)]
+pub use released::{
+    BackupSource, Past, Rescued, RestoreError, inspect, inspect_from, open_backup, restore, restore_from,
+    restore_member, save_directory,
+};
 pub use restore::{
-    BackupSource, Fate, Past, Progress, Rescued, RestoreError, RestoreOptions, RestoreReport, Restored,
-    SnapshotFormat, SnapshotStatus, SnapshotSummary, Source, inspect, inspect_from, open_backup, restore,
-    restore_from, restore_member, save_directory,
+    Fate, Progress, RestoreOptions, RestoreReport, Restored, SnapshotFormat, SnapshotStatus, SnapshotSummary,
+    Source,
 };
 pub use serve::{Extensions, run, run_and_report, run_extended};

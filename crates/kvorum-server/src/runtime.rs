@@ -3,6 +3,7 @@
 use std::future::Future;
 
 use kvorum_api::options::ServeOptions;
+#[allow(deprecated)]
 pub use kvorum_runtime::{
     Availability, ETCD_VERSION, End, Extensions, FollowOptions, Rescued, RestoreError, Restored, ServeError,
     SnapshotSummary, StartError, choose_data_dir, force_new_cluster, has_data, inspect, is_initialized,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::ArgMatches;
 use kvorum_client::Client;
-use kvorum_runtime::{self as runtime, RestoreOptions, Source};
+use kvorum_runtime::restore::{Error, RestoreOptions, Source, inspect, restore_from};
 
 use super::line::{given, text_of};
 use super::print::{self, Printer};
@@ -51,7 +51,7 @@ async fn save(client: &Client, path: &Path) -> Result<String, Failed> {
 
 /// Checks a file and prints its status. Only `etcdutl` shows the version.
 pub fn status(path: &Path, mut printer: Printer, with_version: bool) -> Result<(), Failed> {
-    let status = progress::shown(|progress| runtime::inspect_from(Source::Path(path), progress));
+    let status = progress::shown(|progress| inspect(Source::Path(path), progress));
     printer.snapshot(&status.map_err(|error| failed(path, &error))?, with_version)
 }
 
@@ -67,8 +67,7 @@ pub fn restore(path: &Path, matches: &ArgMatches) -> Result<(), Failed> {
     }
     let flags = kvorum_settings::etcd::RESTORE_FLAGS.map(|name| text_of(matches, name));
     let options = kvorum_settings::etcd::restored_member(flags).map_err(Failed::error)?;
-    let report =
-        progress::shown(|progress| runtime::restore_from(&options, Source::Path(path), &how, progress));
+    let report = progress::shown(|progress| restore_from(&options, Source::Path(path), &how, progress));
     let report = report.map_err(|error| failed(path, &error))?;
     crate::restore::print_notes(&report);
     let (keys, revision, dir) = (
@@ -80,6 +79,6 @@ pub fn restore(path: &Path, matches: &ArgMatches) -> Result<(), Failed> {
     Ok(())
 }
 
-fn failed(path: &Path, error: &runtime::RestoreError) -> Failed {
+fn failed(path: &Path, error: &Error) -> Failed {
     crate::restore::failure(path, error).into()
 }

@@ -20,8 +20,7 @@ use crate::member::node_options::node_options;
 use crate::member::recover;
 use crate::restore::survivor::apply_log;
 use crate::restore::{
-    BackupSource, RestoreError, RestoreOptions, RestoreReport, Source, discard_partial, open_backup,
-    restore_from,
+    self, Backup, RestoreOptions, RestoreReport, Source, discard_partial, open_backup, restore_from,
 };
 
 /// Deep enough for the tables of a store.
@@ -264,7 +263,7 @@ impl<'a> Volume<'a> {
         let (source, restored) = match &self.formation.initial_snapshot {
             Some(snapshot) => (
                 format!("initial-snapshot {}", snapshot.display()),
-                self.restore_snapshot(snapshot),
+                self.restore(Source::Path(snapshot)),
             ),
             None => (
                 format!("initial-backup {}", self.formation.initial_backup),
@@ -273,6 +272,9 @@ impl<'a> Volume<'a> {
         };
         let report = restored.map_err(|error| StartError::Other(format!("{source}: {error}")))?;
         report.notes.iter().for_each(|note| tracing::warn!("{note}"));
+        if let Some(moment) = report.moment {
+            tracing::info!("restored {moment} from the backup");
+        }
         let (revision, keys) = (report.restored.revision, report.restored.keys);
         tracing::info!(revision, keys, "founding a cluster from {source}");
         self.claim = directory::prepare(self.options)?;
@@ -280,22 +282,19 @@ impl<'a> Volume<'a> {
         Ok(())
     }
 
-    fn restore_snapshot(&self, snapshot: &Path) -> Result<RestoreReport, RestoreError> {
+    fn restore(&self, source: Source<'_>) -> Result<RestoreReport, restore::Error> {
         let how = RestoreOptions {
             bump_revision: self.formation.initial_revision_bump as u64,
             ..RestoreOptions::default()
         };
-        restore_from(self.options, Source::Path(snapshot), &how, &mut |_, _, _| {})
+        restore_from(self.options, source, &how, &mut |_, _, _| {})
     }
 
-    fn restore_backup(&self) -> Result<RestoreReport, RestoreError> {
+    fn restore_backup(&self) -> Result<RestoreReport, restore::Error> {
         let archive = open_backup(&self.formation.initial_backup, self.backup_key_file)?;
-        let source = BackupSource::new(&archive, self.formation.initial_backup_at)?;
+        let source = Backup::new(&archive, self.formation.initial_backup_at)?;
         source.notes().iter().for_each(|note| tracing::warn!("{note}"));
-        let bump = Some(self.formation.initial_revision_bump as u64).filter(|bump| *bump > 0);
-        let (report, moment) = source.restore(self.options, bump, &mut |_, _, _| {})?;
-        tracing::info!("restored {moment} from the backup");
-        Ok(report)
+        self.restore(Source::Backup(&source))
     }
 
     /// Makes the directory that of the admitted member.

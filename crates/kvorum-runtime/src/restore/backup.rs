@@ -9,19 +9,17 @@ use kvorum_api::options::ServeOptions;
 use kvorum_backup::{Archive, BaseReader, Key, Location, Plan, Point};
 use tempfile::TempDir;
 
-use super::replay::{Replay, failed, plan};
+use super::replay::{Replay, plan};
 use super::revisions::{fixed_bump, rising_bump};
 use super::state::{State, new_store};
-use super::{
-    Progress, RestoreError, RestoreOptions, RestoreReport, SnapshotFormat, refusal, restore_with, tools,
-};
+use super::{Error, ErrorKind, Progress, RestoreOptions, RestoreReport, SnapshotFormat, restore_with, tools};
 use crate::backup::point_of;
 
 const CLOCK_BEHIND: &str = "this machine's clock is behind the backup, so revisions of another restore may be used again; set the \
                             clock and restore again, or restart all clients";
 
 /// A backup and a moment in it.
-pub struct BackupSource {
+pub struct Backup {
     pub(super) archive: Archive,
     pub(super) plan: Plan,
     newest: Point,
@@ -31,25 +29,23 @@ pub struct BackupSource {
 ///
 /// # Errors
 /// There is none, it does not answer, or the key is not its key.
-pub fn open_backup(location: &str, key_file: Option<&Path>) -> Result<Archive, RestoreError> {
-    let (location, key) = (
-        Location::open(location, None),
-        key_file.map(Key::read).transpose(),
-    );
-    let (location, key) = (location.map_err(failed)?, key.map_err(failed)?);
-    Archive::open(location.clone(), key).map_err(|error| refusal(format!("{location}: {error}")))
+pub fn open_backup(location: &str, key_file: Option<&Path>) -> Result<Archive, Error> {
+    let location = Location::open(location, None)?;
+    let key = key_file.map(Key::read).transpose()?;
+    Archive::open(location.clone(), key)
+        .map_err(|error| ErrorKind::of_backup(&error).because(format!("{location}: {error}")))
 }
 
-impl BackupSource {
+impl Backup {
     /// Finds the way to a moment. Blocks, as all other functions here do.
     ///
     /// # Errors
     /// The moment is not kept. The message says which ones are.
-    pub fn new(archive: &Archive, at: BackupMoment) -> Result<BackupSource, RestoreError> {
-        let catalog = archive.catalog().map_err(failed)?;
-        Ok(BackupSource {
+    pub fn new(archive: &Archive, at: BackupMoment) -> Result<Backup, Error> {
+        let catalog = archive.catalog()?;
+        Ok(Backup {
             archive: archive.clone(),
-            plan: plan(&catalog, at).map_err(failed)?,
+            plan: plan(&catalog, at)?,
             newest: catalog.newest().unwrap_or_default(),
         })
     }
@@ -58,10 +54,10 @@ impl BackupSource {
     ///
     /// # Errors
     /// As for the newest moment.
-    pub fn all(archive: &Archive) -> Result<Vec<BackupSource>, RestoreError> {
-        let catalog = archive.catalog().map_err(failed)?;
-        catalog.plan_newest().map_err(failed)?;
-        let source = |plan| BackupSource {
+    pub fn all(archive: &Archive) -> Result<Vec<Backup>, Error> {
+        let catalog = archive.catalog()?;
+        catalog.plan_newest()?;
+        let source = |plan| Backup {
             archive: archive.clone(),
             plan,
             newest: catalog.newest().unwrap_or_default(),
@@ -79,17 +75,14 @@ impl BackupSource {
         &self.plan.notes
     }
 
-    /// Fills `options.data_dir`, as [`restore_from`](super::restore_from) does. Without a `bump`, the new cluster goes on above
-    /// all revisions that the backup knows, and a cluster of one also above earlier restores. Also returns the moment.
-    ///
-    /// # Errors
-    /// As [`restore_from`](super::restore_from), and if an object is missing or altered.
-    pub fn restore(
+    /// See [`restore_from`](super::restore_from).
+    pub(super) fn restore(
         &self,
         options: &ServeOptions,
-        bump: Option<u64>,
+        how: &RestoreOptions,
         progress: Progress<'_>,
-    ) -> Result<(RestoreReport, Point), RestoreError> {
+    ) -> Result<RestoreReport, Error> {
+        let bump = (how.keep_revisions || how.bump_revision > 0).then_some(how.bump_revision);
         let (mut moment, mut notes) = (Point::default(), Vec::new());
         let is_alone = options.initial_members().len() == 1;
         let mut report = self.around_damage(&mut notes, |way| {
@@ -127,15 +120,16 @@ impl BackupSource {
             ));
         }
         report.notes.extend(notes);
-        Ok((report, moment))
+        report.moment = Some(moment);
+        Ok(report)
     }
 
     /// Runs `replay` from the newest base that is not damaged.
     fn around_damage<T>(
         &self,
         notes: &mut Vec<String>,
-        mut replay: impl FnMut((&Plan, &mut BaseReader)) -> Result<T, RestoreError>,
-    ) -> Result<T, RestoreError> {
+        mut replay: impl FnMut((&Plan, &mut BaseReader)) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let mut plan = self.plan.clone();
         loop {
             let (start, mut base) = (plan.start(), self.archive.base(&plan));
@@ -153,7 +147,7 @@ impl BackupSource {
         options: &ServeOptions,
         scratch: &Path,
         progress: Progress<'_>,
-    ) -> Result<(Replay, TempDir), RestoreError> {
+    ) -> Result<(Replay, TempDir), Error> {
         self.around_damage(&mut Vec::new(), |way| {
             self.replayed_from(way, options, scratch, progress)
         })
@@ -165,12 +159,13 @@ impl BackupSource {
         options: &ServeOptions,
         scratch: &Path,
         progress: Progress<'_>,
-    ) -> Result<(Replay, TempDir), RestoreError> {
+    ) -> Result<(Replay, TempDir), Error> {
         let work = tempfile::Builder::new()
             .prefix("kvorum-backup-")
             .tempdir_in(scratch);
-        let work =
-            work.map_err(|error| refusal(format!("cannot write to {}: {error}", scratch.display())))?;
+        let work = work.map_err(|error| {
+            ErrorKind::Target.because(format!("cannot write to {}: {error}", scratch.display()))
+        })?;
         let store = new_store(options, &work.path().join("store"))?;
         let mut replay = Replay::begin(options, &self.archive, way, store, progress)?;
         replay.run_to(self.plan.stop, progress)?;
@@ -187,7 +182,7 @@ impl BackupSource {
         scratch: &Path,
         (format, out): (SnapshotFormat, &mut dyn Write),
         progress: Progress<'_>,
-    ) -> Result<Point, RestoreError> {
+    ) -> Result<Point, Error> {
         let (replay, work) = self.replayed(options, scratch, progress)?;
         let saved = tools::save(replay.machine(), format, out, progress);
         let moment = point_of(&replay.machine().reader().view());
@@ -205,12 +200,19 @@ impl BackupSource {
         options: &ServeOptions,
         scratch: &Path,
         progress: Progress<'_>,
-    ) -> Result<(Point, u64, u32), RestoreError> {
+    ) -> Result<(Point, u64, u32), Error> {
         let way = (&self.plan, &mut self.archive.base(&self.plan));
         let (replay, work) = self.replayed_from(way, options, scratch, progress)?;
         let view = replay.machine().reader().view();
         let verified = (point_of(&view), view.live_keys(), view.hash_kv(0));
         drop((view, replay, work));
-        Ok((verified.0?, verified.1, verified.2.map_err(failed)?.hash))
+        Ok((
+            verified.0?,
+            verified.1,
+            verified
+                .2
+                .map_err(|error| ErrorKind::Damaged.because(error))?
+                .hash,
+        ))
     }
 }

@@ -6,6 +6,7 @@
 //! snapshot's index and term. On its first start, the member resets the log to that position.
 
 mod backup;
+pub(crate) mod error;
 mod past;
 mod replay;
 mod revisions;
@@ -16,70 +17,28 @@ mod target;
 mod tools;
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use kvorum_api::etcd_ids::first_8;
 use kvorum_api::options::ServeOptions;
+use kvorum_backup::Point;
 use kvorum_model::{MemberRecord, Revision};
-use kvorum_mvcc::{LsmStore, SnapshotError, StoreError};
+use kvorum_mvcc::LsmStore;
 use kvorum_raft::Configuration;
-use kvorum_wal::WalError;
 use sha2::{Digest, Sha256};
 
-pub use self::backup::{BackupSource, open_backup};
+pub use self::backup::{Backup, open_backup};
+pub use self::error::{Error, ErrorKind};
 pub use self::past::{Fate, Past};
 use self::saved::{HASH_BYTES, Saved};
 use self::state::State;
 pub(crate) use self::target::discard_partial;
-pub use self::tools::{SnapshotFormat, SnapshotStatus, inspect, inspect_from, save_directory};
+pub use self::tools::{SavedDirectory, SnapshotFormat, SnapshotStatus, inspect, save_directory};
 use crate::directory;
-use crate::directory::identity::{IdentityError, initial_members_by_id};
-use crate::ending::StartError;
+use crate::directory::identity::initial_members_by_id;
 
 /// The largest bump of the revision. It leaves room for any number of writes and further restores.
 const BUMP_MAX: u64 = 1 << 60;
-
-/// Why a restore failed. Each message is one line.
-#[derive(Debug, thiserror::Error)]
-pub enum RestoreError {
-    /// The new data directory cannot be created.
-    #[error("data directory {dir}: {why}", dir = .dir.display())]
-    Directory {
-        /// The directory.
-        dir: PathBuf,
-        /// The cause and a suggested fix.
-        why: String,
-    },
-    /// The data directory to restore from cannot be used.
-    #[error("data directory {dir}: {why}", dir = .dir.display())]
-    Survivor {
-        /// The directory.
-        dir: PathBuf,
-        /// The cause and a suggested fix.
-        why: String,
-    },
-    /// The snapshot file cannot be read.
-    #[error("cannot read the snapshot: {0}")]
-    Read(#[from] std::io::Error),
-    /// The file is damaged, or is not a snapshot.
-    #[error("invalid snapshot: {0}; save it again")]
-    Snapshot(#[from] SnapshotError),
-    /// The checksum at the end of the snapshot file does not match the file's content.
-    #[error("invalid snapshot: its checksum does not match; save it again")]
-    Hash,
-    /// The store cannot be written.
-    #[error("{0}")]
-    Store(#[from] StoreError),
-    /// The log cannot be written.
-    #[error("{0}")]
-    Log(#[from] WalError),
-    /// The file `identity` cannot be written.
-    #[error("{0}")]
-    Identity(#[from] IdentityError),
-    /// The options do not describe a valid member.
-    #[error(transparent)]
-    Start(#[from] StartError),
-}
 
 /// A summary of a restored store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,23 +62,15 @@ pub struct SnapshotSummary {
     pub sha256: [u8; HASH_BYTES],
 }
 
-/// The result of a restore from a member's data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rescued {
-    /// The revision and key count of the restored store.
-    pub restored: Restored,
-    /// Number of entries at the end of the log that may not have been committed. Their writes are part of the restored
-    /// state, although the old cluster may have reported some of them as failed.
-    pub in_doubt: u64,
-}
-
-/// Where a snapshot, or for a restore a data directory, is read from.
+/// What is restored.
 #[non_exhaustive]
 pub enum Source<'a> {
-    /// A file or directory.
+    /// A snapshot file, or the data directory of a stopped member.
     Path(&'a Path),
-    /// A stream.
+    /// A snapshot as a stream.
     Stream(&'a mut dyn Read),
+    /// A moment of a backup.
+    Backup(&'a Backup),
 }
 
 /// Receives the name of a long step, the bytes that it has handled, and their total, which is 0 if it is unknown.
@@ -132,7 +83,11 @@ pub struct RestoreOptions {
     /// Accept a snapshot of etcd whose SHA-256 is missing or wrong.
     pub skip_hash_check: bool,
     /// Added to the revision. Unless it is 0, the whole history is compacted, so that watchers start over.
+    ///
+    /// With 0, a backup goes on above all revisions that it knows, and a cluster of one also above earlier restores.
     pub bump_revision: u64,
+    /// Go on with the revision and the history of a backup's moment, unless there is a `bump_revision`.
+    pub keep_revisions: bool,
     /// The ID of the etcd cluster that the new one follows.
     pub(crate) follows: Option<u64>,
 }
@@ -143,44 +98,13 @@ pub struct RestoreOptions {
 pub struct RestoreReport {
     /// The revision and key count of the restored store.
     pub restored: Restored,
-    /// See [`Rescued::in_doubt`]; 0 for a snapshot.
+    /// The moment, if the source is a backup.
+    pub moment: Option<Point>,
+    /// Number of entries at the end of a directory's log that may not have been committed. Their writes are restored, although the
+    /// old cluster may have reported some of them as failed.
     pub in_doubt: u64,
     /// What the operator should know, one line each.
     pub notes: Vec<String>,
-}
-
-/// Fills `options.data_dir`, which must be empty or not exist, from a snapshot. Blocks.
-///
-/// # Errors
-/// See [`restore_from`].
-pub fn restore(options: &ServeOptions, snapshot: &mut impl Read) -> Result<Restored, RestoreError> {
-    Ok(restore_alone(options, Source::Stream(snapshot))?.restored)
-}
-
-/// Fills `options.data_dir`, which must be empty or not exist, from the data directory of a stopped member. The source
-/// is not changed. Blocks, and temporarily needs space for two copies of the data.
-///
-/// # Errors
-/// See [`restore_from`].
-pub fn restore_member(options: &ServeOptions, from: &Path) -> Result<Rescued, RestoreError> {
-    if !from.is_dir() {
-        return Err(state::unusable(from, "it contains no data of a member"));
-    }
-    let RestoreReport {
-        restored, in_doubt, ..
-    } = restore_alone(options, Source::Path(from))?;
-    Ok(Rescued { restored, in_doubt })
-}
-
-/// Restores the only voter of a new cluster, whatever other initial members `options` list.
-fn restore_alone(options: &ServeOptions, source: Source<'_>) -> Result<RestoreReport, RestoreError> {
-    let mut options = ServeOptions {
-        log_dir: None,
-        ..options.clone()
-    };
-    let name = options.name.clone();
-    options.initial_cluster.retain(|member| member.name == name);
-    restore_from(&options, source, &RestoreOptions::default(), &mut |_, _, _| {})
 }
 
 /// Fills `options.data_dir`, which must be empty or not exist. Blocks. The members of the new cluster are the initial members in
@@ -194,8 +118,11 @@ pub fn restore_from(
     source: Source<'_>,
     how: &RestoreOptions,
     progress: Progress<'_>,
-) -> Result<RestoreReport, RestoreError> {
+) -> Result<RestoreReport, Error> {
     check_bump(how)?;
+    if let Source::Backup(backup) = source {
+        return backup.restore(options, how, progress);
+    }
     restore_with(options, |partial, store| {
         let state = match source {
             Source::Path(dir) if dir.is_dir() => State::of_directory(options, dir, store, partial, progress)?,
@@ -205,9 +132,9 @@ pub fn restore_from(
     })
 }
 
-fn check_bump(how: &RestoreOptions) -> Result<(), RestoreError> {
+fn check_bump(how: &RestoreOptions) -> Result<(), Error> {
     match how.bump_revision > BUMP_MAX {
-        true => Err(refusal(format!("--bump-revision must be at most {BUMP_MAX}"))),
+        true => Err(ErrorKind::Invalid.because(format!("--bump-revision must be at most {BUMP_MAX}"))),
         false => Ok(()),
     }
 }
@@ -215,10 +142,11 @@ fn check_bump(how: &RestoreOptions) -> Result<(), RestoreError> {
 /// Fills `options.data_dir` with the state that `load` reads into a store. `load` also gets a directory for temporary files.
 fn restore_with(
     options: &ServeOptions,
-    load: impl FnOnce(&Path, LsmStore) -> Result<(State, RestoreOptions), RestoreError>,
-) -> Result<RestoreReport, RestoreError> {
+    load: impl FnOnce(&Path, LsmStore) -> Result<(State, RestoreOptions), Error>,
+) -> Result<RestoreReport, Error> {
     target::make(options, |partial| {
-        let mut identity = directory::found(options)?;
+        let mut identity =
+            directory::found(options).map_err(|error| ErrorKind::Unavailable.because(error))?;
         let (mut state, how) = load(partial, state::new_store(options, &partial.join("store"))?)?;
         check_bump(&how)?;
         state.follows = how.follows;
@@ -244,9 +172,4 @@ fn restore_with(
         Ok(report)
     })
     .inspect(|_| crate::adoption::fence(options))
-}
-
-/// An error whose message says everything.
-fn refusal(message: String) -> RestoreError {
-    RestoreError::Start(StartError::Other(message))
 }

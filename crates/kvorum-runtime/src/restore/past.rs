@@ -10,9 +10,9 @@ use kvorum_model::{KeyRange, KeyValue, Revision};
 use kvorum_mvcc::{LsmStore, Page, ReadView, Wanted};
 use tempfile::TempDir;
 
-use super::backup::BackupSource;
-use super::replay::{Replay, failed};
-use super::{Progress, RestoreError};
+use super::backup::Backup;
+use super::replay::Replay;
+use super::{Error, ErrorKind, Progress};
 use crate::backup::point_of;
 
 const PAGE_BYTES: usize = 4 << 20;
@@ -43,7 +43,7 @@ pub struct Past {
     _work: TempDir,
 }
 
-impl BackupSource {
+impl Backup {
     /// Restores the moment below `scratch`, and follows the keys of `range` from there to the revision `last`, or as far as the
     /// backup has no gap. `until` is a moment on the way.
     ///
@@ -52,14 +52,14 @@ impl BackupSource {
     pub fn past(
         &self,
         range: &KeyRange,
-        (until, last): (Option<&BackupSource>, Revision),
+        (until, last): (Option<&Backup>, Revision),
         scratch: &Path,
         progress: Progress<'_>,
-    ) -> Result<Past, RestoreError> {
+    ) -> Result<Past, Error> {
         let (mut replay, work) = self.replayed(&ServeOptions::default(), scratch, progress)?;
         let (reader, mut fates) = (replay.machine().reader(), BTreeMap::<Bytes, Fate>::new());
         let before = reader.view();
-        let mut follow = |stop| -> Result<Point, RestoreError> {
+        let mut follow = |stop| -> Result<Point, Error> {
             let mut seen = reader.view().revision();
             while replay.step(stop, progress)? {
                 let changed = reader
@@ -71,7 +71,7 @@ impl BackupSource {
                         }
                         Wanted::No
                     });
-                seen = changed.map_err(failed)?.through;
+                seen = changed.map_err(|error| ErrorKind::Target.because(error))?.through;
             }
             Ok(point_of(&reader.view())?)
         };
@@ -94,18 +94,23 @@ impl Past {
     ///
     /// # Errors
     /// The scratch directory cannot be read.
-    pub fn page(&self, range: &KeyRange, records_max: usize) -> Result<Page, RestoreError> {
+    pub fn page(&self, range: &KeyRange, records_max: usize) -> Result<Page, Error> {
         self.before
             .page(range, 0, records_max, PAGE_BYTES)
-            .map_err(failed)
+            .map_err(|error| ErrorKind::Target.because(error))
     }
 
     /// What became of a key, and its record at [`Past::end`].
     ///
     /// # Errors
     /// The scratch directory cannot be read.
-    pub fn fate(&self, key: &[u8]) -> Result<(Fate, Option<KeyValue>), RestoreError> {
+    pub fn fate(&self, key: &[u8]) -> Result<(Fate, Option<KeyValue>), Error> {
         let fate = self.fates.get(key).copied().unwrap_or_default();
-        Ok((fate, self.after.get(key).map_err(failed)?))
+        Ok((
+            fate,
+            self.after
+                .get(key)
+                .map_err(|error| ErrorKind::Target.because(error))?,
+        ))
     }
 }

@@ -5,14 +5,14 @@ use std::io::BufReader;
 
 use kvorum_api::backup_options::BackupMoment;
 use kvorum_api::options::ServeOptions;
-use kvorum_backup::{Archive, BaseReader, Catalog, ChangesReader, Error, Plan, Point, Stop};
+use kvorum_backup::{Archive, BaseReader, Catalog, ChangesReader, Plan, Point, Stop};
 use kvorum_model::Envelope;
 use kvorum_mvcc::{LsmStore, MemoryLimit, SnapshotSink, StateMachine};
 use kvorum_node::ApplyDriver;
 use kvorum_raft::{Entry, EntryKind};
 
 use super::saved::read_frames;
-use super::{Progress, RestoreError, refusal};
+use super::{Error, ErrorKind, Progress};
 use crate::threads::clock;
 
 /// At most so many entries, or about so many bytes of them, are applied as one batch.
@@ -20,16 +20,12 @@ const BATCH_ENTRIES: usize = 1024;
 const BATCH_BYTES: usize = 4 << 20;
 
 /// The plan for a moment.
-pub(super) fn plan(catalog: &Catalog, at: BackupMoment) -> Result<Plan, Error> {
+pub(super) fn plan(catalog: &Catalog, at: BackupMoment) -> Result<Plan, kvorum_backup::Error> {
     match at {
         BackupMoment::Revision(revision) => catalog.plan_revision(revision),
         BackupMoment::Time(wall_ms) => catalog.plan_time(wall_ms),
         _ => catalog.plan_newest(),
     }
-}
-
-pub(super) fn failed(error: impl ToString) -> RestoreError {
-    refusal(error.to_string())
 }
 
 /// A state on its way through the changes of a backup.
@@ -52,17 +48,13 @@ impl Replay {
         (plan, base): (&Plan, &mut BaseReader),
         store: LsmStore,
         progress: Progress<'_>,
-    ) -> Result<Replay, RestoreError> {
+    ) -> Result<Replay, Error> {
         let (mut sink, mut bytes) = (SnapshotSink::new(store)?, 0);
-        let read = read_frames(&mut BufReader::new(base), &mut |frame| {
+        read_frames(&mut BufReader::new(base), &mut |frame| {
             bytes += frame.len() as u64;
             progress("restoring the base", bytes, 0);
             sink.push(frame)?;
             Ok(sink.is_complete())
-        });
-        read.map_err(|error| match error {
-            RestoreError::Read(error) => failed(error),
-            error => error,
         })?;
         let memory = options.memory_parts();
         let mut machine = sink.finish(kvorum_mvcc::Options {
@@ -95,18 +87,18 @@ impl Replay {
     }
 
     /// Goes on to `stop`.
-    pub(super) fn run_to(&mut self, stop: Stop, progress: Progress<'_>) -> Result<(), RestoreError> {
+    pub(super) fn run_to(&mut self, stop: Stop, progress: Progress<'_>) -> Result<(), Error> {
         while self.step(stop, progress)? {}
         let (index, revision) = (self.driver.applied().index, self.machine().revision());
         match stop {
-            Stop::Revision(wanted) if revision > wanted => Err(refusal(format!(
+            Stop::Revision(wanted) if revision > wanted => Err(ErrorKind::Invalid.because(format!(
                 "revision {wanted} was copied from etcd together with others; restore revision {revision}"
             ))),
             Stop::Revision(wanted) if revision < wanted => {
-                Err(refusal(format!("the changes end at revision {revision}")))
+                Err(ErrorKind::Damaged.because(format!("the changes end at revision {revision}")))
             }
             Stop::Index(wanted) if index < wanted => {
-                Err(refusal(format!("the changes end at revision {revision}")))
+                Err(ErrorKind::Damaged.because(format!("the changes end at revision {revision}")))
             }
             _ => Ok(()),
         }
@@ -114,7 +106,7 @@ impl Replay {
 
     /// Applies one batch; false at `stop`, or after the last entry. A compaction is the first entry of its batch, so the history
     /// has all revisions of the batch afterwards.
-    pub(super) fn step(&mut self, stop: Stop, progress: Progress<'_>) -> Result<bool, RestoreError> {
+    pub(super) fn step(&mut self, stop: Stop, progress: Progress<'_>) -> Result<bool, Error> {
         let (index, revision) = (self.driver.applied().index, self.machine().revision());
         let entries_max = match stop {
             Stop::Index(last) => last.saturating_sub(index) as usize,
@@ -124,7 +116,7 @@ impl Replay {
         };
         while entries_max > 0 && self.pending.is_empty() {
             let Some(object) = self.changes.next() else { break };
-            let (entries, end) = object.map_err(failed)?;
+            let (entries, end) = object?;
             self.pending = entries.into_iter().filter(|entry| entry.index > index).collect();
             self.end = end.filter(|end| end.index >= index);
         }
@@ -147,7 +139,9 @@ impl Replay {
         if batch.is_empty() {
             return Ok(false);
         }
-        self.driver.apply(batch).map_err(failed)?;
+        self.driver
+            .apply(batch)
+            .map_err(|error| ErrorKind::Damaged.because(error))?;
         self.driver.machine_mut().take_unread();
         self.driver.machine_mut().maintenance(clock::now() / 1000)?;
         self.bytes += bytes as u64;
@@ -156,11 +150,11 @@ impl Replay {
     }
 
     /// At the end of an object, compares the state with the one that the cluster had there.
-    fn check_end(&mut self) -> Result<(), RestoreError> {
+    fn check_end(&mut self) -> Result<(), Error> {
         let machine = self.driver.machine();
         let found = (machine.applied().1, machine.revision(), machine.digest());
         match self.end.take_if(|_| self.pending.is_empty()) {
-            Some(end) if (end.index, end.revision, end.digest) != found => Err(refusal(format!(
+            Some(end) if (end.index, end.revision, end.digest) != found => Err(ErrorKind::Damaged.because(format!(
                 "the restored state differs from the cluster's at {end}: two histories were written to this location, or the \
                  cluster skipped an entry (see --skip-entry); restore an earlier moment"
             ))),

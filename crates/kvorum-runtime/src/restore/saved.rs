@@ -9,7 +9,8 @@ use flate2::read::MultiGzDecoder;
 use kvorum_mvcc::{FRAME_HEADER_BYTES, SnapshotError, frame_bytes};
 use sha2::{Digest, Sha256};
 
-use super::{RestoreError, Source, refusal};
+use super::error::Cause;
+use super::{Error, ErrorKind, Source};
 
 /// Length of the optional SHA-256 checksum at the end of a snapshot file, in bytes.
 pub(super) const HASH_BYTES: usize = 32;
@@ -38,9 +39,12 @@ pub(super) enum Saved<'a> {
 
 impl<'a> Saved<'a> {
     /// etcd's format cannot be read from front to back. If it is not in a plain file, it is copied to a file in `scratch`.
-    pub(super) fn open(source: Source<'a>, scratch: &Path) -> Result<Saved<'a>, RestoreError> {
+    pub(super) fn open(source: Source<'a>, scratch: &Path) -> Result<Saved<'a>, Error> {
         let (input, file): (Box<dyn Read + 'a>, _) = match source {
             Source::Stream(stream) => (Box::new(stream), None),
+            Source::Backup(_) => {
+                return Err(ErrorKind::Invalid.because("a backup is no snapshot; verify it instead"));
+            }
             Source::Path(path) => {
                 let file = File::open(path)?;
                 (
@@ -67,7 +71,9 @@ impl<'a> Saved<'a> {
         }
         let has_mark = |at: usize, mark| start.get(at..).is_some_and(|rest| rest.starts_with(mark));
         Err(match PACKED.iter().find(|(at, mark, _)| has_mark(*at, mark)) {
-            Some((_, _, name)) => refusal(format!("the snapshot is packed with {name}; unpack it first")),
+            Some((_, _, name)) => {
+                ErrorKind::Invalid.because(format!("the snapshot is packed with {name}; unpack it first"))
+            }
             None if start.len() < FRAME_HEADER_BYTES => SnapshotError::Incomplete.into(),
             None => SnapshotError::Damaged("it is neither in kvorum's format nor in etcd's").into(),
         })
@@ -81,9 +87,9 @@ fn peek<'a>(mut input: Box<dyn Read + 'a>) -> io::Result<(Vec<u8>, Box<dyn Read 
     Ok((start.clone(), Box::new(Cursor::new(start).chain(input))))
 }
 
-fn copy(input: &mut dyn Read, scratch: &Path) -> Result<File, RestoreError> {
+fn copy(input: &mut dyn Read, scratch: &Path) -> Result<File, Error> {
     let cannot = |error| {
-        refusal(format!(
+        ErrorKind::Target.because(format!(
             "cannot write a temporary file in {}: {error}",
             scratch.display()
         ))
@@ -102,7 +108,7 @@ fn copy(input: &mut dyn Read, scratch: &Path) -> Result<File, RestoreError> {
 pub(super) fn read_frames(
     snapshot: &mut dyn Read,
     take: &mut dyn FnMut(Bytes) -> Result<bool, SnapshotError>,
-) -> Result<([u8; HASH_BYTES], u64), RestoreError> {
+) -> Result<([u8; HASH_BYTES], u64), Error> {
     let (mut hash, mut total) = (Sha256::new(), 0);
     let mut is_complete = false;
     while !is_complete {
@@ -126,17 +132,17 @@ pub(super) fn read_frames(
     let (padding, digest) = rest
         .split_last_chunk::<HASH_BYTES>()
         .filter(|(padding, _)| padding.len() <= PADDING_BYTES_MAX)
-        .ok_or(RestoreError::Hash)?;
+        .ok_or(ErrorKind::Damaged.caused_by(Cause::Hash))?;
     hash.update(padding);
     if digest[..] != hash.finalize()[..] {
-        return Err(RestoreError::Hash);
+        return Err(ErrorKind::Damaged.caused_by(Cause::Hash));
     }
     Ok((sha256, total))
 }
 
-fn read_whole(snapshot: &mut dyn Read, into: &mut [u8]) -> Result<(), RestoreError> {
+fn read_whole(snapshot: &mut dyn Read, into: &mut [u8]) -> Result<(), Error> {
     snapshot.read_exact(into).map_err(|error| match error.kind() {
-        std::io::ErrorKind::UnexpectedEof => RestoreError::Snapshot(SnapshotError::Incomplete),
-        _ => RestoreError::Read(error),
+        std::io::ErrorKind::UnexpectedEof => SnapshotError::Incomplete.into(),
+        _ => error.into(),
     })
 }

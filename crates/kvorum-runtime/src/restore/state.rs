@@ -13,7 +13,7 @@ use kvorum_raft::Configuration;
 
 use super::saved::{Saved, read_frames};
 use super::survivor::Survivor;
-use super::{Progress, RestoreError, RestoreOptions, RestoreReport, Restored, refusal};
+use super::{Error, ErrorKind, Progress, RestoreOptions, RestoreReport, Restored};
 
 /// A state in a store that is not current yet.
 pub(crate) struct State {
@@ -46,20 +46,15 @@ pub(super) fn is_of_etcd(dir: &Path) -> bool {
     dir.join("member/snap/db").exists() && !dir.join("identity").exists()
 }
 
-pub(super) fn unusable(dir: &Path, why: impl ToString) -> RestoreError {
-    RestoreError::Survivor {
-        dir: dir.to_owned(),
-        why: why.to_string(),
-    }
-}
-
 /// Converts an error in a snapshot of etcd.
-pub(super) fn invalid(error: kvorum_etcd::Error) -> RestoreError {
+pub(super) fn invalid(error: kvorum_etcd::Error) -> Error {
     match error {
         kvorum_etcd::Error::Io(error) => error.into(),
         kvorum_etcd::Error::Store(error) => error.into(),
-        kvorum_etcd::Error::Damaged(why) => refusal(format!("invalid snapshot: {why}; save it again")),
-        other => refusal(format!("cannot use the snapshot: {other}")),
+        kvorum_etcd::Error::Damaged(why) => {
+            ErrorKind::Damaged.because(format!("invalid snapshot: {why}; save it again"))
+        }
+        other => ErrorKind::Invalid.because(format!("cannot use the snapshot: {other}")),
     }
 }
 
@@ -77,7 +72,7 @@ impl State {
         store: LsmStore,
         how: &RestoreOptions,
         progress: Progress<'_>,
-    ) -> Result<State, RestoreError> {
+    ) -> Result<State, Error> {
         let file = match saved {
             Saved::Etcd(file) => file,
             Saved::Own(mut frames) => {
@@ -94,10 +89,9 @@ impl State {
         let database = Database::open(file.try_clone()?).map_err(invalid)?;
         if !how.skip_hash_check {
             if !database.has_hash().map_err(invalid)? {
-                return Err(refusal(
+                return Err(ErrorKind::Damaged.because(
                     "invalid snapshot: it does not end with a checksum; save it again, or set --skip-hash-check if it \
-                     is a copy of member/snap/db"
-                        .into(),
+                     is a copy of member/snap/db",
                 ));
             }
             Database::check_hash(&file, &mut step("checking", progress)).map_err(invalid)?;
@@ -113,11 +107,11 @@ impl State {
         store: LsmStore,
         scratch: &Path,
         progress: Progress<'_>,
-    ) -> Result<State, RestoreError> {
+    ) -> Result<State, Error> {
         if is_of_etcd(from) {
             let wal = from.join("member/wal");
             if !kvorum_etcd::has_log(&wal) {
-                return Err(unusable(
+                return Err(ErrorKind::Invalid.in_directory(
                     from,
                     "it has no log; if etcd had --wal-dir, symlink that to member/wal",
                 ));
@@ -125,11 +119,14 @@ impl State {
             let etcd = kvorum_etcd::Directory::open(&from.join("member/snap"), &wal);
             let state = etcd
                 .and_then(|etcd| State::of_etcd(options, &etcd, store, &mut step("converting", progress)));
-            return state.map_err(|error| unusable(from, error));
+            return state.map_err(|error| {
+                let why = error.to_string();
+                invalid(error).kind().in_directory(from, why)
+            });
         }
-        let work = tempfile::tempdir_in(scratch).map_err(|error| unusable(scratch, error))?;
-        let survivor = Survivor::open(from, work.path(), &options.skip_entries);
-        let survivor = survivor.map_err(|why| unusable(from, why))?;
+        let work =
+            tempfile::tempdir_in(scratch).map_err(|error| ErrorKind::Target.in_directory(scratch, error))?;
+        let survivor = Survivor::open(from, work.path(), &options.skip_entries)?;
         let (mut frames, mut sink, mut read) = (survivor.machine.snapshot(), SnapshotSink::new(store)?, 0);
         while let Some(frame) = frames.next_frame()? {
             read += frame.len() as u64;
@@ -170,7 +167,7 @@ impl State {
         }
     }
 
-    fn of_sink(sink: SnapshotSink<LsmStore>, in_doubt: u64) -> Result<State, RestoreError> {
+    fn of_sink(sink: SnapshotSink<LsmStore>, in_doubt: u64) -> Result<State, Error> {
         Ok(State::of_machine(
             sink.finish(kvorum_mvcc::Options::default())?,
             in_doubt,
@@ -222,6 +219,7 @@ impl State {
         };
         Ok(RestoreReport {
             restored,
+            moment: None,
             in_doubt: self.in_doubt,
             notes,
         })

@@ -15,6 +15,7 @@ use kvorum_node::shell::word;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Wal};
 
+use super::{Error, ErrorKind};
 use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
@@ -53,25 +54,37 @@ impl Survivor {
     /// # Errors
     /// Fails if `from` contains no member data or cannot be locked, if its log or store cannot be copied or read, or if
     /// an entry cannot be applied. The message has one line.
-    pub(super) fn open(from: &Path, work: &Path, skip: &[SkipEntry]) -> Result<Survivor, String> {
+    pub(super) fn open(from: &Path, work: &Path, skip: &[SkipEntry]) -> Result<Survivor, Error> {
+        let invalid = |why: &str| ErrorKind::Invalid.in_directory(from, why);
+        let damaged = |why: &dyn std::fmt::Display| ErrorKind::Damaged.in_directory(from, why);
         let disk = RealDisk;
-        let identity = Identity::load(&disk, from).map_err(|error| error.to_string())?;
+        let identity = Identity::load(&disk, from).map_err(|error| damaged(&error))?;
         let identity = identity.filter(|identity| identity.started).ok_or_else(|| {
             match crate::directory::placement::member_below(from).or_else(|| aside::list(from).pop()) {
-                Some(below) => format!("it contains no data of a member; {} does", below.display()),
-                None => "it contains no data of a member".to_owned(),
+                Some(below) => invalid(&format!(
+                    "it contains no data of a member; {} does",
+                    below.display()
+                )),
+                None => invalid("it contains no data of a member"),
             }
         })?;
         let lock = disk.lock(&from.join("lock")).map_err(|error| match error {
             LockError::Held { pid } => format!("process {pid} uses it; stop that member first"),
             LockError::Io(error) => format!("it cannot be locked: {error}"),
-        })?;
+        });
+        let lock = lock.map_err(|why| ErrorKind::Unavailable.in_directory(from, why))?;
         let (log_dir, store_dir) = (work.join("log"), work.join("store"));
         for (name, to) in [("log", &log_dir), ("store", &store_dir)] {
             copy(&from.join(name), to).map_err(|error| {
-                format!(
+                let kind = match error.kind() {
+                    io::ErrorKind::NotFound => ErrorKind::Invalid,
+                    io::ErrorKind::StorageFull => ErrorKind::Target,
+                    _ => ErrorKind::Unavailable,
+                };
+                let why = format!(
                     "cannot copy its `{name}`: {error} (if `{name}` is elsewhere, symlink it into this directory)"
-                )
+                );
+                kind.in_directory(from, why)
             })?;
         }
         let opened = Wal::open(
@@ -80,31 +93,31 @@ impl Survivor {
             kvorum_wal::Options::default(),
             &identity.log_mark(),
         );
-        let (wal, recovered) = opened.map_err(|error| error.to_string())?;
+        let (wal, recovered) = opened.map_err(|error| damaged(&error))?;
         let (last, mark) = (recovered.last_index, recovered.commit_mark);
-        let open_store = match LsmStore::exists(&store_dir).map_err(|error| error.to_string())? {
+        let open_store = match LsmStore::exists(&store_dir).map_err(|error| damaged(&error))? {
             true => LsmStore::open,
-            false if identity.is_restored() => return Err(NO_STORE.to_owned()),
+            false if identity.is_restored() => return Err(invalid(NO_STORE)),
             false => LsmStore::create,
         };
-        let store = open_store(&store_dir, lsm::Options::default()).map_err(|error| error.to_string())?;
-        let install = store.install_record().map_err(|error| error.to_string())?;
+        let store = open_store(&store_dir, lsm::Options::default()).map_err(|error| damaged(&error))?;
+        let install = store.install_record().map_err(|error| damaged(&error))?;
         let machine_options = kvorum_mvcc::Options {
             skip: skip.iter().copied().collect(),
             ..kvorum_mvcc::Options::default()
         };
         let machine = StateMachine::open(store, machine_options);
-        let machine = machine.map_err(|error| error.to_string())?;
+        let machine = machine.map_err(|error| damaged(&error))?;
         let options =
-            node_options(&ServeOptions::default(), &identity, 0).map_err(|error| error.to_string())?;
+            node_options(&ServeOptions::default(), &identity, 0).map_err(|error| damaged(&error))?;
         let installed = install.map(|record| (record.index, record.term));
         let replica = assemble(options, wal, recovered, machine, installed, clock::now());
-        let mut replica = replica.map_err(|error| error.to_string())?;
+        let mut replica = replica.map_err(|error| damaged(&error))?;
         if !Content::of(&replica.node.status()).has_state {
-            return Err(NO_STATE.to_owned());
+            return Err(invalid(NO_STATE));
         }
         let known = mark.max(replica.apply.applied().index);
-        apply_log(&mut replica, last)?;
+        apply_log(&mut replica, last).map_err(|why| damaged(&why))?;
         Ok(Survivor {
             machine: replica.apply.into_machine(),
             in_doubt: last.saturating_sub(known),

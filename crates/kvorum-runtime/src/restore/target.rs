@@ -10,7 +10,8 @@ use kvorum_api::options::ServeOptions;
 use kvorum_wal::Wal;
 use kvorum_wal::disk::RealDisk;
 
-use super::RestoreError;
+use super::error::Cause;
+use super::{Error, ErrorKind};
 use crate::directory::identity::Identity;
 use crate::directory::log_options;
 use crate::directory::{notes, placement};
@@ -18,13 +19,10 @@ use crate::directory::{notes, placement};
 /// Creates `options.data_dir`: fills a temporary directory first, and moves it into place when it is complete.
 pub(super) fn make<T>(
     options: &ServeOptions,
-    fill: impl FnOnce(&Path) -> Result<T, RestoreError>,
-) -> Result<T, RestoreError> {
+    fill: impl FnOnce(&Path) -> Result<T, Error>,
+) -> Result<T, Error> {
     let place = &options.data_dir;
-    let directory_error = |why: String| RestoreError::Directory {
-        dir: place.clone(),
-        why,
-    };
+    let directory_error = |why: String| ErrorKind::Target.in_directory(place, why);
     let exists = place.exists();
     if exists && !is_empty(place) {
         return Err(directory_error(
@@ -120,7 +118,7 @@ fn private(path: &Path) -> std::io::Result<()> {
 }
 
 /// Completes the temporary directory `dir` with an empty log and the identity.
-pub(super) fn complete(options: &ServeOptions, dir: &Path, identity: Identity) -> Result<(), RestoreError> {
+pub(super) fn complete(options: &ServeOptions, dir: &Path, identity: Identity) -> Result<(), Error> {
     let log_dir = options.log_dir.clone().unwrap_or_else(|| dir.join("log"));
     let log_options = log_options(options.log_dir.is_some(), dir);
     let first = kvorum_node::recovery::founding_write(&identity.initial_members);
@@ -131,5 +129,7 @@ pub(super) fn complete(options: &ServeOptions, dir: &Path, identity: Identity) -
         started: true,
         ..identity
     };
-    Ok(identity.store(&RealDisk, dir)?)
+    identity
+        .store(&RealDisk, dir)
+        .map_err(|error| ErrorKind::Target.caused_by(Cause::Identity(error)))
 }

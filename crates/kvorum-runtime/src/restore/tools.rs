@@ -1,6 +1,6 @@
 //! Checks a saved snapshot, and saves one from the directory of a stopped member.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::Path;
 
 use kvorum_api::options::ServeOptions;
@@ -10,9 +10,9 @@ use kvorum_raft::Configuration;
 use sha2::{Digest, Sha256};
 
 use super::saved::{Saved, read_frames};
-use super::state::{State, invalid, is_of_etcd, new_store, step, unusable};
+use super::state::{State, invalid, is_of_etcd, new_store, step};
 use super::survivor::Survivor;
-use super::{Progress, RestoreError, SnapshotSummary, Source, refusal};
+use super::{Error, ErrorKind, Progress, SnapshotSummary, Source};
 
 /// etcdctl takes a snapshot for complete only if its checksum follows a multiple of this many bytes.
 const SECTOR_BYTES: u64 = 512;
@@ -27,7 +27,7 @@ pub enum SnapshotFormat {
     Etcd,
 }
 
-/// The result of [`inspect_from`].
+/// The result of [`inspect`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SnapshotStatus {
@@ -37,20 +37,22 @@ pub struct SnapshotStatus {
     pub etcd: Option<kvorum_etcd::Status>,
 }
 
-/// Checks that a saved snapshot is complete and undamaged. Blocks.
-///
-/// # Errors
-/// Fails if the snapshot is unreadable, incomplete or damaged.
-pub fn inspect(snapshot: &mut impl Read) -> Result<SnapshotSummary, RestoreError> {
-    Ok(inspect_from(Source::Stream(snapshot), &mut |_, _, _| {})?.summary)
+/// The result of [`save_directory`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SavedDirectory {
+    /// Length of the snapshot.
+    pub bytes: u64,
+    /// See [`RestoreReport::in_doubt`](super::RestoreReport::in_doubt).
+    pub in_doubt: u64,
 }
 
-/// Like [`inspect`]. A database of etcd without a checksum is accepted. etcd's format needs a temporary file, unless it is in
-/// a plain file.
+/// Checks that a saved snapshot is complete and undamaged. Blocks. A database of etcd without a checksum is accepted. etcd's format
+/// needs a temporary file, unless it is in a plain file.
 ///
 /// # Errors
-/// See [`inspect`].
-pub fn inspect_from(source: Source<'_>, progress: Progress<'_>) -> Result<SnapshotStatus, RestoreError> {
+/// Fails if the source is no snapshot, or is unreadable, incomplete or damaged.
+pub fn inspect(source: Source<'_>, progress: Progress<'_>) -> Result<SnapshotStatus, Error> {
     let (revision, keys, bytes, sha256, etcd) = match Saved::open(source, &std::env::temp_dir())? {
         Saved::Own(mut frames) => {
             let (mut check, mut read) = (SnapshotCheck::default(), 0);
@@ -85,8 +87,8 @@ pub fn inspect_from(source: Source<'_>, progress: Progress<'_>) -> Result<Snapsh
     Ok(SnapshotStatus { summary, etcd })
 }
 
-/// Writes a snapshot of the stopped member of kvorum or etcd in `from`, with its whole log applied. Returns the number of bytes,
-/// and of entries that may not have been committed. Blocks. `from` is not changed; `scratch` needs space for a copy of it.
+/// Writes a snapshot of the stopped member of kvorum or etcd in `from`, with its whole log applied.
+/// Blocks. `from` is not changed; `scratch` needs space for a copy of it.
 ///
 /// # Errors
 /// The directory cannot be used, or a write fails.
@@ -96,18 +98,26 @@ pub fn save_directory(
     format: SnapshotFormat,
     out: &mut dyn Write,
     progress: Progress<'_>,
-) -> Result<(u64, u64), RestoreError> {
+) -> Result<SavedDirectory, Error> {
     let work = tempfile::tempdir_in(scratch);
-    let work = work.map_err(|error| refusal(format!("cannot write to {}: {error}", scratch.display())))?;
+    let work = work.map_err(|error| {
+        ErrorKind::Target.because(format!("cannot write to {}: {error}", scratch.display()))
+    })?;
     if is_of_etcd(from) {
         let options = ServeOptions::default();
         let store = new_store(&options, &work.path().join("store"))?;
         let mut state = State::of_directory(&options, from, store, work.path(), progress)?;
         state.found(&options, &Configuration::default(), Vec::new(), 0)?;
-        return Ok((save(&state.machine, format, out, progress)?, state.in_doubt));
+        return Ok(SavedDirectory {
+            bytes: save(&state.machine, format, out, progress)?,
+            in_doubt: state.in_doubt,
+        });
     }
-    let survivor = Survivor::open(from, work.path(), &[]).map_err(|why| unusable(from, why))?;
-    Ok((save(&survivor.machine, format, out, progress)?, survivor.in_doubt))
+    let survivor = Survivor::open(from, work.path(), &[])?;
+    Ok(SavedDirectory {
+        bytes: save(&survivor.machine, format, out, progress)?,
+        in_doubt: survivor.in_doubt,
+    })
 }
 
 pub(super) fn save(
@@ -115,7 +125,7 @@ pub(super) fn save(
     format: SnapshotFormat,
     out: &mut dyn Write,
     progress: Progress<'_>,
-) -> Result<u64, RestoreError> {
+) -> Result<u64, Error> {
     let mut out = Hashed {
         out,
         hash: Sha256::new(),
@@ -143,7 +153,7 @@ pub(super) fn save(
         out.write_all(&out.hash.clone().finalize())?;
         Ok(out.bytes)
     };
-    write().map_err(|error| refusal(format!("cannot write the snapshot: {error}")))
+    write().map_err(|error| ErrorKind::Target.because(format!("cannot write the snapshot: {error}")))
 }
 
 /// Hashes and counts what is written.

@@ -15,7 +15,7 @@ use kvorum_client::proto::v1::undo_step::Verdict;
 use kvorum_client::proto::v1::{Difference, UndoRequest, UndoResponse, UndoStep, Version};
 use kvorum_client::{Client, Code, Error};
 use kvorum_model::KeyRange;
-use kvorum_runtime::Past;
+use kvorum_runtime::restore::Past;
 
 use super::UndoArgs;
 use crate::backup::{self, failure};
