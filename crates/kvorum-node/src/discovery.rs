@@ -72,6 +72,8 @@ pub struct Standing {
     pub content: Option<Content>,
     /// The voters of its latest configuration, each with its ordinal if that is known. Empty unless it runs.
     pub voters: Vec<Option<usize>>,
+    /// The UUID of the cluster from which its own was restored, or 0. It does not wait for that one.
+    pub replaces: u128,
 }
 
 impl Standing {
@@ -89,6 +91,7 @@ impl Standing {
             // While a configuration is joint, the cluster may still need the vote of a removed member.
             has_removed_caller: status.cluster.removed.contains(&caller)
                 && !status.configuration.contains(caller),
+            replaces: wanted.replaces,
             content: Some(Content::of(status)),
             voters: status.configuration.voters.iter().map(ordinal).collect(),
             ..Standing::default()
@@ -192,7 +195,7 @@ pub fn next(own: usize, answers: &[Option<Standing>]) -> Step {
         .collect();
     match standing.holding {
         Holding::Foreign => Step::Wait(Obstacle::ForeignData(own)),
-        Holding::Data(uuid) => with_data(uuid, standing.has_met_other, &peers),
+        Holding::Data(uuid) => with_data(uuid, standing, &peers),
         _ => join(own, standing, &peers)
             .or_else(|| obstacle_to_founding(own, standing, answers).map(Step::Wait))
             .unwrap_or(Step::Found),
@@ -200,7 +203,7 @@ pub fn next(own: usize, answers: &[Option<Standing>]) -> Step {
 }
 
 /// A member with data starts without any answer, because all members may be starting.
-fn with_data(uuid: u128, has_met_other: bool, peers: &[(usize, &Standing)]) -> Step {
+fn with_data(uuid: u128, standing: &Standing, peers: &[(usize, &Standing)]) -> Step {
     if uuid == 0 {
         return Step::Return;
     }
@@ -210,12 +213,11 @@ fn with_data(uuid: u128, has_met_other: bool, peers: &[(usize, &Standing)]) -> S
     if own_cluster.clone().any(|(_, peer)| peer.has_removed_caller) {
         return Step::Retire;
     }
-    let is_other =
-        |peer: &Standing| matches!(peer.holding, Holding::Data(other) if other != uuid && other != 0);
+    let is_other = |peer: &Standing| matches!(peer.holding, Holding::Data(other) if ![uuid, 0, standing.replaces].contains(&other));
     match peers.iter().find(|(_, peer)| peer.has_leader && is_other(peer)) {
         _ if own_cluster.clone().any(|(_, peer)| peer.has_leader) => Step::Return,
         Some((other, _)) => Step::Wait(Obstacle::OtherCluster(*other)),
-        None if has_met_other => Step::Wait(Obstacle::MetOtherCluster),
+        None if standing.has_met_other => Step::Wait(Obstacle::MetOtherCluster),
         None => Step::Return,
     }
 }

@@ -50,6 +50,8 @@ pub(crate) struct Discovery<'a> {
     token: String,
     /// The UUID in the identity with which the member has started.
     uuid: Cell<u128>,
+    /// See [`Standing::replaces`].
+    replaces: Cell<u128>,
 }
 
 impl Discovery<'_> {
@@ -83,6 +85,7 @@ impl Discovery<'_> {
             roster,
             token,
             uuid: Cell::new(0),
+            replaces: Cell::new(0),
         }))
     }
 
@@ -95,7 +98,7 @@ impl Discovery<'_> {
 
     pub(crate) fn wanted(&self) -> Wanted {
         let names = self.roster.members.iter().map(|member| member.name.clone());
-        Wanted::new(names.collect(), self.roster.size)
+        Wanted::new(names.collect(), self.roster.size).replacing(self.replaces.get())
     }
 
     /// Returns when the data directory has an identity with which the member can start. Waits without a time limit. The lobby goes
@@ -119,6 +122,7 @@ impl Discovery<'_> {
         loop {
             lobby.hold(volume.holding(), volume.content());
             let mut own = lobby.standing();
+            own.replaces = volume.replaces();
             own.has_met_other = volume.evidence().has_met_other();
             let answers = unless_stopped(runtime, stopped, survey.ask(volume.member(), own))?;
             if volume.has_changed() {
@@ -139,8 +143,14 @@ impl Discovery<'_> {
                 }
                 (Step::Join(leader, uuid), _) => {
                     match unless_stopped(runtime, stopped, survey.admission(leader, uuid, incarnation))? {
-                        Ok(_) if volume.has_changed() => continue,
-                        Ok(identity) => break volume.join(identity)?,
+                        Ok(identity) => {
+                            let history = unless_stopped(runtime, stopped, survey.history(leader, uuid))?;
+                            if volume.has_changed() {
+                                continue;
+                            }
+                            let replaces = answers[leader].as_ref().map_or(0, |leader| leader.replaces);
+                            break volume.join(identity, &history, replaces)?;
+                        }
                         Err(status) => advice::not_admitted(&self.roster.members[leader].name, &status),
                     }
                 }
@@ -163,6 +173,7 @@ impl Discovery<'_> {
         }
         volume.note_other(false)?;
         volume.remember()?;
+        self.replaces.set(volume.replaces());
         lobby.hold(volume.holding(), volume.content());
         if let Holding::Data(uuid) = volume.holding() {
             self.uuid.set(uuid);

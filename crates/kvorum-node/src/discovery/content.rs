@@ -1,9 +1,11 @@
 //! What a member's disk holds, and what that is worth.
 
 use kvorum_model::Revision;
+use kvorum_mvcc::TermMark;
 use kvorum_raft::LogId;
 
 use super::Holding;
+use crate::history::History;
 use crate::status::NodeStatus;
 
 /// How far the log and the store of a member have come.
@@ -33,12 +35,20 @@ impl Content {
         }
     }
 
-    /// Whether it must be set aside when its member joins again.
+    /// Whether it must be set aside when its member joins again. `marks` are those of its own state. `cluster` is what the leader
+    /// has applied by the admission, which a majority has just committed; the default if that is unknown.
     ///
-    /// The admission does not prove that the cluster has these entries. If it went on from an old disk of a sole voter, it has
-    /// the same UUID, and other entries under the same terms and indexes.
-    pub fn may_be_only_copy(&self) -> bool {
-        self.last.index > 0
+    /// The admission alone does not prove that the cluster has these entries. If it went on from an old disk of a sole voter, it has
+    /// the same UUID, and other entries under the same terms and indexes. But an equal mark shows that one process has led the
+    /// last term in both, and then equal indexes mean equal logs.
+    pub fn may_be_only_copy(&self, marks: &[TermMark], cluster: &History) -> bool {
+        let LogId { term, index } = self.last;
+        let has_same_leader = marks
+            .iter()
+            .any(|mark| mark.term == term && cluster.marks.contains(mark));
+        let run = cluster.terms.range(..=index).next_back();
+        let has_entry = index <= cluster.applied.index && run.is_some_and(|(_, found)| *found == term);
+        index > 0 && !(has_same_leader && has_entry)
     }
 }
 
@@ -87,5 +97,34 @@ impl Evidence {
     pub fn has_met_other(&self) -> bool {
         self.owner
             .is_some_and(|owner| self.met_other == Some(owner.incarnation))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_same_run_of_the_last_term_proves_another_copy() {
+        let mark = TermMark {
+            index: 5,
+            term: 2,
+            hash: 7,
+        };
+        let cluster = History {
+            applied: LogId { term: 3, index: 30 },
+            terms: [(4, 2), (20, 3)].into(),
+            marks: vec![mark],
+            ..History::default()
+        };
+        let ending_at = |index| Content {
+            last: LogId { term: 2, index },
+            ..Content::default()
+        };
+        assert!(!ending_at(19).may_be_only_copy(&[mark], &cluster));
+        assert!(ending_at(20).may_be_only_copy(&[mark], &cluster));
+        assert!(ending_at(19).may_be_only_copy(&[TermMark { hash: 8, ..mark }], &cluster));
+        assert!(ending_at(19).may_be_only_copy(&[], &cluster));
+        assert!(ending_at(19).may_be_only_copy(&[mark], &History::default()));
     }
 }

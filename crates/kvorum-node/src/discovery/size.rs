@@ -50,6 +50,7 @@ impl Size {
 pub struct Wanted {
     names: Vec<String>,
     initial_size: usize,
+    pub(super) replaces: u128,
 }
 
 impl Wanted {
@@ -59,7 +60,17 @@ impl Wanted {
     /// Unless 1 ≤ `initial_size` ≤ the number of names ≤ [`SIZE_MAX`].
     pub fn new(names: Vec<String>, initial_size: usize) -> Wanted {
         assert!((1..=names.len()).contains(&initial_size) && names.len() <= SIZE_MAX);
-        Wanted { names, initial_size }
+        Wanted {
+            names,
+            initial_size,
+            replaces: 0,
+        }
+    }
+
+    /// The same for a cluster that was restored from the one with this UUID, and takes its place under these names.
+    #[must_use]
+    pub fn replacing(self, replaces: u128) -> Wanted {
+        Wanted { replaces, ..self }
     }
 
     /// All names, wanted or not.

@@ -89,10 +89,10 @@ fn move_parts(options: &ServeOptions, aside: &Path) -> io::Result<()> {
             .iter()
             .any(|own| name.starts_with(own))
     })?;
-    for name in ["vote", "vote.tmp"] {
-        let vote = options.data_dir.join(name);
-        if vote.exists() {
-            rename(&vote, &aside.join(name))?;
+    for name in ["vote", "vote.tmp", super::yielded::FILE] {
+        let file = options.data_dir.join(name);
+        if file.exists() {
+            rename(&file, &aside.join(name))?;
         }
     }
     rename(&aside.join(MOVING), &aside.join("identity"))

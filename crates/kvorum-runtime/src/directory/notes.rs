@@ -15,6 +15,8 @@ pub(crate) const REMOVED: Note = Note(".removed-incarnation");
 pub(crate) const REMOVED_ID: Note = Note(".removed");
 /// The incarnation that has met another cluster with its token. Version 0.3 leaves it empty.
 pub(crate) const MET_OTHER: Note = Note(".met-another-cluster");
+/// The UUID of the cluster from which this member's cluster was restored.
+pub(crate) const REPLACES: Note = Note(".replaces");
 /// Only version 0.3 writes this. Beside an identity that has not started, log and store are those of an earlier identity.
 pub(crate) const OBSOLETE: Note = Note(".obsolete");
 
@@ -45,7 +47,14 @@ impl Note {
 
 /// Removes the notes about earlier data, before the directory gets a new identity.
 pub(crate) fn clear(dir: &Path) -> io::Result<()> {
-    [REMOVED, REMOVED_ID, MET_OTHER, OBSOLETE]
-        .iter()
-        .try_for_each(|note| note.remove(dir))
+    [
+        REMOVED,
+        REMOVED_ID,
+        MET_OTHER,
+        REPLACES,
+        OBSOLETE,
+        Note(super::yielded::FILE),
+    ]
+    .iter()
+    .try_for_each(|note| note.remove(dir))
 }

@@ -192,10 +192,12 @@ pub(crate) fn refuse_strange_content(options: &ServeOptions, dir: &Path) -> Resu
 }
 
 /// Whether a directory entry holds no data: hidden entries, sockets, empty directories such as mount points, the file
-/// system's `lost+found`, and `fixtures`, which has the certificates of `--auto-tls`. Data that is set aside is in nobody's way.
+/// system's `lost+found`, and `fixtures`, which has the certificates of `--auto-tls`. Data that is set aside, and a
+/// note about it, are in nobody's way.
 pub(crate) fn holds_nothing(entry: &Path) -> bool {
     let name = entry.file_name().unwrap_or_default();
     if is_aside(entry)
+        || name == super::yielded::FILE
         || name == "lost+found"
         || name == "fixtures"
         || name.as_encoded_bytes().starts_with(b".")

@@ -4,9 +4,14 @@ use std::time::Duration;
 
 use kvorum_api::formation_options::Roster;
 use kvorum_api::options::InitialMember;
+use kvorum_mvcc::TermMark;
 use kvorum_node::discovery::{Content, Holding, Standing};
+use kvorum_node::history::History;
+use kvorum_proto::kvorum::v1::history_witness::Mark;
 use kvorum_proto::kvorum::v1::peer_discovery_client::PeerDiscoveryClient;
+use kvorum_proto::kvorum::v1::peer_history_client::PeerHistoryClient;
 use kvorum_proto::kvorum::v1::{self as wire, AdmitRequest, SurveyRequest, SurveyResponse};
+use kvorum_raft::{Configuration, LogId};
 use tokio::task::JoinSet;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
@@ -22,6 +27,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const CONTENT: &str = "kvorum-content";
 /// [`Standing::voters`], with `-` for an unknown ordinal.
 const VOTERS: &str = "kvorum-voters";
+/// [`Standing::replaces`]: the upper and the lower half.
+const REPLACES: &str = "kvorum-replaces";
 
 pub(super) struct Survey<'a> {
     roster: &'a Roster,
@@ -81,6 +88,39 @@ impl Survey<'_> {
 
     pub(super) fn failure(&self, ordinal: usize) -> &str {
         &self.failures[ordinal]
+    }
+
+    /// The terms and marks that the leader has applied; none if it does not tell. The question has an empty history, which differs from
+    /// no other.
+    pub(super) async fn history(&self, leader: usize, uuid: u128) -> History {
+        let mut configuration = Vec::new();
+        Configuration::default().encode(&mut configuration);
+        let question = wire::HistoryWitness {
+            cluster_uuid: uuid.to_be_bytes().to_vec().into(),
+            configuration: configuration.into(),
+            ..wire::HistoryWitness::default()
+        };
+        let answer = within(ANSWER_TIMEOUT, async {
+            let channel = self
+                .calls
+                .channel(&self.roster.members[leader].address.to_string())
+                .await?;
+            PeerHistoryClient::new(channel).compare(question).await
+        });
+        let answer = answer.await.map(Response::into_inner).unwrap_or_default();
+        History {
+            applied: LogId {
+                term: answer.applied_term,
+                index: answer.applied_index,
+            },
+            terms: answer.terms.into_iter().collect(),
+            marks: answer
+                .marks
+                .into_iter()
+                .map(|Mark { index, term, hash }| TermMark { index, term, hash })
+                .collect(),
+            ..History::default()
+        }
     }
 
     /// Asks the leader to admit this member with a new data directory. Returns the identity for that directory.
@@ -186,6 +226,10 @@ pub(super) fn encode(name: String, standing: Standing) -> Response<SurveyRespons
         .voters
         .iter()
         .map(|voter| voter.map_or("-".to_owned(), |ordinal| ordinal.to_string()));
+    add(
+        REPLACES,
+        format!("{},{}", standing.replaces >> 64, standing.replaces as u64),
+    );
     add(VOTERS, voters.collect::<Vec<_>>().join(","));
     response
 }
@@ -216,7 +260,10 @@ fn decode(answer: SurveyResponse, metadata: &MetadataMap) -> Standing {
         let content = standing.content.insert(Content::default());
         content.has_state = has_state == 1;
         content.revision = revision as i64;
-        content.last = kvorum_raft::LogId { term, index };
+        content.last = LogId { term, index };
+    }
+    if let [Some(upper), Some(lower)] = numbers(metadata, REPLACES)[..] {
+        standing.replaces = u128::from(upper) << 64 | u128::from(lower);
     }
     let voters = numbers(metadata, VOTERS).into_iter();
     standing.voters = voters.map(|voter| usize::try_from(voter?).ok()).collect();

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use kvorum_api::formation_options::FormationOptions;
 use kvorum_api::options::ServeOptions;
-use kvorum_node::NodeStatus;
+use kvorum_mvcc::TermMark;
 use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
+use kvorum_node::history::History;
 use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
 
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
-use crate::directory::notes::{MET_OTHER, OBSOLETE, REMOVED, REMOVED_ID};
+use crate::directory::notes::{MET_OTHER, OBSOLETE, REMOVED, REMOVED_ID, REPLACES};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_strange_content};
 use crate::directory::{self, Directory, aside, identity_error};
 use crate::ending::StartError;
@@ -29,6 +30,13 @@ const DEPTH_MAX: usize = 5;
 const FOUNDED: &str =
     "This member has been in a kvorum cluster, so it founds no other one by itself. The cluster-token was:\n";
 
+/// What the log and the store of a waiting member say.
+pub(super) struct StoredReplica {
+    content: Content,
+    marks: Vec<TermMark>,
+    is_in_configuration: bool,
+}
+
 pub(super) struct Volume<'a> {
     options: &'a ServeOptions,
     formation: &'a FormationOptions,
@@ -38,7 +46,7 @@ pub(super) struct Volume<'a> {
     memory: Option<Vec<u8>>,
     claim: Claim,
     /// The replica in the files, once they have been read; `None` inside if that failed.
-    stored: OnceCell<Option<NodeStatus>>,
+    stored: OnceCell<Option<StoredReplica>>,
 }
 
 impl<'a> Volume<'a> {
@@ -89,13 +97,13 @@ impl<'a> Volume<'a> {
             return Ok(());
         };
         if OBSOLETE.exists(dir) && !identity.started {
-            return self.set_aside();
+            return self.set_aside(&History::default());
         }
         if MET_OTHER.exists(dir) && MET_OTHER.read(dir).is_none() {
             self.note_other(true)?;
         }
         // If its own log does not confirm a true note, a peer tells the member again.
-        let is_removed = |status: &NodeStatus| !status.configuration.contains(status.id);
+        let is_removed = |stored: &StoredReplica| !stored.is_in_configuration;
         let is_noted = REMOVED_ID.read(dir) == Some(identity.member.into()) && !REMOVED.exists(dir);
         if is_noted && self.read().is_some_and(is_removed) {
             return self.note_removal();
@@ -140,11 +148,11 @@ impl<'a> Volume<'a> {
 
     /// What [`Volume::read`] has found.
     pub(super) fn content(&self) -> Option<Content> {
-        self.stored.get()?.as_ref().map(Content::of)
+        self.stored.get()?.as_ref().map(|stored| stored.content)
     }
 
     /// Recovers the member's log and store as a start does, once. The files of another installation are left alone.
-    pub(super) fn read(&self) -> Option<&NodeStatus> {
+    pub(super) fn read(&self) -> Option<&StoredReplica> {
         let identity = self
             .identity
             .as_ref()
@@ -156,7 +164,7 @@ impl<'a> Volume<'a> {
             .as_ref()
     }
 
-    fn recover(&self, identity: &Identity) -> Result<NodeStatus, StartError> {
+    fn recover(&self, identity: &Identity) -> Result<StoredReplica, StartError> {
         let mut directory = Directory::of(self.options, identity.clone(), self.claim.clone());
         let store_options = kvorum_mvcc::lsm::Options {
             memtable_bytes: self.options.memtable_bytes as u64,
@@ -179,7 +187,15 @@ impl<'a> Volume<'a> {
         let mut status = replica.node.status();
         apply_log(&mut replica, status.commit).map_err(StartError::Other)?;
         status.revision = replica.apply.machine().revision();
-        Ok(status)
+        Ok(StoredReplica {
+            content: Content::of(&status),
+            marks: replica.apply.machine().reader().view().term_marks().to_vec(),
+            is_in_configuration: status.configuration.contains(status.id),
+        })
+    }
+
+    pub(super) fn replaces(&self) -> u128 {
+        REPLACES.read(self.dir()).unwrap_or(0)
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -298,23 +314,40 @@ impl<'a> Volume<'a> {
     }
 
     /// Makes the directory that of the admitted member.
-    pub(super) fn join(&mut self, identity: Identity) -> Result<(), StartError> {
+    pub(super) fn join(
+        &mut self,
+        identity: Identity,
+        cluster: &History,
+        replaces: u128,
+    ) -> Result<(), StartError> {
         tracing::info!(member = %format_args!("{:016x}", identity.member), "joining the cluster");
         if self.identity.is_some() {
-            self.set_aside()?;
+            self.set_aside(cluster)?;
         }
-        self.store(identity)
+        self.store(identity)?;
+        if replaces != 0 {
+            self.write(|dir| REPLACES.write(dir, replaces))?;
+        }
+        Ok(())
     }
 
-    fn set_aside(&mut self) -> Result<(), StartError> {
-        let content = self.read().map(Content::of);
+    /// Deletes the data afterwards if `cluster` has all of it. So a crash leaves no member with a part of its files.
+    fn set_aside(&mut self, cluster: &History) -> Result<(), StartError> {
+        let is_spare = self
+            .read()
+            .is_some_and(|stored| !stored.content.may_be_only_copy(&stored.marks, cluster))
+            && !self.dir().join(directory::yielded::FILE).exists();
+        let content = self.content();
         let place = self.write(|_| {
             aside::set_aside(self.options)
                 .map_err(|error| io::Error::other(format!("cannot set its data aside: {error}")))
         })?;
         self.identity = None;
         self.stored.take();
-        if content.is_some_and(|content| !content.may_be_only_copy()) {
+        if is_spare {
+            tracing::info!(
+                "deleting the data that this member had before its removal; the cluster has all of it"
+            );
             return self.write(|_| aside::delete(&place));
         }
         tracing::warn!(

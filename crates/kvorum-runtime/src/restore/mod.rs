@@ -166,6 +166,12 @@ fn restore_with(
             (state.machine.digest(), state.machine.applied(), how.bump_revision)
         );
         identity.token_hash ^= u128::from(first_8(&Sha256::digest(content)));
+        let replaced = state.machine.cluster().uuid;
+        if replaced != 0 {
+            directory::notes::REPLACES
+                .write(partial, replaced)
+                .map_err(|error| ErrorKind::Target.in_directory(partial, error))?;
+        }
         let report = state.found(options, &configuration, members, how.bump_revision as Revision)?;
         drop(state);
         target::complete(options, partial, identity)?;

@@ -34,7 +34,7 @@ impl Life {
         let settings = Settings {
             token: "first".to_owned(),
             size: 1,
-            can_remember: random.one_in(2),
+            can_remember: random.one_in(2) || bug == Some(Bug::Forgets),
             preferred,
             last_resort,
         };
@@ -212,7 +212,20 @@ impl Life {
         let world = &mut self.world;
         let at = world.random.below(NAMES.len() as u64) as usize;
         let end = world.now + world.random.below(12 * SECOND);
-        match world.random.below(20) {
+        // Worlds with a planted bug more often get what brings it out, so that few of them are needed.
+        let favoured: &[u64] = match world.bug {
+            Some(Bug::Forgets | Bug::PermissionStays) => &[12],
+            Some(Bug::SameToken | Bug::NoteById) => &[8, 19],
+            Some(Bug::StopsEarly) => &[8],
+            Some(Bug::LooksOnce) => &[15],
+            Some(Bug::DeletesObsolete) => &[17],
+            _ => &[],
+        };
+        let kind = match !favoured.is_empty() && !world.random.one_in(3) {
+            true => *world.random.pick(favoured),
+            false => world.random.below(20),
+        };
+        match kind {
             0..=3 => world.pods[at].stop(end),
             4..=6 => world.pods[at].cut_until = end,
             7 => world.pods.iter_mut().for_each(|pod| pod.stop(end)),
@@ -272,6 +285,11 @@ impl Life {
             self.world.check_sources();
             self.disturb();
         }
+        if self.world.is_rolled_back {
+            // The pods do not compare histories, so the cluster may not heal.
+            self.world.until(10 * SECOND, |_| false);
+            return self.world.failure.take().map_or(Ok(()), Err);
+        }
         self.world.until(25 * SECOND, |_| false);
         self.settle(false);
         // A resize that was given up may have taken effect.
@@ -280,7 +298,7 @@ impl Life {
         if self.is_gentle && is_healed && self.world.has_advised_founding {
             return Err("a member has advised a new cluster without need".to_owned());
         }
-        if let Some((at, _)) = self.world.leader().filter(|_| !self.world.is_rolled_back) {
+        if let Some((at, _)) = self.world.leader() {
             let machine = self.world.pods[at]
                 .running
                 .as_ref()
@@ -341,9 +359,11 @@ fn one_cluster_serves_and_heals_itself() {
     let worlds = std::env::var("KVORUM_SIM_LIVES").map_or(30, |text| text.parse().unwrap());
     let (mut rejoined, mut writes) = (0, 0);
     let mut snapshots = 0;
+    let mut deleted = 0;
     for seed in 0..worlds {
         let mut life = Life::new(seed, None);
         life.play().unwrap_or_else(|why| panic!("world {seed}: {why}"));
+        deleted += life.world.deleted;
         snapshots += life.world.snapshots;
         (rejoined, writes) = (
             rejoined + life.world.rejoined,
@@ -353,6 +373,10 @@ fn one_cluster_serves_and_heals_itself() {
     assert!(
         rejoined > worlds / 10,
         "only {rejoined} members came back with old volumes"
+    );
+    assert!(
+        deleted > 0,
+        "no member has found that its cluster has all of its data"
     );
     assert!(snapshots > worlds, "only {snapshots} snapshots have arrived");
     assert!(writes > worlds * 10, "only {writes} writes were acknowledged");

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kvorum_mvcc::{Applied, MemStore, SnapshotSink, StateMachine, Store};
 use kvorum_node::discovery::{Evidence, Holding, Owner, Standing, Wanted};
+use kvorum_node::history::History;
 use kvorum_node::recovery::Replica;
 use kvorum_node::{Effect, Input};
 use kvorum_raft::{Micros, Persist};
@@ -42,6 +43,8 @@ pub struct Lobby {
     pub incarnation: u128,
     /// The keys that were acknowledged when it entered.
     pub earlier: BTreeSet<u64>,
+    /// That of the leader that has admitted it.
+    pub history: History,
     pub permitted_until: Micros,
     /// The answers of the current survey, which ends at `decides_at`.
     pub answers: Vec<Option<Standing>>,
@@ -110,6 +113,7 @@ impl Pod {
             holding: self.evidence().holding(),
             incarnation,
             earlier,
+            history: History::default(),
             permitted_until: 0,
             answers: vec![None; NAMES.len()],
             decides_at,

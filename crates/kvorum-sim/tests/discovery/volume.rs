@@ -5,9 +5,10 @@ use std::path::Path;
 
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::{MemStore, StateMachine};
-use kvorum_node::Options;
 use kvorum_node::discovery::Content;
+use kvorum_node::history::History;
 use kvorum_node::recovery::{Replica, assemble, founding_write};
+use kvorum_node::{NodeStatus, Options};
 use kvorum_raft::{LogId, Micros};
 use kvorum_wal::{SimDisk, Wal, Write};
 
@@ -78,6 +79,7 @@ impl Volume {
                 name: name.to_owned(),
                 peer_addresses: vec![format!("{name}:1")],
                 incarnation: self.incarnation,
+                feature_level: kvorum_mvcc::FEATURE_LEVEL,
                 ..MemberRecord::default()
             },
             fresh_uuid: self.cluster,
@@ -102,10 +104,15 @@ impl Volume {
         Content::of(&self.crashed(0).open("copy", 1, 0).node.status())
     }
 
-    /// Those of `keys` that a restore from this volume would have.
-    pub fn restores(&self, keys: &BTreeSet<u64>) -> BTreeSet<u64> {
+    pub fn may_be_only_copy(&self, cluster: &History) -> bool {
+        let replica = self.replayed(|status| status.commit);
+        let view = replica.apply.machine().reader().view();
+        Content::of(&replica.node.status()).may_be_only_copy(view.term_marks(), cluster)
+    }
+
+    fn replayed(&self, up_to: fn(&NodeStatus) -> u64) -> Replica<SimDisk, MemStore> {
         let mut replica = self.crashed(0).open("copy", 1, 0);
-        let last = replica.node.status().last.index;
+        let last = up_to(&replica.node.status());
         while replica.apply.applied().index < last {
             let entries = replica
                 .log
@@ -113,6 +120,12 @@ impl Volume {
                 .fetch(replica.apply.applied().index + 1, last, 1 << 20);
             replica.apply.apply(entries.unwrap()).unwrap();
         }
+        replica
+    }
+
+    /// Those of `keys` that a restore from this volume would have.
+    pub fn restores(&self, keys: &BTreeSet<u64>) -> BTreeSet<u64> {
+        let replica = self.replayed(|status| status.last.index);
         let view = replica.apply.machine().reader().view();
         keys.iter()
             .copied()

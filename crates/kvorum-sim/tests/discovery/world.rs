@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_model::{Command, Envelope, MemberRecord, Origin, PutRequest};
 use kvorum_mvcc::{MemStore, StateMachine};
 use kvorum_node::discovery::{Holding, Obstacle, Step, is_formed, lost_majority, next};
+use kvorum_node::history::History;
 use kvorum_node::{AdminReply, AdminRequest, Effect, Input, NodeStatus, PeerMessage, Proposal};
 use kvorum_raft::{LogId, Message, Micros};
 use kvorum_testkit::Random;
@@ -61,6 +62,8 @@ pub struct World {
     pub rejoined: u64,
     /// How many snapshots have arrived.
     pub snapshots: u64,
+    /// How many volumes with keys the members have deleted.
+    pub deleted: u64,
     /// Whether a waiting member has advised a new cluster.
     pub has_advised_founding: bool,
     /// Whether an old copy was put back in this installation. Members may then lack writes, and stop because of that.
@@ -91,6 +94,7 @@ impl World {
             acknowledged: BTreeSet::new(),
             rejoined: 0,
             snapshots: 0,
+            deleted: 0,
             has_advised_founding: false,
             is_rolled_back: false,
             aside: Vec::new(),
@@ -234,11 +238,12 @@ impl World {
     }
 
     /// Gets the former volume of an admitted member out of the way.
-    fn discard(&mut self, old: Volume) {
-        if old.content().may_be_only_copy() && self.bug != Some(Bug::DeletesObsolete) {
+    fn discard(&mut self, old: Volume, cluster: &History) {
+        if old.may_be_only_copy(cluster) && self.bug != Some(Bug::DeletesObsolete) {
             return self.aside.push(old);
         }
         let mut only_here = old.restores(&self.acknowledged);
+        self.deleted += u64::from(!only_here.is_empty());
         for other in self
             .pods
             .iter()
@@ -393,7 +398,7 @@ impl World {
                 if lobby.holding != Holding::Obsolete(cluster) {
                     self.failure = Some(format!("{} writes over data that is not obsolete", NAMES[at]));
                 }
-                self.discard(old);
+                self.discard(old, &lobby.history);
             }
         }
         let boot = self.number();
@@ -504,6 +509,16 @@ impl World {
                         && waits
                         && !self.random.one_in(5)
                     {
+                        let leader = self.pods[at]
+                            .running
+                            .as_ref()
+                            .unwrap()
+                            .replica
+                            .apply
+                            .machine()
+                            .reader();
+                        self.pods[joiner].lobby.as_mut().unwrap().history =
+                            History::of(&leader.view()).unwrap();
                         self.start(joiner, Some((member, cluster, incarnation)));
                     }
                 }

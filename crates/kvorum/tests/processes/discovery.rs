@@ -98,6 +98,8 @@ async fn members_found_replace_themselves_leave_and_come_back() {
         member.wait_for_status().await;
     }
     assert_eq!(cluster.check_agreement().await[0].keys, 2);
+    cluster.members[1].wait_for_log("the cluster has all of it").await;
+    assert!(!cluster.members[1].data_dir.join("set-aside-1").exists());
 
     for member in &mut cluster.members[1..] {
         lose_volume(member).await;

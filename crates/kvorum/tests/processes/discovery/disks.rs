@@ -196,3 +196,30 @@ async fn a_member_that_does_not_reach_the_leader_advises_no_new_cluster() {
         .await;
     assert!(!log.contains("initial-snapshot"), "{log}");
 }
+
+#[tokio::test]
+async fn a_restored_cluster_returns_while_the_one_that_it_replaced_runs() {
+    let mut cluster = roster(5, &[]).await;
+    let snapshot = cluster.dir.path().join("snapshot");
+    found(&mut cluster).await;
+    operate(&cluster, &["snapshot", "save", text(&snapshot)]).await;
+    cluster.converge().await;
+    kill_all(&mut cluster).await;
+    for member in &mut cluster.members[..2] {
+        unmount(&member.data_dir);
+        member
+            .settings
+            .extend(["--cluster-size=2", "--initial-snapshot", text(&snapshot)].map(str::to_owned));
+        member.start();
+    }
+    operate(&cluster, &["cluster", "found"]).await;
+    for member in &mut cluster.members[..2] {
+        member.kill().await;
+    }
+    cluster.members[2..].iter_mut().for_each(Member::start);
+    cluster.members[2].wait_for_status().await;
+    cluster.members[2].client().put("old", "v").await.unwrap();
+    cluster.members[..2].iter_mut().for_each(Member::start);
+    cluster.members[1].wait_for_status().await;
+    assert!(cluster.members[1].client().get("old").await.unwrap().is_none());
+}
