@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | records that are read for responses, and encoded responses | `range-bytes-max` | reads wait |
 //! | response data in the HTTP library | a sixteenth of that | responses leave in small pieces |
+//! | long answers of JSON streams, each of which is one HTTP chunk | half of that | streams wait |
 //! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
 //! | requests in progress, beyond the first few of a connection | three quarters of that | requests are refused |
 //! | request bodies and writes; the callers' copies of them | `write-bytes-max` ([`crate::write_budget`]), each | writes are refused |
@@ -24,7 +25,7 @@ use kvorum_metrics::{Counter, Exposition};
 use tonic::body::Body;
 
 pub(crate) use self::sending::Holders;
-pub use self::sending::PIECE_BYTES;
+pub use self::sending::{PIECE_BYTES, WholeFrames};
 use crate::budget::{Budget, Reserved};
 
 /// Memory of a request in progress: its task, its state in the HTTP library, and one piece of its response.
@@ -44,6 +45,7 @@ pub struct ClientMemory(Arc<Budgets>);
 struct Budgets {
     responses: Budget,
     unsent: Budget,
+    chunks: Budget,
     events: Budget,
     calls: Budget,
     refused: Counter,
@@ -56,6 +58,7 @@ impl ClientMemory {
         ClientMemory(Arc::new(Budgets {
             responses,
             unsent: Budget::new(bytes / 16),
+            chunks: Budget::new(bytes / 2),
             events: Budget::new(bytes / 4),
             calls: Budget::new(bytes / 4 * 3),
             refused: Counter::default(),
@@ -65,6 +68,11 @@ impl ClientMemory {
     /// The budget for records that are read for responses, and for encoded responses.
     pub fn responses(&self) -> &Budget {
         &self.0.responses
+    }
+
+    /// The budget for the long frames of responses with [`WholeFrames`].
+    pub fn chunks(&self) -> &Budget {
+        &self.0.chunks
     }
 
     /// The budget for watch events that have left the hub.
@@ -104,6 +112,7 @@ impl ClientMemory {
         let Budgets {
             responses,
             unsent,
+            chunks,
             events,
             calls,
             refused,
@@ -111,6 +120,7 @@ impl ClientMemory {
         let budgets = [
             ("responses", responses),
             ("unsent", unsent),
+            ("chunks", chunks),
             ("events", events),
             ("requests", calls),
         ];
@@ -132,12 +142,15 @@ impl ClientMemory {
             "kvorum_memory_waits_total",
             "Times that a response waited for memory.",
         )
-        .sample(&[], responses.waits());
+        .sample(&[], responses.waits() + chunks.waits());
         page.counter(
             "kvorum_stalled_responses_ended_total",
             "Responses ended because memory was short and their clients did not read.",
         )
-        .sample(&[], responses.holders().ended() + events.holders().ended());
+        .sample(
+            &[],
+            responses.holders().ended() + events.holders().ended() + chunks.holders().ended(),
+        );
         page.counter(
             "kvorum_requests_refused_total",
             "Requests refused because too many were in progress.",

@@ -118,11 +118,31 @@ pub(crate) struct Activity {
     idle_since: AtomicU64,
     /// When the first byte of the current request header arrived. 0 if no header is being received. HTTP/1 only.
     header_since: AtomicU64,
+    /// When the socket last took bytes. HTTP/1 only.
+    written: AtomicU64,
     /// Whether the TLS handshake is unfinished.
     is_handshaking: AtomicBool,
     is_leaving: AtomicBool,
     leave: Notify,
+    abort: Notify,
     closed: Notify,
+}
+
+/// A request extension on HTTP/1 connections. The HTTP library releases a frame of a response only when all of it is
+/// written, so a service needs this to get the memory back from a client that does not read.
+#[derive(Clone, Debug)]
+pub struct Http1Connection(pub(crate) Arc<Activity>);
+
+impl Http1Connection {
+    /// When the socket last took bytes.
+    pub fn last_write(&self) -> Instant {
+        self.0.time(self.0.written.load(Ordering::Relaxed))
+    }
+
+    /// Closes the connection, and drops what it has not written.
+    pub fn abort(&self) {
+        self.0.abort.notify_one();
+    }
 }
 
 impl Activity {
@@ -132,9 +152,11 @@ impl Activity {
             requests: AtomicUsize::new(0),
             idle_since: AtomicU64::new(1),
             header_since: AtomicU64::new(0),
+            written: AtomicU64::new(0),
             is_handshaking: AtomicBool::new(is_handshaking),
             is_leaving: AtomicBool::new(false),
             leave: Notify::new(),
+            abort: Notify::new(),
             closed: Notify::new(),
         }
     }
@@ -171,6 +193,15 @@ impl Activity {
         if self.is_idle() && self.header_since.load(Ordering::Relaxed) == 0 {
             self.header_since.store(self.now(), Ordering::Relaxed);
         }
+    }
+
+    pub(crate) fn note_write(&self) {
+        self.written.store(self.now(), Ordering::Relaxed);
+    }
+
+    /// Waits for [`Http1Connection::abort`].
+    pub(crate) async fn aborted(&self) {
+        self.abort.notified().await;
     }
 
     /// Records that the TLS handshake is over.

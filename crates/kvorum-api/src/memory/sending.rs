@@ -2,7 +2,7 @@
 //!
 //! The HTTP library buffers whatever a body yields, and that memory cannot be taken back. So the body yields little
 //! at a time: one small piece, or more if the budget for unsent data has room. Everything else stays here, where it is
-//! dropped if memory is short and the client does not read.
+//! dropped if memory is short and the client does not read. A response with [`WholeFrames`] loses its connection then.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -14,6 +14,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use kvorum_metrics::Counter;
+use kvorum_port::Http1Connection;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
@@ -35,6 +36,18 @@ const STALL: Duration = Duration::from_secs(3);
 /// Minimum time between two searches for stalled responses.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 
+/// A response extension: each frame of the body must leave as one HTTP chunk. A long frame brings its own reservation in
+/// [`ClientMemory::chunks`].
+#[derive(Clone, Debug)]
+pub struct WholeFrames(Http1Connection);
+
+impl WholeFrames {
+    /// For the response to this request; `None` if its protocol has no chunks.
+    pub fn for_request(extensions: &http::Extensions) -> Option<Self> {
+        extensions.get().cloned().map(WholeFrames)
+    }
+}
+
 pub(super) fn counted(
     memory: &ClientMemory,
     mut response: Response<Body>,
@@ -45,6 +58,7 @@ pub(super) fn counted(
         return response;
     }
     let held_in = response.extensions_mut().remove::<HeldIn>();
+    let whole_frames = response.extensions_mut().remove::<WholeFrames>();
     let is_grpc = response.headers().get(CONTENT_TYPE) == Some(&GRPC_CONTENT_TYPE);
     response.map(|body| {
         let source = Source {
@@ -60,8 +74,12 @@ pub(super) fn counted(
         };
         let slot = Arc::new(Slot {
             state: Mutex::new(state),
+            whole_frames,
             _admitted: admitted,
         });
+        if slot.whole_frames.is_some() {
+            memory.chunks().holders().add(&slot);
+        }
         if let Some(HeldIn(budget)) = &held_in {
             budget.holders().add(&slot);
         }
@@ -79,6 +97,7 @@ pub(super) fn counted(
 /// What the body of a response shares with its pieces in the HTTP library.
 struct Slot {
     state: Mutex<State>,
+    whole_frames: Option<WholeFrames>,
     _admitted: Option<Admitted>,
 }
 
@@ -168,6 +187,11 @@ impl HttpBody for Sending {
             let was_over = std::mem::replace(&mut this.is_over, true);
             return Poll::Ready((!was_over).then(|| this.ending()));
         };
+        // A whole frame cannot be held back in part, so the body makes none while the connection is behind.
+        if this.slot.whole_frames.is_some() && state.unsent >= PIECE_BYTES {
+            state.waker = Some(context.waker().clone());
+            return Poll::Pending;
+        }
         while source.rest.is_empty() {
             match ready!(Pin::new(&mut source.body).poll_frame(context))
                 .transpose()?
@@ -179,12 +203,14 @@ impl HttpBody for Sending {
             }
         }
         let budgets = &*this.memory.0;
+        let is_whole = this.slot.whole_frames.is_some();
         let wanted = source.rest.len().min(UNSENT_BYTES_MAX);
         let is_free = state.unsent + wanted <= PIECE_BYTES;
-        let reserved = (!is_free && state.unsent < UNSENT_BYTES_MAX)
+        let reserved = (!is_whole && !is_free && state.unsent < UNSENT_BYTES_MAX)
             .then(|| budgets.unsent.reserve(wanted))
             .flatten();
         let bytes = match state.unsent {
+            _ if is_whole => source.rest.len(),
             _ if is_free || reserved.is_some() => wanted,
             0 => PIECE_BYTES,
             _ => 0,
@@ -290,6 +316,12 @@ impl Holders {
             let mut state = slot.state.try_lock().ok()?;
             if state.unsent == 0 || now < state.moved + STALL {
                 return None;
+            }
+            if let Some(WholeFrames(connection)) = &slot.whole_frames {
+                if now < connection.last_write() + STALL {
+                    return None;
+                }
+                connection.abort();
             }
             if let Some(waker) = state.waker.take() {
                 waker.wake();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use kvorum_api::budget::{Budget, Held};
+use kvorum_api::budget::{Budget, Held, Reserved};
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
@@ -22,6 +22,14 @@ const PREFIX_BYTES: usize = 5;
 const BATCH_BYTES: usize = 16 * 1024;
 /// Maximum time that a large field of a stream waits for memory.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Waits for `bytes` of the budget, or for all of it if it is smaller.
+pub(super) async fn reserve(budget: &Budget, bytes: usize) -> Result<Reserved, Status> {
+    let deadline = Instant::now() + MEMORY_TIMEOUT;
+    let reserved = budget.reserve_until(bytes.min(budget.max()), deadline).await;
+    reserved
+        .ok_or_else(|| Status::unavailable("kvorum: timed out waiting for memory for the response; retry"))
+}
 
 impl Gateway {
     /// Calls a method. Fails if the service refuses the call before it responds.
@@ -104,6 +112,27 @@ impl Responses {
         }
     }
 
+    /// Between two responses, waits for the next one and returns its encoded size; `None` after the last one.
+    pub(super) async fn next_bytes(&mut self) -> Result<Option<usize>, Status> {
+        while self.received.len() < PREFIX_BYTES {
+            if !self.receive().await? {
+                return Ok(None);
+            }
+        }
+        Ok(Some((&self.received[1..]).get_u32() as usize))
+    }
+
+    /// Takes a frame from the service. Returns false after the last response.
+    async fn receive(&mut self) -> Result<bool, Status> {
+        match self.body.frame().await.transpose()?.map(Frame::into_data) {
+            Some(Ok(data)) => self.received.extend_from_slice(&data),
+            Some(Err(trailers)) => check(&trailers.into_trailers().unwrap_or_default())?,
+            None if self.left.is_none() => return Ok(false),
+            None => return Err(Status::internal("kvorum: the response ends within a message")),
+        }
+        Ok(true)
+    }
+
     /// The next piece of JSON; `None` after the last response.
     pub(super) async fn next(&mut self) -> Result<Option<Text>, Status> {
         let is_first = self.left.is_none();
@@ -134,17 +163,11 @@ impl Responses {
                     .filter(|_| next_field > BATCH_BYTES && reserved.is_none())
                 {
                     // The field, and its JSON with values in base64.
-                    let bytes = (3 * next_field).min(budget.max());
-                    let memory = budget.reserve_until(bytes, Instant::now() + MEMORY_TIMEOUT).await;
-                    let text = "kvorum: timed out waiting for memory for the response; retry";
-                    reserved = Some(memory.ok_or_else(|| Status::unavailable(text))?);
+                    reserved = Some(reserve(budget, 3 * next_field).await?);
                 }
             }
-            match self.body.frame().await.transpose()?.map(Frame::into_data) {
-                Some(Ok(data)) => self.received.extend_from_slice(&data),
-                Some(Err(trailers)) => check(&trailers.into_trailers().unwrap_or_default())?,
-                None if self.left.is_none() => return Ok(None),
-                None => return Err(Status::internal("kvorum: the response ends within a message")),
+            if !self.receive().await? {
+                return Ok(None);
             }
         }
     }

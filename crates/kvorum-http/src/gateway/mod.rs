@@ -28,6 +28,7 @@ use hyper::body::Incoming;
 use kvorum_api::audit::RequestAudit;
 use kvorum_api::budget::{Held, hold};
 use kvorum_api::context::Context;
+use kvorum_api::memory::WholeFrames;
 use kvorum_api::methods::{METHODS, MethodInfo};
 use kvorum_api::routes::Services;
 use kvorum_api::shared::{Core, WIRE_OVERHEAD_BYTES};
@@ -77,6 +78,8 @@ struct Method {
 struct Caller {
     metadata: MetadataMap,
     audit: RequestAudit,
+    /// Set if the answers of a stream reach the caller as HTTP chunks.
+    whole_frames: Option<WholeFrames>,
 }
 
 /// The JSON gateway. Cheap to clone.
@@ -140,6 +143,7 @@ impl Gateway {
             Ok(metadata) => Caller {
                 metadata,
                 audit: RequestAudit::of(request.extensions()),
+                whole_frames: WholeFrames::for_request(request.extensions()).filter(|_| upgrade.is_none()),
             },
             Err(status) => return refusal(not_applied(status)),
         };
@@ -207,9 +211,9 @@ impl Gateway {
         } else {
             // An error on the way breaks the HTTP response off.
             let rest = futures_util::stream::try_unfold(responses, async |mut responses| {
-                Ok(responses.next().await?.map(|text| (text.json, responses)))
+                Ok(responses.next().await?.map(|text| (text.json.into(), responses)))
             });
-            in_pieces(first.json, rest)
+            in_pieces(first.json.into(), rest)
         };
         Ok(holding(response, held))
     }
@@ -223,11 +227,11 @@ impl Gateway {
 
 /// A JSON response whose length is not known in advance.
 fn in_pieces(
-    first: Vec<u8>,
-    rest: impl Stream<Item = Result<Vec<u8>, Status>> + Send + 'static,
+    first: bytes::Bytes,
+    rest: impl Stream<Item = Result<bytes::Bytes, Status>> + Send + 'static,
 ) -> Response<Body> {
     let pieces = tokio_stream::once(Ok(first)).chain(rest);
-    let frames = pieces.map(|piece| piece.map(|piece| Frame::data(bytes::Bytes::from(piece))));
+    let frames = pieces.map(|piece| piece.map(Frame::data));
     in_json(StatusCode::OK, bytes::Bytes::new()).map(|_| Body::new(StreamBody::new(frames)))
 }
 
@@ -242,11 +246,12 @@ fn holding(mut response: Response<Body>, held: Option<Held>) -> Response<Body> {
 /// Converts HTTP request headers to gRPC metadata. `Authorization` loses its `Bearer` prefix, and `Grpc-Metadata-NAME`
 /// becomes `NAME`. Other headers are dropped unless `HANDED_ON` lists them.
 fn metadata_of(headers: &HeaderMap) -> Result<MetadataMap, Status> {
-    const HANDED_ON: [&str; 4] = [
+    const HANDED_ON: [&str; 5] = [
         "grpc-timeout",
         "hasleader",
         "kvorum-session",
         "kvorum-consistency",
+        "kvorum-include-leased",
     ];
     let mut metadata = MetadataMap::new();
     for (name, value) in headers {

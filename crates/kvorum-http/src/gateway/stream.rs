@@ -1,9 +1,14 @@
 //! Streaming calls: requests come from a body or a websocket, responses are lines of JSON.
+//!
+//! Over HTTP/1.1 each line is one chunk, as in etcd, because some clients parse chunks instead of lines. Only a response
+//! that exceeds the whole budget for chunks leaves in pieces.
 
 use bytes::Bytes;
 use http::Response;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use kvorum_api::budget::{Budget, Reserved};
+use kvorum_api::memory::PIECE_BYTES;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
@@ -11,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::codec::Responses;
+use super::codec::{Responses, reserve};
 use super::json::{self, Objects};
 use super::{Caller, Gateway, Method, error_body, gateway_status, holding, in_json, in_pieces, note_status};
 
@@ -34,14 +39,46 @@ struct Lines {
     /// Receives an error if the client sends an invalid request. `None` once all requests have been read successfully.
     failed: Option<oneshot::Receiver<Status>>,
     is_within_line: bool,
+    /// The budget for long lines, if each line is to be one chunk.
+    chunks: Option<Budget>,
+}
+
+/// A long line, which keeps its memory reserved until the connection has written it.
+struct Chunk {
+    line: Vec<u8>,
+    _estimate: Reserved,
+    _excess: Reserved,
+}
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.line
+    }
 }
 
 impl Lines {
-    /// The next line, or the next piece of a long line.
-    async fn next(&mut self) -> Result<Option<Vec<u8>>, Status> {
-        let may_fail = !self.is_within_line;
+    /// The next line, or the next piece of a line that leaves in pieces.
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        if !self.is_within_line {
+            let Some(bytes) = self.next_response().await? else {
+                return Ok(None);
+            };
+            // A short response is converted in one piece anyway.
+            let is_gathered = |budget: &Budget| (PIECE_BYTES..=budget.max()).contains(&bytes);
+            if let Some(budget) = self.chunks.clone().filter(is_gathered) {
+                let line = self.whole_line(&budget, bytes).await;
+                // After a failure nothing of the line has left, so the error can take its place.
+                self.is_within_line = false;
+                return line.map(Some);
+            }
+        }
+        Ok(self.piece().await?.map(Bytes::from))
+    }
+
+    /// Waits for a response or an invalid request. Returns the encoded size of the response.
+    async fn next_response(&mut self) -> Result<Option<usize>, Status> {
         let failed = async {
-            if let Some(failed) = self.failed.as_mut().filter(|_| may_fail) {
+            if let Some(failed) = self.failed.as_mut() {
                 let status = failed.await;
                 self.failed = None;
                 if let Ok(status) = status {
@@ -51,12 +88,30 @@ impl Lines {
             // The client has finished sending requests. The service may still send more responses.
             std::future::pending().await
         };
-        let text = tokio::select! {
+        tokio::select! {
             biased;
-            status = failed => return Err(status),
-            text = self.responses.next() => text?,
-        };
-        Ok(text.map(|mut text| {
+            status = failed => Err(status),
+            bytes = self.responses.next_bytes() => bytes,
+        }
+    }
+
+    async fn whole_line(&mut self, budget: &Budget, encoded_bytes: usize) -> Result<Bytes, Status> {
+        // One reservation in advance: streams that grew theirs step by step would wait for each other.
+        let estimated_bytes = (2 * encoded_bytes).min(budget.max());
+        let estimate = reserve(budget, estimated_bytes).await?;
+        let mut line = self.piece().await?.unwrap_or_default();
+        while self.is_within_line {
+            line.extend(self.piece().await?.unwrap_or_default());
+        }
+        Ok(Bytes::from_owner(Chunk {
+            _estimate: estimate,
+            _excess: budget.charge(line.len().saturating_sub(estimated_bytes)),
+            line,
+        }))
+    }
+
+    async fn piece(&mut self) -> Result<Option<Vec<u8>>, Status> {
+        Ok(self.responses.next().await?.map(|mut text| {
             self.is_within_line = !text.is_last;
             if text.is_first {
                 text.json.splice(..0, *b"{\"result\":");
@@ -82,6 +137,7 @@ impl Gateway {
         caller: Caller,
         source: Source,
     ) -> Result<Response<Body>, Status> {
+        let whole_frames = caller.whole_frames.clone();
         let (fail, failed) = oneshot::channel();
         let mut responses = match source {
             Source::One(message) => self.start(method, caller, tokio_stream::once(message)).await?,
@@ -102,10 +158,12 @@ impl Gateway {
             }
         };
         let held = responses.held.take();
+        let chunks = self.0.core.reads.memory().chunks();
         let mut lines = Lines {
             responses,
             failed: Some(failed),
             is_within_line: false,
+            chunks: whole_frames.is_some().then(|| chunks.clone()),
         };
         let first = lines.next().await?;
         let rest = futures_util::stream::try_unfold(first.is_some().then_some(lines), async |lines| {
@@ -118,7 +176,11 @@ impl Gateway {
                 Err(status) => Ok(Some((with_end(error_line(&status)), None))),
             }
         });
-        Ok(holding(in_pieces(first.unwrap_or_default(), rest), held))
+        let mut response = in_pieces(first.unwrap_or_default(), rest);
+        if let Some(whole_frames) = whole_frames {
+            response.extensions_mut().insert(whole_frames);
+        }
+        Ok(holding(response, held))
     }
 }
 
@@ -166,17 +228,14 @@ async fn next_piece(source: &mut Source) -> Result<Option<Bytes>, Status> {
 /// The HTTP response of a stream.
 pub(super) fn respond(started: Result<Response<Body>, Status>) -> Response<Body> {
     started.unwrap_or_else(|status| {
-        let mut response = in_json(
-            gateway_status(status.code()),
-            with_end(error_line(&status)).into(),
-        );
+        let mut response = in_json(gateway_status(status.code()), with_end(error_line(&status)));
         note_status(&mut response, &status);
         response
     })
 }
 
-fn with_end(line: Bytes) -> Vec<u8> {
-    [line.as_ref(), b"\n"].concat()
+fn with_end(line: Bytes) -> Bytes {
+    [line.as_ref(), b"\n"].concat().into()
 }
 
 /// Whether a stream ended because its client cancelled it.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::{Request, Response, Version};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
@@ -21,7 +21,7 @@ use super::corked::Corked;
 use super::service::{Answering, AnyService};
 use super::sniffed_stream::SniffedStream;
 use super::{ClientAddress, HttpLimits, LEAVE_TIMEOUT, Phase};
-use crate::connections::{Activity, Busy};
+use crate::connections::{Activity, Busy, Http1Connection};
 use crate::descriptors::Share;
 use crate::holding::Holding;
 use crate::plain;
@@ -114,6 +114,7 @@ pub(super) async fn serve_connection(
                 biased;
                 result = connection.as_mut() => Some(result),
                 _ = &mut leave => None,
+                () = activity.aborted() => return Ok(()),
                 () = activity.late_header(limits.header_timeout) => return Ok(()),
             };
             match ended {
@@ -211,6 +212,11 @@ impl Service<Request<Incoming>> for Tracked {
         }
         if self.names_all || self.is_first.swap(false, Ordering::Relaxed) {
             request.extensions_mut().insert(self.client.clone());
+        }
+        if request.version() == Version::HTTP_11 {
+            request
+                .extensions_mut()
+                .insert(Http1Connection(self.activity.clone()));
         }
         let busy = self.activity.begin();
         Tracking {

@@ -33,7 +33,7 @@ pub(super) struct SniffedStream {
     stream: Connection,
     /// Counts the transferred bytes. Set for HTTP/2 only.
     pub(super) traffic: Option<Arc<Traffic>>,
-    /// Records when the first byte of each request header arrives. Set for HTTP/1 only.
+    /// Records when the first byte of each request header arrives, and each write. Set for HTTP/1 only.
     pub(super) headers: Option<Arc<Activity>>,
     /// Dropped with the stream, to signal that the stream was closed.
     pub(super) open: Option<oneshot::Sender<Infallible>>,
@@ -83,6 +83,9 @@ impl SniffedStream {
     fn note_sent(&self, written: &Poll<io::Result<usize>>) {
         if let (Some(traffic), Poll::Ready(Ok(bytes))) = (&self.traffic, written) {
             traffic.note_sent(*bytes);
+        }
+        if let (Some(activity), Poll::Ready(Ok(_))) = (&self.headers, written) {
+            activity.note_write();
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Long lists, and the index of live keys behind them.
 
+mod chunks;
+
 use kvorum_client::proto::etcd::{PutRequest, RangeRequest};
 
 use crate::cluster::{Cluster, Member, PATIENCE, client};
