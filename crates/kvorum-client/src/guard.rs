@@ -19,7 +19,10 @@ use crate::proto::etcd::{request_op::Request, response_op::Response};
 use crate::proto::mvcc::KeyValue;
 use crate::proto::{election, lock};
 use crate::renewal::lease_lost;
-use crate::{Client, Code, Committed, Condition, Error, Lease, Op, Txn, Update, Updates};
+use crate::{Client, Code, Committed, Condition, Error, Lease, Op, Txn, Update};
+
+/// The pause between two reads of a key that the server refuses to watch.
+const POLL_PAUSE: Duration = Duration::from_millis(500);
 
 /// A lock, or the leadership of an election. It is held until it is released, dropped or lost.
 ///
@@ -91,6 +94,31 @@ impl Client {
         )
         .await
     }
+
+    /// Waits until the key that existed at `revision` is deleted, without a deadline. A key that was created again since
+    /// counts as deleted. This tells callers of [`Client::lock`] and [`Client::campaign`] of their loss: give the key and
+    /// the revision of the answer. A [`Guard`] does that by itself.
+    ///
+    /// Without a connection it goes on waiting, so wait for [`Lease::lost`] beside it.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the server refuses to read the key.
+    pub async fn key_deleted(&self, key: impl AsRef<[u8]>, revision: i64) -> Result<(), Error> {
+        let key = copied(key);
+        let is_held = |record: &KeyValue| record.create_revision <= revision;
+        loop {
+            let mut updates = self.follow_range((key.clone(), Bytes::new()));
+            let mut update = updates.next().await.transpose()?;
+            while let Some(Update::State { records, .. } | Update::Change { put: records, .. }) = update {
+                if !records.iter().any(is_held) {
+                    return Ok(());
+                }
+                // A refused watch, as at the limit of watchers, is no loss while the key can still be read.
+                update = updates.next().await.and_then(Result::ok);
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+    }
 }
 
 impl Guard {
@@ -112,10 +140,12 @@ impl Guard {
             () = lease.lost() => return Err(lease_lost()),
             held = held => held?,
         };
-        let updates = client.follow_range((key.clone(), Bytes::new()));
+        let watcher = client.clone();
+        let watched = key.clone();
         let (expiry, mut watch) = (lease.expiry.clone(), JoinSet::new());
         watch.spawn(async move {
-            until_deleted(updates, create_revision).await;
+            // A key that cannot be read may be gone, too.
+            let _ = watcher.key_deleted(watched, create_revision).await;
             expiry.pass();
         });
         Ok(Guard {
@@ -178,7 +208,7 @@ impl Guard {
         &self.lease
     }
 
-    /// Whether the lock may be lost: its lease is lost, or its key was deleted or cannot be watched. It stays true.
+    /// Whether the lock may be lost: its lease is lost, or its key was deleted or cannot be read. It stays true.
     pub fn is_lost(&self) -> bool {
         self.lease.is_lost()
     }
@@ -194,16 +224,5 @@ impl Guard {
     /// As [`Lease::revoke`].
     pub async fn release(self) -> Result<(), Error> {
         self.lease.revoke().await
-    }
-}
-
-/// Returns when the key with this create revision is gone, or the server refuses to watch it.
-async fn until_deleted(mut updates: Updates, create_revision: i64) {
-    let is_held = |record: &KeyValue| record.create_revision == create_revision;
-    while let Some(Ok(update)) = updates.next().await {
-        let (Update::State { records, .. } | Update::Change { put: records, .. }) = update;
-        if !records.iter().any(is_held) {
-            return;
-        }
     }
 }

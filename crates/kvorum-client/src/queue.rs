@@ -20,7 +20,8 @@ const EXPIRED: &str = "session is expired";
 
 impl Client {
     /// Waits until the lease holds the lock `name`, without a deadline. With `lease` 0, the call creates a lease of 60
-    /// seconds, which is not renewed. [`Client::acquire`] also renews the lease and fences writes.
+    /// seconds, which is not renewed. [`Client::acquire`] also renews the lease and fences writes. Others can
+    /// delete the key while the lease lives: [`Client::key_deleted`] waits for that.
     ///
     /// Dropping the future, for example by a timeout, cancels the call. If the lease waits for the lock or holds it by
     /// then, its key is deleted in the background. A lease that was created for the call is revoked. This needs a

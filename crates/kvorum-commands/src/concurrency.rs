@@ -1,8 +1,8 @@
 //! `lock` and `elect`: acquire a lock or win an election. `lock` can run a command while it holds the lock.
 //!
 //! The lock or leadership is tied to a lease, which is renewed three times per TTL and revoked on exit. If this process
-//! is killed, the lease expires. If renewals fail for a whole TTL, the lock or leadership is lost and this process
-//! exits with an error. `lock` stops its child command first.
+//! is killed, the lease expires. If renewals fail for a whole TTL, or the key is deleted, the lock or leadership is lost
+//! and this process exits with an error. `lock` stops its child command first.
 //!
 //! `--timeout` limits the wait for the lock or leadership, and also each later request.
 
@@ -108,6 +108,20 @@ impl Lease {
         tokio::select! {
             result = work => result,
             () = self.renewed.lost() => Err(Failure::error(lost).into()),
+        }
+    }
+
+    /// Waits until the lock or leadership is lost whose key existed at `revision`, and returns the reason.
+    pub(crate) async fn loss(&self, key: &[u8], revision: i64) -> String {
+        // `--timeout` may be too short for any read, and then the key would never be watched.
+        let client = self.client.with_timeout(TIMEOUT);
+        tokio::select! {
+            biased;
+            () = self.renewed.lost() => "its lease could not be renewed".to_owned(),
+            deleted = client.key_deleted(key, revision) => match deleted {
+                Ok(()) => "its key was deleted".to_owned(),
+                Err(error) => format!("its key cannot be read: {error}"),
+            },
         }
     }
 
@@ -253,7 +267,9 @@ pub async fn lock(args: LockArgs) -> Result<(), Failure> {
                 true => hold(&lease, interruption, &held.key, revision, json).await,
                 false => {
                     let command = command(&args.command, &held.key, revision);
-                    run(&lease, interruption, command).await.and_then(passed_on)
+                    run(lease.loss(&held.key, revision), interruption, command)
+                        .await
+                        .and_then(passed_on)
                 }
             }
         }
@@ -287,13 +303,10 @@ async fn hold(
         out.key_line(key)?;
     }
     out.end()?;
-    let interrupted = async {
-        interruption.wait().await;
-        Ok(())
-    };
-    lease
-        .during("lock lost: its lease could not be renewed", interrupted)
-        .await
+    tokio::select! {
+        () = interruption.wait() => Ok(()),
+        reason = lease.loss(key, revision) => Err(Failure::error(format!("lock lost: {reason}"))),
+    }
 }
 
 /// The command to run under a lock. Its environment has the lock's key and revision.
@@ -311,7 +324,7 @@ pub(crate) fn command(words: &[OsString], key: &[u8], revision: i64) -> Command 
 
 /// Runs a command while the lock is held. Stops the command if this process is interrupted or the lock is lost.
 pub(crate) async fn run(
-    lease: &Lease,
+    loss: impl Future<Output = String>,
     mut interruption: Interruption,
     mut command: Command,
 ) -> Result<ExitStatus, Failure> {
@@ -333,17 +346,15 @@ pub(crate) async fn run(
         send_signal(pid, Signal::TERM);
         child.wait().await
     };
-    let ended = tokio::select! {
-        ended = ended => Some(ended.map_err(failed)?),
-        () = lease.renewed.lost() => None,
+    let reason = tokio::select! {
+        biased;
+        ended = ended => return ended.map_err(failed),
+        reason = loss => reason,
     };
-    let Some(status) = ended else {
-        stop(&mut child).await;
-        return Err(Failure::error(
-            "lock lost: its lease could not be renewed; the command was stopped",
-        ));
-    };
-    Ok(status)
+    stop(&mut child).await;
+    Err(Failure::error(format!(
+        "lock lost: {reason}; the command was stopped"
+    )))
 }
 
 /// Makes the command's exit code that of this process.
@@ -403,11 +414,13 @@ pub async fn elect(args: ElectArgs) -> Result<(), Failure> {
             failure = acquire_timeout.end(&client, ["election", "won"], &name, id) => return Err(failure),
         };
         let leader = won.leader.unwrap_or_default();
-        let record = client.get(leader.key).await?;
+        let record = client.get(leader.key.clone()).await?;
         let record = record.ok_or_else(|| Failure::error("leadership lost: its key was deleted"))?;
         print(&record, json)?;
-        interruption.wait().await;
-        Ok(())
+        tokio::select! {
+            () = interruption.wait() => Ok(()),
+            reason = lease.loss(&leader.key, leader.rev) => Err(Failure::error(format!("leadership lost: {reason}"))),
+        }
     };
     let result = lease
         .during("leadership lost: its lease could not be renewed", leading)

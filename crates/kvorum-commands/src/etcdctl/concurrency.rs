@@ -20,6 +20,7 @@ use crate::record::revision;
 /// The TTL of an election's lease, and of a lock's lease if `--ttl` is not positive, in seconds.
 const TTL_S: i64 = 60;
 const EXPIRED: &str = "session expired";
+const ELECTION_EXPIRED: &str = "elect: session expired";
 
 /// Acquires a lock, and holds it while a command runs or until a signal arrives.
 pub async fn lock(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
@@ -34,14 +35,17 @@ pub async fn lock(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     with_lease(&client, ttl.unwrap_or(TTL_S), async |lease, mut interruption| {
         let waiting = until(&mut interruption, client.lock(bytes(name), lease.id));
         let held = lease.during(EXPIRED, waiting).await?;
+        let revision = revision(held.header.as_ref());
+        let loss = lease.loss(&held.key, revision);
         if command.is_empty() {
-            return lease
-                .during(EXPIRED, hold(global, &client, held.key, interruption))
-                .await;
+            return tokio::select! {
+                result = hold(global, &client, held.key.clone(), interruption) => result,
+                _ = loss => Err(Failed::error(EXPIRED)),
+            };
         }
-        let mut command = concurrency::command(command, &held.key, revision(held.header.as_ref()));
+        let mut command = concurrency::command(command, &held.key, revision);
         command.stdin(Stdio::null());
-        match concurrency::run(lease, interruption, command).await? {
+        match concurrency::run(loss, interruption, command).await? {
             status if status.success() => Ok(()),
             status => Err(ended(status)),
         }
@@ -65,11 +69,14 @@ pub async fn elect(global: &Global, matches: &ArgMatches) -> Result<(), Failed> 
     let client = global.client().await?;
     with_lease(&client, TTL_S, async |lease, mut interruption| {
         let campaign = client.campaign(name, lease.id, value);
-        let leading = async {
-            let won = until(&mut interruption, campaign).await?;
-            hold(global, &client, won.leader.unwrap_or_default().key, interruption).await
-        };
-        lease.during("elect: session expired", leading).await
+        let won = lease
+            .during(ELECTION_EXPIRED, until(&mut interruption, campaign))
+            .await?;
+        let leader = won.leader.unwrap_or_default();
+        tokio::select! {
+            result = hold(global, &client, leader.key.clone(), interruption) => result,
+            _ = lease.loss(&leader.key, leader.rev) => Err(Failed::error(ELECTION_EXPIRED)),
+        }
     })
     .await
 }
