@@ -105,11 +105,13 @@ const DEADLINE = { "grpc-timeout": "8S" };
  * @param {object} json
  * @param {T} shape
  * @param {AbortSignal} [signal]
+ * @param {Record<string, string>} [metadata]
  */
-export async function read(path, json, shape, signal) {
+export async function read(path, json, shape, signal, metadata) {
+  const headers = { ...DEADLINE, ...metadata };
   const options = hasNoLeader()
-    ? { json: { ...json, serializable: true }, headers: { ...DEADLINE, "kvorum-consistency": "local" } }
-    : { json, headers: DEADLINE };
+    ? { json: { ...json, serializable: true }, headers: { ...headers, "kvorum-consistency": "local" } }
+    : { json, headers };
   return decode(shape, await callAny(path, options, signal));
 }
 
@@ -129,8 +131,9 @@ export async function authenticate(name, password) {
  * @param {string} path below `/v3/`
  * @param {object} json
  * @param {T} shape
+ * @param {Record<string, string>} [metadata]
  */
-export async function write(path, json, shape) {
+export async function write(path, json, shape, metadata) {
   if (isReadOnly()) throw new CallError("refused", "the console is read-only");
-  return decode(shape, await callAny(path, { json, headers: DEADLINE, isWrite: true }));
+  return decode(shape, await callAny(path, { json, headers: { ...DEADLINE, ...metadata }, isWrite: true }));
 }

@@ -3,20 +3,21 @@
 import { time } from "../lib/format.js";
 import { read, write } from "./gateway.js";
 import { failureOf } from "./member.js";
-import { Changes, Moment, Undo, Versions } from "./messages.js";
+import { Changes, Checkup, Moment, Undo, Versions } from "./messages.js";
 
 /**
  * @typedef {typeof import("./messages.js").Version} Version
  * @typedef {typeof import("./messages.js").UndoStep} UndoStep
  * @typedef {{ revision: number, time_ms: number, puts: number, deletes: number, examples: Version[] }} Change
  * @typedef {{ prefix: string, to: number, until: number, revision?: number, force?: boolean,
- *   is_key?: boolean }} UndoJob
+ *   is_key?: boolean, includeLeased?: boolean }} UndoJob
  * @typedef {object} UndoResult
  * @property {number} revision
  * @property {Record<string, number>} counts by verdict
  * @property {Record<string, Record<string, number>>} actions counts by action, then by verdict
  * @property {UndoStep[]} reverts
  * @property {UndoStep[]} others
+ * @property {boolean} [hasLeased] some key has a live lease
  * @property {boolean} [isRepeated] a page was sent again; keys that its first attempt reverted are not counted
  */
 
@@ -123,6 +124,9 @@ export async function recentChanges(prefix, upTo, known, signal) {
   return { changes: changes.slice(0, CHANGES_SHOWN), newest, olderFrom, moment };
 }
 
+/** @param {Version | null | undefined} version */
+export const isLeased = (version) => Boolean(Number(version?.lease));
+
 /**
  * What an undo does to a key.
  * @param {UndoStep} step
@@ -133,16 +137,29 @@ export function actionOf({ difference: { before, after } }) {
 }
 
 /**
+ * Fails if a member would revert keys with a live lease unasked. Any member may get the writes of an undo.
+ * @param {AbortSignal} signal
+ */
+export async function checkMembersKeepLeased(signal) {
+  const { members } = await read("kvorum/checkup", {}, Checkup, signal);
+  const old = members.find(({ status }) => status?.version.startsWith("0.3."));
+  if (!old) return;
+  throw new Error(`some of the keys have a live lease, and member ${old.member.name} runs kvorum 0.3.0, which would ` +
+    "revert them too; upgrade it, or choose a smaller folder");
+}
+
+/**
  * Applies a page of a plan, through another member if one fails. With the revision of the plan, a repetition is safe.
  *
  * @param {object} request
+ * @param {Record<string, string> | undefined} metadata
  * @param {AbortSignal} signal
  * @param {() => void} onRepeat
  */
-async function applyPage(request, signal, onRepeat) {
+async function applyPage(request, metadata, signal, onRepeat) {
   for (let deadline = 0; ; ) {
     try {
-      return await write("kvorum/undo", request, Undo);
+      return await write("kvorum/undo", request, Undo, metadata);
     } catch (error) {
       deadline ||= Date.now() + RETRY_FOR;
       if (!["unreachable", "unavailable"].includes(failureOf(error) ?? "") || Date.now() >= deadline) throw error;
@@ -161,7 +178,8 @@ async function applyPage(request, signal, onRepeat) {
  * @param {AbortSignal} signal
  * @param {(result: UndoResult) => void} [onProgress]
  */
-export async function undo(mode, job, signal, onProgress) {
+export async function undo(mode, { includeLeased, ...job }, signal, onProgress) {
+  const metadata = includeLeased ? { "kvorum-include-leased": "true" } : undefined;
   /** @type {UndoResult} */
   const result = { revision: job.revision ?? 0, counts: {}, actions: { restore: {}, revert: {}, delete: {} },
     reverts: [], others: [] };
@@ -176,12 +194,17 @@ export async function undo(mode, job, signal, onProgress) {
       value_bytes_max: PREVIEW_BYTES,
     };
     const page = await (mode === "plan"
-      ? read("kvorum/plan-undo", request, Undo, signal)
+      ? read("kvorum/plan-undo", request, Undo, signal, metadata)
       : job.revision && !job.is_key
-        ? applyPage(request, signal, () => (result.isRepeated = true))
-        : write("kvorum/undo", request, Undo));
+        ? applyPage(request, metadata, signal, () => (result.isRepeated = true))
+        : write("kvorum/undo", request, Undo, metadata));
     result.revision ||= page.revision;
     for (const step of page.steps) {
+      if (isLeased(step.difference.after)) {
+        result.hasLeased = true;
+        // The protocol has no verdict for a key that its lease protects.
+        step.verdict ||= "LEASED";
+      }
       result.counts[step.verdict] = (result.counts[step.verdict] ?? 0) + 1;
       const ofAction = result.actions[actionOf(step)];
       ofAction[step.verdict] = (ofAction[step.verdict] ?? 0) + 1;

@@ -183,6 +183,21 @@ def test_live_change_is_undone_without_overwriting_conflicts(page, store):
     page.wait("the overwritten conflict", lambda: store.values("live/")[b"live/b"] == b"good")
 
 
+def test_undo_reverts_a_leased_key_only_on_request(page, store):
+    good = store.put({"held/config": "good"})
+    store.put({"held/config": "bad"})
+    store.put({"held/lock": "mine"}, store.grant(600))
+    page.go("keys", path="held/", tab="undo", to=str(good))
+    page.sees("it has a live lease")
+    page.click("Revert 1 key")
+    page.sees("Reverted 1 key: 1 changed back. Kept 1")
+    assert store.values("held/") == {b"held/config": b"good", b"held/lock": b"mine"}
+    page.click("Include keys with a live lease, such as held locks")
+    page.click("Revert 1 key")
+    page.sees("Reverted 1 key: 1 deleted.")
+    assert store.values("held/") == {b"held/config": b"good"}
+
+
 def test_undo_before_the_kept_history_says_how_far_it_reaches(page, store):
     store.put({"compacted": "1"})
     revision = store.put({"compacted": "2"})

@@ -1,6 +1,6 @@
 // The kept versions of a key, what each changed, and the way back to one.
 
-import { undo, versionsOf } from "../../api/history.js";
+import { isLeased, undo, versionsOf } from "../../api/history.js";
 import { isReadOnly } from "../../api/state.js";
 import { size, time } from "../../lib/format.js";
 import { link } from "../../lib/route.js";
@@ -25,10 +25,11 @@ export const changeBadge = ({ deleted, version }) =>
  * @param {Version} version
  * @param {number} to the last revision at which `version` was current; its own may be compacted
  * @param {number} newest the revision of the newest version that the user has seen
+ * @param {boolean} includeLeased that version has a lease, so the dialog asks for consent
  */
-function confirmRestore(key, version, to, newest) {
+function confirmRestore(key, version, to, newest, includeLeased) {
   const run = async () => {
-    const job = { prefix: key, is_key: true, to, until: 0, revision: newest, force: true };
+    const job = { prefix: key, is_key: true, to, until: 0, revision: newest, force: true, includeLeased };
     const { others, reverts } = await undo("apply", job, new AbortController().signal);
     if (others.length) throw new Error(`cannot restore the key: ${VERDICTS[others[0].verdict]}`);
     return reverts.length ? `Restored the value of revision ${version.revision}.` : "The key has this value already.";
@@ -37,6 +38,8 @@ function confirmRestore(key, version, to, newest) {
     <${Confirm} title="Restore" run=${run}>
       <p>This writes the value of revision ${version.revision} to ${keyText(key)} again.</p>
       <p class="note">The history keeps the present value.</p>
+      ${includeLeased && html`<label class="check"><input type="checkbox" name="leased" required />
+        Overwrite it although it has a live lease, and may be a held lock</label>`}
     <//>`);
 }
 
@@ -68,11 +71,12 @@ export function History({ name: key, params }) {
   const load = async (/** @type {AbortSignal} */ signal) => {
     const page = await versionsOf(key, { revision: from, limit: PAGE }, signal);
     const first = from ? await versionsOf(key, { revision: 0, limit: 1 }, signal) : page;
-    return { ...page, newest: first.versions.at(0)?.revision ?? 0 };
+    return { ...page, newest: first.versions.at(0)?.revision ?? 0, leased: isLeased(first.versions.at(0)) };
   };
   const here = (/** @type {Record<string, number>} */ changes) =>
     link("keys", { key, tab: "history", from, ...changes });
-  return loaded({ id: [key, from], what: "the history", every: 2, load }, ({ versions, next_revision, newest }) => {
+  return loaded({ id: [key, from], what: "the history", every: 2, load }, (page) => {
+    const { versions, next_revision, newest, leased } = page;
     if (!versions.length)
       return empty("clock", "No versions are kept", "The key never existed, or its history was compacted.");
     const at = Math.max(
@@ -84,7 +88,7 @@ export function History({ name: key, params }) {
     const target = chosen.deleted ? at + 1 : at;
     const canRestore = versions[target] && versions[target].revision !== newest && !isReadOnly();
     const restore = () =>
-      confirmRestore(key, versions[target], target ? versions[target - 1].revision - 1 : from, newest);
+      confirmRestore(key, versions[target], target ? versions[target - 1].revision - 1 : from, newest, leased);
     return html`
       <div class="history">
         <nav aria-label="Versions">

@@ -1,6 +1,6 @@
 // Takes the keys below a prefix back to an earlier moment: first the plan, then the writes.
 
-import { actionOf, describeMoment, momentOf, undo } from "../../api/history.js";
+import { actionOf, checkMembersKeepLeased, describeMoment, momentOf, undo } from "../../api/history.js";
 import { isReadOnly, refreshes } from "../../api/state.js";
 import { fromText, toText } from "../../lib/bytes.js";
 import { count, plural } from "../../lib/format.js";
@@ -16,7 +16,7 @@ import { preview } from "./changes.js";
  * @typedef {import("../../api/history.js").UndoJob} UndoJob
  * @typedef {{ force?: boolean, progress?: number, result?: UndoResult }} PlanState
  * @typedef {{ error: unknown, done: number, wanted: number }} Stop
- * @typedef {{ round?: number, found?: number }} UndoState
+ * @typedef {{ round?: number, found?: number, includeLeased?: boolean }} UndoState
  */
 
 /** @type {Record<string, string>} Why a key is left as it is. */
@@ -24,6 +24,7 @@ export const VERDICTS = {
   CHANGED_MORE_THAN_ONCE: "it changed more than once",
   CHANGED_AFTER_UNTIL: "it changed again later",
   CHANGED_MEANWHILE: "it changed meanwhile",
+  LEASED: "it has a live lease",
   LEASE_ENDED: "its lease has ended",
   NOT_PERMITTED: "you may not write it",
 };
@@ -186,12 +187,15 @@ export class Undo extends Component {
 
   render() {
     const { path, params } = this.props;
+    const { round, includeLeased = false } = this.state;
     const [to, until] = [params.to, params.until].map((bytes) => toText(bytes ?? "") ?? "");
     const load = async (/** @type {AbortSignal} */ signal) => {
       const [first, last] = [await momentOf(to, signal), until ? await momentOf(until, signal) : null];
-      const job = { prefix: path, to: first.revision, until: last?.revision ?? 0 };
+      const job = { prefix: path, to: first.revision, until: last?.revision ?? 0, includeLeased };
       const planning = undo("plan", job, signal, (sofar) => this.setState({ found: totalOf(sofar) }));
-      return { first, last, job, plan: await planning.finally(() => this.setState({ found: 0 })) };
+      const plan = await planning.finally(() => this.setState({ found: 0 }));
+      if (plan.hasLeased && !includeLeased) await checkMembersKeepLeased(signal);
+      return { first, last, job, plan };
     };
     return html`
       <form class="bar fields" onSubmit=${this.preview}>
@@ -202,9 +206,13 @@ export class Undo extends Component {
       </form>
       ${this.state.found ? html`<p class="note">Found ${plural(this.state.found, "changed key")} so far …</p>` : null}
       ${to
-        ? loaded({ id: [this.state.round], what: "the plan", every: 0, load }, ({ first, last, job, plan }) => html`
+        ? loaded({ id: [round, includeLeased], what: "the plan", every: 0, load }, ({ first, last, job, plan }) => html`
             <p class="note">
               Back to ${describeMoment(first)}${last && `, undoing the changes up to ${describeMoment(last)}`}.</p>
+            ${(plan.hasLeased || includeLeased) && !isReadOnly() && html`
+              <label class="check"><input type="checkbox" name="leased" checked=${includeLeased}
+                onChange=${changed(({ checked }) => this.setState({ includeLeased: checked }))} />
+                  Include keys with a live lease, such as held locks</label>`}
             <${Attempts} job=${job} plan=${plan} />`)
         : empty("clock", "Go back to an earlier moment",
           html`The preview compares that moment with now, and writes nothing.

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use crate::call::Call;
+use crate::call::{Call, answer};
 use crate::proto::v1;
 use crate::{Client, Code, Error};
 
@@ -15,6 +15,8 @@ use crate::{Client, Code, Error};
 pub struct Inspect {
     client: Client,
     is_local: bool,
+    /// The metadata that makes an undo include leased keys.
+    undo_flag: Option<&'static str>,
 }
 
 impl Client {
@@ -23,6 +25,7 @@ impl Client {
         Inspect {
             client: self.clone(),
             is_local: false,
+            undo_flag: None,
         }
     }
 }
@@ -68,6 +71,14 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Diff", request).await
     }
 
+    /// Whether an undo also deletes and overwrites keys that have a live lease now, such as held locks. Otherwise their
+    /// steps have the verdict `Unspecified`, and a lease in `after`. Members of version 0.3.0 always include them.
+    #[must_use]
+    pub fn include_leased(mut self, include: bool) -> Self {
+        self.undo_flag = include.then_some("kvorum-include-leased");
+        self
+    }
+
     /// What [`Inspect::undo`] would do.
     pub async fn plan_undo(&self, request: v1::UndoRequest) -> Result<v1::UndoResponse, Error> {
         self.read("/kvorum.v1.Inspect/PlanUndo", request).await
@@ -79,10 +90,8 @@ impl Inspect {
     /// # Errors
     /// After any error, a part of the keys may be reverted. The call may be repeated.
     pub async fn undo(&self, request: v1::UndoRequest) -> Result<v1::UndoResponse, Error> {
-        let send = || async {
-            let path = "/kvorum.v1.Inspect/Undo";
-            self.client.write_idempotent(path, request.clone()).await.0
-        };
+        let call = Call::new("/kvorum.v1.Inspect/Undo", request).flag(self.undo_flag);
+        let send = || async { answer(self.client.write_idempotent_call(&call).await?) };
         self.at_a_capable_server(send).await
     }
 
@@ -111,7 +120,7 @@ impl Inspect {
         path: &'static str,
         request: impl Message + 'static,
     ) -> Result<A, Error> {
-        let call = Call::new(path, request).local(self.is_local);
+        let call = Call::new(path, request).local(self.is_local).flag(self.undo_flag);
         self.at_a_capable_server(|| self.client.read_call(&call)).await
     }
 

@@ -14,8 +14,8 @@ use clap::Args;
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::moment::{self, Moment, Resolver};
-use kvorum_client::Inspect;
 use kvorum_client::proto::v1::{Difference, MomentResponse, UndoRequest};
+use kvorum_client::{Client, Inspect};
 use serde_json::json;
 
 use self::backed::Backed;
@@ -31,10 +31,13 @@ use crate::{ClientArgs, LONG_TIMEOUT, Output, bytes, key};
 
 /// How much of each value the plan fetches to show it.
 const PLAN_VALUE_BYTES: u32 = 256;
+/// The feature level of version 0.3.0, whose undo takes no notice of live leases.
+const LEVEL_THAT_IGNORES_LEASES: u32 = 6;
 
 const AFTER_HELP: &str = "\
 Undo writes new revisions, each key by compare-and-swap. It skips conflicts: keys that changed after --until or, \
-without it, more than once. It never restores a key whose lease has ended. Exit code 1 if a key was not reverted.";
+without it, more than once. It skips keys that have a live lease now, and never restores a key whose lease has ended. \
+Exit code 1 if a key was not reverted.";
 
 /// Arguments of `undo`.
 #[derive(Args)]
@@ -59,6 +62,9 @@ pub struct UndoArgs {
     /// Overwrite the conflicts, too
     #[arg(long)]
     force: bool,
+    /// Also delete and overwrite keys that have a live lease now. Holders of locks among them lose their locks
+    #[arg(long)]
+    include_leased: bool,
     /// Show the plan, and write nothing
     #[arg(long)]
     dry_run: bool,
@@ -97,11 +103,12 @@ pub async fn run(args: UndoArgs) -> Result<(), Failure> {
     let prefix = args.syntax.read(args.prefix.clone())?;
     let prefix = if args.exact { key(prefix)? } else { bytes(prefix) };
     let client = args.client.client(LONG_TIMEOUT)?;
-    let (inspect, mut backed) = (client.inspect(), None);
+    let inspect = client.inspect().include_leased(args.include_leased);
+    let mut backed = None;
     let (request, title) = match &args.from {
         Some(location) => {
             let Backed { past, revision, .. } =
-                backed.insert(Backed::open(client, &args, location, &prefix).await?);
+                backed.insert(Backed::open(client.clone(), &args, location, &prefix).await?);
             let until = past.until.map(|until| (until.revision, point_text(&until)));
             plan_of(
                 &args,
@@ -125,6 +132,9 @@ pub async fn run(args: UndoArgs) -> Result<(), Failure> {
     let mut plan = Tally::default();
     undo.pass(Pass::Plan, &mut plan, Steps::new("keys planned", None))
         .await?;
+    if plan.has_leased_keys() && !args.include_leased && args.from.is_none() {
+        check_members_keep_leased_keys(&client).await?;
+    }
     undo.show(&plan)?;
     let planned = plan.keys(|kind| undo.reverts(kind));
     if planned > 0 && !args.dry_run && undo.is_confirmed(planned).await? {
@@ -143,6 +153,22 @@ pub async fn run(args: UndoArgs) -> Result<(), Failure> {
         eprintln!("to carry out this plan, run:\n  {}", undo.command());
     }
     undo.out.end().and(outcome)
+}
+
+/// Any member may get the writes, whichever one made the plan.
+async fn check_members_keep_leased_keys(client: &Client) -> Result<(), Failure> {
+    let members = client.upgrade_status().await?.members;
+    match members
+        .iter()
+        .find(|member| member.feature_level == LEVEL_THAT_IGNORES_LEASES)
+    {
+        None => Ok(()),
+        Some(member) => Err(Failure::error(format!(
+            "nothing was written: some of the keys have a live lease, and member {} runs kvorum 0.3.0, which would \
+             revert them too; upgrade it, choose a narrower prefix, or add --include-leased",
+            member.name
+        ))),
+    }
 }
 
 /// Turns the moments into revisions, once. Also returns the first line of the plan.
@@ -322,10 +348,18 @@ impl Undo<'_> {
 
     /// Fails if keys were skipped.
     fn verdict(&self, tally: &Tally) -> Result<(), Failure> {
-        let failure = match tally.keys(|kind| !kind.is_revert()) {
-            0 => return Ok(()),
-            skipped => Failure::error(format!("{} not reverted", count(skipped, "key"))),
+        let skipped = tally.keys(|kind| !kind.is_revert());
+        if skipped == 0 {
+            return Ok(());
+        }
+        let leased = match tally.keys(|kind| kind == Kind::Leased) {
+            0 => String::new(),
+            keys => format!(
+                " ({} with a live lease, which only --include-leased reverts)",
+                number(keys)
+            ),
         };
+        let failure = Failure::error(format!("{} not reverted{leased}", count(skipped, "key")));
         Err(match (tally.keys(Kind::is_conflict), self.args.until) {
             (0, _) => failure,
             (_, Some(_)) => failure.advise("`kvorum history KEY` shows a conflict, and --force overwrites it"),
@@ -344,6 +378,7 @@ impl Undo<'_> {
                 "until": Some(self.request.until).filter(|until| *until > 0),
                 "plan_rev": self.request.revision,
                 "force": self.args.force,
+                "include_leased": self.args.include_leased,
                 "is_restricted": self.is_restricted,
                 "plan": plan.to_json(),
                 "result": result.map(|(tally, _)| tally.to_json()),
@@ -371,6 +406,7 @@ impl Undo<'_> {
             .option("--until", Some(self.request.until).filter(|until| *until > 0))
             .option("--plan-rev", Some(self.request.revision))
             .flag("--force", self.args.force)
+            .flag("--include-leased", self.args.include_leased)
             .flag("--yes", true)
             .flag("-o json", self.args.client.json())
             .for_client(&self.args.client)

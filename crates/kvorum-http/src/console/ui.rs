@@ -41,12 +41,13 @@ const BODY_MAX: usize = 4 << 20;
 /// The path prefix of forwarded requests.
 const VIA: &str = "/via/";
 /// The request headers that are forwarded.
-const HEADERS: [&str; 6] = [
+const HEADERS: [&str; 7] = [
     "content-type",
     "authorization",
     "user-agent",
     "grpc-timeout",
     "kvorum-consistency",
+    "kvorum-include-leased",
     "kvorum-session",
 ];
 

@@ -19,7 +19,8 @@ use super::table;
 use crate::hosts::{host_name, is_of_this_machine};
 
 /// Request headers that pages may send, in addition to the headers that CORS always allows.
-const HEADERS: &str = "content-type, authorization, kvorum-session, kvorum-consistency, grpc-timeout";
+const HEADERS: &str =
+    "content-type, authorization, kvorum-session, kvorum-consistency, grpc-timeout, kvorum-include-leased";
 /// How long a browser may cache the response to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
 

@@ -14,8 +14,7 @@ use kvorum_model::{Access, Error, ROOT_ROLE};
 use kvorum_mvcc::inspect::{Difference, Part, Query, Scope, Size, Span, Version};
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::status_of;
-use prost::Message;
-use tonic::{Request, Status};
+use tonic::Status;
 
 use crate::Context;
 
@@ -25,14 +24,15 @@ const SIZES_MAX: u32 = 1000;
 const SEARCH_TEXT_BYTES_MAX: usize = 1024;
 
 pub(crate) fn service(core: Core) -> Service<Core> {
-    /// Each handler takes the request's context and message.
+    /// Each handler takes the request's context and message, and then what its `with` reads from the metadata.
     macro_rules! methods {
-        ($($name:literal => $handler:path,)*) => {
+        ($($name:literal => $handler:path $(| with $option:path)?,)*) => {
             Service::new("kvorum.v1.Inspect", core)
                 $(.unary($name, |core, request| Box::pin(async move {
                     let call = async {
-                        let (context, message) = open(core, request)?;
-                        $handler(core, &context, message).await
+                        let context = Context::of(&request, &core.handle)?;
+                        let (_metadata, _, message) = request.into_parts();
+                        $handler(core, &context, message $(, $option(&_metadata)?)?).await
                     };
                     core.counted(Method::Kvorum, call).await
                 })))*
@@ -46,17 +46,13 @@ pub(crate) fn service(core: Core) -> Service<Core> {
         "Versions" => versions,
         "Changes" => changes,
         "Diff" => diff,
-        "PlanUndo" => undo::plan,
-        "Undo" => undo::undo,
+        "PlanUndo" => undo::plan | with undo::Leased::of,
+        "Undo" => undo::undo | with undo::Leased::of,
         "Permits" => permits,
         "Top" => cluster::top,
         "Checkup" => cluster::checkup,
         "Backup" => cluster::backup,
     }
-}
-
-fn open<T: Message>(core: &Core, request: Request<T>) -> Result<(Context, T), Status> {
-    Ok((Context::of(&request, &core.handle)?, request.into_inner()))
 }
 
 fn limit(given: u32, default: u32, max: u32) -> usize {

@@ -2,6 +2,9 @@
 //!
 //! Each write compares the key with the version that the plan saw, so no later change is overwritten. A key that has the
 //! wanted state is no part of any plan, so an undo can be repeated after any failure.
+//!
+//! A key with a live lease belongs to a running program, and may be a held lock. It is left alone unless the caller includes it.
+//! A key gets a lease only by a write, so the comparison also protects a lock that is taken after the plan.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_api::access::inspection::Inspection;
@@ -16,6 +19,7 @@ use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::kvorum::v1::undo_step::Verdict;
 use tonic::Status;
+use tonic::metadata::MetadataMap;
 
 use super::{LIMIT_MAX, difference, invalid, limit, one_key};
 use crate::{Context, unexpected};
@@ -25,19 +29,43 @@ const STEP_OVERHEAD_BYTES: usize = 128;
 const ROUNDS: usize = 3;
 const WRITES_AT_ONCE: usize = 16;
 
+/// What happens to keys that have a live lease now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Leased {
+    Keep,
+    Include,
+}
+
+impl Leased {
+    pub(super) fn of(metadata: &MetadataMap) -> Result<Leased, Status> {
+        match metadata
+            .get("kvorum-include-leased")
+            .map(|value| value.as_bytes())
+        {
+            None | Some(b"false") => Ok(Leased::Keep),
+            Some(b"true") => Ok(Leased::Include),
+            Some(_) => {
+                Err(Outcome::NotApplied.mark(invalid("kvorum-include-leased must be `true` or `false`")))
+            }
+        }
+    }
+}
+
 pub(super) async fn plan(
     core: &Core,
     context: &Context,
     request: pb::UndoRequest,
+    leased: Leased,
 ) -> Result<pb::UndoResponse, Status> {
     let value_bytes_max = request.value_bytes_max as usize;
-    planned(core, context, request, value_bytes_max).await
+    planned(core, context, request, leased, value_bytes_max).await
 }
 
 pub(super) async fn undo(
     core: &Core,
     context: &Context,
     request: pb::UndoRequest,
+    leased: Leased,
 ) -> Result<pb::UndoResponse, Status> {
     // A session's number stands for one write, and this request makes several.
     let context = Context {
@@ -46,10 +74,10 @@ pub(super) async fn undo(
         ..context.clone()
     };
     let value_bytes_max = request.value_bytes_max as usize;
-    let plan = planned(core, &context, request.clone(), usize::MAX).await;
+    let plan = planned(core, &context, request.clone(), leased, usize::MAX).await;
     let plan = plan.map_err(|status| Outcome::NotApplied.mark(status))?;
     // After a failure, some keys may have been written.
-    let mut plan = carry_out(core, &context, request, plan)
+    let mut plan = carry_out(core, &context, request, leased, plan)
         .await
         .map_err(|status| Outcome::Unknown.mark(status))?;
     for difference in plan.steps.iter_mut().flat_map(|step| &mut step.difference) {
@@ -63,6 +91,7 @@ async fn planned(
     core: &Core,
     context: &Context,
     request: pb::UndoRequest,
+    leased: Leased,
     value_bytes_max: usize,
 ) -> Result<pb::UndoResponse, Status> {
     let is_before = |revision: i64| revision != 0 && revision < request.to;
@@ -88,7 +117,7 @@ async fn planned(
         let mut steps = Vec::new();
         for found in found.items.into_iter().filter(|found| !found.is_reverted) {
             steps.push(pb::UndoStep {
-                verdict: verdict(seen, &found, span, request.force)?.into(),
+                verdict: verdict(seen, &found, span, request.force, leased)?.into(),
                 difference: Some(difference(found)),
             });
         }
@@ -102,16 +131,26 @@ async fn planned(
     .await
 }
 
-fn verdict(seen: &Inspection, found: &Difference, span: Span, force: bool) -> Result<Verdict, ReadError> {
+fn verdict(
+    seen: &Inspection,
+    found: &Difference,
+    span: Span,
+    force: bool,
+    leased: Leased,
+) -> Result<Verdict, ReadError> {
     let lease = found
         .before
         .as_ref()
         .and_then(|before| before.metadata)
         .map_or(0, |before| before.lease);
+    // The end of a lease deletes its keys, so the lease of a key's newest version is alive.
+    let is_leased = found.after.metadata.is_some_and(|after| after.lease != 0);
     Ok(match span.until {
         _ if !seen.may_write(&found.key) => Verdict::NotPermitted,
         _ if found.is_outdated => Verdict::ChangedMeanwhile,
         _ if lease != 0 && !seen.inspector.has_lease(lease)? => Verdict::LeaseEnded,
+        // A new verdict would break programs that match the released enum. Callers see the reason in `after.lease`.
+        _ if is_leased && leased == Leased::Keep => Verdict::Unspecified,
         _ if force || !found.has_other_changes => Verdict::Revert,
         Some(_) => Verdict::ChangedAfterUntil,
         None => Verdict::ChangedMoreThanOnce,
@@ -144,6 +183,7 @@ async fn carry_out(
     core: &Core,
     context: &Context,
     mut request: pb::UndoRequest,
+    leased: Leased,
     mut plan: pb::UndoResponse,
 ) -> Result<pb::UndoResponse, Status> {
     let (limits, mut done) = (core.handle.limits(), Vec::new());
@@ -172,7 +212,7 @@ async fn carry_out(
         if is_complete {
             break;
         }
-        plan = planned(core, context, request.clone(), usize::MAX).await?;
+        plan = planned(core, context, request.clone(), leased, usize::MAX).await?;
     }
     let key = |step: &pb::UndoStep| step.difference.as_ref().map(|difference| difference.key.clone());
     // A key that was reverted, and then changed by somebody else, is in the new plan, too. The sort keeps its first verdict in front.

@@ -27,6 +27,7 @@ const WRITES_AT_ONCE: usize = 64;
 pub(super) struct Backed {
     client: Client,
     range: KeyRange,
+    include_leased: bool,
     pub(super) past: Past,
     /// The cluster's revision that the plan compares with.
     pub(super) revision: i64,
@@ -87,6 +88,7 @@ impl Backed {
         Ok(Backed {
             client,
             range,
+            include_leased: args.include_leased,
             past,
             revision,
         })
@@ -126,8 +128,11 @@ impl Backed {
                     self.client.lease_time_to_live(lease, false).await?.ttl >= 0,
                 );
             }
+            let is_leased = now.as_ref().is_some_and(|kv| kv.lease != 0);
             let verdict = match leases.get(&lease) {
                 Some(false) => Verdict::LeaseEnded,
+                // As in a member's plan, the lease in `after` is the reason.
+                _ if is_leased && !self.include_leased => Verdict::Unspecified,
                 _ if request.force => Verdict::Revert,
                 _ => self.verdict(&key, now.as_ref())?,
             };

@@ -21,6 +21,10 @@ pub enum Kind {
     Restore,
     Reset,
     Delete,
+    /// It has a live lease, and `--include-leased` reverts it.
+    RevertLeased,
+    /// It has a live lease, and stays.
+    Leased,
     ChangedMoreThanOnce,
     ChangedAfterUntil,
     ChangedMeanwhile,
@@ -33,6 +37,8 @@ pub enum Kind {
 impl Kind {
     pub fn of(step: &UndoStep, keys: &Difference) -> Kind {
         match step.verdict() {
+            Verdict::Revert if is_leased(keys) => Kind::RevertLeased,
+            Verdict::Unspecified if is_leased(keys) => Kind::Leased,
             Verdict::Revert => match (existing(&keys.before), existing(&keys.after)) {
                 (None, _) => Kind::Delete,
                 (_, None) => Kind::Restore,
@@ -48,7 +54,10 @@ impl Kind {
     }
 
     pub fn is_revert(self) -> bool {
-        matches!(self, Kind::Restore | Kind::Reset | Kind::Delete)
+        matches!(
+            self,
+            Kind::Restore | Kind::Reset | Kind::Delete | Kind::RevertLeased
+        )
     }
 
     /// Whether `--force` reverts it.
@@ -66,6 +75,8 @@ impl Kind {
             Kind::Restore => ("restore", "deleted since then"),
             Kind::Reset => ("reset", "changed since then"),
             Kind::Delete => ("delete", "created since then"),
+            Kind::RevertLeased => ("revert_leased", "with a live lease"),
+            Kind::Leased => ("leased", "with a live lease"),
             Kind::ChangedMoreThanOnce => ("changed_more_than_once", "in conflict, changed more than once"),
             Kind::ChangedAfterUntil => ("changed_after_until", "in conflict, changed after --until"),
             Kind::ChangedMeanwhile => ("changed_meanwhile", "changed after the plan was made"),
@@ -80,14 +91,20 @@ impl Kind {
             Kind::Restore => "Restore",
             Kind::Reset => "Set back",
             Kind::Delete => "Delete",
+            Kind::RevertLeased => "Revert",
             _ if force && self.is_conflict() => "Overwrite",
             _ => "Skip",
         }
     }
 }
 
+fn is_leased(keys: &Difference) -> bool {
+    existing(&keys.after).is_some_and(|now| now.lease != 0)
+}
+
 #[derive(Default)]
 struct Group {
+    has_leased_keys: bool,
     keys: u64,
     first: Vec<Difference>,
 }
@@ -99,9 +116,15 @@ impl Tally {
     pub fn add(&mut self, kind: Kind, difference: Difference) {
         let group = self.0.entry(kind).or_default();
         group.keys += 1;
+        group.has_leased_keys |= is_leased(&difference);
         if group.first.len() < NAMED_MAX {
             group.first.push(difference);
         }
+    }
+
+    /// Whether a key of any kind has a lease at the revision of the plan.
+    pub fn has_leased_keys(&self) -> bool {
+        self.0.values().any(|group| group.has_leased_keys)
     }
 
     /// The number of keys of the selected kinds.

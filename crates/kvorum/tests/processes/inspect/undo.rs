@@ -8,6 +8,8 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
 use super::{Shell, suggested};
+use crate::cluster::PATIENCE;
+use crate::program::eventually;
 
 /// Ctrl-C.
 pub fn interrupt(process: &Child) {
@@ -154,4 +156,48 @@ pub async fn an_interrupted_undo_is_finished(shell: &Shell) {
         [count("good").await, count("later").await, count("twice").await],
         [3498, 2, 500]
     );
+}
+
+#[tokio::test]
+async fn keys_with_a_live_lease_need_their_own_flag() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let backup = dir.path().join("backup").display().to_string();
+    let shell = Shell::start(&["--backup-to", &backup]).await;
+    let backed_up = async |revision| {
+        let look = async || (shell.client.inspect().backup().await.ok()?.revision >= revision).then_some(());
+        eventually("the backup has the revision", PATIENCE, look).await;
+    };
+    backed_up(shell.fill(["first"], "").await).await;
+    shell.client.lease_grant(600, 0xa).await.unwrap();
+    for source in [String::new(), format!("--from {backup}")] {
+        let good = shell.fill(["h/deleted", "h/late", "h/owner"], "good").await;
+        shell.run("kvorum del h/deleted && kvorum del h/late").await;
+        shell.run("kvorum put h/owner me --lease a").await;
+        shell.client.lock("h/lock", 0xa).await.unwrap();
+        let planned = shell.client.status().await.unwrap().revision;
+        backed_up(planned).await;
+        // This key is taken between the plan and the writes.
+        shell.run("kvorum put h/late me --lease a").await;
+
+        let undo = format!("kvorum undo h/ --to {good} --yes --force {source}");
+        let ran = shell.try_run(&format!("{undo} --plan-rev {planned}")).await;
+        assert_eq!(ran.code, Some(1), "{ran:?}");
+        assert!(ran.stderr.contains("--include-leased"), "{ran:?}");
+        assert!(
+            ran.stdout.contains("Skip 2 keys with a live lease:\n  h/lock/a"),
+            "{ran:?}"
+        );
+        assert_eq!(
+            shell.run("kvorum get --prefix h/").await,
+            "h/deleted\tgood\nh/late\tme\nh/lock/a\t\nh/owner\tme\n"
+        );
+
+        let dry = shell.try_run(&format!("{undo} --include-leased --dry-run")).await;
+        assert!(dry.stdout.contains("Revert 2 keys with a live lease"), "{dry:?}");
+        shell.run(suggested(&dry.stderr)).await;
+        assert_eq!(
+            shell.run("kvorum get --prefix h/").await,
+            "h/deleted\tgood\nh/late\tgood\nh/owner\tgood\n"
+        );
+    }
 }
