@@ -3,6 +3,7 @@
 import gzip
 import http.client
 import os
+import subprocess
 import urllib.parse
 
 from page import PATIENCE, route
@@ -124,15 +125,35 @@ def check_page_without_inspect(page, store):
     page.sees("They run an older version")
 
 
+def check_page_with_undo_that_ignores_leases(page, store):
+    good = store.put({"old/b": "3"})
+    page.wait("the roles", lambda: sorted(page.column("Members", 1)) == ["follower", "follower", "leader"])
+    page.go("keys", key="old/b")
+    page.click("Edit")
+    page.fill(value="4")
+    page.click("Save")
+    page.sees("4", ".detail .code")
+    page.go("keys", path="old/", tab="undo", to=str(good))
+    page.click("Revert 1 key")
+    page.sees("Reverted 1 key")
+    store.put({"old/lock": "mine"}, store.grant(600))
+    page.click("Preview")
+    page.sees("runs kvorum 0.3.0")
+    assert store.values("old/") == {b"old/b": b"3", b"old/lock": b"mine"}
+
+
 def test_members_of_the_last_release_are_shown_and_their_keys_edited(blank, store, tmp_path):
-    """Without the program of that release, the browser answers the Inspect calls as it would."""
+    """Without the program of a release, the browser answers the Inspect calls as 0.2.0 would."""
     if released := os.environ.get("KVORUM_RELEASED"):
         with (
             Store(released, str(tmp_path)) as old,
             served("ui", "--listen", "127.0.0.1:0", "--endpoints", old.endpoints()) as url,
         ):
             blank.open(url)
-            check_page_without_inspect(blank, old)
+            if "0.3.0" in subprocess.check_output([released, "--version"], text=True):
+                check_page_with_undo_that_ignores_leases(blank, old)
+            else:
+                check_page_without_inspect(blank, old)
         return
     blank.open(store.url())
     blank.run(

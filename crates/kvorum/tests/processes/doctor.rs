@@ -303,7 +303,7 @@ async fn unfinished_upgrade_is_found_and_has_no_times() {
         turn().await,
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
     );
-    let member = crate::released::member_of_last_release(dir.path()).await;
+    let member = crate::released::member_at_level_4(dir.path()).await;
     run(&[
         "auth",
         "disable",

@@ -2,8 +2,9 @@
 //!
 //! `tests/released/COMMIT` holds what the program of that commit wrote: the data directory of a member that was killed,
 //! a snapshot, and an export. `sizes` lists the files of the directory, which are kept without the zeros at their ends.
-//! A cluster of one with 71 revisions, compacted at 30: keys with history, deleted ones, a lease with two keys,
+//! A cluster of one with about 70 revisions, compacted at 30: keys with history, deleted ones, a lease with two keys,
 //! sessions, users (`root:secret-r`; `alice:secret-a`, who may read `key/`), and authentication on.
+//! From 0.3.0 on there is also a large value, and an encrypted continuous backup.
 
 use std::path::{Path, PathBuf};
 
@@ -34,9 +35,9 @@ fn unpack(version: &Path, to: &Path) {
     }
 }
 
-/// A running member with the directory of the last release, below `dir`.
+/// A running member with the directory of 0.2.0, below `dir`.
 #[cfg(target_os = "linux")]
-pub async fn member_of_last_release(dir: &Path) -> Member {
+pub async fn member_at_level_4(dir: &Path) -> Member {
     let mut member = Member::new("a", dir, &["--bcrypt-cost", "4", "--history", "0s"]);
     unpack(&Path::new(RELEASED).join("12b72f6"), &member.data_dir);
     member.start();
@@ -135,6 +136,36 @@ async fn released_snapshot_and_export_are_read_whole() {
         run(&["import", export.to_str().unwrap(), "--endpoints", at]).await;
         let again = run(&["export", "-", "--endpoints", at]).await;
         assert_eq!(again, std::fs::read_to_string(export).unwrap());
+    }
+}
+
+#[tokio::test]
+async fn released_backup_is_restored_whole() {
+    let mut versions = versions();
+    versions.retain(|version| version.join("backup").exists());
+    assert!(!versions.is_empty());
+    for version in versions {
+        let _turn = turn().await;
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        // The commands may leave notes in a backup, so they get a copy.
+        let mut copy = tokio::process::Command::new("cp");
+        copy.arg("-R").arg(version.join("backup")).arg(dir.path());
+        assert!(copy.status().await.unwrap().success());
+        let backup = dir.path().join("backup");
+        let key = version.join("backup-key");
+        let source = [
+            backup.to_str().unwrap(),
+            "--backup-key-file",
+            key.to_str().unwrap(),
+        ];
+        run(&[&["backup", "verify"][..], &source].concat()).await;
+
+        let mut member = Member::new("r", dir.path(), &["--bcrypt-cost", "4", "--history", "0s"]);
+        let target = ["--name", "r", "--data-dir", member.data_dir.to_str().unwrap()];
+        run(&[&["backup", "restore", "--keep-revisions"][..], &source, &target].concat()).await;
+        member.start();
+        wait_until_ready(&mut member).await;
+        check_whole(&version, &member).await;
     }
 }
 

@@ -1,6 +1,6 @@
-//! Members of the last release are upgraded one at a time while clients write, go back, and are upgraded for good.
+//! Members of a release are upgraded one at a time while clients write, go back, and are upgraded for good.
 //!
-//! `KVORUM_TEST_RELEASED` names the program of that release; `tools/release/build` builds it.
+//! `KVORUM_TEST_RELEASED` names the program of 0.3.0 or 0.2.0; `tools/release/build` builds them.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -37,6 +37,15 @@ pub fn released(command: &Command) -> Command {
     released.stdin(Stdio::null());
     clean(&mut released);
     released
+}
+
+/// Whether the released program is 0.2.0, which has no `upgrade`, no Inspect service and no files of values.
+pub async fn is_release_0_2() -> bool {
+    // It reports the version before it.
+    Ran::of(released(&command(["--version"])))
+        .await
+        .stdout
+        .contains("0.1.0")
 }
 
 struct Upgrade {
@@ -221,7 +230,12 @@ fn txn(ops: impl IntoIterator<Item = Request>) -> TxnRequest {
 async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     let mut upgrade = Upgrade::of_released_cluster().await;
     upgrade.replace(0, Version::Old, 0).await;
-    upgrade.ask("hold").await.failed(1, &["upgrade one member"]);
+    let is_0_2 = is_release_0_2().await;
+    if is_0_2 {
+        upgrade.ask("hold").await.failed(1, &["upgrade one member"]);
+    } else {
+        upgrade.shows("No upgrade is in progress").await;
+    }
 
     upgrade.replace(0, Version::New, 0).await;
     upgrade.shows("waits for the new version on n").await;
@@ -267,7 +281,7 @@ async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     }
     upgrade.shows("can go back.\nIt is held").await;
     assert_eq!(upgrade.levels().await, (old_level, new_level));
-    assert!(!upgrade.cluster.members.iter().any(has_value_files));
+    assert_eq!(upgrade.cluster.members.iter().any(has_value_files), !is_0_2);
     assert!(
         upgrade
             .ask("finish")
@@ -292,7 +306,12 @@ async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     assert!(member.ended(PATIENCE).await.success());
     member.start_as(released(&member.command(&[])));
     assert!(!member.ended(PATIENCE).await.success());
-    member.wait_for_log("use the newer version").await;
+    let advice = if is_0_2 {
+        "use the newer version"
+    } else {
+        "upgrade this member"
+    };
+    member.wait_for_log(advice).await;
     member.start();
     member.wait_for_status().await;
 

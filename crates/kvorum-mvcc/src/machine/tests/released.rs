@@ -19,7 +19,11 @@ use super::*;
 use crate::store::Store;
 use kvorum_testkit::Random;
 
-const LOGS: [&[u8]; 2] = [include_bytes!("level-1.log"), include_bytes!("level-4.log")];
+const LOGS: [&[u8]; 3] = [
+    include_bytes!("level-1.log"),
+    include_bytes!("level-4.log"),
+    include_bytes!("level-6.log"),
+];
 const ENTRIES: u64 = 700;
 
 fn payload(command: Bytes, configuration: Bytes) -> Payload {

@@ -1,8 +1,8 @@
-//! The commands against a member of the last release.
+//! The commands against a member of a release.
 
 use super::{Shell, terminal};
 use crate::cluster::Member;
-use crate::upgrade::released;
+use crate::upgrade::{is_release_0_2, released};
 
 #[tokio::test]
 #[ignore = "needs the program of the last release"]
@@ -14,6 +14,27 @@ async fn a_member_of_the_last_release_is_named_as_the_cause() {
     shell.cluster.members.insert(0, old);
 
     shell.run("kvorum put a/b v").await;
+    match is_release_0_2().await {
+        true => check_without_inspect(&shell).await,
+        false => check_undo_that_ignores_leases(&shell).await,
+    }
+}
+
+async fn check_undo_that_ignores_leases(shell: &Shell) {
+    for line in ["du", "top", "search v", "ls -c", "undo a/ --to 1 --yes"] {
+        shell.run(&format!("kvorum {line}")).await;
+    }
+    shell
+        .run("kvorum lease grant 600 --id a && kvorum put a/lock me --lease a")
+        .await;
+    let ran = shell.try_run("kvorum undo a/ --to 1 --yes --force").await;
+    ran.failed(1, &["live lease", "member old runs kvorum 0.3.0"]);
+    assert_eq!(shell.run("kvorum get --prefix a/").await, "a/lock\tme\n");
+    let included = shell.run("kvorum undo a/ --to 1 --yes --include-leased").await;
+    assert!(included.ends_with("Reverted 1 key.\n"), "{included}");
+}
+
+async fn check_without_inspect(shell: &Shell) {
     for line in [
         "du",
         "top",
@@ -29,7 +50,7 @@ async fn a_member_of_the_last_release_is_named_as_the_cause() {
     assert_eq!(shell.run("kvorum get a/b --at 2").await, "v\n");
     assert_eq!(shell.run("kvorum tree").await, "a/\n  b\n");
     assert_eq!(shell.run("kvorum history a/b").await, "2\tPUT\tv\n");
-    let (code, screen) = terminal::run(&shell, "kvorum del --prefix a/ --yes").await;
+    let (code, screen) = terminal::run(shell, "kvorum del --prefix a/ --yes").await;
     assert_eq!((code, screen.as_str()), (Some(0), "1\n"));
 
     let both = shell.cluster.endpoints(0).join(",");
