@@ -244,14 +244,25 @@ impl Database {
             let user: schema::User = decode(value, "a user")?;
             let has_password = !user.options.is_some_and(|options| options.no_password);
             let password = has_password.then(|| Secret(user.password.into()));
+            let roles = user.roles.into_iter().map(text).collect();
             accounts
                 .users
-                .push(Account::new(name(user.name)?, password, user.roles));
+                .push(Account::new(name(user.name)?, password, roles));
         }
         for (_, value) in self.records(schema::ROLES)? {
             let role: schema::Role = decode(value, "a role")?;
             let permissions = role.permissions.into_iter().filter_map(schema::permission);
+            // In etcd the empty key sorts last, so a range that begins with it grants nothing.
+            let permissions = permissions.filter(|permission| !permission.range.key.is_empty());
             accounts.roles.push((name(role.name)?, permissions.collect()));
+        }
+        // Escaping can change the order of names, or make two of them equal.
+        accounts.users.sort_by(|one, other| one.name.cmp(&other.name));
+        accounts.roles.sort_by(|(one, _), (other, _)| one.cmp(other));
+        if !accounts.users.is_sorted_by(|one, other| one.name < other.name)
+            || !accounts.roles.is_sorted_by(|(one, _), (other, _)| one < other)
+        {
+            return Err(damaged("two users or two roles have the same name"));
         }
         Ok(extras)
     }
@@ -299,10 +310,15 @@ fn number(value: &[u8]) -> Result<u64, Error> {
     number.ok_or_else(|| damaged("a counter is malformed"))
 }
 
+/// etcd accepts names that are not UTF-8. They get escapes such as `\xe4`.
+fn text(name: Vec<u8>) -> String {
+    String::from_utf8(name).unwrap_or_else(|error| error.as_bytes().escape_ascii().to_string())
+}
+
 /// The name of a user or role. bbolt allows no longer key.
-fn name(name: String) -> Result<String, Error> {
+fn name(name: Vec<u8>) -> Result<String, Error> {
     match name.len() {
-        1..=32_768 => Ok(name),
+        1..=32_768 => Ok(text(name)),
         _ => Err(damaged("the name of a user or role is malformed")),
     }
 }

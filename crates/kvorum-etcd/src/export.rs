@@ -120,16 +120,16 @@ fn small_buckets(extras: &Extras) -> [(&'static [u8], Records); 10] {
     ];
     let roles = accounts.roles.iter().map(|(name, permissions)| {
         let role = schema::Role {
-            name: name.clone(),
+            name: name.clone().into(),
             permissions: permissions.iter().map(schema::stored_permission).collect(),
         };
         (name.clone().into(), role.encode_to_vec())
     });
     let users = accounts.users.iter().map(|account| {
         let user = schema::User {
-            name: account.name.clone(),
+            name: account.name.clone().into(),
             password: account.password.clone().unwrap_or_default().0.into(),
-            roles: account.roles.clone(),
+            roles: account.roles.iter().cloned().map(String::into_bytes).collect(),
             options: Some(UserAddOptions {
                 no_password: account.password.is_none(),
             }),

@@ -40,20 +40,20 @@ pub(crate) struct Lease {
 
 #[derive(Clone, Message)]
 pub(crate) struct User {
-    #[prost(string, tag = "1")]
-    pub name: String,
+    #[prost(bytes = "vec", tag = "1")]
+    pub name: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
     pub password: Vec<u8>,
-    #[prost(string, repeated, tag = "3")]
-    pub roles: Vec<String>,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub roles: Vec<Vec<u8>>,
     #[prost(message, optional, tag = "4")]
     pub options: Option<authpb::UserAddOptions>,
 }
 
 #[derive(Clone, Message)]
 pub(crate) struct Role {
-    #[prost(string, tag = "1")]
-    pub name: String,
+    #[prost(bytes = "vec", tag = "1")]
+    pub name: Vec<u8>,
     #[prost(message, repeated, tag = "2")]
     pub permissions: Vec<authpb::Permission>,
 }

@@ -133,9 +133,16 @@ impl Member {
             ..HttpLimits::default()
         };
         let pending = self.port.pending().clone();
+        let handle = self.handle.clone();
         let background = move |worker| {
             let pending = pending.clone();
-            async move { pending.dispatch(worker).await }
+            let repair = (worker == 0).then(|| crate::threads::permissions::revoke_keyless(handle.clone()));
+            async move {
+                if let Some(repair) = repair {
+                    tokio::spawn(repair);
+                }
+                pending.dispatch(worker).await
+            }
         };
         let server = HttpServer::start(
             listeners.collect(),

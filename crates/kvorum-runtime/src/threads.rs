@@ -8,6 +8,7 @@ pub(crate) mod inbox;
 pub(crate) mod leadership;
 pub(crate) mod log;
 pub(crate) mod log_metrics;
+pub(crate) mod permissions;
 pub(crate) mod rebuild;
 pub(crate) mod replica;
 pub(crate) mod scrub;

@@ -12,7 +12,8 @@ use tonic::Status;
 use crate::blocking::blocking;
 pub use crate::options::{BCRYPT_COST, BCRYPT_COST_MAX, BCRYPT_COST_MIN};
 
-/// Maximum length of a password in bytes. bcrypt would ignore all further bytes.
+/// Maximum length of a new password in bytes. bcrypt ignores all further bytes. A login may have more, because older
+/// versions of etcd let users set such passwords.
 const PASSWORD_BYTES_MAX: usize = 72;
 /// Maximum number of hashes that are computed at the same time. One hash takes about 50 ms of CPU time at the default
 /// cost.
@@ -69,10 +70,7 @@ impl Passwords {
         let (cost, nobodys) = (self.cost, self.nobodys.clone());
         self.work(move || match hash {
             Some(hash) => {
-                let is_whole = password.len() <= PASSWORD_BYTES_MAX;
-                let hash = std::str::from_utf8(&hash.0);
-                let fits = hash.is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false));
-                fits && is_whole
+                canonical(&hash.0).is_some_and(|hash| bcrypt::verify(password, &hash).unwrap_or(false))
             }
             None => {
                 let hash = nobodys.get_or_init(|| bcrypt::hash("", cost).unwrap_or_default());
@@ -88,6 +86,22 @@ impl Passwords {
     pub async fn fits(&self, password: String, hash: Option<Secret>) -> Result<bool, Status> {
         self.verify(password, hash).await
     }
+}
+
+/// A hash in the one form that the bcrypt crate reads. Clients can store hashes of their own in etcd, whose bcrypt
+/// ignores the letter of the version, the unused bits of the salt, and what follows the hash, such as a line end.
+fn canonical(hash: &[u8]) -> Option<String> {
+    const ALPHABET: &[u8] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+    /// The cost, `$`, the salt and the checksum.
+    const REST_BYTES: usize = 56;
+    const LAST_OF_SALT: usize = 24;
+    let ([b'$', b'2', b'$', rest @ ..] | [b'$', b'2', _, b'$', rest @ ..]) = hash else {
+        return None;
+    };
+    let mut rest = rest.get(..REST_BYTES)?.to_vec();
+    let digit = ALPHABET.iter().position(|letter| *letter == rest[LAST_OF_SALT])?;
+    rest[LAST_OF_SALT] = ALPHABET[digit & 0b11_0000];
+    Some(format!("$2a${}", str::from_utf8(&rest).ok()?))
 }
 
 #[cfg(test)]
@@ -109,10 +123,7 @@ mod tests {
             let hash = passwords.hash(password.to_owned()).await.unwrap();
             assert!(verify(password, &hash).await, "{password:?}");
             assert!(!verify("other", &hash).await);
-            assert!(
-                !verify(&format!("{password}x"), &hash).await,
-                "nothing is cut off"
-            );
+            assert_eq!(verify(&format!("{password}x"), &hash).await, password == longest);
             let again = passwords.hash(password.to_owned()).await.unwrap();
             assert_ne!(hash, again, "the salts differ");
         }

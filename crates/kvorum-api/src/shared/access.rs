@@ -530,7 +530,18 @@ impl Core {
             if !matches!(command, Command::Auth(AuthCommand::Authenticate { .. })) {
                 auth.check_known(caller)?;
             }
-            auth.check_command(caller, command, |_| Ok::<_, Error>(Vec::new()))
+            auth.check_command(caller, command, |id| {
+                if !caller.is_some_and(|caller| auth.has_keyless_permission(&caller.user)) {
+                    return Ok::<_, Error>(Vec::new());
+                }
+                // The applier would honour that permission, so the keys of the lease are checked here.
+                let keys = self
+                    .handle
+                    .state()
+                    .lease_keys(id)
+                    .map_err(|_| Error::PermissionDenied)?;
+                Ok(keys.answer.unwrap_or_default())
+            })
         };
         match self.check(context, check).await {
             Err(

@@ -10,11 +10,12 @@
 //! a r | name → list of permissions: u8 access, bytes key, bytes end
 //! ```
 //!
-//! Invariants: `grants` of a user is the union of its roles' permissions; a role that a user has exists, but for
-//! `root`; permissions of a role ascend by key, and no two are for one range.
+//! Invariants: `grants` of a user is the union of its roles' permissions that have a key (see `keyless`); a role that a
+//! user has exists, but for `root`; permissions of a role ascend by key, and no two are for one range.
 
 mod accounts;
 mod grants;
+mod keyless;
 #[cfg(test)]
 mod tests;
 
@@ -464,7 +465,8 @@ impl AuthState {
 
     fn grants_of(&self, roles: &BTreeSet<String>) -> Grants {
         let permissions = roles.iter().filter_map(|role| self.roles.get(role));
-        Grants::of(permissions.flat_map(|permissions| permissions.iter()))
+        let permissions = permissions.flat_map(|permissions| permissions.iter());
+        Grants::of(permissions.filter(|permission| !keyless::is_keyless(permission)))
     }
 
     /// One that the user has already is no change.

@@ -459,3 +459,36 @@ fn the_store_holds_everything() {
         AuthState::default()
     );
 }
+
+#[test]
+fn permission_without_a_key_permits_no_request_but_entries_apply_as_released() {
+    use crate::exchange::{Account, Accounts};
+    let keyless = Permission {
+        access: Access::ReadWrite,
+        range: range("", "m"),
+    };
+    let state = AuthState::of(&Accounts {
+        is_enabled: true,
+        revision: 1,
+        users: vec![Account::new("u".into(), None, vec!["r".into()])],
+        roles: vec![("r".into(), vec![keyless.clone()])],
+    });
+    assert_eq!(state.keyless_permission(), Some(("r", &keyless.range)));
+    let caller = Caller {
+        user: "u".into(),
+        auth_revision: 1,
+    };
+    let caller = Some(&caller);
+    let delete = |key| {
+        Command::DeleteRange(DeleteRangeRequest {
+            range: range(key, ""),
+            prev_kv: false,
+        })
+    };
+    let no_keys = |_| Ok(Vec::new());
+    let denied = Err(Error::PermissionDenied);
+    assert_eq!(state.check(caller, &range("a", ""), Access::Read), denied);
+    assert_eq!(state.check_command(caller, &delete("a"), no_keys), denied);
+    assert_eq!(state.check_entry(caller, &delete("a"), no_keys), Ok(()));
+    assert_eq!(state.check_entry(caller, &delete("z"), no_keys), denied);
+}

@@ -410,7 +410,7 @@ impl<V: View> Core<V> {
             return Ok(Err(Error::PermissionDenied));
         }
         let lease_keys = |id| Ok(self.leases.keys(id));
-        if let Err(error) = self.auth.check_command(caller, &command, lease_keys) {
+        if let Err(error) = self.auth.check_entry(caller, &command, lease_keys) {
             return Ok(Err(error));
         }
         let reply = match command {

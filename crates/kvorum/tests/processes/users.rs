@@ -1,6 +1,8 @@
 //! Users on a real cluster, at the command line: nobody gets past the gate, whichever member is asked, when the
 //! leader is lost and when all have started again.
 
+mod taken_over;
+
 use crate::cluster::{Cluster, PATIENCE};
 use crate::program::{Ran, command, eventually, run, try_run};
 
