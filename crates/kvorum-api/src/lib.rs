@@ -13,6 +13,7 @@ mod grpc;
 pub mod memory;
 pub mod metrics;
 pub mod options;
+mod released;
 mod replica;
 pub mod shared;
 pub mod time;

@@ -29,6 +29,8 @@ pub use self::watch_sends::{WatchSend, WatchSends};
 use crate::activity::Activity;
 use crate::handle::ReplicaHandle;
 use crate::methods::{METHODS, Shape};
+#[allow(deprecated)]
+pub use crate::released::PeerFigures;
 
 /// A histogram of lease TTLs. As in etcd, the upper bounds of the buckets are powers of two, from 1 s to 2²³ s (97
 /// days).
@@ -165,10 +167,6 @@ const CODES: [&str; 17] = [
 
 /// Values of the `method` label of REST metrics.
 const REST_METHODS: [&str; 4] = ["GET", "POST", "DELETE", "other"];
-
-/// The former name of [`PeerMetrics`].
-#[deprecated = "use `PeerMetrics`"]
-pub type PeerFigures = PeerMetrics;
 
 #[derive(Debug, Default)]
 struct MethodMetrics {

@@ -27,6 +27,8 @@ pub use kvorum_mvcc::SkipEntry;
 pub use kvorum_port::address::{Address, EVERY_INTERFACE, OptionsError};
 
 use self::etcd::EtcdOptions;
+#[allow(deprecated)]
+pub use crate::released::{FOUNDERS_MAX, Founder, SurfaceOptions};
 
 /// Bytes by which a gRPC message may exceed the largest request. Larger messages are refused before they are read
 /// (etcd's `grpcOverheadBytes`).
@@ -41,9 +43,6 @@ pub const BCRYPT_COST: u32 = 10;
 pub const NAME_BYTES_MAX: usize = 255;
 /// Maximum number of initial members of a cluster.
 pub const INITIAL_MEMBERS_MAX: usize = 31;
-/// The former name of [`INITIAL_MEMBERS_MAX`].
-#[deprecated = "use `INITIAL_MEMBERS_MAX`"]
-pub const FOUNDERS_MAX: usize = INITIAL_MEMBERS_MAX;
 /// Base of the default request timeout. As in etcd, two election timeouts are added.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lower limit of the option `election-timeout`. With a shorter timeout, scheduling delays alone would cause elections.
@@ -70,10 +69,6 @@ pub struct InitialMember {
     /// The member's peer address.
     pub address: Address,
 }
-
-/// The former name of [`InitialMember`].
-#[deprecated = "use `InitialMember`"]
-pub type Founder = InitialMember;
 
 impl fmt::Display for InitialMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -150,10 +145,6 @@ pub struct CompatOptions {
     /// Number of stored keys at which the `/key` route refuses to create more. Keys created through any API count.
     pub keys_max: usize,
 }
-
-/// The former name of [`CompatOptions`].
-#[deprecated = "use `CompatOptions`"]
-pub type SurfaceOptions = CompatOptions;
 
 impl Default for CompatOptions {
     fn default() -> Self {
@@ -393,12 +384,6 @@ impl ServeOptions {
         }
     }
 
-    /// The former name of [`Self::initial_members`].
-    #[deprecated = "use `initial_members`"]
-    pub fn founders(&self) -> Vec<InitialMember> {
-        self.initial_members()
-    }
-
     /// The addresses of an initial member, in the order in which to try them.
     pub fn initial_member_addresses(&self, initial_member: &InitialMember) -> Vec<String> {
         let Address { host, port } = &initial_member.address;
@@ -421,12 +406,6 @@ impl ServeOptions {
             addresses.push(Address::new(format!("{host}.{}", self.peer_domain), *port).to_string());
         }
         addresses
-    }
-
-    /// The former name of [`Self::initial_member_addresses`].
-    #[deprecated = "use `initial_member_addresses`"]
-    pub fn founder_addresses(&self, initial_member: &InitialMember) -> Vec<String> {
-        self.initial_member_addresses(initial_member)
     }
 
     /// Time limit of a request: `request_timeout`, or else five seconds plus two election timeouts.

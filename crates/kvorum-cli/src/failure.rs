@@ -4,6 +4,8 @@ use std::fmt;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
+#[allow(deprecated)]
+pub use crate::released::plain_words;
 use kvorum_client::Error;
 
 /// The exit code of a failed command. Code 6 has no variant: `lock` and `elect` use it if another client holds the lock
@@ -104,12 +106,6 @@ impl Failure {
     /// True if no member responded in time.
     pub fn is_timeout(&self) -> bool {
         matches!(self.code, Code::Unavailable | Code::Unknown) && !self.message.is_empty()
-    }
-
-    /// The former name of [`Self::is_timeout`].
-    #[deprecated = "use `is_timeout`"]
-    pub fn is_silence(&self) -> bool {
-        self.is_timeout()
     }
 
     /// True if the cluster refused a write because of its quota or a full disk.
@@ -228,12 +224,6 @@ pub fn user_message(message: &str) -> &str {
     };
     // Strip `kvorum:` but not `etcdserver:`, which etcd users expect to see.
     message.strip_prefix("kvorum: ").unwrap_or(message)
-}
-
-/// The former name of [`user_message`].
-#[deprecated = "use `user_message`"]
-pub fn plain_words(message: &str) -> &str {
-    user_message(message)
 }
 
 impl From<Error> for Failure {

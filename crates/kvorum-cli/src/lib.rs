@@ -14,5 +14,6 @@ pub mod moment;
 pub mod new_file;
 pub mod password;
 pub mod print;
+mod released;
 pub mod text;
 pub mod units;

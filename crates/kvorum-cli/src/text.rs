@@ -9,6 +9,8 @@ use std::io::Read;
 use std::path::Path;
 
 use crate::failure;
+#[allow(deprecated)]
+pub use crate::released::suspicion;
 use crate::units::format_size;
 
 /// Maximum size of a file, in bytes.
@@ -119,12 +121,6 @@ pub fn invisible_character_hint(text: &str) -> String {
     found.map_or(String::new(), |(line, c)| {
         format!("; line {line} has the invisible character {}", code(c))
     })
-}
-
-/// The former name of [`invisible_character_hint`].
-#[deprecated = "use `invisible_character_hint`"]
-pub fn suspicion(text: &str) -> String {
-    invisible_character_hint(text)
 }
 
 /// Checks whether `word` is one of the `known` names, mistyped with invisible or non-ASCII characters. Returns the

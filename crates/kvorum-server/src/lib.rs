@@ -2,6 +2,7 @@
 //! member.
 
 pub mod api;
+mod released;
 pub mod runtime;
 
 pub use kvorum_api::{

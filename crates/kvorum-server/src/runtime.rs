@@ -11,6 +11,8 @@ pub use kvorum_runtime::{
 };
 
 use crate::api::routes_of;
+#[allow(deprecated)]
+pub use crate::released::serve_and_tell;
 
 /// Runs a member until `stop` resolves or the member ends by itself.
 ///
@@ -59,14 +61,4 @@ pub fn serve_extended(
     report: Option<&mut dyn FnMut(&Availability)>,
 ) -> Result<(), ServeError> {
     kvorum_runtime::run_extended(options, extensions, routes_of, Box::pin(stop), report)
-}
-
-/// The former name of [`serve_and_notify`].
-#[deprecated = "use `serve_and_notify`"]
-pub fn serve_and_tell(
-    options: ServeOptions,
-    stop: impl Future<Output = ()> + Send + 'static,
-    served: impl FnOnce(),
-) -> Result<(), ServeError> {
-    serve_and_notify(options, stop, served)
 }

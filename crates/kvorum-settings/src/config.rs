@@ -31,6 +31,8 @@ use settings::{COMMON, GROUPS, Kind, TABLE, Values};
 pub use settings::{LogFormat, LogOptions, LogOutput};
 
 pub use crate::assignment::{Assignment, Flags, Origin};
+#[allow(deprecated)]
+pub use crate::released::UsersWords;
 use crate::start::{self, StoreFlags, Variables};
 
 /// All settings of `kvorum serve`.
@@ -96,10 +98,6 @@ pub struct GivenNames {
     more: MoreSettings,
 }
 
-/// The former name of [`GivenNames`].
-#[deprecated = "use `GivenNames`"]
-pub type UsersWords = GivenNames;
-
 impl GivenNames {
     /// Rewrites the setting names in an error message to the flags or variables that the user typed. This affects only
     /// settings that were translated from a replaced system.
@@ -114,12 +112,6 @@ impl GivenNames {
             }
         }
         text
-    }
-
-    /// The former name of [`Self::substitute`].
-    #[deprecated = "use `substitute`"]
-    pub fn put_into(&self, text: &str) -> String {
-        self.substitute(text)
     }
 
     fn word(&self, key: &str, text: &str) -> Option<String> {

@@ -9,4 +9,5 @@
 mod assignment;
 pub mod config;
 pub mod etcd;
+mod released;
 pub mod start;

@@ -20,6 +20,8 @@ use kvorum_cli::failure::Failure;
 use variables::Variable;
 
 use crate::assignment::{Assignment, Flags, Origin};
+#[allow(deprecated)]
+pub use crate::released::Words;
 
 /// Program names under which kvorum acts as a replaced system.
 pub const REPLACED: [&str; 2] = ["raft-kv-store", "raft-kv"];
@@ -44,10 +46,6 @@ pub struct Translation {
     /// Messages to log at startup, one line each.
     pub notes: Vec<String>,
 }
-
-/// The former name of [`Translation`].
-#[deprecated = "use `Translation`"]
-pub type Words = Translation;
 
 impl Translation {
     fn default_of(&mut self, family: &'static str, key: &'static str, value: impl Into<String>) {

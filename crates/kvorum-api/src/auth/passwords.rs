@@ -80,12 +80,6 @@ impl Passwords {
         })
         .await
     }
-
-    /// The former name of [`Self::verify`].
-    #[deprecated = "use `verify`"]
-    pub async fn fits(&self, password: String, hash: Option<Secret>) -> Result<bool, Status> {
-        self.verify(password, hash).await
-    }
 }
 
 /// A hash in the one form that the bcrypt crate reads. Clients can store hashes of their own in etcd, whose bcrypt

@@ -31,6 +31,8 @@ use crate::memory::ClientMemory;
 use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::metrics::Metrics;
 use crate::received::Received;
+#[allow(deprecated)]
+pub use crate::released::Asked;
 use crate::service::{Service, Table};
 use crate::write_budget::{Arriving, WriteBudget};
 
@@ -95,9 +97,6 @@ impl<S> GeneratedService for S where
 }
 
 // A re-export, because enum variants cannot be imported through a type alias.
-/// The former name of [`HttpCall`].
-#[deprecated = "use `HttpCall`"]
-pub use HttpCall as Asked;
 
 /// Answers requests that are not gRPC.
 pub trait Rest: Send + Sync {

@@ -24,6 +24,8 @@ use crate::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
 use crate::options::AuthOptions;
 use crate::passwords::Passwords;
 use crate::pending::{Answer, Kind, Pending};
+#[allow(deprecated)]
+pub use crate::released::StoreFigures;
 use crate::shared::following::AskSource;
 use crate::tokens::Tokens;
 
@@ -53,10 +55,6 @@ pub struct StoreMetrics {
     /// Number of open sessions.
     pub sessions: u64,
 }
-
-/// The former name of [`StoreMetrics`].
-#[deprecated = "use `StoreMetrics`"]
-pub type StoreFigures = StoreMetrics;
 
 /// Options of a [`ReplicaHandle`].
 #[derive(Clone, Copy, Debug)]
@@ -230,12 +228,6 @@ impl ReplicaPort {
     pub fn publish_damage(&self, damage: Option<String>) {
         *self.0.damage.write().expect("no holder of the lock panics") = damage;
     }
-
-    /// The former name of [`Self::publish_store_metrics`].
-    #[deprecated = "use `publish_store_metrics`"]
-    pub fn publish_figures(&self, store_metrics: StoreMetrics) {
-        self.publish_store_metrics(store_metrics)
-    }
 }
 
 impl ReplicaHandle {
@@ -293,12 +285,6 @@ impl ReplicaHandle {
             .read()
             .expect("no holder of the lock panics")
             .clone()
-    }
-
-    /// The former name of [`Self::store_metrics`].
-    #[deprecated = "use `store_metrics`"]
-    pub fn figures(&self) -> StoreMetrics {
-        self.store_metrics()
     }
 
     /// The local state. For a linearizable read, wait for [`Self::read_barrier`] first.
@@ -421,25 +407,8 @@ impl ReplicaHandle {
             .await
     }
 
-    /// Like [`Self::write`], but validates the command against `limits`.
-    ///
-    /// # Errors
-    /// As [`Self::write`].
-    #[deprecated = "use `write`, or `Core::write` for requests of clients"]
-    pub async fn write_within(
-        &self,
-        limits: &CommandLimits,
-        command: Command,
-        caller: Option<Caller>,
-        session: Option<SessionRef>,
-        deadline: Instant,
-    ) -> Result<Applied, WriteError> {
-        self.propose_and_read(limits, command, caller, session, deadline)
-            .await
-    }
-
     /// If the answer cannot be read, the caller learns only that the write may have been applied.
-    async fn propose_and_read(
+    pub(crate) async fn propose_and_read(
         &self,
         limits: &CommandLimits,
         command: Command,

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+#[allow(deprecated)]
+pub use crate::released::{Facts, Seen};
 use bytes::Bytes;
 use kvorum_model::{Alarm, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse};
 use kvorum_mvcc::exchange::Contents;
@@ -55,10 +57,6 @@ impl<T> AtRevision<T> {
     }
 }
 
-/// The former name of [`AtRevision`].
-#[deprecated = "use `AtRevision`"]
-pub type Seen<T> = AtRevision<T>;
-
 /// Revisions, key count and apply progress of the state at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateSummary {
@@ -75,10 +73,6 @@ pub struct StateSummary {
     /// The chained digest of all applied entries.
     pub digest: u128,
 }
-
-/// The former name of [`StateSummary`].
-#[deprecated = "use `StateSummary`"]
-pub type Facts = StateSummary;
 
 /// The frames of a snapshot, in order.
 pub trait SnapshotFrames: Send {

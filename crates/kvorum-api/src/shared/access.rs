@@ -294,21 +294,6 @@ impl Core {
         Ok(list)
     }
 
-    /// Like [`Core::range`].
-    #[deprecated = "use `read`"]
-    pub async fn list(
-        &self,
-        context: &Context,
-        request: RangeRequest,
-        _measure: kvorum_mvcc::Measure,
-    ) -> Result<Answered<reads::Listed>, Status> {
-        let Answered { seen, held } = self.range(context, request).await?;
-        Ok(Answered {
-            seen: seen.map(reads::Listed::Read),
-            held,
-        })
-    }
-
     /// Runs a transaction that only reads. For a linearizable one, call [`Core::barrier`] first.
     pub async fn read_txn(
         &self,
@@ -378,18 +363,6 @@ impl Core {
             .await?;
         self.confirm(context, passed).map_err(|error| status_of(&error))?;
         Ok(page)
-    }
-
-    /// Counts the keys of a range at a revision.
-    #[deprecated = "use `read`"]
-    pub async fn count(&self, context: &Context, range: KeyRange, at: Revision) -> Result<i64, Status> {
-        let request = RangeRequest {
-            range,
-            revision: at,
-            count_only: true,
-            ..RangeRequest::default()
-        };
-        Ok(self.range(context, request).await?.seen.answer.count)
     }
 
     async fn may_read(&self, context: &Context, range: &KeyRange) -> Result<Passed, Status> {

@@ -5,6 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::flags::{Flag, Kind, find};
+#[allow(deprecated)]
+pub use crate::released::Place;
 
 /// The source of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,9 +20,6 @@ pub enum ValueSource {
 }
 
 // `pub use` instead of `pub type`, because `use Place::Flag` does not compile with a type alias.
-/// The former name of [`ValueSource`].
-#[deprecated = "use `ValueSource`"]
-pub use ValueSource as Place;
 
 /// The values that the user set, by flag name.
 #[derive(Debug, Default)]

@@ -82,13 +82,6 @@ impl Reads {
         &self.memory
     }
 
-    /// Reserves memory for reading ahead of a client; `None` if other answers may need it.
-    #[deprecated = "`Core::read` reads ahead by itself"]
-    pub fn reserve_read_ahead(&self, bytes: usize) -> Option<Held> {
-        let budget = self.memory.responses();
-        budget.has_spare(bytes).then(|| budget.charge(bytes).into())
-    }
-
     /// Reads a range in one part.
     pub(super) async fn whole(
         &self,
