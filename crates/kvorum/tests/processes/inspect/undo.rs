@@ -171,7 +171,8 @@ async fn keys_with_a_live_lease_need_their_own_flag() {
     shell.client.lease_grant(600, 0xa).await.unwrap();
     for source in [String::new(), format!("--from {backup}")] {
         let good = shell.fill(["h/deleted", "h/late", "h/owner"], "good").await;
-        shell.run("kvorum del h/deleted && kvorum del h/late").await;
+        shell.run("kvorum del h/deleted").await;
+        shell.run("kvorum del h/late").await;
         shell.run("kvorum put h/owner me --lease a").await;
         shell.client.lock("h/lock", 0xa).await.unwrap();
         let planned = shell.client.status().await.unwrap().revision;

@@ -24,9 +24,8 @@ async fn check_undo_that_ignores_leases(shell: &Shell) {
     for line in ["du", "top", "search v", "ls -c", "undo a/ --to 1 --yes"] {
         shell.run(&format!("kvorum {line}")).await;
     }
-    shell
-        .run("kvorum lease grant 600 --id a && kvorum put a/lock me --lease a")
-        .await;
+    shell.run("kvorum lease grant 600 --id a").await;
+    shell.run("kvorum put a/lock me --lease a").await;
     let ran = shell.try_run("kvorum undo a/ --to 1 --yes --force").await;
     ran.failed(1, &["live lease", "member old runs kvorum 0.3.0"]);
     assert_eq!(shell.run("kvorum get --prefix a/").await, "a/lock\tme\n");

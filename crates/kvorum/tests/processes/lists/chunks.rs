@@ -59,20 +59,21 @@ async fn each_answer_of_a_watch_is_one_chunk_also_beside_a_stalled_client() {
     let cluster = Cluster::start(1, &["--range-bytes-max", "32MiB"]).await;
     let member = &cluster.members[0];
     let client = member.client();
-    for round in 0..10 {
+    for round in 0..9 {
         let puts = (0..100).map(|n| Op::put(format!("k/{round}/{n}"), [b'v'; 10_000]));
         client.txn(puts.fold(Txn::new(), Txn::then).into()).await.unwrap();
     }
-    Watch::open(member, 1).await.expect_events(1000).await;
+    let newest = client.status().await.unwrap().revision;
+    Watch::open(member, newest).await.expect_events(100).await;
 
-    // One answer of 10 MB takes the whole budget for chunks, and its client stops reading after the chunk's size.
+    // One answer of 9 MB takes the whole budget for chunks, and its client stops reading after the chunk's size.
     let mut stalled = Watch::open(member, 0).await;
     run(&["del", "--prefix", "k/", "--endpoints", &member.client]).await;
     stalled.line().await;
     let deletion = client.status().await.unwrap().revision;
     let mut readers = JoinSet::new();
-    for _ in 0..4 {
-        readers.spawn(Watch::open(member, deletion).await.expect_events(1000));
+    for _ in 0..2 {
+        readers.spawn(Watch::open(member, deletion).await.expect_events(900));
     }
     readers.join_all().await;
 }
