@@ -197,8 +197,22 @@ impl Call {
     fn restored(&self, status: Status) -> Status {
         match self.path.starts_with("/v3") {
             true => restored(status),
-            false => status,
+            false => with_auth_code(status),
         }
+    }
+}
+
+/// The Maintenance service of etcd 3.4 and 3.5 refuses a caller without a code, and in other words than the other services.
+fn with_auth_code(status: Status) -> Status {
+    match status.message() {
+        _ if status.code() != tonic::Code::Unknown => status,
+        "auth: invalid auth token" => Status::unauthenticated("etcdserver: invalid auth token"),
+        "auth: user name is empty" => Status::invalid_argument("etcdserver: user name is empty"),
+        "auth: revision in header is old" => {
+            Status::invalid_argument("etcdserver: revision of auth store is old")
+        }
+        "auth: permission denied" => Status::permission_denied("etcdserver: permission denied"),
+        _ => status,
     }
 }
 
@@ -287,9 +301,14 @@ impl Client {
         path: &'static str,
         request: impl Message + 'static,
     ) -> Result<A, Error> {
-        let (deadline, call) = (Instant::now() + self.timeout, Call::new(path, request));
+        self.admin_call(&Call::new(path, request)).await
+    }
+
+    /// [`Self::admin`] for any call.
+    pub(crate) async fn admin_call<A: Message + Default>(&self, call: &Call) -> Result<A, Error> {
+        let deadline = Instant::now() + self.timeout;
         answer(
-            self.write_until(deadline, Retries::Never, &mut false, &call)
+            self.write_until(deadline, Retries::Never, &mut false, call)
                 .await?,
         )
     }

@@ -62,6 +62,26 @@ impl Client {
         self.read("/etcdserverpb.Maintenance/HashKV", request).await
     }
 
+    /// Like [`Client::hash_kv`], but a request that may have arrived is not sent again. etcd applies no write while it hashes, and goes
+    /// on hashing when the caller has given up.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn hash_kv_once(&self, revision: i64) -> Result<etcd::HashKvResponse, Error> {
+        let request = etcd::HashKvRequest { revision };
+        self.admin("/etcdserverpb.Maintenance/HashKV", request)
+            .await
+            .map_err(Self::read_error)
+    }
+
+    /// A read changes nothing, so its outcome is never unknown.
+    pub(crate) fn read_error(error: Error) -> Error {
+        match error {
+            Error::Unknown { message } => Error::Unavailable { message },
+            error => error,
+        }
+    }
+
     /// Frees space on the preferred server's disk.
     ///
     /// # Errors

@@ -91,6 +91,10 @@ type Requests = Arc<Mutex<Option<mpsc::Sender<etcd::WatchRequest>>>>;
 struct Watching {
     client: Client,
     options: WatchOptions,
+    /// Whether the server may split its responses.
+    fragment: bool,
+    /// The events of the last revision in a fragment. The next fragment may have more of them.
+    incomplete: Vec<mvcc::Event>,
     /// The first revision that is not delivered yet; 0 until a server has reported its current revision.
     next_revision: i64,
     stream: Option<Stream>,
@@ -157,11 +161,23 @@ impl Client {
     /// Creates a watcher. It connects when its first item is requested, so without a [`WatchOptions::start_revision`] it
     /// misses the changes until then. [`Client::start_watch`] does not.
     pub fn watch(&self, options: WatchOptions) -> Watcher {
+        self.watcher(options, false)
+    }
+
+    /// Like [`Client::watch`], but the server splits large responses. etcd sends up to 1,000 revisions at once to a watcher that is
+    /// behind, which may not fit into a message. Each item still has whole revisions.
+    pub fn watch_in_fragments(&self, options: WatchOptions) -> Watcher {
+        self.watcher(options, true)
+    }
+
+    fn watcher(&self, options: WatchOptions, fragment: bool) -> Watcher {
         let requests = Requests::default();
         let watching = Watching {
             client: self.clone(),
             next_revision: options.start_revision,
             options,
+            fragment,
+            incomplete: Vec::new(),
             stream: None,
             requests: requests.clone(),
             backoff: Backoff::new(),
@@ -256,9 +272,10 @@ impl Watching {
                     self.close();
                     continue;
                 }
-                Ok(Some(answer)) => match self.take(answer) {
-                    Ok(item) => return Ok(item),
-                    Err(loss) => loss,
+                Ok(Some(answer)) => match self.whole_revisions(answer).map(|whole| self.take(whole)) {
+                    None => continue,
+                    Some(Ok(item)) => return Ok(item),
+                    Some(Err(loss)) => loss,
                 },
                 Ok(None) => Loss::Passing("the server ended the stream".to_owned()),
                 Err(status) => Loss::of(&status),
@@ -277,6 +294,7 @@ impl Watching {
     }
 
     fn close(&mut self) {
+        self.incomplete.clear();
         self.stream = None;
         *lock(&self.requests) = None;
     }
@@ -303,6 +321,7 @@ impl Watching {
             range_end: self.options.range_end.clone(),
             start_revision: self.next_revision,
             progress_notify: self.options.progress_notify,
+            fragment: self.fragment,
             prev_kv: self.options.prev_kv,
             ..Default::default()
         };
@@ -354,6 +373,21 @@ impl Watching {
         let wants = wants && self.client.relogin(&answer.cancel_reason).is_some();
         self.logins += usize::from(wants);
         wants
+    }
+
+    /// Moves the last revision of a fragment to the next response. `None` if nothing else is left.
+    fn whole_revisions(&mut self, mut answer: etcd::WatchResponse) -> Option<etcd::WatchResponse> {
+        if answer.canceled || (!answer.fragment && self.incomplete.is_empty()) {
+            return Some(answer);
+        }
+        let revision = |event: &mvcc::Event| event.kv.as_ref().map(|kv| kv.mod_revision);
+        let last = revision(answer.events.last()?);
+        self.incomplete.append(&mut answer.events);
+        let whole = self
+            .incomplete
+            .partition_point(|event| !answer.fragment || revision(event) != last);
+        answer.events.extend(self.incomplete.drain(..whole));
+        (whole > 0).then_some(answer)
     }
 
     fn take(&mut self, answer: etcd::WatchResponse) -> Result<WatchItem, Loss> {
