@@ -1,5 +1,6 @@
 //! A cluster that follows a running etcd.
 
+use crate::call::Call;
 use crate::proto::v1::{FollowRequest, FollowResponse};
 use crate::{Client, Error};
 
@@ -10,6 +11,16 @@ impl Client {
     /// See [`Error`].
     pub async fn follow_status(&self) -> Result<FollowResponse, Error> {
         self.read("/kvorum.v1.Follow/Status", FollowRequest {}).await
+    }
+
+    /// Lets a standby compare HashKV with etcd, and check what else a promotion needs. The preferred server must be the leader. etcd
+    /// applies no write while it hashes, and the call takes at least as long. Version 0.3.0 only returns its status.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the hashes differ, or a promotion would be refused.
+    pub async fn follow_check(&self) -> Result<FollowResponse, Error> {
+        let call = Call::new("/kvorum.v1.Follow/Status", FollowRequest {}).flag(Some("kvorum-check"));
+        self.admin_call(&call).await.map_err(Self::read_error)
     }
 
     /// Begins the promotion of a follower. [`Client::follow_status`] tells how it ends.

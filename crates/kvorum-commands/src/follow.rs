@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::units::format_duration;
-use kvorum_client::Error;
 use kvorum_client::proto::v1::{FollowPhase, FollowResponse};
+use kvorum_client::{Client, Error};
 use serde_json::{Value, json};
 
 use crate::{ClientArgs, Output, TIMEOUT};
@@ -15,6 +15,8 @@ const POLL: Duration = Duration::from_millis(20);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// A leader reports each second. After so long without a report, it does not work on the promotion.
 const SILENCE_MS: u64 = 15_000;
+/// The default time limit of `--check`, which waits for a hash on both sides.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Arguments of `promote`.
 #[derive(Args)]
@@ -23,6 +25,9 @@ const SILENCE_MS: u64 = 15_000;
                   writes again. The promotion goes on if this command is interrupted."
 )]
 pub struct PromoteArgs {
+    /// Only compare HashKV and check the quotas. One member of etcd applies no write while it hashes
+    #[arg(long)]
+    check: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -31,24 +36,22 @@ pub struct PromoteArgs {
 ///
 /// # Errors
 /// The promotion is refused or cancelled, or its result is unknown.
-pub fn promote(PromoteArgs { client: args }: PromoteArgs) -> Result<(), Failure> {
+pub fn promote(PromoteArgs { check, client: args }: PromoteArgs) -> Result<(), Failure> {
     crate::command::client(args.clone(), async {
         let client = args.client(TIMEOUT)?;
+        if check {
+            let leader = leader(&args, &client)
+                .await?
+                .with_timeout(args.timeout.unwrap_or(CHECK_TIMEOUT));
+            return print(&args, &leader.follow_check().await.map_err(refusal)?);
+        }
         let unknown = |why: &dyn std::fmt::Display| {
             let text = format!(
                 "{why}; etcd may refuse writes until this cluster works again; `kvorum status` then shows the result"
             );
             Failure::new(Code::Unknown, text)
         };
-        let mut state = client.follow_promote().await.map_err(|error| match error {
-            Error::Rejected {
-                code: kvorum_client::Code::Unimplemented,
-                ..
-            } => Failure::usage(
-                "this server is no follower; point --endpoints at the kvorum that runs with --follow",
-            ),
-            error => error.into(),
-        })?;
+        let mut state = client.follow_promote().await.map_err(refusal)?;
         let (attempt, mut reported) = (state.promotions, Instant::now());
         // Another member may answer that has not applied the beginning yet.
         while state.phase() == FollowPhase::Promoting || state.promotions < attempt {
@@ -68,13 +71,63 @@ pub fn promote(PromoteArgs { client: args }: PromoteArgs) -> Result<(), Failure>
                 state.why
             )));
         }
-        let mut out = Output::start();
-        match args.json() {
-            true => out.json(&to_json(&state))?,
-            false => out.line(describe(&state).as_bytes())?,
-        }
-        out.end()
+        print(&args, &state)
     })
+}
+
+fn refusal(error: Error) -> Failure {
+    match error {
+        Error::Rejected {
+            code: kvorum_client::Code::Unimplemented,
+            ..
+        } => Failure::usage(
+            "this server is no standby; point --endpoints at the kvorum that runs with --follow",
+        ),
+        error => error.into(),
+    }
+}
+
+/// A client for the leader alone. The given endpoints come first, because advertised URLs may be unreachable from here.
+async fn leader(args: &ClientArgs, client: &Client) -> Result<Client, Failure> {
+    let status = client.status().await.map_err(refusal)?;
+    let leading = status
+        .members
+        .into_iter()
+        .filter(|member| member.id == status.leader_id);
+    let advertised = leading.flat_map(|member| member.client_urls);
+    let identity = args.identity()?;
+    for endpoint in client.endpoints().into_iter().chain(advertised) {
+        let candidate = identity.client(vec![endpoint], TIMEOUT)?;
+        match candidate
+            .status()
+            .await
+            .ok()
+            .filter(|own| own.member_id == status.leader_id)
+        {
+            // It would answer without a check.
+            Some(own) if own.version.starts_with("0.3.") => {
+                return Err(Failure::error(format!(
+                    "cannot check: the leader runs kvorum {}; upgrade it",
+                    own.version
+                )));
+            }
+            Some(_) => return Ok(candidate),
+            None => {}
+        }
+    }
+    Err(Failure::new(
+        Code::Unavailable,
+        "cannot reach the leader, which does the check; see `kvorum status`, and name it in --endpoints",
+    ))
+}
+
+fn print(args: &ClientArgs, state: &FollowResponse) -> Result<(), Failure> {
+    let mut out = Output::start();
+    match args.json() {
+        true => out.json(&to_json(state))?,
+        false => out.line(describe(state).as_bytes())?,
+    }
+    out.end()
 }
 
 /// The state in a few sentences.
@@ -84,7 +137,7 @@ pub(crate) fn describe(state: &FollowResponse) -> String {
         seconds => format_duration(Duration::from_secs(seconds)),
     };
     let proof = match state.proof_revision {
-        0 => "HashKV was not compared yet.".to_owned(),
+        0 => "HashKV is still to be compared.".to_owned(),
         revision => format!(
             "HashKV was equal at revision {revision}, {} ago.",
             age(state.proof_age_ms)
@@ -104,7 +157,8 @@ pub(crate) fn describe(state: &FollowResponse) -> String {
             state.proof_revision
         ),
         FollowPhase::Stopped => format!(
-            "Stopped following {source} at revision {}: {}.\nFollow anew with an empty data directory.",
+            "Stopped following {source} at revision {}: {}.\nFollow anew with another data directory. Keep this one: it may \
+             have writes that etcd has lost.",
             state.revision, state.why
         ),
         FollowPhase::Promoting => format!("Being promoted; {source} may refuse writes. {lag}"),

@@ -6,11 +6,17 @@
 // This crate talks to the network, and measures time.
 #![allow(clippy::disallowed_methods)]
 
+mod continuity;
 mod log;
+mod notes;
+mod pause;
 mod promotion;
+mod quota;
 mod session;
 mod source;
 
+use std::convert::Infallible;
+use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,6 +24,7 @@ use kvorum_api::handle::ReplicaHandle;
 use kvorum_mvcc::follow::Phase;
 
 use self::log::Log;
+use self::notes::SourceNotes;
 use self::session::Session;
 use self::source::Etcd;
 pub use self::source::FollowOptions;
@@ -26,6 +33,8 @@ pub use self::source::FollowOptions;
 const LEADER_POLL: Duration = Duration::from_millis(50);
 /// Between two sessions of a leader.
 const PAUSE: Duration = Duration::from_millis(250);
+/// How often each member notes the source's position.
+const POSITION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a session ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,26 +47,79 @@ enum Failure {
     Outdated,
 }
 
-/// Lets a member follow. Returns `Ok` once the cluster is promoted. Temporary files go to `scratch`.
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Failure::Trouble(why) | Failure::Lost(why) => f.write_str(why),
+            Failure::Outdated => f.write_str("the leader has changed, or cannot commit; try again"),
+        }
+    }
+}
+
+/// Lets a member follow. Returns `Ok` once the cluster is promoted. Temporary files, and one that saves a hash after a restart, go
+/// to `scratch`.
 ///
 /// # Errors
 /// The options are invalid, or the cluster has never followed.
 pub async fn run(handle: ReplicaHandle, options: &FollowOptions, scratch: &Path) -> Result<(), String> {
-    let for_reads = Etcd::new(options, &options.endpoints)?;
-    handle.set_source(Box::new(move |following, revision| {
-        let (etcd, cluster) = (for_reads.clone(), following.source);
-        Box::pin(async move {
-            etcd.revision(cluster, revision)
-                .await
-                .map_err(|failure| match failure {
-                    Failure::Trouble(why) | Failure::Lost(why) => why,
-                    Failure::Outdated => unreachable!("a read applies no step"),
-                })
-        })
-    }));
+    let etcd = Etcd::new(options, &options.endpoints)?;
+    serve_reads(&handle, etcd.clone());
     while handle.read_barrier(handle.deadline(None)).await.is_err() {
         tokio::time::sleep(PAUSE).await;
     }
+    let notes = SourceNotes::open(scratch);
+    tokio::select! {
+        ended = run_sessions(&handle, options, &notes, scratch) => ended,
+        never = note_positions(&handle, &etcd, &notes) => match never {},
+    }
+}
+
+/// Lets linearizable reads ask the source for its revision.
+fn serve_reads(handle: &ReplicaHandle, etcd: Etcd) {
+    let state = handle.state().clone();
+    handle.set_source(Box::new(move |following, revision| {
+        let etcd = etcd.clone();
+        let cluster = following.source;
+        let id = log::standby_id(&*state);
+        // The next promotion may begin during the read.
+        let attempts = following.attempts.saturating_add(1);
+        Box::pin(async move {
+            let sighting = etcd
+                .look(cluster, revision)
+                .await
+                .map_err(|failure| failure.to_string())?;
+            promotion::check_fences(id, attempts, &sighting.fences).map_err(|failure| failure.to_string())?;
+            Ok(sighting.revision)
+        })
+    }));
+}
+
+/// Notes the source's position while a leader vouches for its history, so that this member needs no hash when it is elected.
+async fn note_positions(handle: &ReplicaHandle, etcd: &Etcd, notes: &SourceNotes) -> Infallible {
+    loop {
+        let verified = handle.state().following().filter(|following| {
+            let contact = &following.contact;
+            following.phase == Phase::Following && contact.trouble.is_empty() && contact.term == handle.term()
+        });
+        let Some(following) = verified else {
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        };
+        if let Some(found) = etcd.position(following.source).await
+            && notes.position().is_none_or(|known| found.has_reached(known))
+        {
+            notes.set_position(found);
+        }
+        tokio::time::sleep(POSITION_INTERVAL).await;
+    }
+}
+
+async fn run_sessions(
+    handle: &ReplicaHandle,
+    options: &FollowOptions,
+    notes: &SourceNotes,
+    scratch: &Path,
+) -> Result<(), String> {
     let leads = || handle.leader() == handle.identity().member_id;
     let (mut sessions, mut told) = (0, Told::default());
     loop {
@@ -70,7 +132,7 @@ pub async fn run(handle: ReplicaHandle, options: &FollowOptions, scratch: &Path)
         }
         if following.phase == Phase::Stopped {
             told.tell(format!(
-                "stopped following etcd: {}; follow anew with an empty data directory",
+                "stopped following etcd: {}; keep this data directory, and follow anew with another one",
                 following.why
             ));
         }
@@ -78,13 +140,15 @@ pub async fn run(handle: ReplicaHandle, options: &FollowOptions, scratch: &Path)
             tokio::time::sleep(LEADER_POLL).await;
             continue;
         }
-        if let Some(log) = Log::open(&handle).await {
+        if let Some(log) = Log::open(handle).await {
             // Each session talks to the next member of the source, so it ends if that one hangs. It reads the certificates again.
             let endpoint = &options.endpoints[sessions % options.endpoints.len()..][..1];
             let session = async {
                 Session::new(
                     &log,
                     Etcd::new(options, endpoint).map_err(Failure::Trouble)?,
+                    options,
+                    notes,
                     scratch,
                 )
                 .run()

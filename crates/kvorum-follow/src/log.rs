@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kvorum_api::handle::ReplicaHandle;
+use kvorum_api::local::LocalState;
 use kvorum_mvcc::follow::{Following, Step};
 use tokio::sync::Mutex;
 
@@ -11,6 +12,11 @@ use crate::promotion::Follower;
 
 /// The largest entry. Votes and heartbeats never wait long behind one.
 pub(crate) const PART_BYTES: usize = 1 << 20;
+
+/// See [`Follower::id`].
+pub(crate) fn standby_id(state: &dyn LocalState) -> u32 {
+    state.cluster().uuid as u32
+}
 
 pub(crate) struct Log {
     pub handle: ReplicaHandle,
@@ -39,7 +45,7 @@ impl Follower for Log {
     }
 
     fn id(&self) -> u32 {
-        self.handle.state().cluster().uuid as u32
+        standby_id(&**self.handle.state())
     }
 
     /// A step that has begun is completed even if this future is dropped.

@@ -6,6 +6,7 @@
 //! - The follower takes writes only after it has seen its fence as the only one, and then the same data in the source.
 //! - A fence is removed only after the follower has committed that its attempt is cancelled. A late removal cannot hit the
 //!   fence of a later attempt.
+//! - A source with any other fence may have been replaced. Its revision then says nothing about the newest write.
 //!
 //! This module does no IO and reads no clock, so that the tests can run it in any interleaving.
 
@@ -43,6 +44,32 @@ fn fence(follower: &impl Follower, attempt: u32) -> u64 {
     u64::from(follower.id()) << 32 | u64::from(attempt)
 }
 
+/// Fails if a fence is not from one of the first `attempts` of the standby `id`. A later attempt of the same standby shows that this
+/// is an old copy of its data.
+pub(crate) fn check_fences(id: u32, attempts: u32, fences: &[u64]) -> Result<(), Failure> {
+    let is_own = |fence: u64| fence >> 32 == u64::from(id) && (1..=attempts).contains(&(fence as u32));
+    match fences.iter().find(|fence| !is_own(**fence)) {
+        None => Ok(()),
+        Some(other) => Err(Failure::Trouble(format!(
+            "etcd has the alarm CORRUPT for member {other:x}: it is damaged, or another standby has fenced it; if a cluster was \
+             promoted from it, use that one, and leave the alarm"
+        ))),
+    }
+}
+
+/// Fails unless a majority of the source's members that were compared has the hash of the `followed` one.
+pub(crate) fn check_majority(followed: u32, others: &[u32]) -> Result<(), Failure> {
+    let differing = others.iter().filter(|hash| **hash != followed).count();
+    let compared = others.len() + 1;
+    if 2 * differing < compared {
+        return Ok(());
+    }
+    Err(Failure::Trouble(format!(
+        "{differing} of {compared} members of etcd have another HashKV than the followed one; find the damaged member with \
+         `etcdctl endpoint hashkv --cluster`, and leave it out of --follow"
+    )))
+}
+
 /// Begins a session. Cancels a promotion that an earlier one has left, because nobody knows for how long.
 pub(crate) async fn recover(follower: &impl Follower, source: &impl Source) -> Result<(), Failure> {
     if follower.state().phase == Phase::Promoting {
@@ -72,17 +99,7 @@ pub(crate) async fn promote(follower: &impl Follower, source: &impl Source) -> R
     let attempt = follower.state().attempts;
     let own = fence(follower, attempt);
     source.set_fence(own, true).await?;
-    let is_older = |found: u64| found < own && found >= fence(follower, 0);
-    if let Some(other) = source
-        .fences()
-        .await?
-        .into_iter()
-        .find(|found| *found != own && !is_older(*found))
-    {
-        return Err(Failure::Trouble(format!(
-            "etcd has the alarm CORRUPT for member {other:x}: it is damaged, or another follower has fenced it"
-        )));
-    }
+    check_fences(follower.id(), attempt, &source.fences().await?)?;
     let revision = source.equalize().await?;
     if !source.fences().await?.contains(&own) {
         return Err(Failure::Trouble(

@@ -1,4 +1,7 @@
-//! One leader's work as long as nothing fails: it copies changes, measures the lag, keeps the rest equal, and compares hashes.
+//! One leader's work as long as nothing fails: it copies changes, measures the lag, and keeps the rest equal.
+
+mod comparing;
+mod promoting;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,32 +10,30 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use futures_util::future::OptionFuture;
 use kvorum_api::local::{LocalState, StateError};
 use kvorum_client::WatchItem;
 use kvorum_client::proto::mvcc;
 use kvorum_model::{Event, EventKind, KeyValue, Revision};
-use kvorum_mvcc::KeyspaceHash;
 use kvorum_mvcc::follow::{Phase, Step};
+use tokio::sync::RwLock;
 use tokio::time::sleep;
 
-use crate::Failure;
+use self::comparing::omits_deletions;
+use self::promoting::Reachable;
+use crate::continuity::Position;
 use crate::log::{Log, PART_BYTES};
-use crate::promotion::{self, Follower, Source};
-use crate::source::{Etcd, Hash, REFUSED};
+use crate::notes::SourceNotes;
+use crate::pause::Pause;
+use crate::promotion::{self, Follower};
+use crate::source::{Etcd, REFUSED, Sighting};
+use crate::{Failure, FollowOptions};
 
-/// How often the lag is measured, and the least pause of other recurring work.
+/// How often the lag is measured.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Recurring work pauses this many times as long as it took, so that it never loads the source much.
-const PAUSE_FACTOR: u32 = 20;
 /// How often a wait looks at the local state.
 const POLL: Duration = Duration::from_millis(2);
 /// A watch that delivers nothing for so long while the source is ahead is broken.
 const STALL: Duration = Duration::from_secs(60);
-/// A promotion is cancelled after this time, plus five times that of the last proof.
-const PROMOTION_TIMEOUT: Duration = Duration::from_secs(20);
-/// The hashes must differ so many times in a row. During a compaction, etcd's hash of an empty keyspace changes.
-const COMPARISONS: usize = 3;
 /// How often a snapshot is taken from etcd 3.4, which does not tell whether its accounts have changed.
 const GUESS_INTERVAL: Duration = Duration::from_secs(30);
 /// What an event takes in a step beside its key and value.
@@ -43,24 +44,39 @@ type Never = Result<Infallible, Failure>;
 pub(crate) struct Session<'a> {
     log: &'a Log,
     etcd: Etcd,
+    options: &'a FollowOptions,
+    notes: &'a SourceNotes,
     scratch: &'a Path,
     /// The TTLs of the leases that events have named.
     ttls: RefCell<BTreeMap<i64, i64>>,
     /// Whether events are on their way into the log. A large revision takes long.
     is_applying: Cell<bool>,
-    /// The duration of this session's last proof.
-    proof_took: Cell<Option<Duration>>,
+    /// Locked for writing while the source hashes. Calls beside the hash would time out and end the session, so they lock it for reading.
+    hashing: RwLock<()>,
+    /// The changes up to this revision were copied before the source compacted them.
+    intact: Cell<Revision>,
+    reachable: RefCell<Reachable>,
 }
 
 impl<'a> Session<'a> {
-    pub fn new(log: &'a Log, etcd: Etcd, scratch: &'a Path) -> Session<'a> {
+    pub fn new(
+        log: &'a Log,
+        etcd: Etcd,
+        options: &'a FollowOptions,
+        notes: &'a SourceNotes,
+        scratch: &'a Path,
+    ) -> Session<'a> {
         Session {
             log,
             etcd,
+            options,
+            notes,
             scratch,
             ttls: RefCell::default(),
             is_applying: Cell::default(),
-            proof_took: Cell::default(),
+            hashing: RwLock::default(),
+            intact: Cell::default(),
+            reachable: RefCell::default(),
         }
     }
 
@@ -74,6 +90,7 @@ impl<'a> Session<'a> {
             let mut accounts = extras.await?.map(|extras| extras.accounts).unwrap_or_default();
             accounts.is_enabled = true;
             self.log.apply(Step::Accounts(accounts)).await?;
+            self.notes.guessed.set(None);
         }
         ended
     }
@@ -84,68 +101,79 @@ impl<'a> Session<'a> {
             sleep(INTERVAL).await;
             return Ok(());
         }
+        let known = self.notes.position();
+        let found = self.look().await?.position;
+        let is_verified = self.verify(known, found).await?;
+        // A token may have expired during a hash. A read renews it, whereas etcd 3.4 tells a watch that it lacks the permission.
         self.source_revision().await?;
         tokio::select! {
-            Err(failure) = self.measure_lag() => Err(failure),
-            ended = self.follow() => ended,
+            Err(failure) = self.copy_changes() => Err(failure),
+            ended = self.follow(is_verified, found) => ended,
         }
     }
 
-    async fn follow(&self) -> Result<(), Failure> {
-        // The source may have been restored since the last session. Its history must not be joined to ours.
-        self.prove(self.revision()).await?;
+    async fn follow(&self, is_verified: bool, position: Position) -> Result<(), Failure> {
+        match is_verified {
+            true => self.copy_compaction().await?,
+            false => self.prove_newest().await?,
+        }
+        self.notes.set_position(position);
         tracing::info!(revision = self.revision(), "following etcd");
         tokio::select! {
-            Err(failure) = self.copy_changes() => Err(failure),
+            Err(failure) = self.measure_lag() => Err(failure),
             ended = self.keep_up_and_promote() => ended,
         }
     }
 
     async fn keep_up_and_promote(&self) -> Result<(), Failure> {
+        loop {
+            self.keep_up().await?;
+            if self.log.state().phase == Phase::Promoting {
+                return self.promote().await;
+            }
+            let callers = self.log.handle.standby_checks().take();
+            if let Err(failure) = self.prove_newest().await {
+                callers.answer(&Err(failure.to_string()));
+                return Err(failure);
+            }
+            // What prevents a promotion does not prevent following.
+            let checked = self.check_source().await;
+            callers.answer(&checked.map(drop).map_err(|failure| failure.to_string()));
+        }
+    }
+
+    /// Copies what no watch reports, until an operator asks for a promotion or a check.
+    async fn keep_up(&self) -> Result<(), Failure> {
         let small = async || {
             promotion::release(self.log, self).await?;
             self.copy_compaction().await?;
             self.copy_leases(false).await
         };
-        let guessed = Cell::new(None::<Instant>);
         let accounts = async || {
-            let may_guess = guessed.get().is_none_or(|at| at.elapsed() > GUESS_INTERVAL);
-            if may_guess {
-                guessed.set(Some(Instant::now()));
+            if !self.notes.snapshots.remaining().is_zero() {
+                return Ok(());
             }
-            self.copy_accounts(may_guess).await
+            let may_guess = self
+                .notes
+                .guessed
+                .get()
+                .is_none_or(|at| at.elapsed() > GUESS_INTERVAL);
+            self.copy_accounts(may_guess).await?;
+            if may_guess {
+                self.notes.guessed.set(Some(Instant::now()));
+            }
+            Ok(())
         };
         let asked = async {
-            while self.log.state().phase != Phase::Promoting {
+            while self.log.state().phase != Phase::Promoting && !self.log.handle.standby_checks().is_asked() {
                 sleep(5 * POLL).await;
             }
         };
         tokio::select! {
-            Err(failure) = repeat(small) => return Err(failure),
-            Err(failure) = repeat(accounts) => return Err(failure),
-            Err(failure) = repeat(async || self.prove(0).await.map(drop)) => return Err(failure),
-            () = asked => {}
+            Err(failure) = repeat(small) => Err(failure),
+            Err(failure) = repeat(accounts) => Err(failure),
+            () = asked => Ok(()),
         }
-        if self.etcd.is_kvorum().await {
-            let why = "the source is kvorum, which cannot be compared while it is fenced; add members to it, or restore its snapshot";
-            return Err(Failure::Trouble(why.to_owned()));
-        }
-        // What takes long is done while the source still takes writes.
-        self.copy_accounts(true).await?;
-        self.reach(self.source_revision().await?).await?;
-        let (started, limit) = (
-            Instant::now(),
-            PROMOTION_TIMEOUT + 5 * self.proof_took.get().unwrap_or_default(),
-        );
-        tracing::info!("promoting: stopping etcd's writes");
-        let promoted = tokio::time::timeout(limit, promotion::promote(self.log, self)).await;
-        promoted.map_err(|_| Failure::Trouble(format!("the promotion took more than {limit:.0?}")))??;
-        tracing::info!(
-            revision = self.log.state().proof.revision,
-            "promoted after a pause of {:.1?}",
-            started.elapsed()
-        );
-        Ok(())
     }
 
     fn local(&self) -> &dyn LocalState {
@@ -167,8 +195,15 @@ impl<'a> Session<'a> {
         self.local().facts().revision
     }
 
+    /// Fails unless the source is still the store that takes the writes.
+    async fn look(&self) -> Result<Sighting, Failure> {
+        let sighting = self.etcd.look(self.log.state().source, self.revision()).await?;
+        promotion::check_fences(self.log.id(), self.log.state().attempts, &sighting.fences)?;
+        Ok(sighting)
+    }
+
     async fn source_revision(&self) -> Result<Revision, Failure> {
-        self.etcd.revision(self.log.state().source, self.revision()).await
+        Ok(self.look().await?.revision)
     }
 
     /// Waits until the changes up to a revision are applied.
@@ -192,7 +227,16 @@ impl<'a> Session<'a> {
         // The oldest revision of the source that is not applied, and when it was seen.
         let mut awaited: Option<(Revision, Instant)> = None;
         loop {
-            let (revision, now) = (self.source_revision().await?, Instant::now());
+            let revision = match self.hashing.try_read() {
+                Ok(_no_hash) => self.source_revision().await?,
+                // The source is fenced at this revision. The contacts tell `kvorum promote` that the leader still works.
+                Err(_) if self.log.state().phase == Phase::Promoting => self.revision(),
+                Err(_) => {
+                    sleep(5 * POLL).await;
+                    continue;
+                }
+            };
+            let now = Instant::now();
             let (target, since) = *awaited.get_or_insert((revision, now));
             while self.revision() < target && now.elapsed() < INTERVAL {
                 sleep(POLL).await;
@@ -200,13 +244,8 @@ impl<'a> Session<'a> {
             awaited = awaited.filter(|_| self.revision() < target);
             let lag_ms = since.elapsed().as_millis() as u64;
             // A contact lets linearizable reads go on.
-            if self.proof_took.get().is_some() {
-                self.log.apply(Step::Contact { revision, lag_ms }).await?;
-            }
-            let is_proved = self.proof_took.get().is_some();
-            while now.elapsed() < INTERVAL && self.proof_took.get().is_some() == is_proved {
-                sleep(5 * POLL).await;
-            }
+            self.log.apply(Step::Contact { revision, lag_ms }).await?;
+            sleep(INTERVAL.saturating_sub(now.elapsed())).await;
         }
     }
 
@@ -253,9 +292,12 @@ impl<'a> Session<'a> {
                 None => unknown.push(id),
             }
         }
-        let learned = self.etcd.ttls(unknown).await?;
-        self.ttls.borrow_mut().extend(learned.iter().copied());
-        leases.extend(learned);
+        if !unknown.is_empty() {
+            let _no_hash = self.hashing.read().await;
+            let learned = self.etcd.ttls(unknown).await?;
+            self.ttls.borrow_mut().extend(learned.iter().copied());
+            leases.extend(learned);
+        }
         self.is_applying.set(true);
         self.log.apply(Step::Changes { leases, events }).await?;
         self.is_applying.set(false);
@@ -279,8 +321,16 @@ impl<'a> Session<'a> {
     }
 
     async fn copy_compaction(&self) -> Result<(), Failure> {
-        let compacted = self.etcd.compacted_above(self.local().facts().compacted).await?;
-        self.compact(compacted.unwrap_or(0)).await
+        let own = self.local().facts();
+        if let Some(compacted) = self.etcd.compacted_above(own.compacted).await? {
+            if compacted > self.intact.get() && omits_deletions(&self.etcd.status().await?.version) {
+                self.reach(compacted).await?;
+                self.check_deletions(compacted).await?;
+            }
+            self.compact(compacted).await?;
+        }
+        self.intact.set(own.revision);
+        Ok(())
     }
 
     async fn compact(&self, revision: Revision) -> Result<(), Failure> {
@@ -304,7 +354,11 @@ impl<'a> Session<'a> {
             }
         };
         if differs {
-            let accounts = self.etcd.accounts(self.scratch).await?;
+            let accounts = self
+                .notes
+                .snapshots
+                .after(self.etcd.accounts(self.scratch))
+                .await?;
             // The snapshot may be from a member that lags.
             if accounts.revision.max(1) >= own.revision() && !own.has(&accounts) {
                 self.log.apply(Step::Accounts(accounts)).await?;
@@ -312,94 +366,13 @@ impl<'a> Session<'a> {
         }
         Ok(())
     }
-
-    /// This member's hash up to a revision; `None` if that is compacted.
-    async fn hash(&self, revision: Revision) -> Result<Option<KeyspaceHash>, Failure> {
-        let hash = self.read(move |state| match state.hash_kv(revision) {
-            Err(_) if state.facts().compacted > revision => Ok(None),
-            own => own.map(|own| Some(own.answer)),
-        });
-        hash.await
-    }
-
-    /// Compares the hashes at a revision; 0 is the source's newest. Returns that revision, or `None` if compactions kept the
-    /// hashes from being comparable.
-    async fn prove(&self, at: Revision) -> Result<Option<Revision>, Failure> {
-        let mut differences = 0;
-        loop {
-            let started = Instant::now();
-            // Clients wait for these proofs. Their revision is known, so both sides can hash at the same time.
-            let is_urgent = at != 0 || self.log.state().phase == Phase::Promoting;
-            let early = OptionFuture::from(is_urgent.then(|| self.hash(at)));
-            let (theirs, early) = tokio::join!(self.etcd.hash(at), early);
-            let Some(Hash {
-                revision,
-                compacted,
-                hash,
-            }) = theirs?
-            else {
-                return Ok(None);
-            };
-            self.reach(revision).await?;
-            self.compact(compacted).await?;
-            let is_comparable =
-                |own: &KeyspaceHash| (own.revision, own.compacted.max(0)) == (revision, compacted);
-            let own = match early.transpose()?.flatten().filter(is_comparable) {
-                None => self.hash(revision).await?.filter(is_comparable),
-                early => early,
-            };
-            let Some(own) = own else { return Ok(None) };
-            if own.hash == hash {
-                self.proof_took.set(Some(started.elapsed()));
-                self.log.apply(Step::Proof { revision, hash }).await?;
-                return Ok(Some(revision));
-            }
-            differences += 1;
-            if differences == COMPARISONS {
-                return Err(Failure::Lost(format!(
-                    "at revision {revision}, etcd's HashKV is {hash} and this cluster's is {}: etcd was restored, or one of the \
-                     two is damaged",
-                    own.hash
-                )));
-            }
-            sleep(INTERVAL).await;
-        }
-    }
-}
-
-impl Source for Session<'_> {
-    async fn fences(&self) -> Result<Vec<u64>, Failure> {
-        Ok(self.etcd.corrupt().await?)
-    }
-
-    async fn set_fence(&self, fence: u64, is_up: bool) -> Result<(), Failure> {
-        Ok(self.etcd.set_corrupt(fence, is_up).await?)
-    }
-
-    async fn equalize(&self) -> Result<Revision, Failure> {
-        let revision = self.source_revision().await?;
-        self.reach(revision).await?;
-        self.copy_compaction().await?;
-        self.copy_leases(true).await?;
-        self.copy_accounts(false).await?;
-        while self.prove(0).await?.is_none_or(|proved| proved < revision) {
-            // That member of the source has not applied everything yet.
-            sleep(10 * POLL).await;
-        }
-        match self.etcd.refuses_writes().await? && self.source_revision().await? == revision {
-            true => Ok(revision),
-            false => Err(Failure::Trouble(
-                "etcd has taken writes despite the alarm that should stop them".to_owned(),
-            )),
-        }
-    }
 }
 
 async fn repeat(work: impl AsyncFn() -> Result<(), Failure>) -> Never {
+    let pause = Pause::default();
     loop {
-        let started = Instant::now();
-        work().await?;
-        sleep(INTERVAL.max(PAUSE_FACTOR * started.elapsed())).await;
+        pause.after(work()).await?;
+        sleep(pause.remaining()).await;
     }
 }
 
@@ -408,15 +381,20 @@ fn event(event: mvcc::Event) -> Option<Event> {
         mvcc::event::EventType::Put => EventKind::Put,
         mvcc::event::EventType::Delete => EventKind::Delete,
     };
-    let kv = event.kv?;
-    let kv = KeyValue {
+    Some(Event {
+        kind,
+        kv: record(event.kv?),
+        prev_kv: None,
+    })
+}
+
+fn record(kv: mvcc::KeyValue) -> KeyValue {
+    KeyValue {
         key: kv.key,
         create_revision: kv.create_revision,
         mod_revision: kv.mod_revision,
         version: kv.version,
         value: kv.value,
         lease: kv.lease,
-    };
-    let prev_kv = None;
-    Some(Event { kind, kv, prev_kv })
+    }
 }

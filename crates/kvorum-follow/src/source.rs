@@ -1,23 +1,28 @@
 //! The calls to the source.
 
+pub(crate) mod metrics;
+
 use std::io::Write;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_client::proto::etcd::{self, AlarmMember, AlarmType};
 use kvorum_client::{
-    Client, Code, Credentials, Error, Op, Options, TlsOptions, Txn, WatchOptions, Watcher, prefix_range,
+    Bytes, Client, Code, Credentials, Error, Op, Options, TlsOptions, Txn, WatchOptions, Watcher,
+    prefix_range,
 };
 use kvorum_model::Revision;
 use kvorum_mvcc::exchange::Accounts;
 
-use crate::Failure;
+use crate::continuity::Position;
+use crate::{Failure, promotion};
 
 /// The limit of a call that takes no longer in a large store.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The limit of a hash or a snapshot.
-pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// The limit of a hash.
+const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Questions about leases that are asked at once.
 const QUESTIONS_MAX: usize = 64;
 /// A key for reads whose result does not matter.
@@ -33,6 +38,8 @@ pub struct FollowOptions {
     pub tls: TlsOptions,
     /// A user with the role `root`, if authentication is on and no certificate names one.
     pub credentials: Option<Credentials>,
+    /// The quota of an etcd 3.4 or 3.5 whose client URLs do not serve `/metrics`.
+    pub quota_bytes: Option<u64>,
 }
 
 impl FollowOptions {
@@ -47,14 +54,37 @@ impl FollowOptions {
         Ok(header.map_err(|error| describe(&error))?.cluster_id)
     }
 
+    /// Fails if the source has an alarm CORRUPT: its data is then damaged, or older than that of a promoted standby.
+    pub async fn check_unfenced(&self) -> Result<(), String> {
+        let fences = Etcd::new(self, &self.endpoints)?.corrupt().await;
+        let fences = fences.map_err(|error| describe(&error))?;
+        promotion::check_fences(0, 0, &fences).map_err(|failure| failure.to_string())
+    }
+
     /// Writes a snapshot of the source to `out`.
     pub async fn snapshot(&self, out: &mut impl Write) -> Result<(), String> {
-        let saved = Etcd::new(self, &self.endpoints)?
-            .patient
-            .default_snapshot(out)
-            .await;
-        saved.map(drop).map_err(|error| describe(&error))
+        let saved = Etcd::new(self, &self.endpoints)?.snapshot(out).await;
+        saved.map_err(|error| describe(&error))
     }
+
+    fn client(&self) -> Result<Client, Error> {
+        let options = Options {
+            endpoints: self.endpoints.clone(),
+            timeout: TIMEOUT,
+            attempt_timeout: TIMEOUT / 2,
+            sessions: false,
+            credentials: self.credentials.clone(),
+        };
+        Client::over_tls(options, &self.tls)
+    }
+}
+
+/// The state of the source, read linearizably.
+pub(crate) struct Sighting {
+    pub revision: Revision,
+    pub position: Position,
+    /// The members in its alarms CORRUPT.
+    pub fences: Vec<u64>,
 }
 
 /// The source's HashKV.
@@ -68,7 +98,7 @@ pub(crate) struct Hash {
 #[derive(Clone)]
 pub(crate) struct Etcd {
     client: Client,
-    patient: Client,
+    options: Arc<FollowOptions>,
 }
 
 /// The trouble with a source that refuses the follower.
@@ -101,23 +131,48 @@ fn is_compacted(error: &Error) -> bool {
     matches!(error, Error::Rejected { message, .. } if message.ends_with("has been compacted"))
 }
 
+fn unless_compacted<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
+    match answer {
+        Err(error) if is_compacted(&error) => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+fn position(status: &etcd::StatusResponse) -> Position {
+    Position {
+        term: status.raft_term,
+        index: status.raft_index,
+    }
+}
+
+/// The member in an error of a status, if that is like `memberID:7 alarm:CORRUPT`. etcd omits the ID 0.
+fn fence_in(error: &str) -> Option<u64> {
+    let member = error.split([':', ' ']).find_map(|word| word.parse().ok());
+    error.contains("CORRUPT").then_some(member.unwrap_or(0))
+}
+
 impl Etcd {
     /// A client for some of the endpoints in `options`.
     pub fn new(options: &FollowOptions, endpoints: &[String]) -> Result<Etcd, String> {
-        let client = |timeout, attempt_timeout| {
-            let with = Options {
-                endpoints: endpoints.to_vec(),
-                timeout,
-                attempt_timeout,
-                sessions: false,
-                credentials: options.credentials.clone(),
-            };
-            Client::over_tls(with, &options.tls).map_err(|error| error.to_string())
+        let options = FollowOptions {
+            endpoints: endpoints.to_vec(),
+            ..options.clone()
         };
         Ok(Etcd {
-            client: client(TIMEOUT, TIMEOUT / 2)?,
-            patient: client(LONG_TIMEOUT, LONG_TIMEOUT)?,
+            client: options.client().map_err(|error| error.to_string())?,
+            options: Arc::new(options),
         })
+    }
+
+    /// A client for one long call, at a member that has caught up. Its token is new, and no timeout of another call closes its connection.
+    async fn dedicated(&self) -> Result<Client, Error> {
+        let client = self.options.client()?;
+        client.get(ANY_KEY).await?;
+        Ok(client)
+    }
+
+    async fn snapshot(&self, out: &mut impl Write) -> Result<(), Error> {
+        self.dedicated().await?.default_snapshot(out).await.map(drop)
     }
 
     /// The header of a linearizable read at a revision; 0 is the newest.
@@ -132,25 +187,87 @@ impl Etcd {
         header.ok_or_else(|| Error::Protocol("a response has no header".to_owned()))
     }
 
-    async fn header(&self) -> Result<etcd::ResponseHeader, Error> {
+    pub async fn header(&self) -> Result<etcd::ResponseHeader, Error> {
         self.read_at(0).await
     }
 
-    /// The newest revision. Fails unless this is the cluster `cluster`, and it has the revision `known`.
-    pub async fn revision(&self, cluster: u64, known: Revision) -> Result<Revision, Failure> {
+    /// Fails unless this is the cluster `cluster`, and it has the revision `known`.
+    pub async fn look(&self, cluster: u64, known: Revision) -> Result<Sighting, Failure> {
         let header = self.header().await?;
         if header.cluster_id != cluster {
             return Err(Failure::Trouble(format!(
-                "--follow names etcd's cluster {:x}, but the data is from {cluster:x}; if etcd was restored, follow anew with an \
-                 empty data directory",
+                "--follow names etcd's cluster {:x}, but the data is from {cluster:x}; if etcd was restored, keep this data \
+                 directory, and follow anew with another one",
                 header.cluster_id
             )));
         }
-        match header.revision < known {
-            true => Err(Failure::Lost(format!(
+        if header.revision < known {
+            return Err(Failure::Lost(format!(
                 "etcd no longer has revision {known}, so it was restored"
-            ))),
-            false => Ok(header.revision),
+            )));
+        }
+        // After the read, the same member has applied every earlier alarm. Unlike a list of alarms, its status costs no log entry.
+        let status = self.status().await?;
+        let fences = match status.header.is_some_and(|of| of.member_id == header.member_id) {
+            true => status.errors.iter().filter_map(|error| fence_in(error)).collect(),
+            false => self.corrupt().await?,
+        };
+        Ok(Sighting {
+            revision: header.revision,
+            position: position(&status),
+            fences,
+        })
+    }
+
+    pub async fn status(&self) -> Result<etcd::StatusResponse, Error> {
+        self.client.etcd_status().await
+    }
+
+    /// The position of any member of the cluster `cluster`, which may lag. `None` if none answers.
+    pub async fn position(&self, cluster: u64) -> Option<Position> {
+        let status = self.status().await.ok()?;
+        (status.header?.cluster_id == cluster).then(|| position(&status))
+    }
+
+    pub async fn members(&self) -> Result<Vec<etcd::Member>, Error> {
+        Ok(self.client.etcd_member_list(false).await?.members)
+    }
+
+    /// Reads a key at a revision. `None` if that is compacted.
+    pub async fn get_at(&self, key: Bytes, revision: Revision) -> Result<Option<etcd::RangeResponse>, Error> {
+        let request = etcd::RangeRequest {
+            key,
+            revision,
+            ..Default::default()
+        };
+        unless_compacted(self.client.range(request).await)
+    }
+
+    /// The number of keys at a revision. `None` if that is compacted.
+    pub async fn count_at(&self, revision: Revision) -> Result<Option<i64>, Error> {
+        let (key, range_end) = prefix_range(b"");
+        let request = etcd::RangeRequest {
+            key,
+            range_end,
+            revision,
+            count_only: true,
+            ..Default::default()
+        };
+        // A count takes long in a large store. As a transaction, it is sent only once.
+        let request = Some(etcd::request_op::Request::RequestRange(request));
+        let txn = etcd::TxnRequest {
+            success: vec![etcd::RequestOp { request }],
+            ..Default::default()
+        };
+        let client = self.dedicated().await?.with_timeout(LONG_TIMEOUT);
+        let Some(mut answer) = unless_compacted(client.txn(txn).await)? else {
+            return Ok(None);
+        };
+        match answer.responses.pop().and_then(|op| op.response) {
+            Some(etcd::response_op::Response::ResponseRange(range)) => Ok(Some(range.count)),
+            _ => Err(Error::Protocol(
+                "a transaction has no answer for its range".to_owned(),
+            )),
         }
     }
 
@@ -162,7 +279,7 @@ impl Etcd {
     /// Watches all keys.
     pub fn watch(&self, start_revision: Revision) -> Watcher {
         let (key, range_end) = prefix_range(b"");
-        self.client.watch(WatchOptions {
+        self.client.watch_in_fragments(WatchOptions {
             key,
             range_end,
             start_revision,
@@ -176,20 +293,22 @@ impl Etcd {
             Err(error) if is_compacted(&error) => {}
             other => return other.map(|_| None),
         }
-        // Only a refused watch tells the revision. Another member may not have the compaction yet.
+        // Only a refused watch tells the revision.
         let mut watcher = self.watch(known.max(1));
         let refusal = async { watcher.next().await.and(watcher.next().await) };
         match tokio::time::timeout(TIMEOUT, refusal).await {
             Ok(Err(Error::Compacted { compact_revision })) => Ok(Some(compact_revision)),
-            _ => Ok(None),
+            _ => Err(Error::Unavailable {
+                message: "etcd has not told the revision of its compaction".to_owned(),
+            }),
         }
     }
 
     /// The hash up to a revision; 0 is the newest. `None` if the revision is compacted.
     pub async fn hash(&self, revision: Revision) -> Result<Option<Hash>, Error> {
-        let answer = match self.patient.hash_kv(revision).await {
-            Err(error) if is_compacted(&error) => return Ok(None),
-            answer => answer?,
+        let client = self.dedicated().await?.with_timeout(LONG_TIMEOUT);
+        let Some(answer) = unless_compacted(client.hash_kv_once(revision).await)? else {
+            return Ok(None);
         };
         let newest = answer.header.map_or(0, |header| header.revision);
         Ok(Some(Hash {
@@ -248,10 +367,7 @@ impl Etcd {
             Failure::Trouble(format!("cannot read etcd's users from a snapshot: {error}"))
         };
         let mut file = tempfile::tempfile_in(scratch).map_err(|error| failed(&error))?;
-        self.patient
-            .default_snapshot(&mut file)
-            .await
-            .map_err(|error| failed(&error))?;
+        self.snapshot(&mut file).await.map_err(|error| failed(&error))?;
         let accounts = kvorum_etcd::Database::open(file).and_then(|database| database.accounts());
         accounts.map_err(|error| failed(&error))
     }

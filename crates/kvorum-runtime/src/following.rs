@@ -7,14 +7,17 @@ use kvorum_api::handle::ReplicaHandle;
 use kvorum_api::options::ServeOptions;
 use kvorum_follow::FollowOptions;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::directory::{has_data, joins_by_itself};
 use crate::ending::StartError;
 use crate::listeners::Listeners;
+use crate::peers::starting::Starting;
 use crate::restore::{RestoreOptions, Source, discard_partial, restore_from};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a new standby waits for calls of an existing cluster, unless `listen_before_founding` is set.
+const LISTEN: Duration = Duration::from_secs(3);
 const READY_POLL: Duration = Duration::from_millis(100);
 
 /// Creates the data directory from a snapshot of the source, unless the member has data or joins a cluster.
@@ -43,7 +46,9 @@ pub(crate) fn begin(
         |why: String| StartError::Other(format!("cannot follow {}: {why}", source.endpoints.join(",")));
     // With open ports, clients would hang.
     listeners.clients.clear();
+    refuse_lost_data(options, listeners, runtime, stopped)?;
     let follows = Some(runtime.block_on(source.cluster_id()).map_err(cannot)?);
+    runtime.block_on(source.check_unfenced()).map_err(cannot)?;
     tracing::info!("copying a snapshot of etcd");
     let (mut reader, mut writer) = io::pipe().map_err(StartError::other)?;
     let (mut reported, how) = (
@@ -89,6 +94,39 @@ pub(crate) fn begin(
     );
     listeners.clients = Listeners::open_clients(options).map_err(StartError::other)?;
     Ok(())
+}
+
+/// Fails if a running cluster calls this member. The first member of a standby keeps its flags when it loses its disk, and would found
+/// a second standby behind the same endpoints.
+fn refuse_lost_data(
+    options: &ServeOptions,
+    listeners: &Listeners,
+    runtime: &Runtime,
+    stopped: &watch::Receiver<bool>,
+) -> Result<(), StartError> {
+    let (notify, mut calls) = mpsc::unbounded_channel();
+    let why = "this member has an empty data directory and is checking whether its cluster already exists";
+    let _server = Starting::new(&options.name, why)
+        .reporting_to(notify)
+        .serve(listeners)?;
+    let patience = match options.listen_before_founding {
+        Duration::ZERO => LISTEN,
+        chosen => chosen,
+    };
+    let mut stopped = stopped.clone();
+    runtime.block_on(async {
+        tokio::select! {
+            Some(caller) = calls.recv() => Err(StartError::Other(format!(
+                "cannot begin a new standby: {} is empty, but member {} of a running cluster expects this member; mount its disk, or \
+                 run `kvorum member replace {}` and start it as that command says",
+                options.data_dir.display(),
+                caller.name,
+                kvorum_node::shell::word(&options.name)
+            ))),
+            () = tokio::time::sleep(patience) => Ok(()),
+            _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped),
+        }
+    })
 }
 
 /// Follows on a thread of its own until this future is dropped. Returns only if the member cannot follow, with the reason.

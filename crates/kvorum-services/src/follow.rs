@@ -1,5 +1,7 @@
 //! The service `kvorum.v1.Follow`: shows the state of a follower of etcd, and begins its promotion.
 
+use std::time::Duration;
+
 use kvorum_api::audit::Subject;
 use kvorum_api::metrics::Method;
 use kvorum_api::shared::Core;
@@ -12,6 +14,12 @@ use crate::Context;
 
 /// A promotion begins only if the lag and the age of its measurement are below this. The source's writers wait for the lag.
 const BEHIND_MS_MAX: u64 = 5000;
+/// With this metadata, `Status` first compares the hashes and checks what a promotion needs.
+const CHECK_METADATA: &str = "kvorum-check";
+/// How often a waiting check looks whether this member can still carry it out.
+const CHECK_POLL: Duration = Duration::from_millis(200);
+const NO_SPACE: &str = "this cluster has reached its quota or filled a disk, so it would refuse writes; raise its quota, or compact \
+                        etcd and run `kvorum defrag`";
 
 #[derive(Clone, Debug)]
 pub(crate) struct FollowService(pub Core);
@@ -22,6 +30,13 @@ impl FollowService {
             let context = Context::of(&request, &self.0.handle)?;
             self.0.require_token(&context, Subject::Nothing)?;
             self.0.require_user(&context).await?;
+            if request
+                .metadata()
+                .get(CHECK_METADATA)
+                .is_some_and(|value| value == "true")
+            {
+                self.check(&context).await?;
+            }
             Ok(self.response())
         };
         self.0.counted(Method::Kvorum, call).await
@@ -40,6 +55,31 @@ impl FollowService {
             Ok(self.response())
         };
         self.0.counted(Method::Kvorum, call).await
+    }
+
+    /// Waits until this member, as the leader, has compared the hashes and checked the source.
+    async fn check(&self, context: &Context) -> Result<(), Status> {
+        if self.begin(context).await?.is_none() {
+            return Err(refusal("the promotion has already begun; see `kvorum status`"));
+        }
+        let handle = &self.0.handle;
+        let is_at_work = || {
+            let state = self.response();
+            handle.leader() == handle.identity().member_id
+                && state.phase() == FollowPhase::Following
+                && state.trouble.is_empty()
+        };
+        let mut answer = handle.standby_checks().ask();
+        while is_at_work() {
+            match tokio::time::timeout(CHECK_POLL, &mut answer).await {
+                Ok(Ok(result)) => return result.map_err(|why| refusal(&why)),
+                Ok(Err(_)) => break,
+                Err(_) => {}
+            }
+        }
+        Err(Status::failed_precondition(
+            "kvorum: cannot check: this member does not lead, or was interrupted; see `kvorum status`, and try again",
+        ))
     }
 
     /// The step that begins the promotion; `None` if it has begun.
@@ -61,17 +101,16 @@ impl FollowService {
             FollowPhase::Stopped => format!("this cluster has stopped following: {}", state.why),
             _ if !state.trouble.is_empty() => state.trouble,
             _ if !is_compared => {
-                "the leader has not compared the hashes yet; try again when `kvorum status` shows a new proof"
+                "the leader has not checked etcd's history yet; try again when `kvorum status` shows a new lag"
                     .to_owned()
             }
             _ if state.lag_ms.max(state.contact_age_ms) > BEHIND_MS_MAX => {
                 "this cluster is behind etcd; try again when `kvorum status` shows no lag".to_owned()
             }
+_ if self.0.lacks_space() => NO_SPACE.to_owned(),
             _ => return Ok(Some(Step::Begin(state.promotions + 1))),
         };
-        Err(Status::failed_precondition(format!(
-            "kvorum: cannot promote: {why}"
-        )))
+        Err(refusal(&why))
     }
 
     fn response(&self) -> FollowResponse {
@@ -101,4 +140,8 @@ impl FollowService {
             why: following.why.clone(),
         }
     }
+}
+
+fn refusal(why: &str) -> Status {
+    Status::failed_precondition(format!("kvorum: cannot promote: {why}"))
 }

@@ -26,7 +26,7 @@ use crate::passwords::Passwords;
 use crate::pending::{Answer, Kind, Pending};
 #[allow(deprecated)]
 pub use crate::released::StoreFigures;
-use crate::shared::following::AskSource;
+use crate::shared::following::{AskSource, StandbyChecks};
 use crate::tokens::Tokens;
 
 /// Limit for the records in the answer to [`ReplicaHandle::write`], in bytes. Writes of clients have a budget instead.
@@ -92,6 +92,7 @@ struct Shared {
     tokens: Tokens,
     passwords: Passwords,
     source: OnceLock<AskSource>,
+    standby_checks: StandbyChecks,
     wanted: OnceLock<Wanted>,
     // Copies of the fields of `node` that every request needs, readable without a lock.
     term: AtomicU64,
@@ -141,6 +142,7 @@ pub fn replica_handle<X: Send + 'static>(
         tokens: Tokens::new(options.auth.token_ttl),
         passwords: Passwords::new(options.auth.bcrypt_cost),
         source: OnceLock::new(),
+        standby_checks: StandbyChecks::default(),
         wanted: OnceLock::new(),
         state,
         answered: <(AtomicU64, AtomicU64)>::default(),
@@ -501,6 +503,11 @@ impl ReplicaHandle {
     /// Lets linearizable reads ask the source of a follower. Only the first call counts.
     pub fn set_source(&self, ask: AskSource) {
         self.0.source.get_or_init(|| ask);
+    }
+
+    /// The checks of a standby that wait for this member.
+    pub fn standby_checks(&self) -> &StandbyChecks {
+        &self.0.standby_checks
     }
 
     /// Notes that the cluster looks after itself. Only the first call counts.

@@ -1,11 +1,13 @@
 //! What is different for requests while the cluster follows etcd: writes are refused, and linearizable reads ask the source.
 
 use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use kvorum_model::Revision;
+use kvorum_model::{Alarm, Revision};
 use kvorum_mvcc::follow::{Following, Phase};
 use kvorum_proto::Outcome;
+use tokio::sync::oneshot;
 use tonic::Status;
 
 use crate::context::Context;
@@ -21,6 +23,45 @@ const MARGIN: Duration = Duration::from_millis(200);
 pub type SourceRevision = Pin<Box<dyn Future<Output = Result<Revision, String>> + Send>>;
 /// Reads the revision of a follower's source linearizably. It gets the follower's state and revision.
 pub type AskSource = Box<dyn Fn(&Following, Revision) -> SourceRevision + Send + Sync>;
+
+/// The requests of operators to compare a standby with its source. Those that wait together share one hash.
+#[derive(Debug, Default)]
+pub struct StandbyChecks(Mutex<Vec<CheckCaller>>);
+
+type CheckCaller = oneshot::Sender<Result<(), String>>;
+
+impl StandbyChecks {
+    /// Adds a request. Dropping the receiver withdraws it.
+    pub fn ask(&self) -> oneshot::Receiver<Result<(), String>> {
+        let (caller, answer) = oneshot::channel();
+        self.callers().push(caller);
+        answer
+    }
+
+    /// Whether a request waits.
+    pub fn is_asked(&self) -> bool {
+        !self.callers().is_empty()
+    }
+
+    /// Removes the waiting requests, for a check that begins now.
+    pub fn take(&self) -> StandbyChecks {
+        StandbyChecks(Mutex::new(std::mem::take(&mut *self.callers())))
+    }
+
+    /// Answers all requests.
+    pub fn answer(self, result: &Result<(), String>) {
+        for caller in self.callers().drain(..) {
+            // The caller may have given up.
+            let _ = caller.send(result.clone());
+        }
+    }
+
+    fn callers(&self) -> MutexGuard<'_, Vec<CheckCaller>> {
+        let mut callers = self.0.lock().expect("no panic while held");
+        callers.retain(|caller| !caller.is_closed());
+        callers
+    }
+}
 
 impl ReplicaHandle {
     /// Fails if the cluster follows etcd. Call this only if [`crate::local::LocalState::is_following`].
@@ -39,6 +80,12 @@ impl ReplicaHandle {
 }
 
 impl Core {
+    /// Whether this member would refuse puts for lack of space. A standby copies its source regardless of the quota.
+    pub fn lacks_space(&self) -> bool {
+        !self.is_within_quota(super::RECORD_OVERHEAD_BYTES)
+            || self.alarms().iter().any(|(alarm, _)| *alarm == Alarm::NoSpace)
+    }
+
     /// Waits until this member has all changes that the source has acknowledged. A linearizable read of keys calls this after
     /// [`Core::barrier`]. Returns at once unless the cluster follows etcd.
     pub async fn source_barrier(&self, context: &Context) -> Result<(), Status> {

@@ -281,3 +281,20 @@ fn planted_bugs_are_found() {
         assert!((0..5000).any(is_found), "bug {}", bug as u8);
     }
 }
+
+#[test]
+fn only_fences_of_known_attempts_are_own() {
+    let second = 7 << 32 | 2;
+    assert!(check_fences(7, 2, &[second - 1, second]).is_ok());
+    assert!(check_fences(7, 1, &[second]).is_err());
+    assert!(check_fences(8, 2, &[second]).is_err());
+    assert!(check_fences(0, 0, &[0]).is_err());
+}
+
+#[test]
+fn followed_member_needs_a_majority() {
+    assert!(check_majority(1, &[]).is_ok());
+    assert!(check_majority(1, &[1, 2]).is_ok());
+    assert!(check_majority(1, &[2]).is_err());
+    assert!(check_majority(1, &[2, 2]).is_err());
+}

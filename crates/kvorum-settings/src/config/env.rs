@@ -9,13 +9,14 @@ use crate::start::Variables;
 const PREFIX: &str = "KVORUM_";
 /// The `KVORUM_*` variables that are not member settings. They are options of commands, which read them from the
 /// environment only.
-const ELSEWHERE: [&str; 14] = [
+const ELSEWHERE: [&str; 15] = [
     "KVORUM_CONFIG",
     "KVORUM_FORMER_DATA_DIR",
     "KVORUM_FOLLOW",
     "KVORUM_FOLLOW_CACERT",
     "KVORUM_FOLLOW_CERT",
     "KVORUM_FOLLOW_KEY",
+    "KVORUM_FOLLOW_QUOTA_BYTES",
     "KVORUM_FOLLOW_USER",
     "KVORUM_CONTEXT",
     "KVORUM_ENDPOINTS",

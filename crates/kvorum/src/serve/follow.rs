@@ -45,6 +45,15 @@ pub(super) struct FollowArgs {
         hide_short_help = true
     )]
     follow_user: Option<UserArg>,
+    /// The --quota-backend-bytes of an etcd 3.4 or 3.5 whose client URLs do not serve /metrics
+    #[arg(
+        long,
+        env = "KVORUM_FOLLOW_QUOTA_BYTES",
+        value_name = "BYTES",
+        requires = "follow",
+        hide_short_help = true
+    )]
+    follow_quota_bytes: Option<u64>,
 }
 
 impl FollowArgs {
@@ -58,6 +67,7 @@ impl FollowArgs {
         options.tls.ca_file.clone_from(&self.follow_cacert);
         options.tls.cert_file.clone_from(&self.follow_cert);
         options.tls.key_file.clone_from(&self.follow_key);
+        options.quota_bytes = self.follow_quota_bytes;
         options.credentials = self.follow_user.as_ref().map(UserArg::credentials).transpose()?;
         options
             .validate()

@@ -1,5 +1,7 @@
 //! kvorum follows a running etcd, and takes over from it.
 
+mod safety;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -33,6 +35,7 @@ fn follower(name: &str, source: &Cluster, more: &[&str]) -> Member {
         &urls,
         "--election-timeout=500ms",
         "--heartbeat-interval=100ms",
+        "--listen-before-founding=1ms",
     ];
     let mut member = Member::new(name, source.dir.path(), &[&settings, more].concat());
     member.start();
@@ -46,18 +49,47 @@ async fn state(client: &Client, what: &str, holds: impl Fn(&FollowResponse) -> b
     .await
 }
 
-/// Waits for a proof and a contact that are newer than this call.
-async fn proved(client: &Client) {
+/// Waits for a proof, and for a contact that is newer than this call.
+async fn in_contact(client: &Client) {
     let since = std::time::Instant::now();
     let is_new = |age_ms: u64| u128::from(age_ms) < since.elapsed().as_millis();
     let is_proved = |state: &FollowResponse| {
         assert_ne!(state.phase(), FollowPhase::Stopped, "{state:?}");
-        state.proof_revision != 0
-            && is_new(state.proof_age_ms)
-            && is_new(state.contact_age_ms)
-            && state.trouble.is_empty()
+        state.proof_revision != 0 && is_new(state.contact_age_ms) && state.trouble.is_empty()
     };
     state(client, "a proof", is_proved).await;
+}
+
+/// Lets the standby compare the hashes. Returns what the command prints.
+async fn check(endpoints: &str, more: &[&str]) -> String {
+    let line = [&["promote", "--check", "--endpoints", endpoints], more].concat();
+    eventually("the check", PATIENCE, async || {
+        let ran = try_run(&line).await;
+        (ran.code == Some(0)).then_some(ran.stdout)
+    })
+    .await
+}
+
+/// The number of hashes that a member of etcd has computed since its start.
+async fn hashes(etcd: &Member) -> u64 {
+    use std::io::{Read, Write};
+    let address = etcd.client.clone();
+    let fetch = move || {
+        let mut stream = std::net::TcpStream::connect(address).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        // HTTP/1.0 has no chunks, which could split the line.
+        stream
+            .write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n")
+            .unwrap();
+        let mut text = String::new();
+        stream.read_to_string(&mut text).unwrap();
+        text
+    };
+    let metrics = tokio::task::spawn_blocking(fetch).await.unwrap();
+    let count = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("etcd_mvcc_hash_rev_duration_seconds_count "));
+    count.unwrap().parse().unwrap()
 }
 
 async fn promote(endpoints: &str, more: &[&str]) {
@@ -80,7 +112,7 @@ async fn a_follower_copies_a_random_history_and_takes_over_under_writes() {
         );
         write_history(old, &mut draw, &server, None, true).await;
         let new = follower("new", &etcd, &["--follow-user=root:root"]);
-        proved(&client_as(&new, None).await).await;
+        in_contact(&client_as(&new, None).await).await;
         // The random requests compact to the newest revision, which no follower is sure to survive.
         write_history(old, &mut draw, &server, None, false).await;
         add_users(old).await;
@@ -129,7 +161,7 @@ async fn a_follower_copies_a_random_history_and_takes_over_under_writes() {
         ] {
             assert!(refused.unwrap().to_string().contains("kvorum promote"));
         }
-        proved(&ours).await;
+        check(&new.client, &["--user=root:root"]).await;
         let shown = run(&["status", "--endpoints", &new.client, "--user=root:root"]).await;
         assert!(
             shown.contains("The lag was") && shown.contains("HashKV was equal"),
@@ -298,19 +330,21 @@ async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
         }
     }
     write("without etcd's leader").await;
+    // Any member leads the command to the leader.
+    check(&members[2].client, &[]).await;
 
-    // Another follower's fence cancels the promotion, and stays.
+    // Another standby's fence prevents or cancels the promotion, and stays.
     let foreign = AlarmMember {
         member_id: 7,
         alarm: AlarmType::Corrupt.into(),
     };
-    proved(&ours).await;
+    in_contact(&ours).await;
     theirs.raise_alarm(foreign).await.unwrap();
     let is_cancelled = async || {
         try_run(&["promote", "--endpoints", &all])
             .await
             .stderr
-            .contains("another follower")
+            .contains("another standby")
             .then_some(())
     };
     eventually("the promotion is cancelled", PATIENCE, is_cancelled).await;
@@ -322,8 +356,11 @@ async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
     .await;
     theirs.disarm(foreign).await.unwrap();
 
+    let proof = ours.follow_status().await.unwrap().proof_revision;
+    write("after the proof").await;
+
     // The leader dies during a promotion, which cannot end while etcd is paused.
-    proved(&ours).await;
+    in_contact(&ours).await;
     let running: Vec<usize> = (0..3).filter(|at| etcd.members[*at].is_running()).collect();
     running
         .iter()
@@ -350,9 +387,14 @@ async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
     })
     .await;
     write("without the follower's leader").await;
+    assert_eq!(
+        ours.follow_status().await.unwrap().proof_revision,
+        proof,
+        "an election costs no hash"
+    );
 
     // Leases expire only after the promotion.
-    proved(&ours).await;
+    in_contact(&ours).await;
     assert_eq!(
         ours.get("leased").await.unwrap(),
         theirs.get("leased").await.unwrap()
@@ -379,7 +421,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
     put("followed").await;
     let mut members = ["compacted", "restored"].map(|name| follower(name, &etcd, &[]));
     for member in &mut members {
-        proved(&client_as(member, None).await).await;
+        in_contact(&client_as(member, None).await).await;
         member.kill().await;
     }
     let stops = async |member: &mut Member, words: &str| {
@@ -422,7 +464,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
     stops(&mut members[1], "was restored").await;
 
     let mut open = follower("open", &etcd, &[]);
-    proved(&client_as(&open, None).await).await;
+    in_contact(&client_as(&open, None).await).await;
     add_users(&etcd.members[0]).await;
     let (anonymous, local) = (
         open.client(),
@@ -479,7 +521,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
         start(&mut etcd, 0, Etcd, &[]);
         client_as(&etcd.members[0], None).await;
         let new = follower("bumped", &etcd, &[]);
-        proved(&client_as(&new, None).await).await;
+        in_contact(&client_as(&new, None).await).await;
         theirs.put("other", "v").await.unwrap();
         let revision = put("after the bump").await;
         new.client().get("key").await.unwrap();
