@@ -221,7 +221,9 @@ pub(super) fn etcds_log_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 pub(super) fn is_of_store(name: &str) -> bool {
-    name.starts_with("g-") || name.starts_with("CURRENT")
+    ["CURRENT", "g-", "damaged-", "placeholder"]
+        .iter()
+        .any(|own| name.starts_with(own))
 }
 
 /// Whether a file belongs to kvorum's log.

@@ -23,6 +23,8 @@ use crate::restore::state::{State, new_store};
 const PAUSE: Duration = Duration::from_millis(50);
 /// Between two lines about the progress of a conversion, and before the first warning of a wait.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+/// A forced cluster skips so many terms, because the lost members may have held elections without this one.
+const FORCED_TERMS: u64 = 1000;
 const WHY: &str = "this member is taking over its data directory from etcd";
 
 /// A member whose etcd directory is open and locked.
@@ -35,6 +37,7 @@ pub(crate) struct Adopter<'a> {
     /// The members before and after a pending change.
     pub(crate) members: Vec<MemberRecord>,
     own: Evidence,
+    is_forced: bool,
     /// The size of the records in the database; 0 until they are read.
     data_bytes: u64,
     /// When this process has begun to convert the directory.
@@ -69,6 +72,7 @@ impl<'a> Adopter<'a> {
             configuration,
             members: members.collect(),
             own,
+            is_forced: false,
             data_bytes: 0,
             converted_at: None,
         };
@@ -104,6 +108,7 @@ impl<'a> Adopter<'a> {
         self.own.latest = Configuration::of_voters([own.member]);
         // Its peer address is the one in its flags from now on.
         self.members.clear();
+        self.is_forced = true;
         self.convert(&watch::channel(false).1)?;
         self.choose(Choice::Founder(own), &Round::default())
     }
@@ -315,11 +320,14 @@ impl<'a> Adopter<'a> {
                 );
             }
         }
-        let heritage = Heritage {
-            term: self.etcd.term(),
-            addresses: match self.members.is_empty() {
-                true => Vec::new(),
-                false => self.listed_addresses(),
+        let heritage = match self.is_forced {
+            true => Heritage {
+                term: self.etcd.term() + FORCED_TERMS,
+                addresses: Vec::new(),
+            },
+            false => Heritage {
+                term: self.etcd.term(),
+                addresses: self.listed_addresses(),
             },
         };
         // Even after an error the choice may be on disk, and then the store must stay.

@@ -15,11 +15,18 @@ use super::files::{Files, etcds_log_files, is_of_log, is_of_store};
 use super::moves::{entries_named, move_into, remove_file, remove_if_empty, rename};
 use super::{BACKUP, SwapError, choosing, fence, message};
 use crate::directory::identity::Identity;
+use crate::directory::yielded;
 
 /// Exists while files move. It names the directory for kvorum's data.
 pub(super) const JOURNAL: &str = "unswapping";
 /// The files of a member beside its log and its store.
-const MEMBER_FILES: [&str; 4] = ["identity", "identity.tmp", "vote", ".force-new-cluster-used"];
+const MEMBER_FILES: [&str; 5] = [
+    yielded::FILE,
+    "identity",
+    "identity.tmp",
+    "vote",
+    ".force-new-cluster-used",
+];
 
 /// A directory that can go back to etcd. It is locked until this value is dropped.
 pub struct Unswap {

@@ -321,6 +321,7 @@ async fn kvorum_changes_nothing_beside_etcd_or_in_a_minority_until_it_is_forced(
         ids(&cluster.members[0], None).await,
         (before.0, before.1, vec![before.1])
     );
+    assert!(term(&writer).await > 1000, "the others may have held elections");
     assert!(writer.get("kept").await.unwrap().is_some());
     start(&mut cluster, 1, Kvorum, &[]);
     assert_eq!(cluster.members[1].ended(PATIENCE).await.code(), Some(1));
