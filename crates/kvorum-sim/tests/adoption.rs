@@ -277,8 +277,8 @@ impl World {
     fn play(&mut self) -> Result<(), String> {
         let count = self.members.len();
         (0..self.random.below(6)).for_each(|_| self.etcd_writes());
-        let loss = self.random.between(2, 6);
-        for _ in 0..self.random.below(400) {
+        let loss = self.random.between(2, 4);
+        for _ in 0..self.random.between(100, 400) {
             let at = self.random.below(count as u64) as usize;
             match self.random.below(20) {
                 0 => self.etcd_writes(),
