@@ -311,7 +311,7 @@ fn number(value: &[u8]) -> Result<u64, Error> {
 }
 
 /// etcd accepts names that are not UTF-8. They get escapes such as `\xe4`.
-fn text(name: Vec<u8>) -> String {
+pub(crate) fn text(name: Vec<u8>) -> String {
     String::from_utf8(name).unwrap_or_else(|error| error.as_bytes().escape_ascii().to_string())
 }
 

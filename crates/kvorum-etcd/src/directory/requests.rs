@@ -15,7 +15,7 @@ use prost::{Message, Oneof};
 
 use super::Replay;
 use crate::schema::{self, decode};
-use crate::{Error, damaged};
+use crate::{Error, damaged, database};
 
 /// The part that a request of the v2 API has, whether it is wrapped in a [`Request`] or not.
 #[derive(Clone, Message)]
@@ -26,8 +26,8 @@ struct V2 {
 
 #[derive(Clone, Message)]
 struct Header {
-    #[prost(string, tag = "2")]
-    user: String,
+    #[prost(bytes = "vec", tag = "2")]
+    user: Vec<u8>,
     #[prost(uint64, tag = "3")]
     auth_revision: u64,
 }
@@ -135,7 +135,10 @@ pub(super) fn translate(index: u64, data: Bytes, replay: &Replay) -> Result<Opti
         command.validate(&widest).map_err(|error| unsupported(&error))?;
     }
     let named = header.filter(|header| !header.user.is_empty());
-    let named = named.map(|Header { user, auth_revision }| Caller { user, auth_revision });
+    let named = named.map(|Header { user, auth_revision }| Caller {
+        user: database::text(user),
+        auth_revision,
+    });
     let caller = match command {
         // etcd checks these before the log only.
         Command::Compact(_) | Command::SetAlarm { .. } => None,
@@ -180,16 +183,35 @@ fn command(change: Change, replay: &Replay) -> Result<Option<Command>, Error> {
         },
         Change::EnableAuth(()) => auth(AuthCommand::Enable),
         Change::DisableAuth(()) => auth(AuthCommand::Disable),
-        Change::AddUser(user) => auth(AuthCommand::UserAdd {
-            password: hash(&user.password, &user.hashed_password, replay)?,
-            no_password: user.options.is_some_and(|options| options.no_password),
-            name: user.name,
-        }),
+        Change::AddUser(user) => {
+            let no_password = user.options.is_some_and(|options| options.no_password);
+            let password = if no_password {
+                Secret::default()
+            } else if user.hashed_password.is_empty() {
+                hash(&user.password, replay)?
+            } else {
+                logged_hash(&user.hashed_password)
+                    .ok_or_else(|| damaged("a password in the log is malformed"))?
+            };
+            auth(AuthCommand::UserAdd {
+                name: user.name,
+                password,
+                no_password,
+            })
+        }
         Change::DeleteUser(user) => auth(AuthCommand::UserDelete { name: user.name }),
-        Change::SetPassword(user) => auth(AuthCommand::UserChangePassword {
-            password: hash(&user.password, &user.hashed_password, replay)?,
-            name: user.name,
-        }),
+        Change::SetPassword(user) => {
+            let password = match user.hashed_password.is_empty() && !user.password.is_empty() {
+                true => Some(hash(&user.password, replay)?),
+                false => logged_hash(&user.hashed_password),
+            };
+            // This hash can come from a client. etcd refuses a malformed one when it applies the entry.
+            let Some(password) = password else { return Ok(None) };
+            auth(AuthCommand::UserChangePassword {
+                name: user.name,
+                password,
+            })
+        }
         Change::GrantRole(grant) => auth(AuthCommand::UserGrantRole {
             name: grant.user,
             role: grant.role,
@@ -217,16 +239,17 @@ fn command(change: Change, replay: &Replay) -> Result<Option<Command>, Error> {
     }))
 }
 
-/// The hash of a password. etcd 3.4 logs the password itself, and later versions log its hash.
-fn hash(password: &str, hashed: &str, replay: &Replay) -> Result<Secret, Error> {
-    let hash = match hashed.is_empty() && !password.is_empty() {
-        true => bcrypt::hash(password, replay.bcrypt_cost)
-            .ok()
-            .map(String::into_bytes),
-        false => STANDARD.decode(hashed).ok(),
-    };
-    let hash = hash.ok_or_else(|| damaged("a password in the log is malformed"))?;
+/// etcd 3.4 logs the password itself, which may be empty.
+fn hash(password: &str, replay: &Replay) -> Result<Secret, Error> {
+    let hash = bcrypt::hash(password, replay.bcrypt_cost);
+    let hash = hash.map_err(|_| damaged("a password in the log is malformed"))?;
     Ok(Secret(hash.into()))
+}
+
+/// Later versions log the hash, in base64. Go's decoder skips line ends.
+fn logged_hash(base64: &str) -> Option<Secret> {
+    let hash = STANDARD.decode(base64.replace(['\r', '\n'], "")).ok()?;
+    Some(Secret(hash.into()))
 }
 
 /// The length of the longest key that a command may put.
@@ -243,5 +266,35 @@ pub(super) fn key_bytes(command: &Command) -> usize {
         Command::Put(put) => put.key.len(),
         Command::Txn(txn) => of_txn(txn),
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn stored_hash(change: Change) -> Option<String> {
+        let Command::Auth(
+            AuthCommand::UserAdd { password, .. } | AuthCommand::UserChangePassword { password, .. },
+        ) = command(change, &Replay::new(1000, 4)).unwrap()?
+        else {
+            panic!("the command sets no password");
+        };
+        Some(String::from_utf8(password.0.into()).unwrap())
+    }
+
+    #[test]
+    fn passwords_in_the_log_are_read_as_etcd_reads_them() {
+        let empty = stored_hash(Change::AddUser(pb::AuthUserAddRequest::default()));
+        assert!(bcrypt::verify("", &empty.unwrap()).unwrap());
+        let set = |base64: &str| {
+            stored_hash(Change::SetPassword(pb::AuthUserChangePasswordRequest {
+                hashed_password: base64.to_owned(),
+                ..Default::default()
+            }))
+        };
+        assert_eq!(set("aGFz\naA==\n").as_deref(), Some("hash"));
+        assert_eq!(set("$2a$10$not base64"), None);
     }
 }
