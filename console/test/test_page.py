@@ -137,7 +137,7 @@ def check_page_with_undo_that_ignores_leases(page, store):
     page.click("Revert 1 key")
     page.sees("Reverted 1 key")
     store.put({"old/lock": "mine"}, store.grant(600))
-    page.click("Preview")
+    page.go("keys", path="old/", tab="undo", to=str(good + 1))
     page.sees("runs kvorum 0.3.0")
     assert store.values("old/") == {b"old/b": b"3", b"old/lock": b"mine"}
 
