@@ -1,5 +1,7 @@
 //! Code that all services of a member use: the handle to its replica, permissions, reads, routes, the audit log, and
 //! the options of a member. The services, sockets, threads and files are in other crates.
+//!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // Clippy's `disallowed_methods` forbids reading the clock, but this crate needs the clock for request deadlines.
 #![allow(clippy::disallowed_methods)]

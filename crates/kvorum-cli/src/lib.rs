@@ -1,4 +1,6 @@
 //! Shared code of the commands: options, output, exit codes, and parsers for text files, sizes, durations and times.
+//!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]

@@ -1,4 +1,6 @@
 //! The client commands of `kvorum`, its tools for backups and certificates, and etcdctl's commands.
+//!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]

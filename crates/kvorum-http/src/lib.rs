@@ -1,4 +1,6 @@
 //! The HTTP/1.1 APIs of a member: REST, etcd's JSON gateway, the APIs of the replaced systems, and the console.
+//!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // Deadlines of requests need the clock, which clippy.toml disallows by default.
 #![allow(clippy::disallowed_methods)]

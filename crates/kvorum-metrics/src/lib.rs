@@ -1,4 +1,6 @@
 //! Counters and histograms for hot paths, and their output in Prometheus' text format.
+//!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 mod exposition;
 mod histogram;

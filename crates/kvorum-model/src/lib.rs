@@ -1,6 +1,8 @@
 //! The words of kvorum: keys, requests, commands, replies, events, errors and limits, and the versioned
 //! encoding of a command.
 //!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
+//!
 //! Nothing here does IO, reads a clock, or knows of consensus. The meaning of requests and answers is that of
 //! etcd's v3 API (`etcdserverpb`, `mvccpb`); what etcd has no words for is documented where it stands.
 

@@ -1,6 +1,8 @@
 //! The replicated state machine: one revisioned keyspace with transactions, history, leases and sessions, on a narrow
 //! [`Store`] trait.
 //!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
+//!
 //! It must not know consensus, sockets, async or the wall clock: entries come in by index, time comes in with the
 //! entries, and every replica that applies the same entries writes the same bytes and gives the same replies.
 //!

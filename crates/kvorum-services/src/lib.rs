@@ -1,5 +1,7 @@
 //! The native services: etcd's API, `kvorum.v1`, and gRPC's health service.
 //!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
+//!
 //! A service converts each request to a command for the replica or to a read of the local state. It then converts the
 //! result to a response. The services themselves store no data.
 

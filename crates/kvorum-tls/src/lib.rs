@@ -1,6 +1,8 @@
 //! TLS for servers and clients: certificates and keys from files, and the checks that each side makes of the other.
 //! Listening sockets are in another crate. This crate also reads the keys that sign tokens ([`keys`]).
 //!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
+//!
 //! Error messages name the file and say what to do. The settings in them are those of `kvorum serve` and `etcd`.
 
 // Certificates expire, and files are checked for changes.
