@@ -154,7 +154,7 @@ class Cluster:
         flags = ["serve", f"--listen-client={machine.client}", f"--listen-peer={machine.peer}", "--drain-timeout=1s"]
         if self.kind is Kind.DISCOVER:
             flags += [f"--discover={peers(self.machines)}", f"--cluster-size={len(self.members)}"]
-        elif machine.joins:
+        elif machine.joins and self.members != [machine]:
             flags.append("--join")
         if machine.disk.is_log_apart:
             flags.append(f"--log-dir={machine.disk.log}")

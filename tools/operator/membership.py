@@ -15,6 +15,12 @@ def found(world: World, *first_flags: str) -> None:
     for member in cluster.members:
         member.data = Data.INTACT
         member.joins = False
+    if first_flags:
+        # kvorum refuses --store-dir together with a source for the founding.
+        disk = cluster.members[0].disk
+        if disk.store.exists():
+            disk.store.rename(disk.home / world.new_path("disks", "unused").name)
+        disk.is_store_apart = False
     world.start(cluster.members[:1], *first_flags)
     world.start(cluster.members)
     if cluster.kind is Kind.DISCOVER:

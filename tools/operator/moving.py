@@ -257,6 +257,31 @@ def disturb_standby(world: World, standby: Cluster) -> None:
     wait_for_standby(world, standby.intact)
 
 
+def find_promoted(world: World) -> list[Machine]:
+    """An emptied first member may be a standby of its own, and be the promoted one. Returns the other side."""
+    cluster = world.cluster
+
+    def takes_writes() -> Machine:
+        for member in cluster.started:
+            with suppress(NotYet):
+                world.oracle.write(member.client_port)
+                return member
+        raise NotYet("none does")
+
+    promoted = world.wait("a promoted member takes a write", takes_writes)
+    if promoted.data is Data.INTACT:
+        return [member for member in cluster.members if member.data is Data.LOST]
+    world.note(f"{promoted.name} is promoted alone")
+    outsiders = cluster.intact
+    cluster.members = [promoted]
+    # The location belongs to the other side.
+    cluster.backup = None
+    promoted.data = Data.INTACT
+    for outsider in outsiders:
+        outsider.data = Data.STRANGE
+    return outsiders
+
+
 def follow_and_promote(world: World) -> None:
     """Clients write to both sides all the time, and the promoted cluster owes what either has acknowledged."""
     ensure_majority(world)
@@ -272,9 +297,12 @@ def follow_and_promote(world: World) -> None:
             world.oracle.write(member.client_port)
             raise Violation(f"etcd's member {member.name} takes a write after the promotion")
     world.cluster = standby
-    world.standby = []
+    outsiders = find_promoted(world)
     check(world)
-    world.stop(source.machines, kill=True)
-    world.stop([member for member in standby.members if member.data is Data.LOST], kill=True)
+    for outsider in outsiders:
+        with suppress(NotYet):
+            world.oracle.read(outsider.name, outsider.client_port, 1.0)
+    world.stop(source.machines + outsiders, kill=True)
+    world.standby = []
     standby.flags = []
     finish(world, [machine.disk for machine in source.machines])

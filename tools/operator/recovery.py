@@ -185,7 +185,7 @@ def restore_moment(world: World, backup: Path, writes: frozenset[Write], size: i
 
 
 def restore_backup(world: World) -> None:
-    """Restores the newest moment. The operator may then find that an earlier one was the right one."""
+    """Restores the newest moment. Clients use it, and then the operator may restore once more."""
     ensure_majority(world)
     backup = world.cluster.backup
     assert backup
@@ -196,7 +196,8 @@ def restore_backup(world: World) -> None:
     revision = max(write.revision for write in writes)
     wait_for_backup(world, backup, revision)
     size = world.random.choice([1, 1, 3])
-    restore_moment(world, backup, writes, size, None)
+    # Members that are restored one by one need a fixed moment.
+    restore_moment(world, backup, writes, size, None if size == 1 else revision)
     if world.chance(0.5):
         restore_moment(world, backup, writes, size, revision)
 

@@ -1,5 +1,6 @@
 """The table of steps, and one run of them."""
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -69,12 +70,13 @@ def table(world: World) -> list[Step]:
     ]
 
 
-def choose(world: World) -> Step:
+def choose(world: World, favored: str | None) -> Step:
     possible = [step for step in table(world) if step.is_possible]
-    return world.random.choices(possible, [step.weight for step in possible])[0]
+    weights = [step.weight * (20 if favored and re.search(favored, step.act.__name__) else 1) for step in possible]
+    return world.random.choices(possible, weights)[0]
 
 
-def play(world: World, steps: int) -> None:
+def play(world: World, steps: int, favored: str | None) -> None:
     """Raises `Violation` at the first one."""
     journal = world.root / "steps.log"
     membership.found(world)
@@ -83,7 +85,7 @@ def play(world: World, steps: int) -> None:
     # A run does not end with a lost majority, because only a cluster that serves shows what it has kept.
     while number < steps or len(world.cluster.intact) < world.cluster.majority:
         number += 1
-        step = choose(world)
+        step = choose(world, favored)
         append(journal, f"step {number}: {step.act.__name__}")
         step.act(world)
         check(world)
