@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::options::ServeOptions;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::lsm;
+use kvorum_node::discovery::Content;
 use kvorum_node::recovery::sole_voter_write;
 use kvorum_raft::Configuration;
 use kvorum_wal::disk::replace_file_durably;
@@ -104,7 +105,8 @@ fn force(options: &ServeOptions) -> Result<Option<String>, ServeError> {
     if configuration.members().into_iter().eq([identity.member]) {
         return Ok(None);
     }
-    if damage.is_some() || !configuration.contains(identity.member) {
+    let has_state = Content::of(&replica.node.status()).has_state;
+    if damage.is_some() || !has_state || !configuration.contains(identity.member) {
         return Ok(Some(
             "this member has no usable copy of the cluster's data".to_owned(),
         ));
@@ -131,9 +133,12 @@ fn force(options: &ServeOptions) -> Result<Option<String>, ServeError> {
     if let Some(why) = search.finds_cluster(ids, &configuration, &members)? {
         return Ok(Some(why));
     }
-    let backup = directory
-        .path
-        .join(format!("before-force-{}", write.entries[0].index));
+    // A copy with an identity is complete, and may be of another history.
+    let mut names =
+        (write.entries[0].index..).map(|number| directory.path.join(format!("before-force-{number}")));
+    let backup = names
+        .find(|name| !name.join("identity").exists())
+        .expect("some number is unused");
     keep(&directory, &backup).map_err(|error| StartError::Directory {
         dir: directory.path.clone(),
         why: format!("cannot copy it to {}: {error}; free up space", backup.display()),

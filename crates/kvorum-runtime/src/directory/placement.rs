@@ -14,7 +14,7 @@ use super::aside::is_aside;
 /// The entries of a data directory that hold a member's data, besides `identity`.
 const DATA: [&str; 3] = ["log", "store", "vote"];
 /// The entries that a member may create before its log.
-const PRELIMINARY: [&str; 3] = ["lock", "identity", "identity.tmp"];
+const PRELIMINARY: [&str; 4] = ["lock", "identity", "identity.tmp", "vote.tmp"];
 
 /// The advice for a member that has lost its data.
 pub(crate) fn replace_it(name: &str) -> String {

@@ -42,7 +42,7 @@ async fn watch_leader(shared: Weak<Shared>, rescue: String) {
                     "a member was restored from an old backup, and the logs of the members differ. If the other \
                      members have a leader (`kvorum status`), they continue without the writes that only this \
                      member has. To discard these writes, run `kvorum member replace {name}`, then start this member \
-                     with an empty data directory and --join. To keep them, stop this member and start a new \
+                     with another, empty data directory and --join. To keep them, stop this member and start a new \
                      cluster from its data: {rescue}"
                 );
             } else if shared.replica.status().configuration.is_empty() {
