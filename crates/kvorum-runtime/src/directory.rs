@@ -16,12 +16,14 @@
 
 pub(crate) mod aside;
 pub(crate) mod claim;
-pub(crate) mod force;
+pub(crate) mod fence;
 pub(crate) mod identity;
 pub(crate) mod log_disk;
+pub(crate) mod moves;
 pub(crate) mod notes;
 pub(crate) mod ownership;
 pub(crate) mod placement;
+pub(crate) mod recovery;
 pub(crate) mod space;
 pub(crate) mod yielded;
 
@@ -30,34 +32,22 @@ use std::sync::Arc;
 
 use kvorum_api::options::ServeOptions;
 use kvorum_mvcc::{LsmStore, StoreError};
-use kvorum_node::peers::{BootstrapRefusals, Hello, OTHER_CLUSTER};
 use kvorum_node::recovery::founding_write;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Recovered, Wal, WalError};
-use tokio::sync::watch;
-use tonic::Status;
 
 use self::claim::{Anchors, Claim};
-use self::identity::{Identity, IdentityError, configured_member_id, configured_token_hash};
+use self::identity::{Identity, IdentityError};
 use self::log_disk::LogDisk;
 use self::placement::{refuse_strange_content, replace_it};
 use self::space::Need;
 use crate::ending::StartError;
-use crate::peers::dial::Calls;
-use crate::peers::handshake::own_hello;
-use crate::peers::refusals::forbids;
-use crate::peers::self_join::{self, JoinEndpoint};
 use crate::threads::rebuild::describe;
 
 /// Whether a directory contains the data of a member. If it does, options that start or join a cluster are ignored.
 pub fn is_initialized(dir: &Path) -> bool {
     let identity = Identity::load(&RealDisk, dir);
     matches!(identity, Ok(Some(identity)) if identity.started)
-}
-
-/// Like [`is_initialized`], but also true for a directory of etcd, which a member with etcd's flags takes over.
-pub fn has_data(dir: &Path) -> bool {
-    is_initialized(dir) || dir.join("member/snap/db").exists() || dir.join(crate::adoption::BACKUP).exists()
 }
 
 /// An open and locked data directory.
@@ -74,71 +64,36 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Opens or creates the data directory.
-    ///
-    /// `callers` holds the addresses of any peers that connected during startup (see [`crate::peers::running_cluster`]). A
-    /// member that has lost its data rejoins its cluster through these peers.
-    pub(crate) fn open(
-        options: &ServeOptions,
-        calls: &Calls,
-        runtime: &tokio::runtime::Runtime,
-        stopped: &watch::Receiver<bool>,
-        callers: Vec<String>,
-    ) -> Result<Directory, StartError> {
-        let runtime = runtime.handle();
-        let (disk, path) = (RealDisk, options.data_dir.clone());
-        let directory_error = |why: String| StartError::Directory {
-            dir: path.clone(),
-            why,
-        };
-        let founds = options.bootstrap && !options.join && !joins_by_itself(options) && callers.is_empty();
-        if founds && matches!(Identity::load(&disk, &path), Ok(None)) {
-            placement::refuse_nested_cluster(&path).map_err(directory_error)?;
-        }
+    /// Opens a data directory that has an identity.
+    pub(crate) fn open(options: &ServeOptions) -> Result<Directory, StartError> {
+        let unusable = |why: String| StartError::directory(options, why);
         let claim = prepare(options)?;
-        let known = Identity::load(&disk, &path).map_err(|error| directory_error(error.to_string()))?;
-        let identity = match known {
-            // Reuses the stored identity. Exception: a joining member whose first start was interrupted joins again.
-            Some(known) if known.started || !(options.join || joins_by_itself(options)) => {
-                let identity = recognise(known.clone(), options).map_err(directory_error)?;
-                if identity != known {
-                    identity
-                        .store(&disk, &path)
-                        .map_err(|error| identity_error(&path, error))?;
-                }
-                identity
-            }
-            _ => {
-                for used in [&path]
-                    .into_iter()
-                    .chain(&options.log_dir)
-                    .chain(&options.store_dir)
-                {
-                    refuse_strange_content(options, used).map_err(directory_error)?;
-                }
-                let identity = if options.join {
-                    join(options, calls, runtime)?
-                } else if joins_by_itself(options) || !callers.is_empty() {
-                    let join_endpoints = JoinEndpoint::all(options, callers);
-                    let joined = self_join::join(options, calls, incarnation()?, &join_endpoints, stopped);
-                    runtime.block_on(async {
-                        tokio::select! {
-                            identity = joined => identity,
-                            replaced = claim.anchors.replaced() => Err(directory_error(replaced.to_string())),
-                        }
-                    })?
-                } else if options.bootstrap {
-                    found(options)?
-                } else {
-                    return Err(directory_error(NEITHER.to_owned()));
-                };
-                store_first_identity(&path, &claim, &identity)?;
-                identity
-            }
+        let known =
+            Identity::load(&RealDisk, &options.data_dir).map_err(|error| unusable(error.to_string()))?;
+        let Some(known) = known else {
+            refuse_any_content(options)?;
+            return Err(unusable(
+                "its file `identity` is gone; mount its disk, and start the member again".to_owned(),
+            ));
         };
-        if !identity.started && !identity.initial_members.is_empty() {
-            ask_peers(options, calls, &identity, runtime)?;
+        let identity = recognise(known.clone(), options).map_err(unusable)?;
+        let directory = Directory::of(options, identity, claim);
+        if directory.identity != known {
+            directory.store_identity()?;
         }
+        Ok(directory)
+    }
+
+    /// Creates the data directory of a new member. `identify` runs only once the directory is locked and known to be usable,
+    /// because it may change the members of a cluster.
+    pub(crate) fn create(
+        options: &ServeOptions,
+        identify: impl FnOnce(&Claim) -> Result<Identity, StartError>,
+    ) -> Result<Directory, StartError> {
+        let claim = prepare(options)?;
+        refuse_any_content(options)?;
+        let identity = identify(&claim)?;
+        store_first_identity(&options.data_dir, &claim, &identity)?;
         Ok(Directory::of(options, identity, claim))
     }
 
@@ -339,6 +294,16 @@ impl Directory {
     }
 }
 
+/// Refuses directories that a new member cannot use, because something else is in them.
+pub(crate) fn refuse_any_content(options: &ServeOptions) -> Result<(), StartError> {
+    let mut used = [&options.data_dir]
+        .into_iter()
+        .chain(&options.log_dir)
+        .chain(&options.store_dir);
+    used.try_for_each(|dir| refuse_strange_content(options, dir))
+        .map_err(|why| StartError::directory(options, why))
+}
+
 /// Gives a directory its identity, unless data has arrived there since the member found it empty.
 pub(crate) fn store_first_identity(dir: &Path, claim: &Claim, identity: &Identity) -> Result<(), StartError> {
     let unusable = |why: String| StartError::Directory {
@@ -515,15 +480,6 @@ fn restrict(path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// The error message for an empty data directory when no option says to start or join a cluster.
-const NEITHER: &str = "it is empty, and this member is not configured to start a cluster (--bootstrap, \
-                       SERVICE_RAFT_LEADER=true) or to join one (--join-through, SERVICE_RAFT_JOIN_ADDR)";
-
-/// Whether this member is configured to send its own join request (`--join-through`) on its first start.
-pub(crate) fn joins_by_itself(options: &ServeOptions) -> bool {
-    !options.join_through.is_empty()
-}
-
 /// Compares the identity in the directory with the options. Returns the identity to use.
 ///
 /// # Errors
@@ -563,26 +519,6 @@ pub(crate) fn incarnation() -> Result<u128, StartError> {
     Ok(u128::from_le_bytes(bytes))
 }
 
-pub(crate) fn found(options: &ServeOptions) -> Result<Identity, StartError> {
-    let token = &options.cluster_token;
-    let mut initial_members: Vec<u64> = options
-        .initial_members()
-        .iter()
-        .map(|initial_member| configured_member_id(options, token, &initial_member.name))
-        .collect();
-    initial_members.sort_unstable();
-    Ok(Identity {
-        member: configured_member_id(options, token, &options.name),
-        name: options.name.clone(),
-        token: token.clone(),
-        token_hash: configured_token_hash(options, token, &initial_members),
-        cluster_uuid: 0,
-        incarnation: incarnation()?,
-        initial_members,
-        started: false,
-    })
-}
-
 /// The addresses of the other initial members.
 pub(crate) fn others(options: &ServeOptions) -> Vec<String> {
     let initial_members = options.initial_members();
@@ -591,78 +527,6 @@ pub(crate) fn others(options: &ServeOptions) -> Vec<String> {
         .filter(|initial_member| initial_member.name != options.name)
         .flat_map(|initial_member| options.initial_member_addresses(initial_member))
         .collect()
-}
-
-/// Joins a cluster to which an administrator has added this member with `member add`. Gets the member's ID from a peer.
-fn join(
-    options: &ServeOptions,
-    calls: &Calls,
-    runtime: &tokio::runtime::Handle,
-) -> Result<Identity, StartError> {
-    let mut last = Status::unavailable("no peer is listed in --initial-cluster");
-    let own: Vec<String> = options.peer_addresses().iter().map(ToString::to_string).collect();
-    for address in others(options) {
-        let hello = Hello::of_joiner(&options.name, own.clone());
-        match runtime.block_on(calls.ask(&address, hello)) {
-            Ok(hello) => {
-                return Ok(Identity {
-                    member: hello.to,
-                    name: options.name.clone(),
-                    token: options.cluster_token.clone(),
-                    token_hash: hello.token_hash,
-                    cluster_uuid: hello.cluster_uuid,
-                    incarnation: incarnation()?,
-                    initial_members: Vec::new(),
-                    started: false,
-                });
-            }
-            Err(_) if runtime.block_on(calls.is_etcd_at(&address)) => {
-                return Err(StartError::Refused(format!(
-                    "{address} runs etcd, and kvorum cannot be a member of an etcd cluster; remove this member with \
-                     `etcdctl member remove`, stop all members, and start them as kvorum on their data directories"
-                )));
-            }
-            Err(status) => last = status,
-        }
-    }
-    Err(StartError::Refused(last.message().to_owned()))
-}
-
-/// Detects data loss when an initial member starts with an empty directory. Asks the other initial members whether this
-/// member has run before, and fails if so.
-fn ask_peers(
-    options: &ServeOptions,
-    calls: &Calls,
-    identity: &Identity,
-    runtime: &tokio::runtime::Handle,
-) -> Result<(), StartError> {
-    let hello = own_hello(identity, 0, &kvorum_model::MemberRecord::default());
-    let asked = others(options).into_iter().map(|address| {
-        let (calls, hello) = (calls.clone(), hello.clone());
-        runtime.spawn(async move { (calls.ask(&address, hello).await, address) })
-    });
-    let mut beginning = BootstrapRefusals::new(identity.initial_members.len());
-    for answer in asked.collect::<Vec<_>>() {
-        let Ok((answer, address)) = runtime.block_on(answer) else {
-            continue;
-        };
-        match answer {
-            Ok(_) => {}
-            Err(status) if forbids(&mut beginning, &status, &address, identity.member) => {
-                let advice = match status.message().starts_with(OTHER_CLUSTER) {
-                    true => "; if this member was added to a running cluster, start it with --join",
-                    false => "",
-                };
-                return Err(StartError::Refused(format!("{}{advice}", status.message())));
-            }
-            Err(status) => tracing::debug!(
-                address,
-                "peer does not accept this member yet: {}",
-                status.message()
-            ),
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

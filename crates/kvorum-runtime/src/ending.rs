@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use kvorum_api::options::ServeOptions;
+
 use crate::directory::space::mebibytes;
 
 /// The reason why a member failed to start. Each message is one line.
@@ -60,6 +62,11 @@ pub enum StartError {
 }
 
 impl StartError {
+    pub(crate) fn directory(options: &ServeOptions, why: String) -> Self {
+        let dir = options.data_dir.clone();
+        StartError::Directory { dir, why }
+    }
+
     pub(crate) fn other(error: impl std::fmt::Display) -> Self {
         StartError::Other(error.to_string())
     }

@@ -31,7 +31,7 @@ use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
-pub(crate) use self::start::recover;
+pub(crate) use self::start::PeerSetup;
 use crate::directory::identity::initial_members_by_id;
 use crate::ending::End;
 use crate::ending::ServeError;
@@ -44,8 +44,8 @@ use crate::threads::log::LogWork;
 
 /// How long a stopping member waits for its threads.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a new member checks whether it has become a voter.
-const VOTE_POLL: Duration = Duration::from_millis(10);
+/// How often a new member checks whether it may serve clients.
+const POLL: Duration = Duration::from_millis(10);
 
 /// Builds the routes of a client socket. [`Serves`] selects which services are added to the builder.
 pub type MakeRoutes = fn(RoutesBuilder, &Core, &WatchHandle, Serves) -> Routes;
@@ -175,21 +175,16 @@ impl Member {
         });
     }
 
-    /// Compares histories with the members at `addresses` if this one is the sole voter, now and from time to time. Returns whether
-    /// it may serve clients.
+    /// Compares histories with the members at `addresses` if this one is the sole voter, now and from time to time.
     pub(super) async fn look_for_rivals(
         &self,
         addresses: Vec<String>,
         stopped: &watch::Receiver<bool>,
-    ) -> bool {
-        let mut stopped = stopped.clone();
-        tokio::select! {
-            () = self.net.look_for_rivals(&addresses) => {}
-            _ = stopped.wait_for(|stopped| *stopped) => return false,
-            _ = self.ended() => return false,
-        }
+    ) -> Result<(), End> {
+        self.unless_ended(self.net.look_for_rivals(&addresses), stopped)
+            .await?;
         tokio::spawn(self.net.clone().keep_looking_for_rivals(addresses));
-        self.ended.borrow().is_none()
+        Ok(())
     }
 
     pub(super) fn is_voter(&self) -> bool {
@@ -197,24 +192,31 @@ impl Member {
         status.configuration.voters.contains(&status.id)
     }
 
-    /// Waits until this member is a voter. Returns `false` if `stopped` becomes true or [`Self::ended`] returns first.
-    pub(super) async fn wait_for_vote(&self, stopped: &watch::Receiver<bool>) -> bool {
+    pub(super) async fn wait_for_vote(&self, stopped: &watch::Receiver<bool>) -> Result<(), End> {
         tracing::info!("waiting to become a voter before serving clients");
-        self.wait_until(|| self.is_voter(), stopped).await
+        self.unless_ended(until(|| self.is_voter()), stopped).await
     }
 
-    /// Waits until `holds`. Returns `false` as [`Self::wait_for_vote`] does.
-    pub(super) async fn wait_until(&self, holds: impl Fn() -> bool, stopped: &watch::Receiver<bool>) -> bool {
-        let mut stopped = stopped.clone();
-        let reached = async {
-            while !holds() {
-                tokio::time::sleep(VOTE_POLL).await;
-            }
+    pub(super) async fn wait_for_data(&self, stopped: &watch::Receiver<bool>) -> Result<(), End> {
+        tracing::info!("waiting for a leader and its data before serving clients");
+        let has_data = || {
+            let status = self.handle.status();
+            status.configuration.contains(status.id) && self.handle.is_ready() && self.handle.leader() != 0
         };
+        self.unless_ended(until(has_data), stopped).await
+    }
+
+    /// Waits for `work`. Fails if the member is asked to stop first, or has ended by then.
+    async fn unless_ended(
+        &self,
+        work: impl Future<Output = ()>,
+        stopped: &watch::Receiver<bool>,
+    ) -> Result<(), End> {
+        let mut stopped = stopped.clone();
         tokio::select! {
-            () = reached => true,
-            _ = stopped.wait_for(|stopped| *stopped) => false,
-            _ = self.ended() => false,
+            () = work => self.ended.borrow().clone().map_or(Ok(()), Err),
+            _ = stopped.wait_for(|stopped| *stopped) => Err(End::Stopped),
+            end = self.ended() => Err(end),
         }
     }
 
@@ -304,6 +306,12 @@ impl Member {
         for thread in self.threads.drain(..) {
             join_by(deadline, thread);
         }
+    }
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    while !holds() {
+        tokio::time::sleep(POLL).await;
     }
 }
 

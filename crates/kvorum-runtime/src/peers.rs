@@ -14,20 +14,17 @@
 //! - A connection broke. The report names the last forwarded write that may have been sent.
 
 pub(crate) mod dial;
+pub(crate) mod discovery;
 pub(crate) mod handshake;
 pub(crate) mod history;
 pub(crate) mod lanes;
 pub(crate) mod membership_check;
-pub(crate) mod name_discovery;
 pub(crate) mod outage_log;
 pub(crate) mod refusals;
 pub(crate) mod reports;
 pub(crate) mod roster;
-pub(crate) mod running_cluster;
-pub(crate) mod self_join;
 pub(crate) mod service;
 pub(crate) mod snapshots;
-pub(crate) mod starting;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};

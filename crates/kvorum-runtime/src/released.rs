@@ -12,13 +12,16 @@ use kvorum_model::{KeyRange, KeyValue, Revision};
 use kvorum_mvcc::{Page, SnapshotError, StoreError};
 use kvorum_wal::WalError;
 
-use crate::directory::identity::IdentityError;
-use crate::ending::StartError;
-use crate::restore::error::Cause;
-use crate::restore::{
+use crate::bootstrap::restore::error::Cause;
+use crate::bootstrap::restore::{
     self, Backup, ErrorKind, Fate, Progress, RestoreOptions, RestoreReport, Restored, SnapshotFormat,
     SnapshotStatus, SnapshotSummary, Source,
 };
+use crate::bootstrap::{StartContext, force};
+use crate::directory::identity::IdentityError;
+use crate::ending::{ServeError, StartError};
+use crate::listeners::Listeners;
+use crate::serve::replica_runtime;
 
 /// Why a restore failed. Each message is one line.
 #[derive(Debug, thiserror::Error)]
@@ -361,4 +364,24 @@ mod tests {
             RestoreError::Directory { .. }
         ));
     }
+}
+
+/// Call this before each start of a member with etcd's flags. If `is_asked`, makes the member the only one of its cluster, or logs
+/// why not. Blocks for a few seconds then.
+///
+/// # Errors
+/// The directory cannot be used, or it is one of etcd whose cluster still works.
+#[deprecated = "set `Extensions::force_new_cluster`"]
+pub fn force_new_cluster(options: &ServeOptions, is_asked: bool) -> Result<(), ServeError> {
+    if !is_asked {
+        force::rearm(options);
+        return Ok(());
+    }
+    let runtime = replica_runtime()?;
+    let (_stop, stopped) = tokio::sync::watch::channel(false);
+    let listeners = Listeners::open(options)?;
+    force::run(
+        options,
+        &mut StartContext::new(options, listeners, &runtime, &stopped),
+    )
 }

@@ -6,48 +6,29 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Audit;
-use kvorum_api::backup_options::BackupOptions;
-use kvorum_api::formation_options::FormationOptions;
 use kvorum_api::jwt::Jwt;
 use kvorum_api::options::{AuthToken, ServeOptions};
-use kvorum_follow::FollowOptions;
+use kvorum_port::http::HttpServer;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::adoption;
-use crate::directory::Directory;
-use crate::discovery::{self, Discovery};
+use crate::bootstrap::discovery::{self, Discovery};
+use crate::bootstrap::{Bootstrap, StartContext, Started};
 use crate::ending::End;
 use crate::ending::{ServeError, StartError};
-use crate::following;
+use crate::extensions::Extensions;
 use crate::listeners::Listeners;
 use crate::member::availability::{self, Availability};
 use crate::member::drain;
 use crate::member::node_options::drawn;
 use crate::member::{MakeRoutes, Member};
-use crate::peers::name_discovery;
-use crate::peers::running_cluster;
-use crate::threads::compactor;
+use crate::threads::{compactor, standby};
 
 /// How long a stopping leader waits for another member to take over leadership.
 const HANDOVER: Duration = Duration::from_secs(2);
 
 /// How long a stopping member waits until the audit log is written.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Options of a member beside [`ServeOptions`].
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Extensions {
-    /// The running etcd that the member follows. An empty directory is filled from its snapshot.
-    pub follow: Option<FollowOptions>,
-    /// How the cluster forms, and who leads it.
-    pub formation: FormationOptions,
-    /// The continuous backup, and the scrub.
-    pub backup: BackupOptions,
-    /// Client ports without a certificate may be reached from other machines. Ports with a certificate still require TLS.
-    pub allow_plaintext_clients: bool,
-}
 
 /// Runs a member until `stop` resolves or the member ends by itself. Calls `served` as soon as all sockets serve
 /// clients.
@@ -108,15 +89,10 @@ fn run_with(
     };
     // A mistake in these options must not wait for a founding or a restore.
     crate::backup::configure(&extensions.backup, &options.data_dir)?;
-    let mut listeners = Listeners::open(&options)?;
+    let listeners = Listeners::open(&options)?;
     Listeners::warn_of_exposure(&options);
     let audit = Audit::start(&options.audit, &options.name).map_err(StartError::other)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name("replica")
-        .enable_all()
-        .build()
-        .map_err(StartError::other)?;
+    let runtime = replica_runtime()?;
     let (notify, mut stopped) = watch::channel(false);
     runtime.spawn(async move {
         stop.await;
@@ -125,29 +101,21 @@ fn run_with(
     if runtime.block_on(delay(options.start_delay, &stopped))? {
         return Ok(());
     }
-    let mut tell = |now: &Availability| report.iter_mut().for_each(|report| report(now));
-    let start = Start {
+    let calls = listeners.calls(&options);
+    let bootstrap = Bootstrap {
+        context: StartContext::new(&options, listeners, &runtime, &stopped),
+        options: &mut options,
         extensions,
         discovery: discovery.as_ref(),
-        runtime: &runtime,
-        stopped: &stopped,
+        report: &mut |now| report.iter_mut().for_each(|report| report(now)),
     };
-    let member = match start.member(&mut options, &mut listeners, &mut tell) {
+    let Started { member, clients } = match bootstrap.run() {
         Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
-        member => member?,
+        started => started?,
     };
-    let calls = listeners.calls(&options);
-    if options.serve_when_voter && !member.is_voter() {
-        // Closes the client sockets until this member is a voter, so that connection attempts fail at once instead of
-        // hanging.
-        listeners.clients.clear();
-        if runtime.block_on(member.wait_for_vote(&stopped)) {
-            listeners.clients = Listeners::open_clients(&options)?;
-        }
-    }
     let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
     let core = member.core(&options, jwt, audit.clone());
-    let server = member.open_client_port(&core, &options, listeners.clients, workers, make_routes)?;
+    let server = member.open_client_port(&core, &options, clients, workers, make_routes)?;
     if let Some(policy) = options.etcd.compaction {
         runtime.spawn(compactor::run(core, policy));
     }
@@ -177,10 +145,40 @@ fn run_with(
             _ = stopped.wait_for(|stopped| *stopped) => End::Stopped,
             end = member.ended() => end,
             () = removal => End::Removed,
-            why = following::run(&options, extensions.follow.clone(), member.handle.clone()) => End::Stranger(why),
+            why = standby::run(&options, extensions.follow.clone(), member.handle.clone()) => End::Stranger(why),
         }
     });
-    let result = match end {
+    if end == End::Removed && discovery.is_some() {
+        discovery::note_removal(&options, &member.handle.status());
+    }
+    let result = finish_requests(end, &options, &member, server, &runtime);
+    member.stop();
+    if !audit.wait_until_written(Instant::now() + AUDIT_TIMEOUT) {
+        tracing::warn!("stopped before the audit log was written");
+    }
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    result
+}
+
+/// The thread of the replica and its peer connections.
+pub(crate) fn replica_runtime() -> Result<Runtime, StartError> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("replica")
+        .enable_all()
+        .build()
+        .map_err(StartError::other)
+}
+
+/// Closes the client ports in the way that the end of the member allows. Returns the result of its run.
+fn finish_requests(
+    end: End,
+    options: &ServeOptions,
+    member: &Member,
+    server: HttpServer,
+    runtime: &Runtime,
+) -> Result<(), ServeError> {
+    match end {
         End::Stopped => {
             if !options.stop_delay.is_zero() {
                 tracing::info!(
@@ -193,7 +191,7 @@ fn run_with(
             }
             tracing::info!("stopping: transferring leadership and finishing requests");
             let deadline = Instant::now() + options.drain_timeout;
-            member.hand_over(&runtime, HANDOVER.min(options.drain_timeout / 2));
+            member.hand_over(runtime, HANDOVER.min(options.drain_timeout / 2));
             runtime.spawn(drain::give(
                 deadline - drain::margin(options.drain_timeout),
                 member.inbox.clone(),
@@ -207,91 +205,11 @@ fn run_with(
         End::Removed => {
             // The replica has ended. Whoever waits for it must go to another member now.
             member.port.pending().close();
-            if discovery.is_some() {
-                discovery::note_removal(&options, &member.handle.status());
-            }
             server.drain(HANDOVER.min(options.drain_timeout));
             Err(ServeError::Removed)
         }
-        End::Stranger(why) => Err(ServeError::Start(StartError::Directory {
-            dir: options.data_dir,
-            why,
-        })),
+        End::Stranger(why) => Err(ServeError::Start(StartError::directory(options, why))),
         End::Fatal(why) => Err(ServeError::Fatal(why)),
-    };
-    member.stop();
-    if !audit.wait_until_written(Instant::now() + AUDIT_TIMEOUT) {
-        tracing::warn!("stopped before the audit log was written");
-    }
-    runtime.shutdown_timeout(Duration::from_secs(1));
-    result
-}
-
-/// What the steps before a member serves clients share.
-struct Start<'a> {
-    extensions: &'a Extensions,
-    discovery: Option<&'a Discovery<'a>>,
-    runtime: &'a Runtime,
-    stopped: &'a watch::Receiver<bool>,
-}
-
-impl Start<'_> {
-    /// Gives the data directory an identity in one of the ways that the options allow, and starts the member on it.
-    fn member(
-        &self,
-        options: &mut ServeOptions,
-        listeners: &mut Listeners,
-        report: &mut dyn FnMut(&Availability),
-    ) -> Result<Member, ServeError> {
-        let Start {
-            extensions,
-            discovery,
-            runtime,
-            stopped,
-        } = *self;
-        let has_adopted = adoption::run(options, listeners, runtime, stopped)?;
-        if let Some(source) = &extensions.follow {
-            following::begin(options, source, listeners, runtime, stopped)?;
-        }
-        let lobby = discovery.map(|own| own.enter(options, listeners, runtime, stopped, report));
-        let lobby = lobby.transpose()?;
-        if name_discovery::is_needed(options)? {
-            options.initial_cluster =
-                runtime.block_on(name_discovery::learn_names(options, listeners, stopped))?;
-        }
-        let callers = match running_cluster::are_awaited(options)? {
-            true => runtime.block_on(running_cluster::listen(options, listeners, stopped))?,
-            false => Vec::new(),
-        };
-        let directory = Directory::open(options, &listeners.calls(options), runtime, stopped, callers)?;
-        let member = Member::start(
-            options,
-            listeners.calls(options),
-            runtime,
-            std::mem::take(&mut listeners.peers),
-            directory,
-            extensions,
-            discovery.map(Discovery::wanted),
-        )?;
-        adoption::serve_when_ready(options, has_adopted, &member, listeners, runtime, stopped)?;
-        let others = discovery.map_or_else(|| crate::directory::others(options), Discovery::others);
-        if !runtime.block_on(member.look_for_rivals(others, stopped)) {
-            // The caller finds the reason, and ends the member.
-            listeners.clients.clear();
-        }
-        if let Some((discovery, lobby)) = discovery.zip(lobby) {
-            let formed = discovery.formed(&lobby, listeners.calls(options), &member, stopped, report);
-            match runtime.block_on(formed) {
-                Ok(()) => {}
-                Err(End::Removed) => {
-                    member.stop();
-                    return Err(ServeError::Removed);
-                }
-                // The caller finds the same reason, and ends the member.
-                Err(_) => listeners.clients.clear(),
-            }
-        }
-        Ok(member)
     }
 }
 

@@ -12,4 +12,5 @@ pub(crate) mod permissions;
 pub(crate) mod rebuild;
 pub(crate) mod replica;
 pub(crate) mod scrub;
+pub(crate) mod standby;
 pub(crate) mod upgrade_log;

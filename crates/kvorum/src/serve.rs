@@ -17,7 +17,7 @@ use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
 use kvorum_server::runtime::{
-    Availability, Extensions, ServeError, choose_data_dir, force_new_cluster, has_data, serve_extended,
+    Availability, Extensions, ServeError, choose_data_dir, has_data, serve_extended,
 };
 use kvorum_settings::config::{Config, Flags, GivenNames, Settings, Sources, memory};
 use kvorum_settings::etcd::read_file;
@@ -219,10 +219,8 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
     process::raise_open_files();
     allocator::keep_within(options.memory_budget);
     let failed = |error: ServeError| Failure::error(run.words.substitute(&error.to_string()));
-    // Signals still end the process at once here, which is harmless.
-    if let Some(is_asked) = run.forces_new_cluster {
-        force_new_cluster(&options, is_asked).map_err(failed)?;
-    }
+    let mut extensions = run.extensions;
+    extensions.force_new_cluster = run.forces_new_cluster;
     let stop = process::Stop::new();
     stop.on_signals()?;
     if run.until_stdin_closes {
@@ -235,6 +233,6 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
     let report = report
         .as_mut()
         .map(|report| report as &mut dyn FnMut(&Availability));
-    let stopped = serve_extended(options, &run.extensions, stop.requested(), report);
+    let stopped = serve_extended(options, &extensions, stop.requested(), report);
     stopped.map_err(failed)
 }

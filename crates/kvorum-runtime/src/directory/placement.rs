@@ -39,6 +39,16 @@ pub(crate) fn store_dir(options: &ServeOptions) -> PathBuf {
         .unwrap_or_else(|| options.data_dir.join("store"))
 }
 
+/// The command that starts a new cluster from this data directory, quoted for a shell.
+pub(crate) fn rescue_command(data_dir: &Path) -> String {
+    let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+    let data_dir = data_dir.to_string_lossy();
+    format!(
+        "kvorum restore {} --data-dir NEW_DIR --name NAME",
+        word(&data_dir)
+    )
+}
+
 /// Whether the directory is the data directory of a member, even of one whose identity is damaged.
 fn is_member(dir: &Path) -> bool {
     const BEGINNING: &[u8; 16] = b"kvorum-identity ";
@@ -205,7 +215,7 @@ pub(crate) fn holds_nothing(entry: &Path) -> bool {
         return true;
     }
     match std::fs::symlink_metadata(entry) {
-        Ok(_) if crate::adoption::is_only_fence(entry) => true,
+        Ok(_) if super::fence::is_only_fence(entry) => true,
         Ok(found) if found.is_dir() => {
             let is_inert = |inner: PathBuf| is_aside(&inner) || inner.ends_with("lost+found");
             std::fs::read_dir(entry)
@@ -314,5 +324,16 @@ mod tests {
         }
         assert_eq!(chosen(&["log/1.log", "data/identity"], Some("log")), Ok(true));
         assert_eq!(chosen(&["data/"], Some("data")), Ok(false));
+    }
+
+    #[test]
+    fn the_command_works_from_any_directory_and_with_any_name() {
+        let command = |dir: &str| rescue_command(Path::new(dir));
+        assert!(command("/data/m1").starts_with("kvorum restore /data/m1 --data-dir "));
+        assert!(command("/my data/m1").starts_with("kvorum restore '/my data/m1' --data-dir "));
+        assert!(command("/it's").starts_with(r"kvorum restore '/it'\''s' --data-dir "));
+        assert!(
+            command("m1").starts_with("kvorum restore /") || command("m1").starts_with("kvorum restore '/")
+        );
     }
 }

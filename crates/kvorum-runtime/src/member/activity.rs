@@ -10,6 +10,7 @@ use kvorum_api::metrics::Metrics;
 use kvorum_api::options::ServeOptions;
 use kvorum_api::watching::WatchHandle;
 
+use crate::directory::aside;
 use crate::peers::{PeerNet, reports};
 
 pub(super) fn surroundings(
@@ -36,9 +37,9 @@ fn set_aside(options: &ServeOptions) -> Vec<String> {
         .into_iter()
         .chain(&options.log_dir)
         .chain(&options.store_dir);
-    let entries = dirs.flat_map(std::fs::read_dir).flatten().flatten();
-    let found = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"set-aside-"));
-    found.map(|entry| entry.path().display().to_string()).collect()
+    dirs.flat_map(|dir| aside::list(dir))
+        .map(|dir| dir.display().to_string())
+        .collect()
 }
 
 /// Whether a client on another host is served without a certificate.

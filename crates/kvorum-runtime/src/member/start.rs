@@ -12,34 +12,35 @@ use kvorum_api::handle::{
 use kvorum_api::mailbox::Mailbox;
 use kvorum_api::metrics::{Detail, Metrics};
 use kvorum_api::options::ServeOptions;
-use kvorum_api::watching::watch_hub;
+use kvorum_api::watching::{WatchHandle, watch_hub};
 use kvorum_api::write_budget::WriteBudget;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::watch::HubOptions;
-use kvorum_mvcc::{LsmStore, OpenError, StateMachine, StoreError, lsm};
+use kvorum_mvcc::{LsmStore, lsm};
 use kvorum_node::discovery::Wanted;
 use kvorum_node::peers::Links;
-use kvorum_node::recovery::{Replica, assemble, assemble_damaged};
+use kvorum_node::recovery::Replica;
+use kvorum_node::{Health, NodeStatus};
 use kvorum_port::Share;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::sockets::Socket;
-use kvorum_wal::VoteCopy;
+use kvorum_proto::kvorum::v1::Adoption;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 use super::Member;
 
 use super::activity;
-use crate::Extensions;
-use crate::adoption;
 use crate::backup::{self, Backed};
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
+use crate::directory::recovery::recover;
 use crate::directory::space::{SpaceWatch, report_free_space};
-use crate::directory::{Directory, store_error, yielded};
+use crate::directory::{Directory, yielded};
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::ending::StartError;
+use crate::extensions::Extensions;
 use crate::listeners::expiry;
 use crate::member::node_options::{node_options, random};
 use crate::member::shutdown::{Ending, task, thread};
@@ -61,14 +62,22 @@ use crate::threads::rebuild::Rebuilder;
 use crate::threads::replica::{self as replica_thread, Outlets};
 use crate::threads::scrub::Scrubber;
 
+/// What a member needs for its connections to peers.
+pub(crate) struct PeerSetup {
+    pub(crate) calls: Calls,
+    /// Empty if peers share a port with clients.
+    pub(crate) sockets: Vec<Socket>,
+    /// What members that still have a directory of etcd learn from this one.
+    pub(crate) adoption: Option<Adoption>,
+}
+
 impl Member {
     pub(crate) fn start(
         options: &ServeOptions,
-        calls: Calls,
-        runtime: &tokio::runtime::Runtime,
-        peer_listeners: Vec<Socket>,
-        directory: Directory,
         extensions: &Extensions,
+        runtime: &tokio::runtime::Runtime,
+        directory: Directory,
+        peers: PeerSetup,
         wanted: Option<Wanted>,
     ) -> Result<Member, ServeError> {
         if let Some(why) = yielded::objection(&directory.path, &directory.identity) {
@@ -89,7 +98,7 @@ impl Member {
         let anchors = recovered.directory.claim.anchors.clone();
         let ending = wiring.ending.clone();
         runtime.spawn(async move { ending.report(End::Stranger(anchors.replaced().await.to_string())) });
-        let network = Network::open(options, &recovered, &wiring, calls, peer_listeners)?;
+        let network = Network::open(options, &recovered, &wiring, peers)?;
         run_threads(options, &extensions.backup, recovered, wiring, network)
     }
 }
@@ -269,8 +278,7 @@ impl Network {
         options: &ServeOptions,
         recovered: &Recovered,
         wiring: &Wiring,
-        calls: Calls,
-        peer_listeners: Vec<Socket>,
+        peers: PeerSetup,
     ) -> Result<Network, ServeError> {
         let Recovered {
             directory,
@@ -308,7 +316,7 @@ impl Network {
         );
         let context = runtime.enter();
         let net = PeerNet::new(
-            calls,
+            peers.calls,
             links,
             history,
             handle.clone(),
@@ -364,9 +372,9 @@ impl Network {
         .with_drain(drain)
         .open_to_joiners(options.surfaces.open_join)
         .with_write_budget(writes.clone())
-        .with_adoption(adoption::outcome(options));
-        let peer_port = (!peer_listeners.is_empty())
-            .then(|| open_peer_port(runtime.clone(), peer_listeners, peer_service.clone()))
+        .with_adoption(peers.adoption);
+        let peer_port = (!peers.sockets.is_empty())
+            .then(|| open_peer_port(runtime.clone(), peers.sockets, peer_service.clone()))
             .transpose()?;
 
         Ok(Network {
@@ -396,6 +404,13 @@ fn run_threads(
         piece_bytes,
         ..
     } = recovered;
+    let (watch, watch_driver) = watch_hub(
+        replica.apply.machine().reader(),
+        hub_options(options),
+        options.etcd.watch_progress.max(WATCH_PROGRESS_MIN),
+        wiring.metrics.clone(),
+    );
+    start_reports(options, backup, &replica, &wiring, &network.net, &watch)?;
     let Replica { node, log, apply } = replica;
     let Wiring {
         runtime,
@@ -413,7 +428,7 @@ fn run_threads(
         net,
         built,
         stage,
-        mut condition,
+        condition,
         rebuilder,
         sender,
         phase,
@@ -426,40 +441,6 @@ fn run_threads(
     let (fetch_work, fetch_queue) = mpsc::channel();
     let (apply_work, apply_queue) = mpsc::channel();
     let log_metrics = LogMetrics::on(&metrics);
-    let reader = apply.machine().reader();
-    metrics.source(move |page| {
-            page.gauge(
-                "kvorum_key_index_bytes",
-                "Memory used by the index of live keys, in bytes. 0 while there is no index; ranges are then read from the store.",
-            )
-            .sample(&[], reader.key_index_bytes().unwrap_or(0) as u64);
-        });
-    let hub_options = HubOptions {
-        ring_bytes: options.watch_ring_bytes,
-        stream_bytes_max: options.watch_stream_bytes_max,
-        ..HubOptions::default()
-    };
-    let (watch, watch_driver) = watch_hub(
-        apply.machine().reader(),
-        hub_options,
-        options.etcd.watch_progress.max(WATCH_PROGRESS_MIN),
-        metrics.clone(),
-    );
-    let certificates = expiry::watch(options, &metrics, &runtime);
-    let mut surroundings = activity::surroundings(options, net.clone(), watch.clone(), certificates);
-    let backed = Backed {
-        handle: handle.clone(),
-        state: apply.machine().reader(),
-        log: log.reader(),
-        notices: notices.clone(),
-        runtime: runtime.clone(),
-    };
-    let backing = backup::configure(backup, &options.data_dir)?;
-    surroundings.backup = backing
-        .map(|backing| backed.start(backing, &metrics))
-        .transpose()?;
-    metrics.activity().set_surroundings(surroundings);
-    runtime.spawn(activity::take_samples(metrics.clone(), handle.clone()));
     let outlets = Outlets {
         pending: port.pending().clone(),
         log: log_work.clone(),
@@ -474,23 +455,7 @@ fn run_threads(
             &rebuilder,
             ending.clone(),
         ),
-        publish: {
-            let (port, leadership) = (
-                port.clone(),
-                Leadership::new(
-                    &options.etcd.version,
-                    &options.data_dir,
-                    initial_member_names(options),
-                ),
-            );
-            let metrics = metrics.clone();
-            Box::new(move |status, health| {
-                metrics.activity().note_status(&status);
-                leadership.note(&status, health.rebuild.is_some());
-                condition.note(clock::now(), &status, health);
-                port.publish_node(status);
-            })
-        },
+        publish: publisher(options, port.clone(), metrics.clone(), condition),
     };
     runtime.spawn(report_free_space(
         log_need.dir.clone(),
@@ -577,47 +542,73 @@ fn run_threads(
     })
 }
 
-/// Opens the log and the store, and assembles the replica. If the store is too damaged to open, the replica starts without
-/// it, and the reason is returned, too.
-pub(crate) fn recover(
-    directory: &mut Directory,
-    node_options: kvorum_node::Options,
-    store_options: &lsm::Options,
-    machine_options: kvorum_mvcc::Options,
-) -> Result<(Replica<LogDisk, LsmStore>, Option<String>), StartError> {
-    let (wal, recovered) = directory.open_log()?;
-    if recovered.report.torn_tail.is_some() {
-        tracing::info!("truncated an incomplete, unacknowledged write at the end of the log");
+fn hub_options(options: &ServeOptions) -> HubOptions {
+    HubOptions {
+        ring_bytes: options.watch_ring_bytes,
+        stream_bytes_max: options.watch_stream_bytes_max,
+        ..HubOptions::default()
     }
-    if matches!(recovered.report.vote_copy, VoteCopy::Missing | VoteCopy::Bad) {
-        tracing::warn!("restored the missing or damaged copy of the vote from the log");
-    }
-    let opened = directory.open_store(&recovered, store_options)?;
-    let why = match opened.map(|store| StateMachine::open(store, machine_options.clone())) {
-        Err(why) | Ok(Err(OpenError::Store(StoreError::Corrupt(why)))) => why,
-        Ok(Err(error)) => return Err(StartError::other(error)),
-        Ok(Ok(machine)) => {
-            directory.refuse_foreign_store(machine.cluster().uuid)?;
-            let install = machine.store().install_record().map_err(StartError::other)?;
-            let installed = install.map(|record| (record.index, record.term));
-            let replica = assemble(node_options, wal, recovered, machine, installed, clock::now());
-            let replica = replica.map_err(StartError::other)?;
-            if let Some(record) = install {
-                let store = replica.apply.machine().store();
-                store.clear_install_record(record).map_err(StartError::other)?;
-            }
-            return Ok((replica, None));
-        }
+}
+
+/// Starts the backup, and connects it and the other parts to metrics, `status` and `doctor`.
+fn start_reports(
+    options: &ServeOptions,
+    backup: &BackupOptions,
+    replica: &Replica<LogDisk, LsmStore>,
+    wiring: &Wiring,
+    net: &PeerNet,
+    watch: &WatchHandle,
+) -> Result<(), ServeError> {
+    let Wiring {
+        runtime,
+        handle,
+        metrics,
+        ..
+    } = wiring;
+    let reader = replica.apply.machine().reader();
+    metrics.source(move |page| {
+            page.gauge(
+                "kvorum_key_index_bytes",
+                "Memory used by the index of live keys, in bytes. 0 while there is no index; ranges are then read from the store.",
+            )
+            .sample(&[], reader.key_index_bytes().unwrap_or(0) as u64);
+        });
+    let certificates = expiry::watch(options, metrics, runtime);
+    let mut surroundings = activity::surroundings(options, net.clone(), watch.clone(), certificates);
+    let backed = Backed {
+        handle: handle.clone(),
+        state: replica.apply.machine().reader(),
+        log: replica.log.reader(),
+        notices: wiring.notices.clone(),
+        runtime: runtime.clone(),
     };
-    let dir = directory.store_dir();
-    let placeholder = LsmStore::placeholder(&dir).map_err(|error| store_error(&dir, error))?;
-    let placeholder = StateMachine::open(placeholder, machine_options).map_err(StartError::other)?;
-    let replica = assemble_damaged(node_options, wal, recovered, placeholder, clock::now());
-    let replica = replica.map_err(StartError::other)?;
-    if replica.node.raft().latest_configuration().members().len() == 1 {
-        return Err(directory.damaged_alone(&why));
-    }
-    Ok((replica, Some(why)))
+    let backing = backup::configure(backup, &options.data_dir)?;
+    surroundings.backup = backing
+        .map(|backing| backed.start(backing, metrics))
+        .transpose()?;
+    metrics.activity().set_surroundings(surroundings);
+    runtime.spawn(activity::take_samples(metrics.clone(), handle.clone()));
+    Ok(())
+}
+
+/// Passes each status of the replica to the log and to the services.
+fn publisher(
+    options: &ServeOptions,
+    port: ReplicaPort,
+    metrics: Arc<Metrics>,
+    mut condition: Condition,
+) -> Box<dyn FnMut(NodeStatus, Health) + Send> {
+    let leadership = Leadership::new(
+        &options.etcd.version,
+        &options.data_dir,
+        initial_member_names(options),
+    );
+    Box::new(move |status, health| {
+        metrics.activity().note_status(&status);
+        leadership.note(&status, health.rebuild.is_some());
+        condition.note(clock::now(), &status, health);
+        port.publish_node(status);
+    })
 }
 
 fn open_peer_port(

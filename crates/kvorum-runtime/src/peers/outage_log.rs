@@ -9,9 +9,9 @@ use kvorum_node::peers::{Failure, Hello, Leaderless};
 use kvorum_node::shell::word;
 use tonic::{Code, Status};
 
+use crate::directory::placement::rescue_command;
 use crate::peers::refusals::parse_refusal;
 use crate::peers::{PeerNet, Shared};
-use crate::restore::survivor::rescue_command;
 use crate::threads::clock;
 
 /// How often the member checks whether it has a leader.

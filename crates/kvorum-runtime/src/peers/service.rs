@@ -31,9 +31,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::directory::identity::Identity;
-use crate::discovery;
 use crate::peers::PeerNet;
 use crate::peers::dial::FRAME_BYTES_MAX;
+use crate::peers::discovery;
 use crate::peers::handshake::{decode, encode};
 use crate::peers::snapshots::{SnapshotReceiver, SnapshotSender};
 use crate::threads::inbox::InputSender;

@@ -18,7 +18,7 @@ use std::path::Path;
 use kvorum_api::names::member_label;
 use kvorum_node::{NodeStatus, Readiness};
 
-use crate::restore::survivor::rescue_command;
+use crate::directory::placement::rescue_command;
 use crate::threads::upgrade_log::UpgradeLog;
 
 /// Tracks which leader and readiness changes are already logged. Used only by the replica thread.

@@ -1,5 +1,5 @@
 //! Joins a running cluster without an administrator. The new member sends a join request to the client port of a
-//! running member, or to a peer port that [`crate::peers::running_cluster`] found.
+//! running member, or to a peer port that [`super::running_cluster`] found.
 //!
 //! The request carries the incarnation, the random ID of the new data directory. A member with a new name is added as a
 //! learner and promoted once it has caught up. If an unreachable member has the same name, the new member replaces it.
@@ -48,7 +48,7 @@ pub(crate) enum JoinEndpoint {
 
 impl JoinEndpoint {
     /// The endpoints to try: first the client ports in `options.join_through`, then the peer addresses in `callers`
-    /// (found by [`crate::peers::running_cluster`]).
+    /// (found by [`super::running_cluster`]).
     pub(crate) fn all(options: &ServeOptions, callers: Vec<String>) -> Vec<JoinEndpoint> {
         let configured = options.join_through.iter().cloned().map(JoinEndpoint::Client);
         configured

@@ -8,11 +8,9 @@ mod advice;
 mod checks;
 mod choosing;
 mod error;
-mod fence;
 mod files;
 mod member;
 mod message;
-mod moves;
 mod survey;
 mod unswap;
 
@@ -23,48 +21,39 @@ use kvorum_node::adoption::Choice;
 use kvorum_proto::kvorum::v1::Adoption;
 use kvorum_wal::{HardState, RealDisk, Wal, Write};
 use sha2::{Digest, Sha256};
-use tokio::sync::watch;
 
 pub use self::choosing::choose_founder;
 pub use self::error::SwapError;
-pub(crate) use self::fence::{fence, is_only_fence};
 use self::files::Files;
 pub(crate) use self::member::Adopter;
 pub use self::unswap::Unswap;
+use crate::bootstrap::context::StartContext;
 use crate::directory::identity::Identity;
-use crate::directory::{incarnation, is_initialized, lock, log_options, store_error};
-use crate::ending::{ServeError, StartError};
-use crate::listeners::Listeners;
-use crate::member::Member;
+use crate::directory::{incarnation, lock, log_options, store_error};
+use crate::ending::StartError;
 
 /// The directory to which etcd's files are moved. etcd can start on it.
 pub(crate) const BACKUP: &str = "etcd-backup";
 
-/// Returns when the data directory holds no data of etcd, at once for most members. Waits for other members without a time limit.
-/// The result says whether it has waited; then the client ports are closed until [`serve_when_ready`].
+/// Whether the directory has etcd's log, or is on its way back to etcd.
+pub(super) fn has_files_of_etcd(options: &ServeOptions) -> bool {
+    kvorum_etcd::has_log(&Files::of(options).wal) || options.data_dir.join(unswap::JOURNAL).exists()
+}
+
+/// Takes the directory over, or goes on with that. Waits for other members without a time limit.
 ///
 /// # Errors
 /// The directory cannot be taken over, or the member is asked to stop.
-pub(crate) fn run(
-    options: &mut ServeOptions,
-    listeners: &mut Listeners,
-    runtime: &tokio::runtime::Runtime,
-    stopped: &watch::Receiver<bool>,
-) -> Result<bool, ServeError> {
-    let mut has_waited = false;
-    if let Some(mut adopter) = open(options)? {
-        // With open ports, clients would hang, and probes that only connect would succeed.
-        listeners.clients.retain(|client| client.is_shared);
-        adopter.agree(listeners, runtime, stopped)?;
-        finish(options)?;
-        has_waited = true;
+pub(super) fn run(options: &mut ServeOptions, context: &mut StartContext<'_>) -> Result<(), StartError> {
+    // The adopter keeps etcd's files locked until they are moved.
+    let mut adopter = open(options)?;
+    if let Some(adopter) = &mut adopter {
+        context.close_client_ports();
+        adopter.agree(context)?;
     }
     finish(options)?;
-    inherit(options)?;
-    if is_initialized(&options.data_dir) {
-        fence(options);
-    }
-    Ok(has_waited)
+    drop(adopter);
+    inherit(options)
 }
 
 /// Gives a member that has no state of its cluster yet the term and the addresses that it had in etcd.
@@ -119,39 +108,6 @@ fn create_log(options: &ServeOptions, identity: &Identity, term: u64) -> Result<
         .map_err(StartError::other)?;
     wal.prepare_next().map_err(StartError::other)?;
     wal.close().map_err(StartError::other)
-}
-
-/// Opens the client ports of a member that has taken over etcd's directory only when it can serve. Before, it would answer as a
-/// learner or as a member without a leader, and etcd's clients would cancel their watches.
-pub(crate) fn serve_when_ready(
-    options: &ServeOptions,
-    is_new: bool,
-    member: &Member,
-    listeners: &mut Listeners,
-    runtime: &tokio::runtime::Runtime,
-    stopped: &watch::Receiver<bool>,
-) -> Result<(), ServeError> {
-    // A new member has its directory only now.
-    fence(options);
-    let handle = &member.handle;
-    let has_data = || {
-        handle
-            .status()
-            .configuration
-            .contains(handle.identity().member_id)
-    };
-    if options.shares_peer_port() || !is_new && (has_data() || outcome(options).is_none()) {
-        return Ok(());
-    }
-    listeners.clients.clear();
-    tracing::info!("waiting for a leader and its data before serving clients");
-    if runtime.block_on(member.wait_until(
-        || has_data() && handle.is_ready() && handle.leader() != 0,
-        stopped,
-    )) {
-        listeners.clients = Listeners::open_clients(options)?;
-    }
-    Ok(())
 }
 
 /// Opens etcd's files, if this member has to take them over and knows no founder yet.

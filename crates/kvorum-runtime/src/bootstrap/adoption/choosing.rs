@@ -11,7 +11,7 @@ use kvorum_wal::RealDisk;
 use kvorum_wal::disk::replace_file_durably;
 
 use super::SwapError;
-use super::moves::{remove_file, rename};
+use crate::directory::moves::{remove_file, rename};
 
 const OFFERED: &str = ".kvorum-undecided";
 const CHOSEN: &str = ".kvorum-chosen";

@@ -146,7 +146,7 @@ fn restore_with(
 ) -> Result<RestoreReport, Error> {
     target::make(options, |partial| {
         let mut identity =
-            directory::found(options).map_err(|error| ErrorKind::Unavailable.because(error))?;
+            super::initial::identity(options).map_err(|error| ErrorKind::Unavailable.because(error))?;
         let (mut state, how) = load(partial, state::new_store(options, &partial.join("store"))?)?;
         check_bump(&how)?;
         state.follows = how.follows;
@@ -177,5 +177,5 @@ fn restore_with(
         target::complete(options, partial, identity)?;
         Ok(report)
     })
-    .inspect(|_| crate::adoption::fence(options))
+    .inspect(|_| crate::directory::fence::fence(options))
 }

@@ -8,8 +8,8 @@ use prost::Message;
 use tokio::runtime::Handle;
 
 use super::message::{self, Report};
+use crate::bootstrap::peer_port::{Found, PeerPort};
 use crate::peers::dial::Calls;
-use crate::peers::starting::{Found, Starting};
 
 /// The answers to one round of questions.
 #[derive(Default)]
@@ -33,7 +33,7 @@ impl Round {
 }
 
 pub(super) struct Survey {
-    pub(super) service: Starting,
+    pub(super) service: PeerPort,
     pub(super) calls: Calls,
     pub(super) runtime: Handle,
     pub(super) cluster_id: u64,

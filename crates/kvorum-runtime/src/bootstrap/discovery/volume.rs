@@ -11,18 +11,19 @@ use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
 use kvorum_node::history::History;
 use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
 
+use crate::bootstrap::initial;
+use crate::bootstrap::restore::{
+    self, Backup, RestoreOptions, RestoreReport, Source, discard_partial, open_backup, restore_from,
+};
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
 use crate::directory::notes::{MET_OTHER, OBSOLETE, REMOVED, REMOVED_ID, REPLACES};
-use crate::directory::placement::{self, refuse_nested_cluster, refuse_strange_content};
+use crate::directory::placement::{self, refuse_nested_cluster};
+use crate::directory::recovery::apply_log;
+use crate::directory::recovery::recover;
 use crate::directory::{self, Directory, aside, identity_error};
 use crate::ending::StartError;
 use crate::member::node_options::node_options;
-use crate::member::recover;
-use crate::restore::survivor::apply_log;
-use crate::restore::{
-    self, Backup, RestoreOptions, RestoreReport, Source, discard_partial, open_backup, restore_from,
-};
 
 /// Deep enough for the tables of a store.
 const DEPTH_MAX: usize = 5;
@@ -78,12 +79,7 @@ impl<'a> Volume<'a> {
         if self.identity.is_some() {
             return Ok(());
         }
-        let options = self.options;
-        let mut used = [&options.data_dir]
-            .into_iter()
-            .chain(&options.log_dir)
-            .chain(&options.store_dir);
-        used.try_for_each(|dir| refuse_strange_content(options, dir).map_err(|why| self.unusable(why)))
+        directory::refuse_any_content(self.options)
     }
 
     /// The notes of version 0.3 do not say which data they are about.
@@ -271,7 +267,7 @@ impl<'a> Volume<'a> {
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
         if !self.formation.has_initial_data() {
             tracing::info!("founding a new, empty cluster");
-            return self.store(directory::found(self.options)?);
+            return self.store(initial::identity(self.options)?);
         }
         // A restore needs an empty directory.
         self.write(|dir| std::fs::remove_file(dir.join("lock")))?;

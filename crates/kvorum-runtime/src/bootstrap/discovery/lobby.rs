@@ -18,13 +18,11 @@ use kvorum_proto::kvorum::v1::{
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-use super::survey::encode;
 use super::{Discovery, Report};
 use crate::ending::StartError;
 use crate::listeners::Listeners;
 use crate::member::availability::Availability;
-use crate::peers::service as peer_service;
-use crate::peers::starting::Starting;
+use crate::peers::discovery::message::encode;
 
 /// How long a permission counts. The operator's command repeats it, so one that was given up founds nothing later.
 const PERMISSION: Duration = Duration::from_secs(5);
@@ -80,10 +78,8 @@ impl Lobby {
         Ok(Lobby { desk, _client_ports })
     }
 
-    /// Serves the peer port until the result is dropped.
-    pub(super) fn serve_peers(&self, listeners: &Listeners) -> Result<HttpServer, StartError> {
-        let why = "this member has not found its cluster yet";
-        let starting = Starting::new(&self.desk.state().name, why);
+    /// What the lobby answers on the peer port.
+    pub(super) fn for_peers(&self) -> RoutesBuilder {
         let discovery = Service::new("kvorum.v1.PeerDiscovery", self.desk.clone())
             .unary("Survey", |desk, _: Request<SurveyRequest>| {
                 let name = desk.state().name.clone();
@@ -92,9 +88,7 @@ impl Lobby {
             .unary("Admit", |desk, _: Request<AdmitRequest>| {
                 Box::pin(async { Err::<Response<AdmitResponse>, _>(desk.refusal()) })
             });
-        let routes = RoutesBuilder::default().service(peer_service::methods(starting));
-        let routes = routes.service(discovery);
-        serve(listeners.peer_socket().map(|socket| vec![(socket, routes)]))
+        RoutesBuilder::default().service(discovery)
     }
 
     pub(super) fn standing(&self) -> Standing {

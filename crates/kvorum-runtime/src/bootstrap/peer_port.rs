@@ -15,7 +15,7 @@ use kvorum_proto::kvorum::v1::{
 };
 use kvorum_raft::MEMBERS_MAX;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -31,11 +31,12 @@ const ATTACHMENT: &str = "kvorum-adoption-bin";
 
 /// The peer service of a starting member. Clones share the introduction.
 #[derive(Clone)]
-pub(crate) struct Starting {
+pub(crate) struct PeerPort {
     /// Why all other requests are refused.
-    why: &'static str,
+    why: Arc<Mutex<&'static str>>,
     introduction: Arc<Mutex<IntroduceResponse>>,
-    callers: Option<mpsc::UnboundedSender<Hello>>,
+    /// The last member of a running cluster that has called.
+    caller: watch::Sender<Option<Hello>>,
     attachments: Arc<Mutex<Attachments>>,
 }
 
@@ -46,24 +47,33 @@ struct Attachments {
     received: BTreeMap<u64, Bytes>,
 }
 
-impl Starting {
-    pub(crate) fn new(name: &str, why: &'static str) -> Starting {
+impl PeerPort {
+    pub(crate) fn new(name: &str) -> PeerPort {
         let introduction = IntroduceResponse {
             name: name.to_owned(),
             ..IntroduceResponse::default()
         };
-        Starting {
-            why,
+        PeerPort {
+            why: Arc::default(),
             introduction: Arc::new(Mutex::new(introduction)),
-            callers: None,
+            caller: watch::Sender::new(None),
             attachments: Arc::default(),
         }
     }
 
-    /// Sends the Hello of each member of a running cluster that connects to `callers`.
-    pub(crate) fn reporting_to(self, callers: mpsc::UnboundedSender<Hello>) -> Starting {
-        let callers = Some(callers);
-        Starting { callers, ..self }
+    /// Refuses other requests with this reason from now on.
+    pub(crate) fn explain(&self, why: &'static str) {
+        *self.why.lock().expect("no panic while held") = why;
+    }
+
+    /// Waits until a member of a running cluster has called.
+    pub(crate) async fn caller(&self) -> Option<Hello> {
+        self.caller
+            .subscribe()
+            .wait_for(Option::is_some)
+            .await
+            .ok()?
+            .clone()
     }
 
     /// Tells callers these from now on.
@@ -84,9 +94,9 @@ impl Starting {
             .collect()
     }
 
-    /// Tells callers that this member wants to force a new cluster.
-    pub(crate) fn announce_force(&self) {
-        self.introduction().is_forcing = true;
+    /// Tells callers whether this member wants to force a new cluster.
+    pub(crate) fn announce_force(&self, is_forcing: bool) {
+        self.introduction().is_forcing = is_forcing;
     }
 
     /// Asks all addresses at once who runs there. Blocks.
@@ -100,7 +110,7 @@ impl Starting {
         replies.map(|reply| (reply.address, reply.found)).collect()
     }
 
-    /// Like [`Starting::survey`], with the attachments of the answers.
+    /// Like [`PeerPort::survey`], with the attachments of the answers.
     pub(crate) fn exchange(&self, calls: &Calls, runtime: &Handle, addresses: &[String]) -> Vec<Reply> {
         let ask = |address: &String| runtime.spawn(self.clone().ask(calls.clone(), address.clone()));
         let asked: Vec<_> = addresses.iter().map(ask).collect();
@@ -149,10 +159,10 @@ impl Starting {
         self.introduction.lock().expect("no panic while held")
     }
 
-    /// Serves the peer port until the server is dropped. The drop blocks.
-    pub(crate) fn serve(&self, listeners: &Listeners) -> Result<HttpServer, StartError> {
+    /// Serves the peer port, with `more` services, until the server is dropped. The drop blocks.
+    pub(crate) fn serve(&self, listeners: &Listeners, more: RoutesBuilder) -> Result<HttpServer, StartError> {
         let socket = listeners.peer_socket().map_err(StartError::other)?;
-        let routes = RoutesBuilder::default().service(peer_service::methods(self.clone()));
+        let routes = more.service(peer_service::methods(self.clone()));
         let (phase, _) = watch::channel(Phase::Serving);
         let routes = routes.build();
         let mut sockets = vec![(socket, routes.clone())];
@@ -167,25 +177,24 @@ impl Starting {
     }
 
     async fn note<T>(&self, calls: Request<Streaming<Frame>>) -> Result<Response<T>, Status> {
-        if let Some(callers) = &self.callers {
-            let hello = calls.into_inner().message().await?.and_then(|frame| frame.hello);
-            let of_a_cluster =
-                |hello: &Hello| !hello.cluster_uuid.is_empty() && !hello.peer_addresses.is_empty();
-            // Ignore a failed send: the receiver needs only the first Hello.
-            let _ = hello
-                .filter(of_a_cluster)
-                .map(|hello| callers.send(hello).is_ok());
+        let hello = calls.into_inner().message().await?.and_then(|frame| frame.hello);
+        let is_of_a_cluster =
+            |hello: &Hello| !hello.cluster_uuid.is_empty() && !hello.peer_addresses.is_empty();
+        if let Some(hello) = hello.filter(is_of_a_cluster) {
+            self.caller.send_replace(Some(hello));
         }
         self.not_yet()
     }
 
     fn not_yet<T>(&self) -> Result<Response<T>, Status> {
-        Err(Status::unavailable(self.why))
+        Err(Status::unavailable(
+            *self.why.lock().expect("no panic while held"),
+        ))
     }
 }
 
 #[tonic::async_trait]
-impl Peer for Starting {
+impl Peer for PeerPort {
     type VotesStream = FrameStream;
     type AppendsStream = FrameStream;
 

@@ -10,8 +10,7 @@ use std::path::Path;
 use kvorum_api::options::ServeOptions;
 use kvorum_mvcc::{LsmStore, SkipEntry, StateMachine, lsm};
 use kvorum_node::discovery::Content;
-use kvorum_node::recovery::{Replica, assemble};
-use kvorum_node::shell::word;
+use kvorum_node::recovery::assemble;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Wal};
 
@@ -19,24 +18,13 @@ use super::{Error, ErrorKind};
 use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
+use crate::directory::recovery::apply_log;
 use crate::member::node_options::node_options;
 use crate::threads::clock;
 
-/// Approximate size of the entries that are applied as one batch, in bytes.
-const APPLY_BYTES: usize = 4 << 20;
 const NO_STORE: &str = "its `store` is empty; if the store is elsewhere, symlink it into this directory";
 const NO_STATE: &str =
     "its member never received the data of its cluster; use the directory of another member, or a backup";
-
-/// The command that starts a new cluster from this data directory, quoted for a shell.
-pub(crate) fn rescue_command(data_dir: &Path) -> String {
-    let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    let data_dir = data_dir.to_string_lossy();
-    format!(
-        "kvorum restore {} --data-dir NEW_DIR --name NAME",
-        word(&data_dir)
-    )
-}
 
 /// A copy of a member's state with its whole log applied. The member's data directory stays locked until this value is
 /// dropped, so that the member cannot start.
@@ -126,17 +114,6 @@ impl Survivor {
     }
 }
 
-/// Applies the entries of a replica's log up to `last`.
-pub(crate) fn apply_log(replica: &mut Replica<LogDisk, LsmStore>, last: u64) -> Result<(), String> {
-    let reader = replica.log.reader();
-    while replica.apply.applied().index < last {
-        let entries = reader.fetch(replica.apply.applied().index + 1, last, APPLY_BYTES);
-        let entries = entries.map_err(|error| error.to_string())?;
-        replica.apply.apply(entries).map_err(|error| error.to_string())?;
-    }
-    Ok(())
-}
-
 /// Copies a directory to a new one, durably, without what is set aside in it.
 pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir(to)?;
@@ -152,20 +129,4 @@ pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
         }
     }
     RealDisk.sync_dir(to)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_command_works_from_any_directory_and_with_any_name() {
-        let command = |dir: &str| rescue_command(Path::new(dir));
-        assert!(command("/data/m1").starts_with("kvorum restore /data/m1 --data-dir "));
-        assert!(command("/my data/m1").starts_with("kvorum restore '/my data/m1' --data-dir "));
-        assert!(command("/it's").starts_with(r"kvorum restore '/it'\''s' --data-dir "));
-        assert!(
-            command("m1").starts_with("kvorum restore /") || command("m1").starts_with("kvorum restore '/")
-        );
-    }
 }

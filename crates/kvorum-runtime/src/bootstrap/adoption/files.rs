@@ -25,11 +25,12 @@ use kvorum_wal::{Disk, RealDisk, Wal};
 use prost::Message;
 
 use super::message::Heritage;
-use super::moves::{
+use super::{BACKUP, choosing};
+use crate::directory::fence;
+use crate::directory::identity::Identity;
+use crate::directory::moves::{
     create_dir, crosses_mount, entries_named, move_into, move_into_or, remove_file, remove_if_empty, rename,
 };
-use super::{BACKUP, choosing, fence};
-use crate::directory::identity::Identity;
 
 const CHOICE: &str = "choice";
 const HERITAGE: &str = "heritage";

@@ -18,12 +18,12 @@ const README: &str = "kvorum uses this data directory. This entry keeps etcd fro
                       would serve old data or none.\nSee the page \"Moving from etcd\" for the way back.\n";
 
 /// The fence in the log directory `wal`.
-pub(super) fn path(wal: &Path) -> PathBuf {
+pub(crate) fn path(wal: &Path) -> PathBuf {
     wal.join(NAME)
 }
 
 /// Stores files in the fence, each with its name. A new fence appears with all of them in one step.
-pub(super) fn store(wal: &Path, files: &[(&str, &[u8])]) -> io::Result<()> {
+pub(crate) fn store(wal: &Path, files: &[(&str, &[u8])]) -> io::Result<()> {
     let fill = |dir: &Path| {
         files
             .iter()
@@ -41,7 +41,7 @@ pub(super) fn store(wal: &Path, files: &[(&str, &[u8])]) -> io::Result<()> {
 }
 
 /// Removes the fence in one step, and what an interrupted change of it has left.
-pub(super) fn remove(wal: &Path) -> io::Result<()> {
+pub(crate) fn remove(wal: &Path) -> io::Result<()> {
     let partial = wal.join(PARTIAL);
     if partial.exists() {
         fs::remove_dir_all(&partial)?;

@@ -12,9 +12,10 @@ use kvorum_wal::disk::{LockError, RealLock, replace_file_durably};
 use kvorum_wal::{Disk, RealDisk};
 
 use super::files::{Files, etcds_log_files, is_of_log, is_of_store};
-use super::moves::{entries_named, move_into, remove_file, remove_if_empty, rename};
-use super::{BACKUP, SwapError, choosing, fence, message};
+use super::{BACKUP, SwapError, choosing, message};
+use crate::directory::fence;
 use crate::directory::identity::Identity;
+use crate::directory::moves::{entries_named, move_into, remove_file, remove_if_empty, rename};
 use crate::directory::yielded;
 
 /// Exists while files move. It names the directory for kvorum's data.

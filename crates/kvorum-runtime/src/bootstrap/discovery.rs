@@ -2,7 +2,6 @@
 
 mod advice;
 mod lobby;
-mod service;
 mod survey;
 mod volume;
 
@@ -15,20 +14,18 @@ use kvorum_api::handle::ReplicaHandle;
 use kvorum_api::options::ServeOptions;
 use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{Holding, Obstacle, Standing, Step, Wanted, is_formed, next};
-use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use self::lobby::Lobby;
-pub(crate) use self::service::service;
+pub(super) use self::lobby::Lobby;
 use self::survey::Survey;
 use self::volume::Volume;
+use crate::bootstrap::context::StartContext;
 use crate::directory::incarnation;
 use crate::ending::{End, StartError};
-use crate::listeners::Listeners;
+use crate::extensions::Extensions;
 use crate::member::Member;
 use crate::member::availability::Availability;
 use crate::peers::dial::Calls;
-use crate::serve::Extensions;
 
 /// The pause between two surveys of a waiting member.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -40,7 +37,7 @@ const REST: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
 /// Tells a supervisor how the member is.
-type Report<'a> = &'a mut dyn FnMut(&Availability);
+pub(super) type Report<'a> = &'a mut dyn FnMut(&Availability);
 
 /// A member that finds its cluster by itself.
 pub(crate) struct Discovery<'a> {
@@ -109,25 +106,23 @@ impl Discovery<'_> {
     pub(crate) fn enter(
         &self,
         options: &ServeOptions,
-        listeners: &Listeners,
-        runtime: &Runtime,
-        stopped: &watch::Receiver<bool>,
+        context: &mut StartContext<'_>,
         report: Report<'_>,
     ) -> Result<Lobby, StartError> {
         let mut volume = Volume::open(options, self.formation, self.backup_key_file)?;
-        let lobby = Lobby::open(options, self, volume.holding(), listeners)?;
-        let _peer_port = lobby.serve_peers(listeners)?;
-        let mut survey = Survey::new(&self.token, &self.roster, listeners.calls(options));
+        let lobby = Lobby::open(options, self, volume.holding(), &context.listeners)?;
+        context.answer_peers_with("this member has not found its cluster yet", lobby.for_peers())?;
+        let mut survey = Survey::new(&self.token, &self.roster, context.calls.clone());
         let incarnation = incarnation()?;
         loop {
             lobby.hold(volume.holding(), volume.content());
             let mut own = lobby.standing();
             own.replaces = volume.replaces();
             own.has_met_other = volume.evidence().has_met_other();
-            let answers = unless_stopped(runtime, stopped, survey.ask(volume.member(), own))?;
+            let answers = context.unless_stopped(survey.ask(volume.member(), own))?;
             if volume.has_changed() {
                 drop(volume);
-                unless_stopped(runtime, stopped, files_at_rest(options, &lobby, report))?;
+                context.unless_stopped(files_at_rest(options, &lobby, report))?;
                 volume = Volume::open(options, self.formation, self.backup_key_file)?;
                 continue;
             }
@@ -142,9 +137,9 @@ impl Discovery<'_> {
                     break volume.found()?;
                 }
                 (Step::Join(leader, uuid), _) => {
-                    match unless_stopped(runtime, stopped, survey.admission(leader, uuid, incarnation))? {
+                    match context.unless_stopped(survey.admission(leader, uuid, incarnation))? {
                         Ok(identity) => {
-                            let history = unless_stopped(runtime, stopped, survey.history(leader, uuid))?;
+                            let history = context.unless_stopped(survey.history(leader, uuid))?;
                             if volume.has_changed() {
                                 continue;
                             }
@@ -169,7 +164,7 @@ impl Discovery<'_> {
                 (step, _) => unreachable!("{step:?} is not carried out"),
             };
             lobby.wait_for(&why, report);
-            unless_stopped(runtime, stopped, async { tokio::time::sleep(PAUSE).await })?;
+            context.unless_stopped(async { tokio::time::sleep(PAUSE).await })?;
         }
         volume.note_other(false)?;
         volume.remember()?;
@@ -258,19 +253,4 @@ pub(crate) fn note_removal(options: &ServeOptions, status: &NodeStatus) {
     {
         tracing::warn!("cannot note the removal in the data directory: {error}");
     }
-}
-
-fn unless_stopped<T>(
-    runtime: &Runtime,
-    stopped: &watch::Receiver<bool>,
-    work: impl Future<Output = T>,
-) -> Result<T, StartError> {
-    let mut stopped = stopped.clone();
-    runtime.block_on(async {
-        tokio::select! {
-            biased;
-            _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped),
-            done = work => Ok(done),
-        }
-    })
 }

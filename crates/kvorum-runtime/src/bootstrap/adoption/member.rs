@@ -13,11 +13,10 @@ use super::files::Files;
 use super::message::{self, Heritage};
 use super::survey::{Round, Survey};
 use super::{advice, checks, choosing, unusable};
+use crate::bootstrap::context::StartContext;
+use crate::bootstrap::restore::state::{State, new_store};
 use crate::directory::others;
 use crate::ending::StartError;
-use crate::listeners::Listeners;
-use crate::peers::starting::Starting;
-use crate::restore::state::{State, new_store};
 
 /// Between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -114,17 +113,13 @@ impl<'a> Adopter<'a> {
     }
 
     /// Returns when the founder is known, and stored.
-    pub(super) fn agree(
-        &mut self,
-        listeners: &Listeners,
-        runtime: &tokio::runtime::Runtime,
-        stopped: &watch::Receiver<bool>,
-    ) -> Result<(), StartError> {
+    pub(super) fn agree(&mut self, context: &mut StartContext<'_>) -> Result<(), StartError> {
         let options = self.options;
         let rank = self.own.standing.rank;
-        let mut survey = self.survey(listeners, runtime);
+        let mut survey = self.survey(context);
+        let stopped = context.stopped;
         survey.publish(&self.own, self.data_bytes);
-        let _server = survey.service.serve(listeners)?;
+        context.answer_peers(WHY)?;
         let mut reported = String::new();
         let mut since = Instant::now();
         while !matches!(self.own.standing.choice, Choice::Founder(_)) {
@@ -167,7 +162,7 @@ impl<'a> Adopter<'a> {
         Ok(())
     }
 
-    fn survey(&self, listeners: &Listeners, runtime: &tokio::runtime::Runtime) -> Survey {
+    fn survey(&self, context: &StartContext<'_>) -> Survey {
         let listed = self.etcd.committed_members().iter().chain(self.etcd.members());
         let peers = listed.filter(|(id, _)| **id != self.own.id());
         let mut addresses: BTreeSet<String> = peers.flat_map(|(_, member)| addresses_of(member)).collect();
@@ -179,9 +174,9 @@ impl<'a> Adopter<'a> {
         let mut names: BTreeMap<u64, String> = named.map(|member| (member.id, member.name.clone())).collect();
         names.insert(self.own.id(), self.options.name.clone());
         Survey {
-            service: Starting::new(&self.options.name, WHY),
-            calls: listeners.calls(self.options),
-            runtime: runtime.handle().clone(),
+            service: context.peer_port.clone(),
+            calls: context.calls.clone(),
+            runtime: context.runtime.handle().clone(),
             cluster_id: self.etcd.cluster_id(),
             committed: self.etcd.committed(),
             own_addresses: self.listed_addresses(),

@@ -8,7 +8,7 @@ use kvorum_wal::disk::sync_parent;
 use kvorum_wal::{Disk, RealDisk};
 
 /// None if the directory is missing.
-pub(super) fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?.map(|entry| Ok(entry?.path())).collect(),
@@ -16,14 +16,14 @@ pub(super) fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// The entries whose names `is_wanted` accepts.
-pub(super) fn entries_named(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn entries_named(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
     let mut found = entries(dir)?;
     found.retain(|entry| is_wanted(&entry.file_name().unwrap_or_default().to_string_lossy()));
     Ok(found)
 }
 
 /// Creates a private directory with its missing parents.
-pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = dir
         .ancestors()
         .take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists())
@@ -35,7 +35,7 @@ pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Removes a file, if it exists.
-pub(super) fn remove_file(path: &Path) -> io::Result<()> {
+pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.and_then(|()| sync_parent(&RealDisk, path)),
@@ -43,12 +43,12 @@ pub(super) fn remove_file(path: &Path) -> io::Result<()> {
 }
 
 /// Removes a directory, unless it has entries or is a mount point.
-pub(super) fn remove_if_empty(dir: &Path) -> io::Result<()> {
+pub(crate) fn remove_if_empty(dir: &Path) -> io::Result<()> {
     fs::remove_dir(dir).map_or(Ok(()), |()| sync_parent(&RealDisk, dir))
 }
 
 /// Never replaces `to`.
-pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     let moved = match to.exists() {
         true => Err(ErrorKind::AlreadyExists.into()),
         false => fs::rename(from, to),
@@ -64,12 +64,12 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Whether a move has failed because of a mount point. Device numbers do not tell that in advance: a bind mount keeps them.
-pub(super) fn crosses_mount(error: &io::Error) -> bool {
+pub(crate) fn crosses_mount(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::CrossesDevices | ErrorKind::ResourceBusy)
 }
 
 /// Moves entries into `dir`, which is created for the first one.
-pub(super) fn move_into(entries: &[PathBuf], dir: &Path) -> io::Result<()> {
+pub(crate) fn move_into(entries: &[PathBuf], dir: &Path) -> io::Result<()> {
     entries.iter().try_for_each(|entry| {
         create_dir(dir)?;
         rename(entry, &dir.join(entry.file_name().unwrap_or_default()))
@@ -77,7 +77,7 @@ pub(super) fn move_into(entries: &[PathBuf], dir: &Path) -> io::Result<()> {
 }
 
 /// Moves entries of one directory into `dir`, or into `nearby` if `dir` is on another mount.
-pub(super) fn move_into_or(entries: &[PathBuf], dir: &Path, nearby: &Path) -> io::Result<()> {
+pub(crate) fn move_into_or(entries: &[PathBuf], dir: &Path, nearby: &Path) -> io::Result<()> {
     match move_into(entries, dir) {
         Err(error) if crosses_mount(&error) => {
             remove_if_empty(dir)?;

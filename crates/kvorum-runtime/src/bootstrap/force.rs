@@ -14,16 +14,16 @@ use kvorum_node::recovery::sole_voter_write;
 use kvorum_raft::Configuration;
 use kvorum_wal::disk::replace_file_durably;
 use kvorum_wal::{Disk, RealDisk};
-use tokio::runtime::Runtime;
 
-use crate::adoption;
-use crate::directory::{Directory, is_initialized, others};
+use crate::bootstrap::adoption;
+use crate::bootstrap::context::StartContext;
+use crate::bootstrap::peer_port::Found;
+use crate::bootstrap::restore::survivor::copy;
+use crate::directory::recovery::apply_log;
+use crate::directory::recovery::recover;
+use crate::directory::{Directory, is_initialized, others, yielded};
 use crate::ending::{ServeError, StartError};
-use crate::listeners::Listeners;
 use crate::member::node_options::node_options;
-use crate::member::recover;
-use crate::peers::starting::{Found, Starting};
-use crate::restore::survivor::{apply_log, copy};
 
 /// While this file exists, the flag has no effect. A start without the flag removes it.
 const USED: &str = ".force-new-cluster-used";
@@ -33,29 +33,35 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Versions below this feature level ignored the flag.
 const FIRST_LEVEL: u32 = 5;
 
-/// Call this before each start of a member with etcd's flags. If `is_asked`, makes the member the only one of its cluster, or logs
-/// why not. Blocks for a few seconds then.
+/// Notes a start without the flag, after which it can act again.
+pub(crate) fn rearm(options: &ServeOptions) {
+    // If the file stays, the flag has no effect, and says so.
+    let _ = std::fs::remove_file(options.data_dir.join(USED));
+}
+
+/// Makes the member the only one of its cluster, or logs why not. Blocks for a few seconds.
 ///
 /// # Errors
 /// The directory cannot be used, or it is one of etcd whose cluster still works.
-pub fn force_new_cluster(options: &ServeOptions, is_asked: bool) -> Result<(), ServeError> {
+pub(crate) fn run(options: &ServeOptions, context: &mut StartContext<'_>) -> Result<(), ServeError> {
     let used = options.data_dir.join(USED);
     let unusable = |why: String| StartError::Directory {
         dir: options.data_dir.clone(),
         why,
     };
-    if !is_asked {
-        // If it stays, the flag has no effect, and says so.
-        let _ = std::fs::remove_file(&used);
-        return Ok(());
-    }
     let again = format!(
         "remove the flag; to make it act, delete {} and start again",
         used.display()
     );
     if let Some(mut adopter) = adoption::open(options)? {
-        let search = Search::new(options)?;
-        if let Some(why) = search.finds_cluster(adopter.ids(), &adopter.configuration, &adopter.members)? {
+        context.close_client_ports();
+        if let Some(why) = find_cluster(
+            options,
+            context,
+            adopter.ids(),
+            &adopter.configuration,
+            &adopter.members,
+        )? {
             return Err(unusable(format!(
                 "--force-new-cluster is refused, and nothing was changed: {why}"
             ))
@@ -67,7 +73,7 @@ pub fn force_new_cluster(options: &ServeOptions, is_asked: bool) -> Result<(), S
         tracing::warn!("--force-new-cluster has no effect, because it was set at an earlier start; {again}");
         return Ok(());
     } else if is_initialized(&options.data_dir)
-        && let Some(why) = force(options)?
+        && let Some(why) = force(options, context)?
     {
         tracing::error!("--force-new-cluster is refused, and this member starts as usual: {why}; {again}");
     }
@@ -77,13 +83,9 @@ pub fn force_new_cluster(options: &ServeOptions, is_asked: bool) -> Result<(), S
 }
 
 /// Appends the entry that removes all other members. Returns why it did not, unless there are none.
-fn force(options: &ServeOptions) -> Result<Option<String>, ServeError> {
-    let search = Search::new(options)?;
-    let (calls, (_stop, stopped)) = (
-        search.listeners.calls(options),
-        tokio::sync::watch::channel(false),
-    );
-    let mut directory = Directory::open(options, &calls, &search.runtime, &stopped, Vec::new())?;
+fn force(options: &ServeOptions, context: &mut StartContext<'_>) -> Result<Option<String>, ServeError> {
+    context.close_client_ports();
+    let mut directory = Directory::open(options)?;
     let identity = directory.identity.clone();
     let machine_options = kvorum_mvcc::Options {
         skip: options.skip_entries.iter().copied().collect(),
@@ -130,7 +132,7 @@ fn force(options: &ServeOptions) -> Result<Option<String>, ServeError> {
         ));
     }
     let ids = (identity.cluster_id(), identity.member);
-    if let Some(why) = search.finds_cluster(ids, &configuration, &members)? {
+    if let Some(why) = find_cluster(options, context, ids, &configuration, &members)? {
         return Ok(Some(why));
     }
     // A copy with an identity is complete, and may be of another history.
@@ -146,6 +148,8 @@ fn force(options: &ServeOptions) -> Result<Option<String>, ServeError> {
     let (mut wal, _) = directory.open_log()?;
     wal.append(&[write]).map_err(StartError::other)?;
     wal.close().map_err(StartError::other)?;
+    // The operator has chosen this history. A note that stays names itself at the start.
+    let _ = std::fs::remove_file(directory.path.join(yielded::FILE));
     tracing::warn!(
         "forced a new cluster of one; never start the other members on their old data, because a majority of them would take \
          writes too; remove --force-new-cluster, and delete the copy of the old files in {} when it is no longer needed",
@@ -168,83 +172,65 @@ fn keep(directory: &Directory, backup: &Path) -> io::Result<()> {
     RealDisk.sync_dir(&directory.path)
 }
 
-/// The search for the old cluster.
-struct Search<'a> {
-    options: &'a ServeOptions,
-    listeners: Listeners,
-    runtime: Runtime,
-}
-
-impl Search<'_> {
-    fn new(options: &ServeOptions) -> Result<Search<'_>, ServeError> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build();
-        let mut listeners = Listeners::open(options)?;
-        listeners.clients.retain(|client| client.is_shared);
-        Ok(Search {
-            options,
-            listeners,
-            runtime: runtime.map_err(StartError::other)?,
-        })
+/// Says how the old cluster shows that it works, or could work; `None` if it does not.
+fn find_cluster(
+    options: &ServeOptions,
+    context: &mut StartContext<'_>,
+    (cluster_id, own): (u64, u64),
+    configuration: &Configuration,
+    members: &[MemberRecord],
+) -> Result<Option<String>, StartError> {
+    if configuration.members().into_iter().eq([own]) {
+        return Ok(None);
     }
-
-    /// Says how the old cluster shows that it works, or could work; `None` if it does not.
-    fn finds_cluster(
-        &self,
-        (cluster_id, own): (u64, u64),
-        configuration: &Configuration,
-        members: &[MemberRecord],
-    ) -> Result<Option<String>, StartError> {
-        if configuration.members().into_iter().eq([own]) {
-            return Ok(None);
-        }
-        let service = Starting::new(&self.options.name, "this member is about to force a new cluster");
-        service.identify(cluster_id, own, None);
-        service.announce_force();
-        let _server = service.serve(&self.listeners)?;
-        let peers = members.iter().filter(|member| member.id != own);
-        let mut addresses: Vec<String> = peers.flat_map(|member| member.peer_addresses.clone()).collect();
-        addresses.extend(others(self.options));
-        addresses.sort();
-        addresses.dedup();
-        let (calls, started, mut present) = (self.listeners.calls(self.options), Instant::now(), vec![own]);
-        tracing::info!("looking for the other members for {SEARCH:?} before forcing a new cluster");
-        // A member that has its answer stays until the end, so that others with the flag find it.
-        let mut cause = None;
-        while started.elapsed() < SEARCH {
-            for (address, found) in service.survey(&calls, self.runtime.handle(), &addresses) {
-                let mut note = |why: String| cause = cause.take().or(Some(why));
-                match found {
-                    Found::Etcd => note(format!("the former peer {address} still runs etcd")),
-                    Found::Kvorum(peer) if peer.cluster_id == cluster_id && peer.has_leader => {
-                        note(format!("the former peer {} has a leader", peer.name));
-                    }
-                    Found::Kvorum(peer) if peer.cluster_id == cluster_id && peer.is_forcing => {
-                        note(format!(
-                            "the former peer {} was started with that flag, too",
-                            peer.name
-                        ));
-                    }
-                    Found::Kvorum(peer) if peer.cluster_id == cluster_id => present.push(peer.member_id),
-                    // Older versions tell only their name.
-                    Found::Kvorum(peer) if peer.cluster_id == 0 => {
-                        present.extend(
-                            members
-                                .iter()
-                                .find(|known| known.name == peer.name)
-                                .map(|known| known.id),
-                        );
-                    }
-                    _ => {}
+    context.peer_port.identify(cluster_id, own, None);
+    context.peer_port.announce_force(true);
+    context.answer_peers("this member is about to force a new cluster")?;
+    let peers = members.iter().filter(|member| member.id != own);
+    let mut addresses: Vec<String> = peers.flat_map(|member| member.peer_addresses.clone()).collect();
+    addresses.extend(others(options));
+    addresses.sort();
+    addresses.dedup();
+    let started = Instant::now();
+    let mut present = vec![own];
+    tracing::info!("looking for the other members for {SEARCH:?} before forcing a new cluster");
+    // A member that has its answer stays until the end, so that others with the flag find it.
+    let mut cause = None;
+    while started.elapsed() < SEARCH {
+        for (address, found) in context
+            .peer_port
+            .survey(&context.calls, context.runtime.handle(), &addresses)
+        {
+            let mut note = |why: String| cause = cause.take().or(Some(why));
+            match found {
+                Found::Etcd => note(format!("the former peer {address} still runs etcd")),
+                Found::Kvorum(peer) if peer.cluster_id == cluster_id && peer.has_leader => {
+                    note(format!("the former peer {} has a leader", peer.name));
                 }
+                Found::Kvorum(peer) if peer.cluster_id == cluster_id && peer.is_forcing => {
+                    note(format!(
+                        "the former peer {} was started with that flag, too",
+                        peer.name
+                    ));
+                }
+                Found::Kvorum(peer) if peer.cluster_id == cluster_id => present.push(peer.member_id),
+                // Older versions tell only their name.
+                Found::Kvorum(peer) if peer.cluster_id == 0 => {
+                    present.extend(
+                        members
+                            .iter()
+                            .find(|known| known.name == peer.name)
+                            .map(|known| known.id),
+                    );
+                }
+                _ => {}
             }
-            if present.len() > 1 && configuration.has_quorum(|id| present.contains(&id)) {
-                cause.get_or_insert("a majority of the members is running".to_owned());
-            }
-            std::thread::sleep(PAUSE);
         }
-        Ok(cause)
+        if present.len() > 1 && configuration.has_quorum(|id| present.contains(&id)) {
+            cause.get_or_insert("a majority of the members is running".to_owned());
+        }
+        context.unless_stopped(async { tokio::time::sleep(PAUSE).await })?;
     }
+    context.peer_port.announce_force(cause.is_none());
+    Ok(cause)
 }

@@ -7,54 +7,28 @@
 use std::time::{Duration, Instant};
 
 use kvorum_api::options::{Address, InitialMember, ServeOptions, check_name};
-use kvorum_wal::RealDisk;
-use tokio::sync::watch;
 use tonic::Status;
 
-use crate::directory::identity::Identity;
-use crate::ending::ServeError;
+use crate::bootstrap::context::StartContext;
+use crate::bootstrap::peer_port::introduce;
 use crate::ending::StartError;
-use crate::listeners::Listeners;
 use crate::peers::dial::Calls;
-use crate::peers::starting::{Starting, introduce};
 
 /// First and longest pause between two attempts. The pause doubles each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// Interval between log messages about the members that have not reported their names yet.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Whether name discovery must run: the options list an initial member only by address, and the data directory has no
-/// cluster UUID. A UUID shows that the cluster has formed, so the replicated member list has all names.
-pub(crate) fn is_needed(options: &ServeOptions) -> Result<bool, StartError> {
-    if options.unnamed_founders.is_empty() {
-        return Ok(false);
-    }
-    let identity = Identity::load(&RealDisk, &options.data_dir).map_err(StartError::other)?;
-    Ok(identity.is_none_or(|identity| identity.cluster_uuid == 0))
-}
-
 /// Asks each unnamed initial member for its name, and retries without a time limit. Returns all initial members.
 ///
 /// # Errors
 /// `Stopped` if this member is asked to stop. `Other` if the temporary server on the peer port cannot start.
-pub(crate) async fn learn_names(
+pub(super) fn learn(
     options: &ServeOptions,
-    listeners: &Listeners,
-    stopped: &watch::Receiver<bool>,
-) -> Result<Vec<InitialMember>, ServeError> {
-    let why = "waiting for the names of the other initial members";
-    let server = Starting::new(&options.name, why).serve(listeners)?;
-    let mut stopped = stopped.clone();
-    let calls = listeners.calls(options);
-    let learned = tokio::select! {
-        learned = ask_all(options, &calls) => Ok(learned),
-        _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped.into()),
-    };
-    // Dropping the server blocks until its threads end, so the drop must not run on an async thread.
-    tokio::task::spawn_blocking(move || drop(server))
-        .await
-        .map_err(StartError::other)?;
-    learned
+    context: &mut StartContext<'_>,
+) -> Result<Vec<InitialMember>, StartError> {
+    context.answer_peers("waiting for the names of the other initial members")?;
+    context.unless_stopped(ask_all(options, &context.calls))
 }
 
 async fn ask_all(options: &ServeOptions, calls: &Calls) -> Vec<InitialMember> {

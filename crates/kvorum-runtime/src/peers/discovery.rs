@@ -1,5 +1,7 @@
 //! The service `kvorum.v1.PeerDiscovery` of a running member.
 
+pub(crate) mod message;
+
 use std::time::Duration;
 
 use kvorum_api::handle::ReplicaHandle;
@@ -9,11 +11,11 @@ use kvorum_node::discovery::{Standing, Wanted};
 use kvorum_proto::kvorum::v1::{AdmitRequest, AdmitResponse, JoinRequest, SurveyRequest, SurveyResponse};
 use tonic::{Request, Response, Status};
 
-use super::survey::{encode, number};
+use self::message::{encode, number};
 use crate::directory::identity::Identity;
 
 /// How long the leader works on an admission.
-pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(crate) struct Answers {

@@ -1,0 +1,103 @@
+//! What all steps of a start share: the ports, the one server for peers, and the signal to stop.
+
+use kvorum_api::options::ServeOptions;
+use kvorum_api::routes::RoutesBuilder;
+use kvorum_port::http::HttpServer;
+use kvorum_port::sockets::Socket;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+
+use super::peer_port::PeerPort;
+use crate::ending::{ServeError, StartError};
+use crate::listeners::{ClientListener, Listeners};
+use crate::peers::dial::Calls;
+
+/// The surroundings of a member until it serves clients.
+pub(crate) struct StartContext<'a> {
+    pub(super) runtime: &'a Runtime,
+    pub(super) stopped: &'a watch::Receiver<bool>,
+    pub(super) listeners: Listeners,
+    pub(super) calls: Calls,
+    pub(super) peer_port: PeerPort,
+    /// `None` in an ordinary restart: peers then wait for the running member instead of being refused.
+    peer_server: Option<HttpServer>,
+    has_closed_clients: bool,
+}
+
+impl<'a> StartContext<'a> {
+    pub(crate) fn new(
+        options: &ServeOptions,
+        listeners: Listeners,
+        runtime: &'a Runtime,
+        stopped: &'a watch::Receiver<bool>,
+    ) -> StartContext<'a> {
+        StartContext {
+            runtime,
+            stopped,
+            calls: listeners.calls(options),
+            listeners,
+            peer_port: PeerPort::new(&options.name),
+            peer_server: None,
+            has_closed_clients: false,
+        }
+    }
+
+    /// Introduces this member to its peers from now on, and tells them `why` it does nothing else.
+    pub(super) fn answer_peers(&mut self, why: &'static str) -> Result<(), StartError> {
+        self.peer_port.explain(why);
+        match self.peer_server {
+            Some(_) => Ok(()),
+            None => self.answer_peers_with(why, RoutesBuilder::default()),
+        }
+    }
+
+    /// Like [`Self::answer_peers`], with `more` services.
+    pub(super) fn answer_peers_with(
+        &mut self,
+        why: &'static str,
+        more: RoutesBuilder,
+    ) -> Result<(), StartError> {
+        self.peer_port.explain(why);
+        self.peer_server = Some(self.peer_port.serve(&self.listeners, more)?);
+        Ok(())
+    }
+
+    /// Stops answering, and returns the sockets for the running member.
+    pub(super) fn take_peer_sockets(&mut self) -> Vec<Socket> {
+        self.peer_server = None;
+        std::mem::take(&mut self.listeners.peers)
+    }
+
+    /// Call this before a long step. With open ports, clients would hang, and probes that only connect would succeed.
+    pub(super) fn close_client_ports(&mut self) {
+        self.listeners.clients.retain(|client| client.is_shared);
+        self.has_closed_clients = true;
+    }
+
+    /// The sockets for clients, opened again if they were closed.
+    pub(super) fn into_client_sockets(
+        self,
+        options: &ServeOptions,
+    ) -> Result<Vec<ClientListener>, ServeError> {
+        if !self.has_closed_clients {
+            return Ok(self.listeners.clients);
+        }
+        drop(self);
+        Listeners::open_clients(options)
+    }
+
+    /// Blocks until `work` is done.
+    ///
+    /// # Errors
+    /// `Stopped` if the member is asked to stop first.
+    pub(super) fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, StartError> {
+        let mut stopped = self.stopped.clone();
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped),
+                done = work => Ok(done),
+            }
+        })
+    }
+}

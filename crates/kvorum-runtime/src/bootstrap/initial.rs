@@ -1,0 +1,68 @@
+//! The identity of an initial member, which follows from its options.
+
+use kvorum_api::options::ServeOptions;
+use kvorum_node::peers::{BootstrapRefusals, OTHER_CLUSTER};
+
+use crate::directory::identity::{Identity, configured_member_id, configured_token_hash};
+use crate::directory::{incarnation, others};
+use crate::ending::StartError;
+use crate::peers::dial::Calls;
+use crate::peers::handshake::own_hello;
+use crate::peers::refusals::forbids;
+
+pub(super) fn identity(options: &ServeOptions) -> Result<Identity, StartError> {
+    let token = &options.cluster_token;
+    let mut initial_members: Vec<u64> = options
+        .initial_members()
+        .iter()
+        .map(|initial_member| configured_member_id(options, token, &initial_member.name))
+        .collect();
+    initial_members.sort_unstable();
+    Ok(Identity {
+        member: configured_member_id(options, token, &options.name),
+        name: options.name.clone(),
+        token: token.clone(),
+        token_hash: configured_token_hash(options, token, &initial_members),
+        cluster_uuid: 0,
+        incarnation: incarnation()?,
+        initial_members,
+        started: false,
+    })
+}
+
+/// Detects data loss when an initial member starts with an empty directory. Asks the other initial members whether this
+/// member has run before, and fails if so.
+pub(super) fn ask_peers(
+    options: &ServeOptions,
+    calls: &Calls,
+    identity: &Identity,
+    runtime: &tokio::runtime::Handle,
+) -> Result<(), StartError> {
+    let hello = own_hello(identity, 0, &kvorum_model::MemberRecord::default());
+    let asked = others(options).into_iter().map(|address| {
+        let (calls, hello) = (calls.clone(), hello.clone());
+        runtime.spawn(async move { (calls.ask(&address, hello).await, address) })
+    });
+    let mut beginning = BootstrapRefusals::new(identity.initial_members.len());
+    for answer in asked.collect::<Vec<_>>() {
+        let Ok((answer, address)) = runtime.block_on(answer) else {
+            continue;
+        };
+        match answer {
+            Ok(_) => {}
+            Err(status) if forbids(&mut beginning, &status, &address, identity.member) => {
+                let advice = match status.message().starts_with(OTHER_CLUSTER) {
+                    true => "; if this member was added to a running cluster, start it with --join",
+                    false => "",
+                };
+                return Err(StartError::Refused(format!("{}{advice}", status.message())));
+            }
+            Err(status) => tracing::debug!(
+                address,
+                "peer does not accept this member yet: {}",
+                status.message()
+            ),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! Fills the empty directory of the first member of a standby from a snapshot of its source.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use kvorum_api::options::ServeOptions;
+use kvorum_follow::FollowOptions;
+
+use crate::bootstrap::context::StartContext;
+use crate::bootstrap::restore::{RestoreOptions, Source, discard_partial, restore_from};
+use crate::ending::StartError;
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Creates the data directory from a snapshot of the source.
+pub(super) fn copy_source(
+    options: &ServeOptions,
+    source: &FollowOptions,
+    context: &StartContext<'_>,
+) -> Result<(), StartError> {
+    let StartContext { runtime, stopped, .. } = *context;
+    let cannot =
+        |why: String| StartError::Other(format!("cannot follow {}: {why}", source.endpoints.join(",")));
+    let follows = Some(runtime.block_on(source.cluster_id()).map_err(cannot)?);
+    runtime.block_on(source.check_unfenced()).map_err(cannot)?;
+    tracing::info!("copying a snapshot of etcd");
+    let (mut reader, mut writer) = io::pipe().map_err(StartError::other)?;
+    let (mut reported, how) = (
+        Instant::now(),
+        RestoreOptions {
+            follows,
+            ..RestoreOptions::default()
+        },
+    );
+    let restore = move || {
+        let mut progress = |step: &str, done: u64, total: u64| {
+            if reported.elapsed() >= REPORT_INTERVAL {
+                reported = Instant::now();
+                tracing::info!("{step} etcd's snapshot: {} of {} MiB", done >> 20, total >> 20);
+            }
+        };
+        discard_partial(&options.data_dir);
+        restore_from(options, Source::Stream(&mut reader), &how, &mut progress)
+    };
+    let (received, restored) = std::thread::scope(|scope| {
+        let (restoring, mut stopped) = (scope.spawn(restore), stopped.clone());
+        let received = runtime.block_on(async {
+            tokio::select! {
+                received = source.snapshot(&mut writer) => received.map_err(cannot),
+                _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped),
+            }
+        });
+        let has_failed = restoring.is_finished();
+        drop(writer);
+        let restored = restoring.join().expect("a restore does not panic");
+        // Each side fails if the other does. The first failure is the cause.
+        let is_closed =
+            matches!(&received, Err(error) if error.to_string().contains("cannot write the snapshot"));
+        (if has_failed || is_closed { Ok(()) } else { received }, restored)
+    });
+    received?;
+    let report = restored.map_err(|error| cannot(error.to_string()))?;
+    report.notes.iter().for_each(|note| tracing::warn!("{note}"));
+    tracing::info!(
+        revision = report.restored.revision,
+        keys = report.restored.keys,
+        "copied etcd's snapshot"
+    );
+    Ok(())
+}

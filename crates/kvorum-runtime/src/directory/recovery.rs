@@ -1,0 +1,67 @@
+//! From the files of a data directory to a replica.
+
+use kvorum_mvcc::{LsmStore, OpenError, StateMachine, StoreError, lsm};
+use kvorum_node::recovery::{Replica, assemble, assemble_damaged};
+use kvorum_wal::VoteCopy;
+
+use super::log_disk::LogDisk;
+use super::{Directory, store_error};
+use crate::ending::StartError;
+use crate::threads::clock;
+
+/// Approximate size of the entries that are applied as one batch, in bytes.
+const APPLY_BYTES: usize = 4 << 20;
+
+/// Opens the log and the store, and assembles the replica. If the store is too damaged to open, the replica starts without
+/// it, and the reason is returned, too.
+pub(crate) fn recover(
+    directory: &mut Directory,
+    node_options: kvorum_node::Options,
+    store_options: &lsm::Options,
+    machine_options: kvorum_mvcc::Options,
+) -> Result<(Replica<LogDisk, LsmStore>, Option<String>), StartError> {
+    let (wal, recovered) = directory.open_log()?;
+    if recovered.report.torn_tail.is_some() {
+        tracing::info!("truncated an incomplete, unacknowledged write at the end of the log");
+    }
+    if matches!(recovered.report.vote_copy, VoteCopy::Missing | VoteCopy::Bad) {
+        tracing::warn!("restored the missing or damaged copy of the vote from the log");
+    }
+    let opened = directory.open_store(&recovered, store_options)?;
+    let why = match opened.map(|store| StateMachine::open(store, machine_options.clone())) {
+        Err(why) | Ok(Err(OpenError::Store(StoreError::Corrupt(why)))) => why,
+        Ok(Err(error)) => return Err(StartError::other(error)),
+        Ok(Ok(machine)) => {
+            directory.refuse_foreign_store(machine.cluster().uuid)?;
+            let install = machine.store().install_record().map_err(StartError::other)?;
+            let installed = install.map(|record| (record.index, record.term));
+            let replica = assemble(node_options, wal, recovered, machine, installed, clock::now());
+            let replica = replica.map_err(StartError::other)?;
+            if let Some(record) = install {
+                let store = replica.apply.machine().store();
+                store.clear_install_record(record).map_err(StartError::other)?;
+            }
+            return Ok((replica, None));
+        }
+    };
+    let dir = directory.store_dir();
+    let placeholder = LsmStore::placeholder(&dir).map_err(|error| store_error(&dir, error))?;
+    let placeholder = StateMachine::open(placeholder, machine_options).map_err(StartError::other)?;
+    let replica = assemble_damaged(node_options, wal, recovered, placeholder, clock::now());
+    let replica = replica.map_err(StartError::other)?;
+    if replica.node.raft().latest_configuration().members().len() == 1 {
+        return Err(directory.damaged_alone(&why));
+    }
+    Ok((replica, Some(why)))
+}
+
+/// Applies the entries of a replica's log up to `last`.
+pub(crate) fn apply_log(replica: &mut Replica<LogDisk, LsmStore>, last: u64) -> Result<(), String> {
+    let reader = replica.log.reader();
+    while replica.apply.applied().index < last {
+        let entries = reader.fetch(replica.apply.applied().index + 1, last, APPLY_BYTES);
+        let entries = entries.map_err(|error| error.to_string())?;
+        replica.apply.apply(entries).map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
