@@ -6,7 +6,7 @@ from contextlib import suppress
 from checks import check, check_strangers, let_start
 from cluster import Data, Kind, Machine, names
 from membership import ensure_all, resize_to
-from waiting import NotYet
+from waiting import NotYet, within
 from world import Copy, World
 
 
@@ -57,6 +57,19 @@ def copies_of_a_member(world: World) -> list[Copy]:
     ]
 
 
+def write_to_stranger(world: World, stranger: Machine, writes: int) -> None:
+    """Lets the other history grow, if the member serves. Its length decides which log seems to be ahead."""
+
+    def is_done() -> bool:
+        with suppress(NotYet):
+            for _ in range(writes):
+                world.oracle.write(stranger.client_port, is_owed=False)
+            return True
+        return not stranger.is_alive()
+
+    within(2.0, is_done)
+
+
 def roll_back_one(world: World) -> None:
     """One member gets an old disk, possibly of an earlier cluster. The others have each write, so all stay owed."""
     ensure_all(world)
@@ -78,9 +91,7 @@ def roll_back_one(world: World) -> None:
     world.start([member])
     let_start([member])
     if was_alone:
-        with suppress(NotYet):
-            for _ in range(world.random.choice([0, 3, 20, 60])):
-                world.oracle.write(member.client_port, is_owed=False)
+        write_to_stranger(world, member, world.random.choice([0, 3, 20, 60]))
     world.start(cluster.members)
     if member.data is Data.STRANGE:
         check_strangers(world, [member])
