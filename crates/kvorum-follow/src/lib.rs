@@ -1,5 +1,7 @@
 //! Follows a running etcd, the *source*, as a client of its public API. `docs/design/following.md` explains the protocol.
 //!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
+//!
 //! The leader runs one [`session`] after the other. A session turns what it learns from the source into steps
 //! ([`kvorum_mvcc::follow`]) in the log, so all members apply the same, and any of them can lead next.
 

@@ -20,7 +20,7 @@ use crate::node::Node;
 
 /// A forced cluster skips so many terms. The lost members may have held elections without the survivor, and clients such as Patroni
 /// refuse a term below one that they have seen.
-const FORCED_TERMS: Term = 1000;
+pub const FORCED_TERMS: Term = 1000;
 
 /// Why a replica cannot start from its directory.
 #[derive(Debug, thiserror::Error)]

@@ -1,5 +1,7 @@
 //! The runtime of one member: its data directory, its threads and its connections to peers.
 //!
+//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
+//!
 //! ```text
 //! client port ─▶ mailbox ─▶ replica ─▶ log writer, log reader, applier, peers
 //!      ▲                        ▲             │

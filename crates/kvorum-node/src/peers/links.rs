@@ -208,12 +208,6 @@ impl Links {
         answer.member == hello.member && answer.boot != 0 && answer.boot != hello.boot
     }
 
-    /// The former name of [`Self::is_duplicate`].
-    #[deprecated = "use `is_duplicate`"]
-    pub fn is_rival(hello: &Hello, answer: &Hello) -> bool {
-        Self::is_duplicate(hello, answer)
-    }
-
     /// Checks the Hello of a member that opens a connection. Returns the answer.
     ///
     /// # Errors
@@ -301,12 +295,6 @@ impl Links {
     /// other.
     pub fn mark_diverged(&mut self, id: MemberId) {
         self.acquaintance.mark_diverged(id);
-    }
-
-    /// The former name of [`Self::mark_diverged`].
-    #[deprecated = "use `mark_diverged`"]
-    pub fn break_with(&mut self, id: MemberId) {
-        self.mark_diverged(id)
     }
 
     /// Whether this member and another one have committed different histories, as far as either knows.
@@ -428,12 +416,6 @@ impl Links {
         }
         self.inquiry = Some((0, Backoff::default()));
         Inquiry::Ask(0)
-    }
-
-    /// The former name of [`Self::on_removal_notice`].
-    #[deprecated = "use `on_removal_notice`"]
-    pub fn hear_removal(&mut self, peer: MemberId, configuration: &Configuration) -> Inquiry {
-        self.on_removal_notice(peer, configuration)
     }
 
     /// Call this when all peers were asked and their answers recorded.

@@ -193,8 +193,9 @@ pub fn membership(
     let cluster = match values.given("initial-cluster").filter(|text| !text.is_empty()) {
         None => alone(),
         Some(text) => match (read_cluster(text, name), is_known) {
-            (Ok(cluster), _) => cluster,
             // A member with data does not need `--initial-cluster`, so an invalid value is ignored.
+            (Ok(cluster), true) if !is_reachable(&cluster, &own) => alone(),
+            (Ok(cluster), _) => cluster,
             (Err(_), true) => alone(),
             (Err(why), false) => return Err(why),
         },
@@ -246,6 +247,16 @@ fn read_cluster(text: &str, name: &str) -> Result<Members, String> {
             "couldn't find local name {name:?} in the initial cluster configuration"
         )),
     }
+}
+
+/// Whether members could reach each other at these URLs.
+fn is_reachable(cluster: &Members, own: &[Url]) -> bool {
+    let mut firsts = cluster.iter().map(|(_, urls)| &urls[..1]).chain([&own[..1]]);
+    check_duplicates(cluster).is_ok()
+        && firsts.all(|url| {
+            peer_addresses("initial-cluster", url, Url::address)
+                .is_ok_and(|found| found[0].port != 0 && !found[0].is_unspecified())
+        })
 }
 
 fn check_duplicates(cluster: &Members) -> Result<(), String> {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::options::ServeOptions;
 use kvorum_model::{MemberRecord, Revision};
 use kvorum_node::adoption::{self, Choice, Evidence, Keys, Rank, Span, Standing, Step};
+use kvorum_node::recovery::FORCED_TERMS;
 use kvorum_raft::Configuration;
 use tokio::sync::watch;
 
@@ -22,8 +23,6 @@ use crate::ending::StartError;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Between two lines about the progress of a conversion, and before the first warning of a wait.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
-/// A forced cluster skips so many terms, because the lost members may have held elections without this one.
-const FORCED_TERMS: u64 = 1000;
 const WHY: &str = "this member is taking over its data directory from etcd";
 
 /// A member whose etcd directory is open and locked.
