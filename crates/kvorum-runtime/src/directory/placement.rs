@@ -14,7 +14,7 @@ use super::aside::is_aside;
 /// The entries of a data directory that hold a member's data, besides `identity`.
 const DATA: [&str; 3] = ["log", "store", "vote"];
 /// The entries that a member may create before its log.
-const PRELIMINARY: [&str; 4] = ["lock", "identity", "identity.tmp", "vote.tmp"];
+const PRELIMINARY: [&str; 3] = ["lock", "identity", "identity.tmp"];
 
 /// The advice for a member that has lost its data.
 pub(crate) fn replace_it(name: &str) -> String {
@@ -209,6 +209,8 @@ pub(crate) fn holds_nothing(entry: &Path) -> bool {
     if is_aside(entry)
         || name == super::yielded::FILE
         || name == "lost+found"
+        // Space that the log has reserved for its next vote.
+        || name == "vote.tmp"
         || name == "fixtures"
         || name.as_encoded_bytes().starts_with(b".")
     {
@@ -252,6 +254,7 @@ mod tests {
     fn a_directory_may_hold_entries_without_data() {
         let hidden = [
             ".profile",
+            "vote.tmp",
             "lost+found/1",
             "member/",
             "log/",
