@@ -73,10 +73,11 @@ pub(crate) fn fence(options: &ServeOptions) {
     }
 }
 
-/// Whether an entry of a directory holds only a fence, without the record of a takeover.
+/// Whether an entry of a directory holds only a fence, without the record of a takeover. An empty `member/wal` does not
+/// count: it may be the mount point of etcd's log.
 pub(crate) fn is_only_fence(entry: &Path) -> bool {
     let holds_only = |is_expected: fn(&Path) -> bool| {
-        entries(entry).is_ok_and(|all| all.iter().all(|entry| is_expected(entry)))
+        entries(entry).is_ok_and(|all| !all.is_empty() && all.iter().all(|entry| is_expected(entry)))
     };
     match entry.file_name().and_then(|name| name.to_str()) {
         Some("member" | "wal") => entry.is_dir() && holds_only(is_only_fence),
