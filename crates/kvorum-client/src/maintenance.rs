@@ -31,6 +31,19 @@ impl Client {
         self.alarm(request).await
     }
 
+    /// Like [`Client::disarm`], but never repeats a request that may take effect. After a success, no late copy can disarm the alarm again.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn disarm_once(&self, alarm: AlarmMember) -> Result<etcd::AlarmResponse, Error> {
+        let request = etcd::AlarmRequest {
+            action: AlarmAction::Deactivate.into(),
+            member_id: alarm.member_id,
+            alarm: alarm.alarm,
+        };
+        self.admin("/etcdserverpb.Maintenance/Alarm", request).await
+    }
+
     /// Raises an alarm for a member, which need not exist.
     ///
     /// # Errors

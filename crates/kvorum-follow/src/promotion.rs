@@ -34,7 +34,7 @@ pub(crate) trait Follower {
 pub(crate) trait Source {
     /// Its alarms CORRUPT, read linearizably.
     async fn fences(&self) -> Result<Vec<u64>, Failure>;
-    /// Raises or disarms one.
+    /// Raises or disarms one. A request to disarm is sent only once.
     async fn set_fence(&self, fence: u64, is_up: bool) -> Result<(), Failure>;
     /// Copies all that the fenced source has, and commits the proof for its revision.
     async fn equalize(&self) -> Result<Revision, Failure>;
@@ -98,6 +98,7 @@ pub(crate) async fn release(follower: &impl Follower, source: &impl Source) -> R
 pub(crate) async fn promote(follower: &impl Follower, source: &impl Source) -> Result<(), Failure> {
     let attempt = follower.state().attempts;
     let own = fence(follower, attempt);
+    prepare_replay(follower, source, own).await?;
     source.set_fence(own, true).await?;
     check_fences(follower.id(), attempt, &source.fences().await?)?;
     let revision = source.equalize().await?;
@@ -107,6 +108,24 @@ pub(crate) async fn promote(follower: &impl Follower, source: &impl Source) -> R
         ));
     }
     follower.apply(Step::Promote(attempt, revision)).await
+}
+
+/// Disarms the fence before it is raised. A restarted etcd 3.4 replays the alarms since its last write: a disarmed NOSPACE then lifts
+/// the stored fence, and only a fence that is not stored takes effect again.
+///
+/// This cannot lift the fence of a successful promotion. After the empty step, no other session can carry out this attempt, and this
+/// one goes on only when the source has answered.
+async fn prepare_replay(follower: &impl Follower, source: &impl Source, own: u64) -> Result<(), Failure> {
+    if source.fences().await?.contains(&own) {
+        return Ok(());
+    }
+    follower
+        .apply(Step::Leases {
+            granted: Vec::new(),
+            ended: Vec::new(),
+        })
+        .await?;
+    source.set_fence(own, false).await
 }
 
 /// Commits the end of a session, which cancels its promotion.

@@ -389,7 +389,7 @@ impl Etcd {
         };
         match is_raised {
             true => self.client.raise_alarm(alarm).await.map(drop),
-            false => self.client.disarm(alarm).await.map(drop),
+            false => self.client.disarm_once(alarm).await.map(drop),
         }
     }
 

@@ -1,5 +1,6 @@
 //! A standby does not harm its source, and never leaves two stores that both count as current.
 
+use kvorum_client::proto::etcd::{AlarmMember, AlarmType};
 use kvorum_client::proto::v1::FollowPhase;
 use kvorum_client::{Op, Txn, WatchItem, WatchOptions};
 
@@ -285,4 +286,28 @@ async fn backlog_arrives_in_fragments_of_whole_revisions() {
     }
     standby.start();
     promote(&standby.client, &[]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the reference: tools/etcd-diff/run"]
+async fn fence_outlasts_a_restart_of_a_source_that_replays_a_disarmed_nospace() {
+    let mut etcd = source(1).await;
+    let theirs = etcd.members[0].client();
+    theirs.put("key", "v").await.unwrap();
+    let full = AlarmMember {
+        member_id: 1,
+        alarm: AlarmType::Nospace.into(),
+    };
+    theirs.raise_alarm(full).await.unwrap();
+    theirs.disarm(full).await.unwrap();
+    let standby = follower("standby", &etcd, &[]);
+    promote(&standby.client, &[]).await;
+    etcd.members[0].terminate();
+    etcd.members[0].end(PATIENCE).await;
+    start(&mut etcd, 0, Etcd, &[]);
+    eventually("etcd refuses a write", PATIENCE, async || {
+        let error = theirs.put("key", "late").await.unwrap_err();
+        error.to_string().contains("corrupt cluster").then_some(())
+    })
+    .await;
 }
