@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
-use kvorum_api::activity::OTHER_HISTORY;
+use kvorum_api::activity::{OTHER_HISTORY, unequal_members};
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::units::{format_duration, format_size};
 use kvorum_client::proto::v1::{self, Role, Suffrage};
@@ -259,6 +259,12 @@ pub async fn run(args: StatusArgs) -> Result<(), Failure> {
     out.end()?;
     if let Some(clusters) = several_clusters(&answers) {
         eprintln!("warning: these members do not have the same data: {clusters}");
+    }
+    if let Some(difference) = unequal_members(answered(&answers)) {
+        return Err(Failure::new(
+            Code::Unavailable,
+            format!("{difference}; run `kvorum doctor`"),
+        ));
     }
     let failed = |answer: &Answer| answer.status.is_err();
     if answers.iter().any(failed) {

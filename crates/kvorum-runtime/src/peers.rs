@@ -232,6 +232,9 @@ impl PeerNet {
     pub(super) fn judge(&self, hello: &Hello) -> Result<(), Status> {
         let mut links = self.shared.links();
         let judged = links.judge(hello);
+        if matches!(judged, Err(Rejection::OtherCluster { .. })) && hello.to == links.own().member {
+            self.shared.note_namesake(hello.name.clone());
+        }
         judged.map_err(|rejection| refusal(&rejection, links.own().member))
     }
 

@@ -20,7 +20,7 @@ use kvorum_proto::kvorum::v1 as pb;
 use kvorum_raft::Persist;
 
 use self::journal::Journal;
-pub use self::report::{answer_peer, status_of_member};
+pub use self::report::{answer_peer, status_of_member, unequal_members};
 use self::slow::{Slow, Stall};
 use self::top::Top;
 pub use self::top::merge_top;

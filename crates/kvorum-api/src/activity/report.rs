@@ -9,7 +9,7 @@ use kvorum_proto::kvorum::v1 as pb;
 use kvorum_raft::Role;
 use tonic::Status;
 
-use super::{SET_ASIDE, lock, now_ms};
+use super::{OTHER_HISTORY, SET_ASIDE, lock, now_ms};
 use crate::blocking::blocking;
 use crate::handle::ReplicaHandle;
 use crate::member_list::{members, suffrage};
@@ -72,6 +72,25 @@ pub fn status_of_member(handle: &ReplicaHandle, metrics: &Metrics, started: Inst
         errors: [errors(&status), handle.problems(), metrics.activity().rivals()].concat(),
         members: members(&status),
     }
+}
+
+/// Names two members of one cluster that have applied equally many entries, with different results.
+pub fn unequal_members<'a>(statuses: impl Iterator<Item = &'a pb::StatusResponse>) -> Option<String> {
+    let mut first_at = BTreeMap::new();
+    statuses
+        .filter(|status| !status.cluster_uuid.is_empty())
+        .find_map(|status| {
+            let index = status.applied_index;
+            let first = first_at
+                .entry((&status.cluster_uuid[..], index))
+                .or_insert(status);
+            (first.digest != status.digest).then(|| {
+                format!(
+                    "{} has {OTHER_HISTORY} than {}: their data differs at index {index}",
+                    status.name, first.name
+                )
+            })
+        })
 }
 
 /// This member's current problems, for the `errors` field of the status response.
@@ -152,4 +171,22 @@ pub async fn answer_peer(
         });
     }
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digests_count_only_at_one_index_of_one_cluster() {
+        let status = |uuid: u8, applied_index, digest: u8| pb::StatusResponse {
+            cluster_uuid: vec![uuid].into(),
+            applied_index,
+            digest: vec![digest].into(),
+            ..Default::default()
+        };
+        let differs = |other| unequal_members([status(1, 5, 1), other].iter()).is_some();
+        assert!(differs(status(1, 5, 2)));
+        assert!(!differs(status(1, 5, 1)) && !differs(status(1, 6, 2)) && !differs(status(2, 5, 2)));
+    }
 }

@@ -5,8 +5,9 @@
 
 mod message;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::{Duration, Instant};
 
 use kvorum_api::activity::OTHER_HISTORY;
@@ -17,7 +18,7 @@ use kvorum_node::history::{Difference, History, Membership, Rival, Witness};
 use kvorum_node::shell::word;
 use kvorum_proto::kvorum::v1::HistoryWitness;
 use kvorum_proto::kvorum::v1::peer_history_client::PeerHistoryClient;
-use kvorum_raft::Index;
+use kvorum_raft::{Index, MEMBERS_MAX};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
@@ -37,6 +38,9 @@ const POLL: Duration = Duration::from_millis(5);
 /// A member that yields lets its answer leave first, so that the other side can tell the operator.
 const ANSWER_GRACE: Duration = Duration::from_millis(50);
 
+/// How long a member of a second founding is reported after the last contact.
+const NAMESAKE_MEMORY: Duration = Duration::from_secs(5);
+
 /// Where this member's history is.
 pub(crate) struct OwnHistory {
     state: Reader<LsmStore>,
@@ -44,6 +48,8 @@ pub(crate) struct OwnHistory {
     committed_at_start: Index,
     data_dir: PathBuf,
     yielding: Once,
+    /// See [`Shared::note_namesake`]: their names, and the last contact.
+    namesakes: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl OwnHistory {
@@ -53,7 +59,14 @@ impl OwnHistory {
             committed_at_start,
             data_dir,
             yielding: Once::new(),
+            namesakes: Mutex::default(),
         }
+    }
+
+    fn recent_namesakes(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
+        let mut namesakes = self.namesakes.lock().expect("no panic while held");
+        namesakes.retain(|_, met_at| met_at.elapsed() < NAMESAKE_MEMORY);
+        namesakes
     }
 
     fn read(&self) -> History {
@@ -125,11 +138,24 @@ impl PeerNet {
         let own = self.shared.history.read().membership;
         let mut links = self.shared.links();
         links.rivals().expire(clock::now(), &own);
-        links.rivals().all().map(|rival| describe(rival, &own)).collect()
+        let rivals = links.rivals().all().map(|rival| describe(rival, &own));
+        let namesakes = self.shared.history.recent_namesakes();
+        rivals
+            .chain(namesakes.keys().map(|name| describe_namesake(name)))
+            .collect()
     }
 }
 
 impl Shared {
+    /// Records a peer whose cluster has another UUID, but shares a member with this one: the cluster was founded twice. Nothing
+    /// tells an accident from a new installation, so both go on, and report it.
+    pub(super) fn note_namesake(&self, name: String) {
+        let mut namesakes = self.history.recent_namesakes();
+        if namesakes.len() < MEMBERS_MAX && namesakes.insert(name.clone(), Instant::now()).is_none() {
+            tracing::error!("{}", describe_namesake(&name));
+        }
+    }
+
     /// Compares histories with the process behind `channel`.
     ///
     /// # Errors
@@ -259,14 +285,25 @@ async fn await_replica(holds: impl Fn() -> bool) -> Result<(), Status> {
 
 fn describe(rival: &Rival, own: &Membership) -> String {
     let name = &rival.witness.name;
-    let replace = match rival.is_member_of(own) {
-        true => format!(", and run `kvorum member replace {}`", word(name)),
-        false => String::new(),
+    let remedy = match rival.is_member_of(own) {
+        true => format!(
+            "stop {name}, move its data directory aside, and run `kvorum member replace {}`",
+            word(name)
+        ),
+        // A healthy member may have its name by now.
+        false => "stop that process, which is no member here, unless you have just done so".to_owned(),
     };
     format!(
-        "{OTHER_HISTORY} is on {name}: {}; to go on without its writes, stop {name}, move its data directory aside{replace}; if \
+        "{OTHER_HISTORY} is on {name}: {}; to go on without its writes, {remedy}; if \
          this side has no majority or the wrong data, stop all members and run `kvorum restore DIR --data-dir NEW_DIR` with the \
          directory to keep",
         rival.difference
+    )
+}
+
+fn describe_namesake(name: &str) -> String {
+    format!(
+        "{OTHER_HISTORY} is on {name}: this cluster was founded twice, as by a first member on an empty, restored or old disk; stop \
+         the side with the wrong data, move its directories aside, and add its members again with `kvorum member replace NAME`"
     )
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kvorum_api::names::member_label;
-use kvorum_node::peers::{Failure, Hello, Leaderless};
+use kvorum_node::peers::{Failure, Hello, Leaderless, Responder, Verdict};
 use kvorum_node::shell::word;
 use tonic::{Code, Status};
 
@@ -145,6 +145,9 @@ impl Shared {
         let is_to_be_told = {
             let mut links = self.links();
             let response = parse_refusal(status, address, links.own().member);
+            if matches!(response, Some((Responder::Member(id), Verdict::OtherCluster(1..))) if id == peer) {
+                self.note_namesake(self.label(peer));
+            }
             links.failed(clock::now(), peer, failure, response)
         };
         if is_to_be_told {

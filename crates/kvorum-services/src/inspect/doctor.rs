@@ -92,6 +92,7 @@ impl Cluster<'_> {
         let of_cluster = [
             self.no_leader(),
             self.alarm(),
+            copies::unequal(self.statuses()),
             self.no_compaction(),
             self.unfinished_upgrade(),
             self.even_voters(),

@@ -200,3 +200,29 @@ async fn forced_cluster_repeats_no_session_or_term_and_outlasts_the_old_majority
     yields(&mut cluster.members[2]).await;
     cluster.members[0].client().put("still", "here").await.unwrap();
 }
+
+#[tokio::test]
+async fn first_member_that_founds_again_on_an_empty_disk_is_reported_on_both_sides() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let first = &mut cluster.members[0];
+    let mut second = Member::new("n2", cluster.dir.path(), &["--join-through", &first.client]);
+    second.start();
+    first.client().put("key", "1").await.unwrap();
+    eventually("the second member serves", PATIENCE, async || {
+        second.client().get("key").await.ok()?
+    })
+    .await;
+    first.kill().await;
+    std::fs::remove_dir_all(&first.data_dir).unwrap();
+    first.start();
+    for member in [first, &mut second] {
+        member.wait_for_log("founded twice").await;
+        for command in ["status", "doctor"] {
+            let ran = try_run(&[command, "--endpoints", &member.client]).await;
+            assert!(
+                ran.code != Some(0) && ran.stdout.contains("founded twice"),
+                "{ran:?}"
+            );
+        }
+    }
+}

@@ -1,6 +1,6 @@
 //! Findings about data that the cluster does not have: on a peer with another history, or set aside on a member's disk.
 
-use kvorum_api::activity::{OTHER_HISTORY, SET_ASIDE};
+use kvorum_api::activity::{OTHER_HISTORY, SET_ASIDE, unequal_members};
 use kvorum_node::shell::word;
 use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
 use kvorum_proto::kvorum::v1::{Finding, StatusResponse};
@@ -42,4 +42,14 @@ pub(super) fn set_aside(status: &StatusResponse) -> Option<Finding> {
         &format!("kvorum restore {} --data-dir NEW_DIR", word(dirs.first()?)),
     ];
     finding("set-aside", Warning, texts)
+}
+
+pub(super) fn unequal<'a>(statuses: impl Iterator<Item = &'a StatusResponse>) -> Option<Finding> {
+    let texts = [
+        &format!("{}.", unequal_members(statuses)?),
+        "One of them has run on an old copy of its data, or its store is damaged.",
+        "Find the member that differs from the majority, keep its directory, and run `kvorum member replace` for it.",
+        "kvorum etcdctl endpoint hashkv --cluster",
+    ];
+    finding("other-history", Critical, texts)
 }
