@@ -322,6 +322,26 @@ impl Past {
     }
 }
 
+/// Call this before each start of a member with etcd's flags. If `is_asked`, makes the member the only one of its cluster, or logs
+/// why not. Blocks for a few seconds then.
+///
+/// # Errors
+/// The directory cannot be used, or it is one of etcd whose cluster still works.
+#[deprecated = "set `Extensions::force_new_cluster`"]
+pub fn force_new_cluster(options: &ServeOptions, is_asked: bool) -> Result<(), ServeError> {
+    if !is_asked {
+        force::rearm(options);
+        return Ok(());
+    }
+    let runtime = replica_runtime()?;
+    let (_stop, stopped) = tokio::sync::watch::channel(false);
+    let listeners = Listeners::open(options)?;
+    force::run(
+        options,
+        &mut StartContext::new(options, listeners, &runtime, &stopped),
+    )
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -364,24 +384,4 @@ mod tests {
             RestoreError::Directory { .. }
         ));
     }
-}
-
-/// Call this before each start of a member with etcd's flags. If `is_asked`, makes the member the only one of its cluster, or logs
-/// why not. Blocks for a few seconds then.
-///
-/// # Errors
-/// The directory cannot be used, or it is one of etcd whose cluster still works.
-#[deprecated = "set `Extensions::force_new_cluster`"]
-pub fn force_new_cluster(options: &ServeOptions, is_asked: bool) -> Result<(), ServeError> {
-    if !is_asked {
-        force::rearm(options);
-        return Ok(());
-    }
-    let runtime = replica_runtime()?;
-    let (_stop, stopped) = tokio::sync::watch::channel(false);
-    let listeners = Listeners::open(options)?;
-    force::run(
-        options,
-        &mut StartContext::new(options, listeners, &runtime, &stopped),
-    )
 }
