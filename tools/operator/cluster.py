@@ -119,7 +119,7 @@ class Cluster:
         if len(self.voting) < self.majority:
             return []
         if self.kind is Kind.DISCOVER:
-            return [member for member in self.started if member.data is not Data.STRANGE]
+            return [one for one in self.started if one.data is not Data.STRANGE and not one.disk.is_incomplete]
         return self.voting
 
     def note_change(self) -> None:

@@ -27,6 +27,8 @@ class Disk:
     home: Path
     is_log_apart: bool = False
     is_store_apart: bool = False
+    # The log or the store is there, and the data directory is not. A member must refuse to start then.
+    is_incomplete: bool = False
 
     @property
     def data(self) -> Path:
@@ -101,8 +103,10 @@ class Disk:
         self.unmount()
         bind(self.data, self.home / "volume")
         bind(self.home / f"mount-point-{len(list(self.home.iterdir()))}", self.data)
+        self.is_incomplete = self.is_log_apart or self.is_store_apart
 
     def mount_volume(self) -> None:
+        self.is_incomplete = False
         bind(self.home / "volume", self.data)
 
     def unmount(self) -> None:

@@ -226,6 +226,8 @@ def wait_for_standby(world: World, members: list[Machine]) -> None:
 def start_standby(world: World) -> Cluster:
     source = world.cluster
     machines = world.new_machines(Kind.LISTED, "vwxyz" if source.machines[0].name in "abcde" else "abcde")
+    # The first member of a standby refuses --store-dir.
+    machines[0].disk.is_store_apart = False
     standby = world.new_cluster(Kind.LISTED, machines, [])
     standby.flags = ["--follow=" + ",".join(f"http://{member.client}" for member in source.members)]
     world.standby = standby.members

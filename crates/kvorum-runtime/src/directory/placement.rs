@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use kvorum_api::options::ServeOptions;
 use kvorum_node::shell::word;
+use kvorum_wal::{RealDisk, Wal};
 
 use super::aside::is_aside;
 
@@ -166,10 +167,13 @@ pub(crate) fn refuse_strange_content(options: &ServeOptions, dir: &Path) -> Resu
     };
     for entry in entries {
         let name = entry.file_name().unwrap_or_default().display();
-        if DATA.iter().any(|own| entry.ends_with(own)) {
+        // With --log-dir or --store-dir, the data directory alone may be missing.
+        let is_part = dir != options.data_dir
+            && (dir.join("CURRENT").is_file() || Wal::exists(&RealDisk, dir).unwrap_or(false));
+        if is_part || DATA.iter().any(|own| entry.ends_with(own)) {
             return Err(format!(
                 "{place} holds `{name}`, but the file `identity` is missing from {}, so the owner of the data is unknown; \
-                 restore that file, or {}",
+                 mount its disk, restore that file, or {}",
                 options.data_dir.display(),
                 replace_it(&options.name)
             ));
@@ -248,6 +252,13 @@ mod tests {
             ..ServeOptions::default()
         };
         (dir, options)
+    }
+
+    #[test]
+    fn store_without_its_data_directory_is_not_called_foreign() {
+        let (dir, options) = directory(&["apart/CURRENT", "apart/g-1/MANIFEST"]);
+        let refused = refuse_strange_content(&options, &dir.path().join("apart")).unwrap_err();
+        assert!(refused.contains("mount its disk"), "{refused}");
     }
 
     #[test]
