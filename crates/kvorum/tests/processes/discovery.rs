@@ -104,6 +104,11 @@ async fn members_found_replace_themselves_leave_and_come_back() {
     for member in &mut cluster.members[1..] {
         lose_volume(member).await;
     }
+    // While n0 leads, it may begin to replace one of them, which then no longer counts as a voter.
+    eventually("n0 has no leader", PATIENCE, async || {
+        (cluster.members[0].status().await?.leader_id == 0).then_some(())
+    })
+    .await;
     cluster.members[1..].iter_mut().for_each(Member::start);
     cluster.members[1]
         .wait_for_log("the cluster has no leader; its data is on n0 (revision 3, ")

@@ -203,7 +203,7 @@ async fn forced_cluster_repeats_no_session_or_term_and_outlasts_the_old_majority
 
 #[tokio::test]
 async fn first_member_that_founds_again_on_an_empty_disk_is_reported_on_both_sides() {
-    let mut cluster = Cluster::start(1, &[]).await;
+    let mut cluster = Cluster::start(1, &["--open-join"]).await;
     let first = &mut cluster.members[0];
     let mut second = Member::new("n2", cluster.dir.path(), &["--join-through", &first.client]);
     second.start();
