@@ -1,5 +1,5 @@
-//! Code that all services of a member use: the handle to its replica, permissions, reads, routes, the audit log, and
-//! the options of a member. The services, sockets, threads and files are in other crates.
+//! Code that all services of a member use: the handle to its replica, permissions, reads, routes and the audit log.
+//! The services, sockets, threads and files are in other crates.
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
@@ -14,7 +14,6 @@ mod blocking;
 mod grpc;
 pub mod memory;
 pub mod metrics;
-pub mod options;
 mod released;
 mod replica;
 pub mod shared;
@@ -22,16 +21,18 @@ pub mod time;
 
 pub use admin::{etcd_ids, member_list, names};
 use auth::tokens;
-pub use auth::{join_token, jwt, passwords};
+pub use auth::{jwt, passwords};
 pub use grpc::{answering, context, methods, received, routes, service, streamed, unary};
 pub use join_token::JoinToken;
+pub use kvorum_options as options;
+pub use kvorum_options::join_token;
 pub use memory::{budget, write_budget};
 pub use options::backup as backup_options;
 pub use options::etcd as etcd_options;
 pub use options::formation as formation_options;
-pub use options::{Address, CompatOptions, InitialMember, OptionsError, ServeOptions};
+pub use options::{Address, CompatOptions, InitialMember, OptionsError};
 #[allow(deprecated)]
-pub use options::{Founder, SurfaceOptions};
+pub use options::{Founder, ServeOptions, SurfaceOptions};
 pub use replica::{errors, handle, local, mailbox, pending, watching};
 pub use shared::access::{list, reads};
 pub use shared::{Core, access, delegation, joining, operations};

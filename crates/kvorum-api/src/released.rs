@@ -11,7 +11,6 @@ use crate::context::Context;
 use crate::handle::{ReplicaHandle, ReplicaPort, StoreMetrics, WriteError};
 use crate::local::{AtRevision, StateSummary};
 use crate::metrics::PeerMetrics;
-use crate::options::{CompatOptions, INITIAL_MEMBERS_MAX, InitialMember, ServeOptions};
 use crate::passwords::Passwords;
 use crate::reads::{self, Answered, Reads};
 use crate::shared::Core;
@@ -23,18 +22,6 @@ pub use crate::routes::HttpCall as Asked;
 /// The former name of [`PeerMetrics`].
 #[deprecated = "use `PeerMetrics`"]
 pub type PeerFigures = PeerMetrics;
-
-/// The former name of [`INITIAL_MEMBERS_MAX`].
-#[deprecated = "use `INITIAL_MEMBERS_MAX`"]
-pub const FOUNDERS_MAX: usize = INITIAL_MEMBERS_MAX;
-
-/// The former name of [`InitialMember`].
-#[deprecated = "use `InitialMember`"]
-pub type Founder = InitialMember;
-
-/// The former name of [`CompatOptions`].
-#[deprecated = "use `CompatOptions`"]
-pub type SurfaceOptions = CompatOptions;
 
 /// The former name of [`AtRevision`].
 #[deprecated = "use `AtRevision`"]
@@ -53,20 +40,6 @@ impl Passwords {
     #[deprecated = "use `verify`"]
     pub async fn fits(&self, password: String, hash: Option<Secret>) -> Result<bool, Status> {
         self.verify(password, hash).await
-    }
-}
-
-impl ServeOptions {
-    /// The former name of [`Self::initial_members`].
-    #[deprecated = "use `initial_members`"]
-    pub fn founders(&self) -> Vec<InitialMember> {
-        self.initial_members()
-    }
-
-    /// The former name of [`Self::initial_member_addresses`].
-    #[deprecated = "use `initial_member_addresses`"]
-    pub fn founder_addresses(&self, initial_member: &InitialMember) -> Vec<String> {
-        self.initial_member_addresses(initial_member)
     }
 }
 

@@ -11,7 +11,7 @@ use kvorum_cli::moment::{self, Moment, format_time};
 use kvorum_cli::units::{format_duration, format_size, parse_duration, parse_size};
 use kvorum_commands::record::{ExportLine, parse_line};
 use kvorum_mvcc::SkipEntry;
-use kvorum_settings::config::{Config, Flags, Sources, auth_token};
+use kvorum_settings::config::{Configuration, Flags, Sources, auth_token};
 use kvorum_settings::etcd::{self, urls, values};
 use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
 
@@ -278,7 +278,7 @@ fn load(file: Option<&Path>, env_file: EnvFile<'_>, arguments: Vec<OsString>) ->
         .try_get_matches_from(arguments)
         .ok()?;
     let outside = [("OUTSIDE".into(), "1".into())];
-    let config = Config::load(Sources {
+    let config = Configuration::load(Sources {
         file,
         variables: &Variables::read(outside, env_file, Path::new("")).ok()?,
         flags: &Flags::from_arg_matches(&matches).ok()?,

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kvorum_api::activity::{BackupReport, now_ms};
-use kvorum_api::backup_options::BackupOptions;
 use kvorum_api::handle::ReplicaHandle;
 use kvorum_api::metrics::Metrics;
 use kvorum_backup::{Frames, Key, Location, Member, Options, Point, Standing, Writer};
 use kvorum_mvcc::{LsmStore, ReadView, Reader, StoreError};
 use kvorum_node::LogReader;
+use kvorum_options::backup::BackupOptions;
 use kvorum_proto::kvorum::v1::BackupStatus;
 use kvorum_raft::Entry;
 use tokio::runtime::Handle;

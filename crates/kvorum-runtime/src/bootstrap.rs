@@ -28,8 +28,8 @@ mod running_cluster;
 mod self_join;
 mod standby;
 
-use kvorum_api::options::ServeOptions;
 use kvorum_node::shell::word;
+use kvorum_options::MemberOptions;
 
 pub(crate) use self::context::StartContext;
 use self::discovery::{Discovery, Lobby, Report};
@@ -39,15 +39,13 @@ use crate::directory::fence::fence;
 use crate::directory::placement::refuse_nested_cluster;
 use crate::directory::{Directory, incarnation, others, refuse_any_content};
 use crate::ending::{End, ServeError, StartError};
-use crate::extensions::Extensions;
 use crate::listeners::ClientListener;
 use crate::member::{Member, PeerSetup};
 
 /// One start of a member.
 pub(crate) struct Bootstrap<'a> {
-    pub(crate) options: &'a mut ServeOptions,
-    pub(crate) extensions: &'a Extensions,
-    pub(crate) discovery: Option<&'a Discovery<'a>>,
+    pub(crate) options: &'a mut MemberOptions,
+    pub(crate) discovery: Option<&'a Discovery>,
     pub(crate) context: StartContext<'a>,
     pub(crate) report: Report<'a>,
 }
@@ -72,7 +70,7 @@ impl Bootstrap<'_> {
     /// # Errors
     /// The member cannot start, or is asked to stop first.
     pub(crate) fn run(mut self) -> Result<Started, ServeError> {
-        match self.extensions.force_new_cluster {
+        match self.options.force_new_cluster {
             Some(true) => force::run(self.options, &mut self.context)?,
             Some(false) => force::rearm(self.options),
             None => {}
@@ -93,8 +91,7 @@ impl Bootstrap<'_> {
     }
 
     fn choose(&mut self) -> Result<Origin, StartError> {
-        let gather =
-            |options: &ServeOptions| evidence::gather(options, self.extensions, self.discovery.is_some());
+        let gather = |options: &MemberOptions| evidence::gather(options, self.discovery.is_some());
         let mut evidence = gather(self.options);
         loop {
             match origin::choose(&evidence) {
@@ -105,7 +102,7 @@ impl Bootstrap<'_> {
                     evidence.lacks_names = false;
                 }
                 Step::Listen => {
-                    if evidence.wish == Wish::Follow {
+                    if evidence.wish == Wish::Standby {
                         // The copy comes next, and may take long.
                         self.context.close_client_ports();
                     }
@@ -135,8 +132,7 @@ impl Bootstrap<'_> {
                 Directory::open(options)?
             }
             Origin::Standby => {
-                let source = self.extensions.follow.as_ref().expect("a standby has a source");
-                standby::copy_source(options, source, context)?;
+                standby::copy_source(options, context)?;
                 Directory::open(options)?
             }
             Origin::Announced => Directory::create(options, |_| {
@@ -167,14 +163,7 @@ impl Bootstrap<'_> {
             adoption: adoption::outcome(self.options),
         };
         let wanted = self.discovery.map(Discovery::wanted);
-        let member = Member::start(
-            self.options,
-            self.extensions,
-            context.runtime,
-            directory,
-            peers,
-            wanted,
-        )?;
+        let member = Member::start(self.options, context.runtime, directory, peers, wanted)?;
         // A new member has the directory of its log only now.
         fence(self.options);
         Ok(member)
@@ -210,7 +199,7 @@ impl Bootstrap<'_> {
 }
 
 fn seek_admission(
-    options: &ServeOptions,
+    options: &MemberOptions,
     context: &StartContext<'_>,
     caller: Option<Caller>,
 ) -> Result<Directory, StartError> {
@@ -240,7 +229,7 @@ fn seek_admission(
     })
 }
 
-fn refused(options: &ServeOptions, refusal: Refusal) -> StartError {
+fn refused(options: &MemberOptions, refusal: Refusal) -> StartError {
     match refusal {
         Refusal::NoWish => {
             let why = "it is empty, and this member is not configured to start a cluster (--bootstrap, \

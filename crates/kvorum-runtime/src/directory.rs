@@ -30,9 +30,9 @@ pub(crate) mod yielded;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kvorum_api::options::ServeOptions;
 use kvorum_mvcc::{LsmStore, StoreError};
 use kvorum_node::recovery::founding_write;
+use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Recovered, Wal, WalError};
 
@@ -65,7 +65,7 @@ pub(crate) struct Directory {
 
 impl Directory {
     /// Opens a data directory that has an identity.
-    pub(crate) fn open(options: &ServeOptions) -> Result<Directory, StartError> {
+    pub(crate) fn open(options: &MemberOptions) -> Result<Directory, StartError> {
         let unusable = |why: String| StartError::directory(options, why);
         let claim = prepare(options)?;
         let known =
@@ -87,7 +87,7 @@ impl Directory {
     /// Creates the data directory of a new member. `identify` runs only once the directory is locked and known to be usable,
     /// because it may change the members of a cluster.
     pub(crate) fn create(
-        options: &ServeOptions,
+        options: &MemberOptions,
         identify: impl FnOnce(&Claim) -> Result<Identity, StartError>,
     ) -> Result<Directory, StartError> {
         let claim = prepare(options)?;
@@ -98,7 +98,7 @@ impl Directory {
     }
 
     /// The directory of `options`, in which `identity` is stored.
-    pub(crate) fn of(options: &ServeOptions, identity: Identity, claim: Claim) -> Directory {
+    pub(crate) fn of(options: &MemberOptions, identity: Identity, claim: Claim) -> Directory {
         Directory {
             disk: RealDisk,
             log_disk: LogDisk::default(),
@@ -271,7 +271,7 @@ impl Directory {
     }
 
     /// The free space that the log and the store each need to recover from a full disk.
-    pub(crate) fn needs(&self, options: &ServeOptions) -> (Need, Need) {
+    pub(crate) fn needs(&self, options: &MemberOptions) -> (Need, Need) {
         let log = Need {
             bytes: self.log_options().segment_bytes,
             dir: self.log_dir(),
@@ -295,7 +295,7 @@ impl Directory {
 }
 
 /// Refuses directories that a new member cannot use, because something else is in them.
-pub(crate) fn refuse_any_content(options: &ServeOptions) -> Result<(), StartError> {
+pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartError> {
     let mut used = [&options.data_dir]
         .into_iter()
         .chain(&options.log_dir)
@@ -328,7 +328,7 @@ pub(crate) fn store_first_identity(dir: &Path, claim: &Claim, identity: &Identit
 }
 
 /// Creates the data directory if it is missing, checks its owner, and locks it.
-pub(crate) fn prepare(options: &ServeOptions) -> Result<Claim, StartError> {
+pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
     let (disk, path) = (RealDisk, options.data_dir.clone());
     let directory_error = |why: String| StartError::Directory {
         dir: path.clone(),
@@ -484,7 +484,7 @@ fn restrict(path: &Path) -> std::io::Result<()> {
 ///
 /// # Errors
 /// The member name or cluster token in the options differs from the stored identity.
-fn recognise(mut identity: Identity, options: &ServeOptions) -> Result<Identity, String> {
+fn recognise(mut identity: Identity, options: &MemberOptions) -> Result<Identity, String> {
     if options.etcd.identity.is_some() && identity.started {
         // With etcd's flags, follow etcd: accept a new member name and ignore the configured cluster token.
         tracing::info!(
@@ -520,7 +520,7 @@ pub(crate) fn incarnation() -> Result<u128, StartError> {
 }
 
 /// The addresses of the other initial members.
-pub(crate) fn others(options: &ServeOptions) -> Vec<String> {
+pub(crate) fn others(options: &MemberOptions) -> Vec<String> {
     let initial_members = options.initial_members();
     initial_members
         .iter()

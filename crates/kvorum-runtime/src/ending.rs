@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kvorum_api::options::ServeOptions;
+use kvorum_options::MemberOptions;
 
 use crate::directory::space::mebibytes;
 
@@ -62,7 +62,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    pub(crate) fn directory(options: &ServeOptions, why: String) -> Self {
+    pub(crate) fn directory(options: &MemberOptions, why: String) -> Self {
         let dir = options.data_dir.clone();
         StartError::Directory { dir, why }
     }

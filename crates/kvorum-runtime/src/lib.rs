@@ -16,7 +16,6 @@ mod backup;
 mod bootstrap;
 mod directory;
 mod ending;
-mod extensions;
 mod listeners;
 mod member;
 mod peers;
@@ -32,16 +31,18 @@ pub use bootstrap::restore::{
     Source,
 };
 pub use directory::is_initialized;
-pub use directory::placement::choose_data_dir;
+pub use directory::placement::find_data_dir;
 pub use ending::{End, ServeError, StartError};
-pub use extensions::Extensions;
-pub use kvorum_api::etcd_options::ETCD_VERSION;
+#[allow(deprecated)]
 pub use kvorum_follow::FollowOptions;
+pub use kvorum_options::etcd::ETCD_VERSION;
 pub use member::MakeRoutes;
 pub use member::availability::Availability;
 #[allow(deprecated)]
 pub use released::{
-    BackupSource, Past, Rescued, RestoreError, force_new_cluster, inspect, inspect_from, open_backup,
-    restore, restore_from, restore_member, save_directory,
+    BackupSource, Extensions, Past, Rescued, RestoreError, choose_data_dir, force_new_cluster, inspect,
+    inspect_from, open_backup, restore, restore_from, restore_member, run, run_and_report, run_extended,
+    save_directory,
 };
-pub use serve::{run, run_and_report, run_extended};
+pub use serve::{Observer, run_member};
+pub use threads::standby::check_standby;

@@ -9,8 +9,8 @@ pub(crate) mod expiry;
 
 use std::sync::Arc;
 
-use kvorum_api::etcd_options::{Endpoint, Listener, Serves};
-use kvorum_api::options::{Address, ServeOptions};
+use kvorum_options::etcd::{Endpoint, Listener, Serves};
+use kvorum_options::{Address, MemberOptions};
 use kvorum_port::sockets::Socket;
 use kvorum_tls::{PeerTls, ServerTls};
 
@@ -39,7 +39,7 @@ pub(crate) struct ClientListener {
 }
 
 /// The name of a flag in the command that has started this member.
-fn flag(options: &ServeOptions, own: &'static str, of_etcd: &'static str) -> &'static str {
+fn flag(options: &MemberOptions, own: &'static str, of_etcd: &'static str) -> &'static str {
     options.etcd.identity.as_ref().map_or(own, |_| of_etcd)
 }
 
@@ -49,7 +49,7 @@ impl Listeners {
     /// # Errors
     /// The TLS files cannot be loaded, or a required address cannot be bound. An address in `listen_client_optional`
     /// that cannot be bound is skipped with a warning.
-    pub(crate) fn open(options: &ServeOptions) -> Result<Listeners, ServeError> {
+    pub(crate) fn open(options: &MemberOptions) -> Result<Listeners, ServeError> {
         let clients = Self::open_clients(options)?;
         let peer_tls = certificates::of_peers(options).map_err(ServeError::Listen)?;
         let of_ports = peer_tls.as_ref().filter(|_| options.peer_tls.is_on());
@@ -70,7 +70,7 @@ impl Listeners {
     }
 
     /// Logs a warning if other machines can reach ports without encryption or authentication.
-    pub(crate) fn warn_of_exposure(options: &ServeOptions) {
+    pub(crate) fn warn_of_exposure(options: &MemberOptions) {
         let is_open = |address: &Address| !address.is_loopback();
         if options.takes_plaintext() {
             tracing::warn!(
@@ -111,7 +111,7 @@ impl Listeners {
     }
 
     /// Creates the client for calls to other members.
-    pub(crate) fn calls(&self, options: &ServeOptions) -> Calls {
+    pub(crate) fn calls(&self, options: &MemberOptions) -> Calls {
         Calls::new(options, self.peer_tls.clone(), self.plaintext_peers.clone())
     }
 
@@ -126,7 +126,7 @@ impl Listeners {
     ///
     /// # Errors
     /// As [`Listeners::open`].
-    pub(crate) fn open_clients(options: &ServeOptions) -> Result<Vec<ClientListener>, ServeError> {
+    pub(crate) fn open_clients(options: &MemberOptions) -> Result<Vec<ClientListener>, ServeError> {
         // As in etcd, certificate files are not read if no port uses TLS.
         let is_secure = |listener: &Listener| matches!(listener.at, Endpoint::Tls(_));
         let is_asked_for = !options.listen_client.is_empty() || options.etcd.listeners.iter().any(is_secure);
@@ -192,7 +192,7 @@ impl Listeners {
 }
 
 /// Whether an address is listed with `http://` and with `https://`, for the same APIs. One socket then accepts both.
-fn has_both_schemes(options: &ServeOptions, address: &Address, serves: Serves) -> bool {
+fn has_both_schemes(options: &MemberOptions, address: &Address, serves: Serves) -> bool {
     let is_listed = |at| options.etcd.listeners.contains(&Listener { at, serves });
     let is_first = options.tls.is_on() && serves == Serves::All && options.listen_client.contains(address);
     let has_tls = is_first || is_listed(Endpoint::Tls(address.clone()));
@@ -211,12 +211,10 @@ mod tests {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let taken = Address::new("127.0.0.1", holder.local_addr().unwrap().port());
         let free = Address::new("127.0.0.1", 0);
-        let options = ServeOptions {
-            listen_client: vec![free.clone()],
-            listen_peer: free.clone(),
-            listen_client_optional: vec![taken.clone(), Address::new("127.0.0.2", 0)],
-            ..ServeOptions::default()
-        };
+        let mut options = MemberOptions::default();
+        options.listen_client = vec![free.clone()];
+        options.listen_peer = free.clone();
+        options.listen_client_optional = vec![taken.clone(), Address::new("127.0.0.2", 0)];
         let opened = Listeners::open(&options).map_err(|e| e.to_string()).unwrap();
         assert!(opened.peers.is_empty(), "one port for both");
         let shared: Vec<bool> = opened.clients.iter().map(|client| client.is_shared).collect();
@@ -225,10 +223,7 @@ mod tests {
             [true],
             "of the optional addresses, the first is taken, and the second has a port of this member"
         );
-        let options = ServeOptions {
-            listen_client: vec![taken],
-            ..options
-        };
+        options.listen_client = vec![taken];
         let refused = Listeners::open(&options).err().unwrap().to_string();
         assert!(refused.contains("in use by another process"), "{refused}");
     }

@@ -15,18 +15,18 @@ use std::time::{Duration, Instant};
 use kvorum_api::access::reads::Reads;
 use kvorum_api::audit::Audit;
 use kvorum_api::budget::Budget;
-use kvorum_api::etcd_options::Serves;
 use kvorum_api::handle::{ReplicaHandle, ReplicaPort};
 use kvorum_api::jwt::Jwt;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::operations::{MemberIds, Operations};
-use kvorum_api::options::ServeOptions;
 use kvorum_api::routes::{Routes, RoutesBuilder};
 use kvorum_api::shared::Core;
 use kvorum_api::watching::WatchHandle;
 use kvorum_api::write_budget::WriteBudget;
 use kvorum_mvcc::StoreError;
 use kvorum_node::{AdminError, AdminRequest, Input};
+use kvorum_options::MemberOptions;
+use kvorum_options::etcd::Serves;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
@@ -78,7 +78,7 @@ pub(super) struct Member {
 
 impl Member {
     /// The state that all services share.
-    pub(super) fn core(&self, options: &ServeOptions, jwt: Option<Arc<Jwt>>, audit: Audit) -> Core {
+    pub(super) fn core(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>, audit: Audit) -> Core {
         self.metrics.source({
             let audit = audit.clone();
             move |page| audit.render(page)
@@ -108,7 +108,7 @@ impl Member {
     pub(super) fn open_client_port(
         &self,
         core: &Core,
-        options: &ServeOptions,
+        options: &MemberOptions,
         listeners: Vec<ClientListener>,
         workers: usize,
         make_routes: MakeRoutes,
@@ -220,7 +220,7 @@ impl Member {
         }
     }
 
-    fn operations(&self, options: &ServeOptions, jwt: Option<Arc<Jwt>>) -> Operations {
+    fn operations(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>) -> Operations {
         let (net, work) = (self.net.clone(), Mutex::new(self.apply_work.clone()));
         let peers = self.net.clone();
         Operations {

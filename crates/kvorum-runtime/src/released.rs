@@ -4,12 +4,16 @@
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 
-use kvorum_api::backup_options::BackupMoment;
-use kvorum_api::options::ServeOptions;
 use kvorum_backup::{Archive, Point};
+use kvorum_follow::FollowOptions;
 use kvorum_model::{KeyRange, KeyValue, Revision};
 use kvorum_mvcc::{Page, SnapshotError, StoreError};
+use kvorum_options::backup::{BackupMoment, BackupOptions};
+use kvorum_options::formation::FormationOptions;
+use kvorum_options::standby::SourceUser;
+use kvorum_options::{MemberOptions, ServeOptions};
 use kvorum_wal::WalError;
 
 use crate::bootstrap::restore::error::Cause;
@@ -22,6 +26,86 @@ use crate::directory::identity::IdentityError;
 use crate::ending::{ServeError, StartError};
 use crate::listeners::Listeners;
 use crate::serve::replica_runtime;
+use crate::{Availability, MakeRoutes, Observer, find_data_dir, run_member};
+
+/// Fields of [`MemberOptions`] that `ServeOptions` lacks.
+#[derive(Clone, Debug, Default)]
+#[deprecated = "use `MemberOptions`"]
+#[non_exhaustive]
+pub struct Extensions {
+    /// See [`MemberOptions::standby`].
+    pub follow: Option<FollowOptions>,
+    /// See [`MemberOptions::formation`].
+    pub formation: FormationOptions,
+    /// See [`MemberOptions::backup`].
+    pub backup: BackupOptions,
+    /// See [`MemberOptions::allow_plaintext_clients`].
+    pub allow_plaintext_clients: bool,
+}
+
+impl Extensions {
+    fn added_to(&self, options: ServeOptions) -> Result<MemberOptions, StartError> {
+        let mut options = MemberOptions::from(options);
+        options.formation = self.formation.clone();
+        options.backup = self.backup.clone();
+        options.allow_plaintext_clients = self.allow_plaintext_clients;
+        if let Some(source) = &self.follow {
+            // A source without endpoints is an error here, but would mean "no standby" in the result.
+            source.validate().map_err(StartError::Other)?;
+            options.standby.endpoints = source.endpoints.clone();
+            options.standby.tls = source.tls.clone();
+            options.standby.quota_bytes = source.quota_bytes;
+            let credentials = source.credentials.clone();
+            options.standby.user = credentials.map(|given| SourceUser::new(given.user, Some(given.password)));
+        }
+        Ok(options)
+    }
+}
+
+/// See [`run_member`] and [`Observer::on_listening`].
+#[deprecated = "use `kvorum_server::serve`"]
+pub fn run(
+    options: ServeOptions,
+    make_routes: MakeRoutes,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    served: Box<dyn FnOnce() + '_>,
+) -> Result<(), ServeError> {
+    let observer = Observer::default().on_listening(served);
+    run_member(options.into(), make_routes, stop, observer)
+}
+
+/// See [`run_member`] and [`Observer::on_availability`].
+#[deprecated = "use `kvorum_server::serve`"]
+pub fn run_and_report(
+    options: ServeOptions,
+    make_routes: MakeRoutes,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    report: &mut dyn FnMut(&Availability),
+) -> Result<(), ServeError> {
+    run_extended(options, &Extensions::default(), make_routes, stop, Some(report))
+}
+
+/// Like [`run_and_report`], with more options.
+#[deprecated = "use `kvorum_server::serve`"]
+pub fn run_extended(
+    options: ServeOptions,
+    extensions: &Extensions,
+    make_routes: MakeRoutes,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    report: Option<&mut dyn FnMut(&Availability)>,
+) -> Result<(), ServeError> {
+    let mut observer = Observer::default();
+    if let Some(report) = report {
+        observer = observer.on_availability(report);
+    }
+    run_member(extensions.added_to(options)?, make_routes, stop, observer)
+}
+
+/// See [`find_data_dir`].
+#[deprecated = "use `find_data_dir`"]
+pub fn choose_data_dir(options: &ServeOptions, former: &Path) -> Result<PathBuf, String> {
+    find_data_dir(&options.into(), former)
+}
 
 /// Why a restore failed. Each message is one line.
 #[derive(Debug, thiserror::Error)]
@@ -327,8 +411,9 @@ impl Past {
 ///
 /// # Errors
 /// The directory cannot be used, or it is one of etcd whose cluster still works.
-#[deprecated = "set `Extensions::force_new_cluster`"]
+#[deprecated = "set `MemberOptions::force_new_cluster`"]
 pub fn force_new_cluster(options: &ServeOptions, is_asked: bool) -> Result<(), ServeError> {
+    let options = &MemberOptions::from(options);
     if !is_asked {
         force::rearm(options);
         return Ok(());
@@ -346,6 +431,34 @@ pub fn force_new_cluster(options: &ServeOptions, is_asked: bool) -> Result<(), S
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn extensions_become_options() {
+        let mut extensions = Extensions {
+            follow: Some(FollowOptions::default()),
+            allow_plaintext_clients: true,
+            ..Extensions::default()
+        };
+        assert!(extensions.added_to(ServeOptions::default()).is_err());
+        extensions.follow.as_mut().unwrap().endpoints = vec!["127.0.0.1:1".to_owned()];
+        extensions.formation.size = 5;
+        extensions.backup.to = "backup".to_owned();
+        let options = extensions.added_to(ServeOptions::default()).unwrap();
+        assert_eq!(options.standby.endpoints, ["127.0.0.1:1"]);
+        assert_eq!(options.formation, extensions.formation);
+        assert_eq!(options.backup, extensions.backup);
+        assert!(options.allow_plaintext_clients);
+    }
+
+    #[test]
+    fn an_empty_data_directory_is_chosen() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = ServeOptions {
+            data_dir: dir.path().to_owned(),
+            ..ServeOptions::default()
+        };
+        assert_eq!(choose_data_dir(&options, Path::new("data")).unwrap(), dir.path());
+    }
 
     #[test]
     fn each_kind_of_error_keeps_its_released_variant_and_message() {

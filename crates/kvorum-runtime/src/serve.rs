@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Audit;
 use kvorum_api::jwt::Jwt;
-use kvorum_api::options::{AuthToken, ServeOptions};
+use kvorum_options::{AuthToken, MemberOptions};
 use kvorum_port::http::HttpServer;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -16,7 +16,6 @@ use crate::bootstrap::discovery::{self, Discovery};
 use crate::bootstrap::{Bootstrap, StartContext, Started};
 use crate::ending::End;
 use crate::ending::{ServeError, StartError};
-use crate::extensions::Extensions;
 use crate::listeners::Listeners;
 use crate::member::availability::{self, Availability};
 use crate::member::drain;
@@ -30,65 +29,50 @@ const HANDOVER: Duration = Duration::from_secs(2);
 /// How long a stopping member waits until the audit log is written.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs a member until `stop` resolves or the member ends by itself. Calls `served` as soon as all sockets serve
-/// clients.
+/// What a running member tells its caller, on the caller's thread. By default, nothing.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Observer<'a> {
+    listening: Option<Box<dyn FnOnce() + 'a>>,
+    availability: Option<Report<'a>>,
+}
+
+impl<'a> Observer<'a> {
+    /// Calls `listening` as soon as all sockets serve clients.
+    #[must_use]
+    pub fn on_listening(mut self, listening: impl FnOnce() + 'a) -> Self {
+        self.listening = Some(Box::new(listening));
+        self
+    }
+
+    /// Calls `report` while the member waits for its cluster in the lobby, and at least every few seconds while it serves clients.
+    #[must_use]
+    pub fn on_availability(mut self, report: impl FnMut(&Availability) + 'a) -> Self {
+        self.availability = Some(Box::new(report));
+        self
+    }
+}
+
+type Report<'a> = Box<dyn FnMut(&Availability) + 'a>;
+
+/// Runs a member until `stop` resolves or the member ends by itself.
 ///
 /// # Errors
 /// The member cannot start, or fails while running. The error's message gives the cause and the remedy.
-pub fn run(
-    options: ServeOptions,
+pub fn run_member(
+    mut options: MemberOptions,
     make_routes: MakeRoutes,
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
-    served: Box<dyn FnOnce() + '_>,
+    mut observer: Observer<'_>,
 ) -> Result<(), ServeError> {
-    run_with(options, &Extensions::default(), make_routes, stop, served, None)
-}
-
-/// Like [`run`], but calls `report` at least every few seconds while the member serves clients.
-///
-/// # Errors
-/// See [`run`].
-pub fn run_and_report(
-    options: ServeOptions,
-    make_routes: MakeRoutes,
-    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
-    report: &mut dyn FnMut(&Availability),
-) -> Result<(), ServeError> {
-    run_extended(options, &Extensions::default(), make_routes, stop, Some(report))
-}
-
-/// Like [`run_and_report`], with more options.
-///
-/// # Errors
-/// See [`run`].
-pub fn run_extended(
-    options: ServeOptions,
-    extensions: &Extensions,
-    make_routes: MakeRoutes,
-    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
-    report: Option<&mut dyn FnMut(&Availability)>,
-) -> Result<(), ServeError> {
-    run_with(options, extensions, make_routes, stop, Box::new(|| {}), report)
-}
-
-fn run_with(
-    mut options: ServeOptions,
-    extensions: &Extensions,
-    make_routes: MakeRoutes,
-    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
-    served: Box<dyn FnOnce() + '_>,
-    mut report: Option<&mut dyn FnMut(&Availability)>,
-) -> Result<(), ServeError> {
-    let discovery = Discovery::configure(&mut options, extensions)?;
-    options
-        .validate_allowing(extensions.allow_plaintext_clients)
-        .map_err(StartError::other)?;
+    let discovery = Discovery::configure(&mut options)?;
+    options.validate().map_err(StartError::other)?;
     let jwt = match &options.auth_token {
         AuthToken::Simple => None,
         AuthToken::Jwt(jwt) => Some(Arc::new(Jwt::open(jwt).map_err(StartError::Other)?)),
     };
     // A mistake in these options must not wait for a founding or a restore.
-    crate::backup::configure(&extensions.backup, &options.data_dir)?;
+    crate::backup::configure(&options.backup, &options.data_dir)?;
     let listeners = Listeners::open(&options)?;
     Listeners::warn_of_exposure(&options);
     let audit = Audit::start(&options.audit, &options.name).map_err(StartError::other)?;
@@ -105,9 +89,8 @@ fn run_with(
     let bootstrap = Bootstrap {
         context: StartContext::new(&options, listeners, &runtime, &stopped),
         options: &mut options,
-        extensions,
         discovery: discovery.as_ref(),
-        report: &mut |now| report.iter_mut().for_each(|report| report(now)),
+        report: &mut |now| observer.availability.iter_mut().for_each(|report| report(now)),
     };
     let Started { member, clients } = match bootstrap.run() {
         Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
@@ -126,10 +109,12 @@ fn run_with(
         peers = %options.peer_address(),
         "listening"
     );
-    served();
+    if let Some(listening) = observer.listening {
+        listening();
+    }
     let end = runtime.block_on(async {
         let reporting = async {
-            if let Some(report) = report {
+            if let Some(report) = &mut observer.availability {
                 availability::report(&member.handle, report).await;
             }
             std::future::pending().await
@@ -145,7 +130,7 @@ fn run_with(
             _ = stopped.wait_for(|stopped| *stopped) => End::Stopped,
             end = member.ended() => end,
             () = removal => End::Removed,
-            why = standby::run(&options, extensions.follow.clone(), member.handle.clone()) => End::Stranger(why),
+            why = standby::run(&options, member.handle.clone()) => End::Stranger(why),
         }
     });
     if end == End::Removed && discovery.is_some() {
@@ -173,7 +158,7 @@ pub(crate) fn replica_runtime() -> Result<Runtime, StartError> {
 /// Closes the client ports in the way that the end of the member allows. Returns the result of its run.
 fn finish_requests(
     end: End,
-    options: &ServeOptions,
+    options: &MemberOptions,
     member: &Member,
     server: HttpServer,
     runtime: &Runtime,

@@ -6,12 +6,38 @@ mod released;
 pub mod runtime;
 
 pub use kvorum_api::{
-    Address, CompatOptions, InitialMember, JoinToken, OptionsError, ServeOptions, access, audit, budget,
-    etcd_options, handle, joining, local, mailbox, methods, metrics, operations, options, pending, reads,
-    routes, watching, write_budget,
+    Address, CompatOptions, InitialMember, JoinToken, OptionsError, access, audit, budget, etcd_options,
+    handle, joining, local, mailbox, methods, metrics, operations, options, pending, reads, routes, watching,
+    write_budget,
 };
 #[allow(deprecated)]
-pub use kvorum_api::{Founder, SurfaceOptions};
+pub use kvorum_api::{Founder, ServeOptions, SurfaceOptions};
 pub use kvorum_http::{compat, console, gateway, rest};
+pub use kvorum_options::MemberOptions;
 pub use kvorum_port::{http, sockets};
+pub use kvorum_runtime::Observer;
 pub use kvorum_services as services;
+
+/// Runs a member until `stop` resolves or the member ends by itself. Blocks, and starts its own threads.
+///
+/// ```no_run
+/// use kvorum_server::{MemberOptions, Observer, serve};
+///
+/// let mut options = MemberOptions::default();
+/// options.data_dir = "/var/lib/shop/kvorum".into();
+/// options.backup.to = "/mnt/backup/shop".to_owned();
+/// let observer = Observer::default().on_listening(|| println!("listening"));
+/// serve(options, std::future::pending(), observer)?;
+/// # Ok::<(), kvorum_server::runtime::ServeError>(())
+/// ```
+///
+/// # Errors
+/// The member cannot start, fails while running, or is removed from the cluster. The one-line message gives the cause
+/// and the remedy.
+pub fn serve(
+    options: MemberOptions,
+    stop: impl Future<Output = ()> + Send + 'static,
+    observer: Observer<'_>,
+) -> Result<(), runtime::ServeError> {
+    kvorum_runtime::run_member(options, api::routes_of, Box::pin(stop), observer)
+}

@@ -12,7 +12,7 @@
 //! causes only a warning, because another program may have set it.
 
 pub mod auth_token;
-mod env;
+pub(crate) mod env;
 mod file;
 pub mod memory;
 mod settings;
@@ -22,40 +22,26 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
-use kvorum_api::ServeOptions;
-use kvorum_api::backup_options::BackupOptions;
-use kvorum_api::formation_options::FormationOptions;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::text;
-use settings::{COMMON, GROUPS, Kind, TABLE, Values};
+use kvorum_options::MemberOptions;
+use settings::{COMMON, GROUPS, Kind, TABLE};
 pub use settings::{LogFormat, LogOptions, LogOutput};
 
 pub use crate::assignment::{Assignment, Flags, Origin};
 #[allow(deprecated)]
-pub use crate::released::UsersWords;
+pub use crate::released::{Config, GivenNames, MoreSettings, Settings, UsersWords};
 use crate::start::{self, StoreFlags, Variables};
 
 /// All settings of `kvorum serve`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct ServeSettings {
     /// The options that are passed to the server: addresses, directories, timeouts and so on.
-    pub serve: ServeOptions,
+    pub serve: MemberOptions,
     /// Destinations, format and level of the log.
     pub log: LogOptions,
     /// Keep all data in a temporary directory that is deleted at exit.
     pub in_memory: bool,
-}
-
-/// The settings beside [`Settings`], which gets no new fields because programs construct it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MoreSettings {
-    /// How the cluster forms, and who leads it.
-    pub formation: FormationOptions,
-    /// The continuous backup, and the scrub.
-    pub backup: BackupOptions,
-    /// Client ports need no certificate.
-    pub allow_plaintext_clients: bool,
 }
 
 /// The sources of the configuration, besides the defaults.
@@ -75,30 +61,28 @@ pub struct Sources<'a> {
 
 /// The merged configuration.
 #[derive(Debug)]
-pub struct Config {
+pub struct Configuration {
     /// The effective values. They are valid, both individually and in combination.
-    pub settings: Settings,
+    pub settings: ServeSettings,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
     /// Messages to log at startup, one line each.
     pub notes: Vec<String>,
     /// The flag or variable that each setting came from, for error messages.
-    pub words: GivenNames,
+    pub origins: Origins,
 }
 
 /// The flag or variable that each setting came from. With these, error messages can use the name that the user typed,
 /// such as raft-kv-store's `--port` instead of kvorum's `listen-peer`.
 #[derive(Clone, Debug, Default)]
-pub struct GivenNames {
-    origins: BTreeMap<&'static str, Origin>,
+pub struct Origins {
+    by_key: BTreeMap<&'static str, Origin>,
     /// The flag that supplied each address, as `(setting, address, flag)`. One setting, such as `listen-client`, can
     /// hold addresses from several flags.
     called: Vec<(&'static str, String, &'static str)>,
-    /// See [`Config::more`]. It is here because [`Config`] gets no new fields.
-    more: MoreSettings,
 }
 
-impl GivenNames {
+impl Origins {
     /// Rewrites the setting names in an error message to the flags or variables that the user typed. This affects only
     /// settings that were translated from a replaced system.
     pub fn substitute(&self, text: &str) -> String {
@@ -121,7 +105,7 @@ impl GivenNames {
         if let Some((_, _, word)) = self.called.iter().find(is_meant) {
             return Some((*word).to_owned());
         }
-        match self.origins.get(key)? {
+        match self.by_key.get(key)? {
             Origin::Environment(name) | Origin::EnvFile { name, .. } if !name.starts_with("KVORUM_") => {
                 Some(name.clone())
             }
@@ -156,12 +140,12 @@ fn replaced(text: &str, key: &str, word: &str) -> String {
     out + rest
 }
 
-impl Config {
+impl Configuration {
     /// Merges all sources and checks the result.
     ///
     /// # Errors
     /// A source cannot be read, or a value is invalid. The message is one line; the exit code is 2.
-    pub fn load(sources: Sources<'_>) -> Result<Config, Failure> {
+    pub fn load(sources: Sources<'_>) -> Result<Configuration, Failure> {
         let Sources {
             variables,
             flags,
@@ -170,13 +154,13 @@ impl Config {
         } = sources;
         let mut words = start::translate(variables, store_flags, flags, sources.started_as)?;
         let environment = env::read(variables)?;
-        let mut config = Config {
-            settings: Settings::default(),
+        let mut config = Configuration {
+            settings: ServeSettings::default(),
             warnings: variables.warnings.clone(),
             notes: std::mem::take(&mut words.notes),
-            words: GivenNames {
+            origins: Origins {
                 called: std::mem::take(&mut words.called),
-                ..GivenNames::default()
+                ..Origins::default()
             },
         };
         if let Some(file) = &variables.file {
@@ -206,29 +190,18 @@ impl Config {
         for layer in layers {
             config.apply(layer)?;
         }
-        let (serve, more) = (&config.settings.serve, config.more());
-        let checked = serve.validate_allowing(more.allow_plaintext_clients);
-        let checked = checked
-            .and(more.backup.validate())
-            .and_then(|()| more.formation.roster(serve));
-        checked.map_err(|e| Failure::usage(config.words.substitute(&e.to_string())))?;
+        // A script with an unset variable in this flag must not found an empty cluster that takes writes.
+        if sources.flags.get("standby-of").is_some() && !config.settings.serve.standby.is_on() {
+            return Err(Failure::usage(
+                "--standby-of is empty; write the client URLs of etcd",
+            ));
+        }
+        let checked = config.settings.serve.validate();
+        checked.map_err(|e| Failure::usage(config.origins.substitute(&e.to_string())))?;
         Ok(config)
     }
 
-    /// The other effective values.
-    pub fn more(&self) -> &MoreSettings {
-        &self.words.more
-    }
-
-    fn values(&self) -> Values {
-        Values {
-            settings: self.settings.clone(),
-            more: self.more().clone(),
-        }
-    }
-
     fn apply(&mut self, assignments: Vec<Assignment>) -> Result<(), Failure> {
-        let mut values = self.values();
         for Assignment { key, value, origin } in assignments {
             let setting = settings::find(key).expect("each assignment has a key of the table");
             let odd = match &origin {
@@ -236,28 +209,31 @@ impl Config {
                 _ => None,
             };
             let odd = odd.map(|c| format!("the value has the invisible character {}", text::code(c)));
-            (setting.set)(&mut values, value.trim()).map_err(|error| {
+            let value = if setting.kind == Kind::Secret {
+                &value
+            } else {
+                value.trim()
+            };
+            (setting.set)(&mut self.settings, value).map_err(|error| {
                 let why: Vec<&str> = [error.as_str()].into_iter().chain(odd.as_deref()).collect();
                 Failure::usage(format!("{key} ({origin}): {}", why.join("; ")))
             })?;
             self.warnings
                 .extend(odd.map(|odd| format!("{key} ({origin}): {odd}")));
-            if let Some(before @ Origin::EnvFile { .. }) = self.words.origins.get(key)
+            if let Some(before @ Origin::EnvFile { .. }) = self.origins.by_key.get(key)
                 && !matches!(origin, Origin::EnvFile { .. })
             {
                 self.notes.push(format!("{key}: {origin} overrides {before}"));
             }
-            self.words.origins.insert(key, origin);
+            self.origins.by_key.insert(key, origin);
         }
-        (self.settings, self.words.more) = (values.settings, values.more);
         Ok(())
     }
 
     fn rows(&self) -> impl Iterator<Item = (&'static str, String, String)> {
-        let values = self.values();
         TABLE.iter().map(move |setting| {
-            let origin = self.words.origins.get(setting.key).unwrap_or(&Origin::Default);
-            (setting.key, (setting.show)(&values), origin.to_string())
+            let origin = self.origins.by_key.get(setting.key).unwrap_or(&Origin::Default);
+            (setting.key, (setting.show)(&self.settings), origin.to_string())
         })
     }
 
@@ -267,7 +243,9 @@ impl Config {
             .iter()
             .zip(self.rows())
             .map(|(setting, (key, value, origin))| match setting.kind {
-                Kind::Text | Kind::List => (format!("{key} = {}", toml_string(&value)), origin),
+                Kind::Text | Kind::Secret | Kind::List => {
+                    (format!("{key} = {}", toml_string(&value)), origin)
+                }
                 Kind::Bool | Kind::Number => (format!("{key} = {value}"), origin),
             })
             .collect();
@@ -300,7 +278,7 @@ fn toml_string(text: &str) -> String {
 
 impl clap::Args for Flags {
     fn augment_args(command: Command) -> Command {
-        let defaults = Values::default();
+        let defaults = ServeSettings::default();
         let all = GROUPS
             .iter()
             .flat_map(|(heading, keys)| keys.iter().map(move |key| (*heading, *key)));
@@ -308,6 +286,7 @@ impl clap::Args for Flags {
             let setting = settings::find(key).expect("each key of a group is in the table");
             let arg = Arg::new(setting.key)
                 .long(setting.key)
+                .aliases(setting.former_key())
                 .value_name(setting.hint)
                 .help_heading(heading)
                 .hide_short_help(!COMMON.contains(&key));
@@ -318,13 +297,15 @@ impl clap::Args for Flags {
                     .default_missing_value("true")
                     .hide_possible_values(true),
                 Kind::List => arg.action(ArgAction::Append),
-                Kind::Text | Kind::Number => arg,
+                Kind::Text | Kind::Secret | Kind::Number => arg,
             };
             let default = match (setting.show)(&defaults) {
                 text if text.is_empty() || setting.help.contains("[default: ") => String::new(),
                 text => format!(" [default: {text}]"),
             };
-            command.arg(arg.help(format!("{}{default}", setting.help)))
+            let former = setting.former_key().map(|key| format!(" (also --{key})"));
+            let former = former.unwrap_or_default();
+            command.arg(arg.help(format!("{}{former}{default}", setting.help)))
         })
     }
 
@@ -364,7 +345,7 @@ mod tests {
         Flags::from_arg_matches(&command.try_get_matches_from(args).unwrap()).unwrap()
     }
 
-    fn load(file: &str, environment: &[(&str, &str)], args: &[&str]) -> Result<Config, String> {
+    fn load(file: &str, environment: &[(&str, &str)], args: &[&str]) -> Result<Configuration, String> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("kvorum.toml");
         std::fs::write(&path, file).unwrap();
@@ -377,8 +358,8 @@ mod tests {
         })
     }
 
-    fn loaded(file: Option<&Path>, variables: &Variables, flags: &Flags) -> Result<Config, Failure> {
-        Config::load(Sources {
+    fn loaded(file: Option<&Path>, variables: &Variables, flags: &Flags) -> Result<Configuration, Failure> {
+        Configuration::load(Sources {
             file,
             variables,
             flags,
@@ -412,8 +393,8 @@ mod tests {
         assert_eq!(config.settings.log.format, LogFormat::Json);
         let origin = |key: &str| {
             config
-                .words
                 .origins
+                .by_key
                 .get(key)
                 .map_or("default".into(), ToString::to_string)
         };
@@ -435,7 +416,7 @@ mod tests {
         let file = "election-timeout = 1000\nhistory = 6\n";
         let variables = [("KVORUM_LEASE_READS", "True"), ("KVORUM_DRAIN_TIMEOUT", "5")];
         let flags = ["--bootstrap=TRUE", "--audit-log", "-", "--log-outputs", "-"];
-        let Settings { serve, log, .. } = load(file, &variables, &flags).unwrap().settings;
+        let ServeSettings { serve, log, .. } = load(file, &variables, &flags).unwrap().settings;
         let durations = [serve.election_timeout, serve.history, serve.drain_timeout];
         assert_eq!(durations, [1, 6 * 3600, 5].map(Duration::from_secs));
         assert!(serve.lease_reads && serve.bootstrap);
@@ -489,6 +470,73 @@ mod tests {
         let clients = ["--allow-plaintext-clients", "--listen-client", "0.0.0.0:1"];
         assert!(!load("", &[], &clients).unwrap().settings.serve.allow_plaintext);
         fails("listen-peer = '0.0.0.0:2'", &[], &clients, "set peer-cert-file");
+    }
+
+    #[test]
+    fn a_standby_is_set_by_flags_variables_and_keys_under_both_names() {
+        for (source, stem) in [("standby-of", "standby"), ("follow", "follow")] {
+            let given = [
+                (source.to_owned(), "a:1,b:2"),
+                (format!("{stem}-cacert"), "ca"),
+                (format!("{stem}-cert"), "cert"),
+                (format!("{stem}-key"), "key"),
+                (format!("{stem}-user"), "root:a:b "),
+                (format!("{stem}-quota-bytes"), "1000"),
+            ];
+            let file = given
+                .each_ref()
+                .map(|(key, value)| format!("{key} = '{value}'\n"));
+            let flags = given.each_ref().map(|(key, value)| format!("--{key}={value}"));
+            let variables = given.each_ref().map(|(key, value)| (env::variable(key), *value));
+            let variables = variables.each_ref().map(|(name, value)| (name.as_str(), *value));
+            for config in [
+                load(&file.concat(), &[], &[]),
+                load("", &variables, &[]),
+                load("", &[], &flags.each_ref().map(String::as_str)),
+            ] {
+                let standby = config.unwrap().settings.serve.standby;
+                assert_eq!(standby.endpoints, ["a:1", "b:2"]);
+                assert_eq!(standby.tls.ca_file, Some("ca".into()));
+                assert_eq!(standby.tls.cert_file, Some("cert".into()));
+                assert_eq!(standby.tls.key_file, Some("key".into()));
+                assert_eq!(standby.user.unwrap().password.unwrap(), "a:b ");
+                assert_eq!(standby.quota_bytes, Some(1000));
+            }
+        }
+    }
+
+    #[test]
+    fn the_environment_overrides_an_env_file_that_has_the_other_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.env");
+        std::fs::write(&path, "KVORUM_STANDBY_OF=file:1").unwrap();
+        let environment = [("KVORUM_FOLLOW".into(), "environment:1".into())];
+        let variables = Variables::read(environment, EnvFile::Given(&path), dir.path()).unwrap();
+        let config = loaded(None, &variables, &Flags::default()).unwrap();
+        assert_eq!(config.settings.serve.standby.endpoints, ["environment:1"]);
+    }
+
+    #[test]
+    fn an_incomplete_standby_is_refused() {
+        fails("", &[], &["--follow="], "--standby-of is empty");
+        fails("", &[], &["--standby-user=root"], "standby-user needs standby-of");
+        fails(
+            "",
+            &[],
+            &["--standby-of=a:1", "--standby-key=k"],
+            "need each other",
+        );
+    }
+
+    #[test]
+    fn the_password_of_a_standby_is_not_printed() {
+        let config = load("", &[], &["--standby-of=a:1", "--standby-user=root:sesame"]).unwrap();
+        let mut printed = format!("{config:?}").into_bytes();
+        config.print_toml(&mut printed).unwrap();
+        config.print_json(&mut printed).unwrap();
+        assert!(!String::from_utf8(printed).unwrap().contains("sesame"));
+        let error = load("", &[], &["--standby-user=:sesame"]).unwrap_err();
+        assert!(!error.contains("sesame"), "{error}");
     }
 
     #[test]

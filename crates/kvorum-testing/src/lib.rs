@@ -20,8 +20,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use kvorum_client::{Client, Options};
-use kvorum_server::runtime::{ServeError, serve_and_notify};
-use kvorum_server::{Address, ServeOptions, options::BCRYPT_COST_MIN};
+use kvorum_server::runtime::ServeError;
+use kvorum_server::{Address, MemberOptions, Observer, options::BCRYPT_COST_MIN};
 use tokio::sync::oneshot;
 
 const HOST: &str = "127.0.0.1";
@@ -86,13 +86,11 @@ impl Member {
     async fn on_a_free_port() -> io::Result<Member> {
         let directory = tempfile::Builder::new().prefix("kvorum-").tempdir()?;
         let address = Address::new(HOST, TcpListener::bind((HOST, 0))?.local_addr()?.port());
-        let mut options = ServeOptions {
-            data_dir: directory.path().join("data"),
-            listen_client: vec![address.clone()],
-            listen_peer: address.clone(),
-            drain_timeout: DRAIN_TIMEOUT,
-            ..ServeOptions::default()
-        };
+        let mut options = MemberOptions::default();
+        options.data_dir = directory.path().join("data");
+        options.listen_client = vec![address.clone()];
+        options.listen_peer = address.clone();
+        options.drain_timeout = DRAIN_TIMEOUT;
         options.auth.bcrypt_cost = BCRYPT_COST_MIN;
         let (stop, stopped) = oneshot::channel();
         let (serve, served) = oneshot::channel();
@@ -101,8 +99,8 @@ impl Member {
             .name("kvorum".to_owned())
             .spawn(move || {
                 // A message cannot be sent if the caller has gone away. The member then stops anyway.
-                let notify = || serve.send(()).unwrap_or(());
-                let result = serve_and_notify(options, async { stopped.await.unwrap_or(()) }, notify);
+                let observer = Observer::default().on_listening(|| serve.send(()).unwrap_or(()));
+                let result = kvorum_server::serve(options, async { stopped.await.unwrap_or(()) }, observer);
                 drop(directory);
                 drop(end.send(result));
             })?;

@@ -3,7 +3,6 @@
 //! The first SIGTERM or SIGINT stops the member gracefully; a second one ends the process at once.
 
 mod allocator;
-mod follow;
 mod log;
 mod notify;
 mod process;
@@ -15,12 +14,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::Failure;
+use kvorum_cli::password::parse_user;
 use kvorum_cli::print::Output;
-use kvorum_server::runtime::{
-    Availability, Extensions, ServeError, choose_data_dir, has_data, serve_extended,
-};
-use kvorum_settings::config::{Config, Flags, GivenNames, Settings, Sources, memory};
-use kvorum_settings::etcd::read_file;
+use kvorum_server::options::standby::StandbyOptions;
+use kvorum_server::runtime::{ServeError, check_standby, find_data_dir, has_data};
+use kvorum_server::{Observer, serve};
+use kvorum_settings::config::{Configuration, Flags, Origins, ServeSettings, Sources, memory};
+use kvorum_settings::etcd::{CheckedFile, check_file};
 use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
 
 /// Arguments of `serve`: one flag for each setting.
@@ -39,8 +39,6 @@ pub struct ServeArgs {
     former_data_dir: Option<PathBuf>,
     #[command(flatten)]
     source: SourceArgs,
-    #[command(flatten)]
-    follow: follow::FollowArgs,
 }
 
 /// Arguments of `config`: those of `serve`, and the output format.
@@ -77,10 +75,10 @@ struct SourceArgs {
 }
 
 impl SourceArgs {
-    fn load(&self) -> Result<Config, Failure> {
+    fn load(&self) -> Result<Configuration, Failure> {
         let file = EnvFile::of(self.env_file.as_deref().map(Path::new));
         let variables = Variables::read(std::env::vars_os(), file, Path::new(""))?;
-        Config::load(Sources {
+        Configuration::load(Sources {
             file: self.config.as_deref(),
             variables: &variables,
             flags: &self.flags,
@@ -113,7 +111,7 @@ pub fn print_config(args: &ConfigArgs) -> Result<(), Failure> {
 /// # Errors
 /// The file cannot be read, or a value in it is invalid.
 fn print_etcd_file(path: &Path, format: Format, out: &mut Output) -> Result<(), Failure> {
-    let (given, plan) = read_file(path, has_data)?;
+    let CheckedFile { given, plan } = check_file(path, has_data)?;
     print_remarks(&plan.warnings, &plan.notes);
     match format {
         Format::Text => {
@@ -138,59 +136,56 @@ fn print_remarks(warnings: &[String], notes: &[String]) {
     }
 }
 
-/// The settings that are not among the options of a member.
-pub fn extensions(config: &Config) -> Extensions {
-    let (more, mut extensions) = (config.more(), Extensions::default());
-    (extensions.formation, extensions.backup) = (more.formation.clone(), more.backup.clone());
-    extensions.allow_plaintext_clients = more.allow_plaintext_clients;
-    extensions
+/// Asks for a missing password and reads the certificates, so that a mistake ends the command as a usage error.
+fn prepare_standby(standby: &mut StandbyOptions) -> Result<(), Failure> {
+    if let Some(user) = &mut standby.user
+        && user.password.is_none()
+    {
+        user.password = Some(parse_user(&user.name).map_err(Failure::usage)?.password()?);
+    }
+    check_standby(standby).map_err(|why| Failure::usage(format!("--standby-of: {why}")))
 }
 
 /// Runs `serve` until the member is stopped.
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
-    let config = args.source.load()?;
-    let mut extensions = extensions(&config);
-    extensions.follow = args.follow.options()?;
-    let Config {
+    let Configuration {
         mut settings,
         warnings,
         mut notes,
-        words,
-    } = config;
+        origins,
+    } = args.source.load()?;
+    if settings.serve.standby.is_on() {
+        prepare_standby(&mut settings.serve.standby)?;
+    }
     if let Some(former) = &args.former_data_dir
         && !settings.in_memory
     {
-        let chosen = choose_data_dir(&settings.serve, former).map_err(Failure::error)?;
+        let chosen = find_data_dir(&settings.serve, former).map_err(Failure::error)?;
         if chosen != settings.serve.data_dir {
             notes.push(format!("using the former data directory {}", chosen.display()));
             settings.serve.data_dir = chosen;
         }
     }
     run_member(Run {
-        words,
+        origins,
         settings,
         warnings,
         notes,
         until_stdin_closes: args.until_stdin_closes,
-        forces_new_cluster: None,
-        extensions,
     })
 }
 
 /// The parameters of [`run_member`].
 pub struct Run {
-    pub settings: Settings,
+    pub settings: ServeSettings,
     /// Warnings about the configuration, one line each.
     pub warnings: Vec<String>,
     /// Messages for the log at start, one line each.
     pub notes: Vec<String>,
     /// The names under which the user set the settings, for error messages.
-    pub words: GivenNames,
+    pub origins: Origins,
     /// Stop the member when its standard input is closed.
     pub until_stdin_closes: bool,
-    /// The value of `--force-new-cluster`, for a member with etcd's flags.
-    pub forces_new_cluster: Option<bool>,
-    pub extensions: Extensions,
 }
 
 /// Runs a member until it is stopped by a signal or by the end of standard input.
@@ -204,7 +199,7 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
         tracing::info!("{note}");
     }
     let mut options = run.settings.serve;
-    tracing::info!("{}", memory::report(&options));
+    tracing::info!("{}", memory::summary(&options));
     // The directory is deleted when this function returns.
     let temporary = run.settings.in_memory.then(tempfile::tempdir).transpose();
     let temporary = temporary.map_err(|error| {
@@ -218,21 +213,15 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
     }
     process::raise_open_files();
     allocator::keep_within(options.memory_budget);
-    let failed = |error: ServeError| Failure::error(run.words.substitute(&error.to_string()));
-    let mut extensions = run.extensions;
-    extensions.force_new_cluster = run.forces_new_cluster;
+    let failed = |error: ServeError| Failure::error(run.origins.substitute(&error.to_string()));
     let stop = process::Stop::new();
     stop.on_signals()?;
     if run.until_stdin_closes {
         stop.on_stdin_closed(options.stop_delay + options.drain_timeout);
     }
-    let mut supervisor = notify::Supervisor::find();
-    let mut report = supervisor
-        .as_mut()
-        .map(|supervisor| |now: &Availability| supervisor.report(now));
-    let report = report
-        .as_mut()
-        .map(|report| report as &mut dyn FnMut(&Availability));
-    let stopped = serve_extended(options, &extensions, stop.requested(), report);
-    stopped.map_err(failed)
+    let mut observer = Observer::default();
+    if let Some(mut supervisor) = notify::Supervisor::find() {
+        observer = observer.on_availability(move |now| supervisor.report(now));
+    }
+    serve(options, stop.requested(), observer).map_err(failed)
 }

@@ -31,11 +31,7 @@ impl Core {
         let id = self.change_join_tokens(context, command).await?.index;
         context.audit.administers(Subject::JoinToken(id));
         tracing::info!(token = id, valid_ms, "created a join token");
-        Ok(JoinToken {
-            id,
-            secret,
-            cluster: self.handle.status().cluster.uuid,
-        })
+        Ok(JoinToken::new(id, secret, self.handle.status().cluster.uuid))
     }
 
     /// Deletes a token.

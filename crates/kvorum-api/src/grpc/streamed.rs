@@ -119,7 +119,7 @@ impl<S> Drop for Streamed<S> {
 /// Returns when no leader has been known for three election timeouts.
 pub async fn leaderless(core: &Core) {
     let election_timeout = match core.handle.status().cluster.election_timeout_ms {
-        0 => crate::ServeOptions::default().election_timeout,
+        0 => kvorum_options::MemberOptions::default().election_timeout,
         ms => Duration::from_millis(ms),
     };
     let mut clock = tokio::time::interval(election_timeout / 2);

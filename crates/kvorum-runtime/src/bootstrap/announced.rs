@@ -1,7 +1,7 @@
 //! The identity of a member that an administrator has added, which a peer tells it.
 
-use kvorum_api::options::ServeOptions;
 use kvorum_node::peers::Hello;
+use kvorum_options::MemberOptions;
 use tonic::Status;
 
 use crate::directory::identity::Identity;
@@ -11,7 +11,7 @@ use crate::peers::dial::Calls;
 
 /// Joins a cluster to which an administrator has added this member with `member add`. Gets the member's ID from a peer.
 pub(super) fn join(
-    options: &ServeOptions,
+    options: &MemberOptions,
     calls: &Calls,
     runtime: &tokio::runtime::Handle,
 ) -> Result<Identity, StartError> {

@@ -1,7 +1,7 @@
 //! What all steps of a start share: the ports, the one server for peers, and the signal to stop.
 
-use kvorum_api::options::ServeOptions;
 use kvorum_api::routes::RoutesBuilder;
+use kvorum_options::MemberOptions;
 use kvorum_port::http::HttpServer;
 use kvorum_port::sockets::Socket;
 use tokio::runtime::Runtime;
@@ -26,7 +26,7 @@ pub(crate) struct StartContext<'a> {
 
 impl<'a> StartContext<'a> {
     pub(crate) fn new(
-        options: &ServeOptions,
+        options: &MemberOptions,
         listeners: Listeners,
         runtime: &'a Runtime,
         stopped: &'a watch::Receiver<bool>,
@@ -77,7 +77,7 @@ impl<'a> StartContext<'a> {
     /// The sockets for clients, opened again if they were closed.
     pub(super) fn into_client_sockets(
         self,
-        options: &ServeOptions,
+        options: &MemberOptions,
     ) -> Result<Vec<ClientListener>, ServeError> {
         if !self.has_closed_clients {
             return Ok(self.listeners.clients);

@@ -6,14 +6,13 @@ mod survey;
 mod volume;
 
 use std::cell::Cell;
-use std::path::Path;
 use std::time::Duration;
 
-use kvorum_api::formation_options::{FormationOptions, Roster};
 use kvorum_api::handle::ReplicaHandle;
-use kvorum_api::options::ServeOptions;
 use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{Holding, Obstacle, Standing, Step, Wanted, is_formed, next};
+use kvorum_options::MemberOptions;
+use kvorum_options::formation::Roster;
 use tokio::sync::watch;
 
 pub(super) use self::lobby::Lobby;
@@ -22,7 +21,6 @@ use self::volume::Volume;
 use crate::bootstrap::context::StartContext;
 use crate::directory::incarnation;
 use crate::ending::{End, StartError};
-use crate::extensions::Extensions;
 use crate::member::Member;
 use crate::member::availability::Availability;
 use crate::peers::dial::Calls;
@@ -40,9 +38,7 @@ const POLL: Duration = Duration::from_millis(20);
 pub(super) type Report<'a> = &'a mut dyn FnMut(&Availability);
 
 /// A member that finds its cluster by itself.
-pub(crate) struct Discovery<'a> {
-    formation: &'a FormationOptions,
-    backup_key_file: Option<&'a Path>,
+pub(crate) struct Discovery {
     roster: Roster,
     token: String,
     /// The UUID in the identity with which the member has started.
@@ -51,19 +47,15 @@ pub(crate) struct Discovery<'a> {
     replaces: Cell<u128>,
 }
 
-impl Discovery<'_> {
+impl Discovery {
     /// Checks the options, and completes them for a member with `discover`. `None` for other members.
-    pub(crate) fn configure<'a>(
-        options: &mut ServeOptions,
-        extensions: &'a Extensions,
-    ) -> Result<Option<Discovery<'a>>, StartError> {
-        let formation = &extensions.formation;
-        let Some(roster) = formation.roster(options).map_err(StartError::other)? else {
+    pub(crate) fn configure(options: &mut MemberOptions) -> Result<Option<Discovery>, StartError> {
+        let Some(roster) = options.roster().map_err(StartError::other)? else {
             return Ok(None);
         };
-        if extensions.follow.is_some() || options.etcd.identity.is_some() {
+        if options.standby.is_on() || options.etcd.identity.is_some() {
             return Err(StartError::other(
-                "discover works neither with --follow nor with etcd's flags; set it after the move",
+                "discover works neither with --standby-of nor with etcd's flags; set it after the move",
             ));
         }
         if roster.size % 2 == 0 {
@@ -77,8 +69,6 @@ impl Discovery<'_> {
         options.bootstrap = false;
         let token = options.cluster_token.clone();
         Ok(Some(Discovery {
-            formation,
-            backup_key_file: extensions.backup.key_file.as_deref(),
             roster,
             token,
             uuid: Cell::new(0),
@@ -105,11 +95,11 @@ impl Discovery<'_> {
     /// The directory or the snapshot cannot be used, or the member is asked to stop.
     pub(crate) fn enter(
         &self,
-        options: &ServeOptions,
+        options: &MemberOptions,
         context: &mut StartContext<'_>,
         report: Report<'_>,
     ) -> Result<Lobby, StartError> {
-        let mut volume = Volume::open(options, self.formation, self.backup_key_file)?;
+        let mut volume = Volume::open(options)?;
         let lobby = Lobby::open(options, self, volume.holding(), &context.listeners)?;
         context.answer_peers_with("this member has not found its cluster yet", lobby.for_peers())?;
         let mut survey = Survey::new(&self.token, &self.roster, context.calls.clone());
@@ -123,7 +113,7 @@ impl Discovery<'_> {
             if volume.has_changed() {
                 drop(volume);
                 context.unless_stopped(files_at_rest(options, &lobby, report))?;
-                volume = Volume::open(options, self.formation, self.backup_key_file)?;
+                volume = Volume::open(options)?;
                 continue;
             }
             let objection = volume.objection().filter(|_| self.roster.own == 0);
@@ -232,7 +222,7 @@ impl Discovery<'_> {
 }
 
 /// Waits until the member's files no longer change.
-async fn files_at_rest(options: &ServeOptions, lobby: &Lobby, report: Report<'_>) {
+async fn files_at_rest(options: &MemberOptions, lobby: &Lobby, report: Report<'_>) {
     tracing::info!("the data directory has changed; reading it again");
     // It may have data now, so nobody may found a cluster meanwhile.
     lobby.hold(Holding::Data(0), None);
@@ -247,7 +237,7 @@ async fn files_at_rest(options: &ServeOptions, lobby: &Lobby, report: Report<'_>
 }
 
 /// Notes in the data directory that the cluster has removed this member, if its own log agrees. Otherwise a peer tells it at its next start.
-pub(crate) fn note_removal(options: &ServeOptions, status: &NodeStatus) {
+pub(crate) fn note_removal(options: &MemberOptions, status: &NodeStatus) {
     if !status.configuration.contains(status.id)
         && let Err(error) = volume::note_removal(&options.data_dir, status.id)
     {

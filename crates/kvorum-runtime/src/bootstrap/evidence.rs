@@ -2,21 +2,20 @@
 
 use std::path::Path;
 
-use kvorum_api::options::ServeOptions;
+use kvorum_options::MemberOptions;
 use kvorum_wal::RealDisk;
 
 use super::adoption;
 use super::origin::{Calling, Evidence, OnDisk, Wish};
 use crate::directory::identity::Identity;
 use crate::directory::is_initialized;
-use crate::extensions::Extensions;
 
 /// Like [`is_initialized`], but also true for a directory of etcd, which a member with etcd's flags takes over.
 pub fn has_data(dir: &Path) -> bool {
     is_initialized(dir) || dir.join("member/snap/db").exists() || dir.join(adoption::BACKUP).exists()
 }
 
-pub(super) fn gather(options: &ServeOptions, extensions: &Extensions, discovers: bool) -> Evidence {
+pub(super) fn gather(options: &MemberOptions, discovers: bool) -> Evidence {
     let identity = Identity::load(&RealDisk, &options.data_dir);
     // A member stores the UUID when it has the state of its cluster.
     let lacks_state = matches!(identity, Ok(None | Some(Identity { cluster_uuid: 0, .. })));
@@ -35,8 +34,8 @@ pub(super) fn gather(options: &ServeOptions, extensions: &Extensions, discovers:
         Wish::Join
     } else if !options.join_through.is_empty() {
         Wish::JoinThrough
-    } else if extensions.follow.is_some() {
-        Wish::Follow
+    } else if options.standby.is_on() {
+        Wish::Standby
     } else if options.bootstrap {
         Wish::Found
     } else {

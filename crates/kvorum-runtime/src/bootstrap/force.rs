@@ -6,11 +6,11 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use kvorum_api::options::ServeOptions;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::lsm;
 use kvorum_node::discovery::Content;
 use kvorum_node::recovery::sole_voter_write;
+use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use kvorum_wal::disk::replace_file_durably;
 use kvorum_wal::{Disk, RealDisk};
@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const FIRST_LEVEL: u32 = 5;
 
 /// Notes a start without the flag, after which it can act again.
-pub(crate) fn rearm(options: &ServeOptions) {
+pub(crate) fn rearm(options: &MemberOptions) {
     // If the file stays, the flag has no effect, and says so.
     let _ = std::fs::remove_file(options.data_dir.join(USED));
 }
@@ -43,7 +43,7 @@ pub(crate) fn rearm(options: &ServeOptions) {
 ///
 /// # Errors
 /// The directory cannot be used, or it is one of etcd whose cluster still works.
-pub(crate) fn run(options: &ServeOptions, context: &mut StartContext<'_>) -> Result<(), ServeError> {
+pub(crate) fn run(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<(), ServeError> {
     let used = options.data_dir.join(USED);
     let unusable = |why: String| StartError::Directory {
         dir: options.data_dir.clone(),
@@ -83,7 +83,7 @@ pub(crate) fn run(options: &ServeOptions, context: &mut StartContext<'_>) -> Res
 }
 
 /// Appends the entry that removes all other members. Returns why it did not, unless there are none.
-fn force(options: &ServeOptions, context: &mut StartContext<'_>) -> Result<Option<String>, ServeError> {
+fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Option<String>, ServeError> {
     context.close_client_ports();
     let mut directory = Directory::open(options)?;
     let identity = directory.identity.clone();
@@ -174,7 +174,7 @@ fn keep(directory: &Directory, backup: &Path) -> io::Result<()> {
 
 /// Says how the old cluster shows that it works, or could work; `None` if it does not.
 fn find_cluster(
-    options: &ServeOptions,
+    options: &MemberOptions,
     context: &mut StartContext<'_>,
     (cluster_id, own): (u64, u64),
     configuration: &Configuration,

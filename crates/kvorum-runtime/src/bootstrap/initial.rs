@@ -1,7 +1,7 @@
 //! The identity of an initial member, which follows from its options.
 
-use kvorum_api::options::ServeOptions;
 use kvorum_node::peers::{BootstrapRefusals, OTHER_CLUSTER};
+use kvorum_options::MemberOptions;
 
 use crate::directory::identity::{Identity, configured_member_id, configured_token_hash};
 use crate::directory::{incarnation, others};
@@ -10,7 +10,7 @@ use crate::peers::dial::Calls;
 use crate::peers::handshake::own_hello;
 use crate::peers::refusals::forbids;
 
-pub(super) fn identity(options: &ServeOptions) -> Result<Identity, StartError> {
+pub(super) fn identity(options: &MemberOptions) -> Result<Identity, StartError> {
     let token = &options.cluster_token;
     let mut initial_members: Vec<u64> = options
         .initial_members()
@@ -33,7 +33,7 @@ pub(super) fn identity(options: &ServeOptions) -> Result<Identity, StartError> {
 /// Detects data loss when an initial member starts with an empty directory. Asks the other initial members whether this
 /// member has run before, and fails if so.
 pub(super) fn ask_peers(
-    options: &ServeOptions,
+    options: &MemberOptions,
     calls: &Calls,
     identity: &Identity,
     runtime: &tokio::runtime::Handle,

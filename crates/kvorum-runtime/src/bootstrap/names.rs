@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_api::options::{Address, InitialMember, ServeOptions, check_name};
+use kvorum_options::{Address, InitialMember, MemberOptions, check_name};
 use tonic::Status;
 
 use crate::bootstrap::context::StartContext;
@@ -24,14 +24,14 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// # Errors
 /// `Stopped` if this member is asked to stop. `Other` if the temporary server on the peer port cannot start.
 pub(super) fn learn(
-    options: &ServeOptions,
+    options: &MemberOptions,
     context: &mut StartContext<'_>,
 ) -> Result<Vec<InitialMember>, StartError> {
     context.answer_peers("waiting for the names of the other initial members")?;
     context.unless_stopped(ask_all(options, &context.calls))
 }
 
-async fn ask_all(options: &ServeOptions, calls: &Calls) -> Vec<InitialMember> {
+async fn ask_all(options: &MemberOptions, calls: &Calls) -> Vec<InitialMember> {
     let mut initial_members = options.initial_cluster.clone();
     let mut missing = options.unnamed_founders.clone();
     let (mut pause, mut reported) = (BACKOFF.0, None);

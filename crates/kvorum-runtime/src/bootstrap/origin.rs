@@ -26,8 +26,8 @@ pub(super) enum Wish {
     Join,
     /// `--join-through`
     JoinThrough,
-    /// `--follow`
-    Follow,
+    /// `--standby-of`
+    Standby,
     /// `--bootstrap`
     Found,
 }
@@ -107,7 +107,7 @@ pub(super) fn choose(evidence: &Evidence) -> Step {
         (OnDisk::Etcd, _) => Step::Take(Origin::Etcd),
         // Even with data: the cluster may have removed this member, or another cluster may have replaced it.
         (_, Wish::Discover) => Step::Take(Origin::Lobby),
-        (OnDisk::Nothing | OnDisk::Identity, Wish::Follow) => begin_standby(evidence),
+        (OnDisk::Nothing | OnDisk::Identity, Wish::Standby) => begin_standby(evidence),
         _ if evidence.lacks_names => Step::LearnNames,
         (OnDisk::Member, _) => Step::Take(Origin::Own),
         // An interrupted join is repeated, because the cluster may have given up the first attempt.
@@ -153,7 +153,7 @@ mod tests {
             Wish::Discover,
             Wish::Join,
             Wish::JoinThrough,
-            Wish::Follow,
+            Wish::Standby,
             Wish::Found,
         ] {
             for calling in [Calling::Unknown, Calling::Nobody, Calling::Member(caller.clone())] {

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use kvorum_api::options::ServeOptions;
+use kvorum_options::MemberOptions;
 
 use super::context::StartContext;
 use super::origin::{Caller, Calling};
@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// `Stopped` if this member is asked to stop. `Other` if the server on the peer port cannot start.
-pub(super) fn listen(options: &ServeOptions, context: &mut StartContext<'_>) -> Result<Calling, StartError> {
+pub(super) fn listen(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Calling, StartError> {
     context.answer_peers(
         "this member has an empty data directory and is checking whether its cluster already exists",
     )?;

@@ -14,9 +14,9 @@ use std::fs::File;
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use kvorum_api::join_token::{JoinToken, NoJoinToken};
-use kvorum_api::options::{Address, ServeOptions};
 use kvorum_node::peers::Hello;
+use kvorum_options::join_token::{JoinToken, NoJoinToken};
+use kvorum_options::{Address, MemberOptions};
 use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
 use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse, PeerJoinRequest};
 use tokio::sync::watch;
@@ -49,7 +49,7 @@ pub(crate) enum JoinEndpoint {
 impl JoinEndpoint {
     /// The endpoints to try: first the client ports in `options.join_through`, then the peer addresses in `callers`
     /// (found by [`super::running_cluster`]).
-    pub(crate) fn all(options: &ServeOptions, callers: Vec<String>) -> Vec<JoinEndpoint> {
+    pub(crate) fn all(options: &MemberOptions, callers: Vec<String>) -> Vec<JoinEndpoint> {
         let configured = options.join_through.iter().cloned().map(JoinEndpoint::Client);
         configured
             .chain(callers.into_iter().map(JoinEndpoint::Peer))
@@ -74,7 +74,7 @@ impl fmt::Display for JoinEndpoint {
 /// - `Stopped` if `stopped` becomes true.
 /// - `Other` if the join token file cannot be read or contains no valid token.
 pub(crate) async fn join(
-    options: &ServeOptions,
+    options: &MemberOptions,
     calls: &Calls,
     incarnation: u128,
     join_endpoints: &[JoinEndpoint],
@@ -94,7 +94,7 @@ pub(crate) async fn join(
 }
 
 /// The configured join token. `join_token_file` takes precedence over `join_token`.
-fn token_of(options: &ServeOptions) -> Result<Option<JoinToken>, StartError> {
+fn token_of(options: &MemberOptions) -> Result<Option<JoinToken>, StartError> {
     let Some(path) = &options.join_token_file else {
         return Ok(options.join_token.clone());
     };
@@ -111,7 +111,7 @@ fn token_of(options: &ServeOptions) -> Result<Option<JoinToken>, StartError> {
 }
 
 struct Joiner<'a> {
-    options: &'a ServeOptions,
+    options: &'a MemberOptions,
     calls: &'a Calls,
     incarnation: u128,
     token: Option<JoinToken>,

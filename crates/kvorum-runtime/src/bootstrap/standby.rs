@@ -3,8 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use kvorum_api::options::ServeOptions;
-use kvorum_follow::FollowOptions;
+use kvorum_options::MemberOptions;
 
 use crate::bootstrap::context::StartContext;
 use crate::bootstrap::restore::{RestoreOptions, Source, discard_partial, restore_from};
@@ -13,14 +12,11 @@ use crate::ending::StartError;
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Creates the data directory from a snapshot of the source.
-pub(super) fn copy_source(
-    options: &ServeOptions,
-    source: &FollowOptions,
-    context: &StartContext<'_>,
-) -> Result<(), StartError> {
+pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -> Result<(), StartError> {
     let StartContext { runtime, stopped, .. } = *context;
+    let source = crate::threads::standby::source(&options.standby);
     let cannot =
-        |why: String| StartError::Other(format!("cannot follow {}: {why}", source.endpoints.join(",")));
+        |why: String| StartError::Other(format!("cannot copy {}: {why}", source.endpoints.join(",")));
     let follows = Some(runtime.block_on(source.cluster_id()).map_err(cannot)?);
     runtime.block_on(source.check_unfenced()).map_err(cannot)?;
     tracing::info!("copying a snapshot of etcd");

@@ -12,7 +12,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use kvorum_api::options::ServeOptions;
+use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{Disk, RealDisk, sync_parent};
 
 use super::placement::{log_dir, store_dir};
@@ -38,7 +38,7 @@ pub(crate) fn list(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Moves identity, log and store out of the way of a new member. Returns where they are. The caller has the lock.
-pub(crate) fn set_aside(options: &ServeOptions) -> io::Result<PathBuf> {
+pub(crate) fn set_aside(options: &MemberOptions) -> io::Result<PathBuf> {
     let dir = &options.data_dir;
     let aside = unused(dir)?;
     rename(&dir.join("identity"), &aside.join(MOVING))?;
@@ -47,7 +47,7 @@ pub(crate) fn set_aside(options: &ServeOptions) -> io::Result<PathBuf> {
 }
 
 /// Completes a [`set_aside`] that a crash has interrupted. Returns whether there was one.
-pub(super) fn resume(options: &ServeOptions) -> io::Result<bool> {
+pub(super) fn resume(options: &MemberOptions) -> io::Result<bool> {
     let dir = &options.data_dir;
     match list(dir).iter().find(|aside| aside.join(MOVING).exists()) {
         Some(aside) if !dir.join("identity").exists() => move_parts(options, aside).map(|()| true),
@@ -77,7 +77,7 @@ fn unused(dir: &Path) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-fn move_parts(options: &ServeOptions, aside: &Path) -> io::Result<()> {
+fn move_parts(options: &MemberOptions, aside: &Path) -> io::Result<()> {
     move_part(options, &log_dir(options), &aside.join("log"), |name| {
         let is_segment = name
             .strip_suffix(".log")
@@ -99,7 +99,7 @@ fn move_parts(options: &ServeOptions, aside: &Path) -> io::Result<()> {
 }
 
 /// Makes the files of the directory `from` appear at `to`. If the directory has to stay, `is_own` selects them by name.
-fn move_part(options: &ServeOptions, from: &Path, to: &Path, is_own: fn(&str) -> bool) -> io::Result<()> {
+fn move_part(options: &MemberOptions, from: &Path, to: &Path, is_own: fn(&str) -> bool) -> io::Result<()> {
     if !from.exists() {
         return Ok(());
     }

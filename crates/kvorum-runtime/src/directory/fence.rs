@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use kvorum_api::options::ServeOptions;
+use kvorum_options::MemberOptions;
 use kvorum_wal::RealDisk;
 use kvorum_wal::disk::replace_file_durably;
 
@@ -55,7 +55,7 @@ pub(crate) fn remove(wal: &Path) -> io::Result<()> {
 
 /// Fences the directory of a member with etcd's flags, against an etcd with or without `--wal-dir`. A failure is only logged,
 /// because a member must start on a full disk, too.
-pub(crate) fn fence(options: &ServeOptions) {
+pub(crate) fn fence(options: &MemberOptions) {
     if options.etcd.identity.is_none() {
         return;
     }

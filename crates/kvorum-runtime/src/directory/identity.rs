@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 
 use kvorum_api::etcd_ids::{etcd_cluster_id, etcd_member_id, first_8};
-use kvorum_api::options::{InitialMember, ServeOptions};
+use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_wal::disk::{Disk, read_file, replace_file_durably};
 use sha2::{Digest, Sha256};
 
@@ -68,7 +68,7 @@ pub fn initial_member_id(token: &str, name: &str) -> u64 {
 }
 
 /// The initial members in the options, by ID.
-pub(crate) fn initial_members_by_id(options: &ServeOptions) -> BTreeMap<u64, InitialMember> {
+pub(crate) fn initial_members_by_id(options: &MemberOptions) -> BTreeMap<u64, InitialMember> {
     let initial_members = options.initial_members().into_iter();
     initial_members
         .map(|initial_member| {
@@ -81,7 +81,7 @@ pub(crate) fn initial_members_by_id(options: &ServeOptions) -> BTreeMap<u64, Ini
 }
 
 /// The names of the initial members, by ID.
-pub(crate) fn initial_member_names(options: &ServeOptions) -> BTreeMap<u64, String> {
+pub(crate) fn initial_member_names(options: &MemberOptions) -> BTreeMap<u64, String> {
     let initial_members = initial_members_by_id(options).into_iter();
     initial_members
         .map(|(id, initial_member)| (id, initial_member.name))
@@ -90,7 +90,7 @@ pub(crate) fn initial_member_names(options: &ServeOptions) -> BTreeMap<u64, Stri
 
 /// The ID of an initial member. Uses etcd's algorithm if etcd-compatible IDs are configured, otherwise
 /// [`initial_member_id`].
-pub(crate) fn configured_member_id(options: &ServeOptions, token: &str, name: &str) -> u64 {
+pub(crate) fn configured_member_id(options: &MemberOptions, token: &str, name: &str) -> u64 {
     match &options.etcd.identity {
         Some(known) => etcd_member_id(known.urls(name), token, None),
         None => initial_member_id(token, name),
@@ -98,7 +98,7 @@ pub(crate) fn configured_member_id(options: &ServeOptions, token: &str, name: &s
 }
 
 /// Computes the [`token_hash`]. If etcd-compatible IDs are configured, etcd's cluster ID replaces the upper 64 bits.
-pub(crate) fn configured_token_hash(options: &ServeOptions, token: &str, initial_members: &[u64]) -> u128 {
+pub(crate) fn configured_token_hash(options: &MemberOptions, token: &str, initial_members: &[u64]) -> u128 {
     let hash = token_hash(token, initial_members);
     match options.etcd.identity {
         Some(_) => u128::from(etcd_cluster_id(initial_members)) << 64 | hash & u128::from(u64::MAX),

@@ -6,8 +6,8 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use kvorum_api::options::ServeOptions;
 use kvorum_node::shell::word;
+use kvorum_options::MemberOptions;
 use kvorum_wal::{RealDisk, Wal};
 
 use super::aside::is_aside;
@@ -26,14 +26,14 @@ pub(crate) fn replace_it(name: &str) -> String {
     )
 }
 
-pub(crate) fn log_dir(options: &ServeOptions) -> PathBuf {
+pub(crate) fn log_dir(options: &MemberOptions) -> PathBuf {
     options
         .log_dir
         .clone()
         .unwrap_or_else(|| options.data_dir.join("log"))
 }
 
-pub(crate) fn store_dir(options: &ServeOptions) -> PathBuf {
+pub(crate) fn store_dir(options: &MemberOptions) -> PathBuf {
     options
         .store_dir
         .clone()
@@ -69,7 +69,7 @@ pub(crate) fn is_shared(dir: &Path) -> bool {
 }
 
 /// Whether the entry is the configured directory of the log or of the store, or one of its parents.
-fn is_configured(options: &ServeOptions, entry: &Path) -> bool {
+fn is_configured(options: &MemberOptions, entry: &Path) -> bool {
     let mut parts = [&options.log_dir, &options.store_dir].into_iter().flatten();
     parts.any(|part| part.starts_with(entry))
 }
@@ -106,7 +106,7 @@ pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), String> {
 ///
 /// # Errors
 /// Both directories hold data.
-pub fn choose_data_dir(options: &ServeOptions, former: &Path) -> Result<PathBuf, String> {
+pub fn find_data_dir(options: &MemberOptions, former: &Path) -> Result<PathBuf, String> {
     let (dir, former) = (&options.data_dir, options.data_dir.join(former));
     // An entry that this user may not see counts as data.
     let exists = |entry: &Path| {
@@ -135,7 +135,7 @@ pub fn choose_data_dir(options: &ServeOptions, former: &Path) -> Result<PathBuf,
 }
 
 /// The entries of a directory, without those that hold no data or that a new member creates itself.
-fn other_entries(options: &ServeOptions, dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+fn other_entries(options: &MemberOptions, dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
     let mut entries = entries.collect::<std::io::Result<Vec<PathBuf>>>()?;
     entries.retain(|entry| {
@@ -147,7 +147,7 @@ fn other_entries(options: &ServeOptions, dir: &Path) -> std::io::Result<Vec<Path
 }
 
 /// Whether the data directory also holds files of other programs, which may depend on its mode.
-pub(crate) fn is_used_by_others(options: &ServeOptions) -> bool {
+pub(crate) fn is_used_by_others(options: &MemberOptions) -> bool {
     let is_other = |entry: &PathBuf| !DATA.iter().any(|own| entry.ends_with(own));
     options.etcd.identity.is_some()
         && other_entries(options, &options.data_dir).is_ok_and(|entries| entries.iter().any(is_other))
@@ -155,7 +155,7 @@ pub(crate) fn is_used_by_others(options: &ServeOptions) -> bool {
 
 /// Rejects a directory that already contains data, because a new member needs an empty one. With etcd's flags, files of
 /// other programs are accepted, as in etcd: start scripts keep their state there.
-pub(crate) fn refuse_strange_content(options: &ServeOptions, dir: &Path) -> Result<(), String> {
+pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Result<(), String> {
     if !dir.exists() {
         return Ok(());
     }
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     /// A directory with these files, and the options of a member in it. A name that ends in `/` is a directory.
-    fn directory(names: &[&str]) -> (tempfile::TempDir, ServeOptions) {
+    fn directory(names: &[&str]) -> (tempfile::TempDir, MemberOptions) {
         let dir = tempfile::tempdir().unwrap();
         for name in names {
             let (parent, file) = name.rsplit_once('/').unwrap_or(("", name));
@@ -247,10 +247,8 @@ mod tests {
                 std::fs::write(dir.path().join(name), "kvorum-identity 1\n").unwrap();
             }
         }
-        let options = ServeOptions {
-            data_dir: dir.path().to_owned(),
-            ..ServeOptions::default()
-        };
+        let mut options = MemberOptions::default();
+        options.data_dir = dir.path().to_owned();
         (dir, options)
     }
 
@@ -316,7 +314,7 @@ mod tests {
         let chosen = |names: &[&str], log_dir: Option<&str>| {
             let (dir, mut options) = directory(names);
             options.log_dir = log_dir.map(|name| dir.path().join(name));
-            choose_data_dir(&options, Path::new("data")).map(|chosen| chosen != dir.path())
+            find_data_dir(&options, Path::new("data")).map(|chosen| chosen != dir.path())
         };
         for present in [
             &[][..],

@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kvorum_api::etcd_options::Endpoint;
-use kvorum_api::options::{Address, ServeOptions};
+use kvorum_options::etcd::Endpoint;
+use kvorum_options::{Address, MemberOptions};
 use kvorum_tls::{PeerOptions, PeerTls, ServerOptions};
 
 /// The TLS options of the client ports.
-pub(super) fn of_clients(options: &ServeOptions) -> ServerOptions {
+pub(super) fn of_clients(options: &MemberOptions) -> ServerOptions {
     if !options.tls.auto || options.tls.cert_file.is_some() {
         return options.tls.clone();
     }
@@ -36,7 +36,7 @@ pub(super) fn of_clients(options: &ServeOptions) -> ServerOptions {
 ///
 /// # Errors
 /// The peer ports use TLS, and a file cannot be used.
-pub(super) fn of_peers(options: &ServeOptions) -> Result<Option<Arc<PeerTls>>, String> {
+pub(super) fn of_peers(options: &MemberOptions) -> Result<Option<Arc<PeerTls>>, String> {
     let mut peer = options.peer_tls.clone();
     let dir = options.auto_tls_dir("peer");
     let is_own = match options.has_peer_tls_only_for_calls() {
@@ -64,7 +64,7 @@ pub(super) fn of_peers(options: &ServeOptions) -> Result<Option<Arc<PeerTls>>, S
 
 /// Options with the self-signed certificate in `dir`. `None` if the port must use one in memory.
 fn stored(
-    options: &ServeOptions,
+    options: &MemberOptions,
     dir: &Path,
     addresses: impl Iterator<Item = Address>,
 ) -> Option<ServerOptions> {

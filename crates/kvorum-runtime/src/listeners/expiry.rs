@@ -7,8 +7,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_api::activity;
 use kvorum_api::metrics::{Exposition, Metrics};
-use kvorum_api::options::ServeOptions;
 use kvorum_api::time::rfc_3339;
+use kvorum_options::MemberOptions;
 use kvorum_proto::kvorum::v1::Certificate;
 use kvorum_tls::{PeerOptions, ServerOptions};
 
@@ -31,7 +31,7 @@ struct Certificates {
 
 /// Adds the metric, and starts the task that warns. Returns the list for reports; `None` for a member without TLS.
 pub(crate) fn watch(
-    options: &ServeOptions,
+    options: &MemberOptions,
     metrics: &Metrics,
     runtime: &tokio::runtime::Handle,
 ) -> Option<activity::Certificates> {

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::activity::{Certificates, SAMPLE_INTERVAL, Surroundings, now_ms};
-use kvorum_api::etcd_options::{Compaction, Endpoint, Listener, Serves};
 use kvorum_api::handle::ReplicaHandle;
 use kvorum_api::metrics::Metrics;
-use kvorum_api::options::ServeOptions;
 use kvorum_api::watching::WatchHandle;
+use kvorum_options::MemberOptions;
+use kvorum_options::etcd::{Compaction, Endpoint, Listener, Serves};
 
 use crate::directory::aside;
 use crate::peers::{PeerNet, reports};
 
 pub(super) fn surroundings(
-    options: &ServeOptions,
+    options: &MemberOptions,
     net: PeerNet,
     watch: WatchHandle,
     certificates: Option<Certificates>,
@@ -32,7 +32,7 @@ pub(super) fn surroundings(
 }
 
 /// The directories with data that was set aside.
-fn set_aside(options: &ServeOptions) -> Vec<String> {
+fn set_aside(options: &MemberOptions) -> Vec<String> {
     let dirs = [&options.data_dir]
         .into_iter()
         .chain(&options.log_dir)
@@ -43,7 +43,7 @@ fn set_aside(options: &ServeOptions) -> Vec<String> {
 }
 
 /// Whether a client on another host is served without a certificate.
-fn is_exposed(options: &ServeOptions) -> bool {
+fn is_exposed(options: &MemberOptions) -> bool {
     let is_tls_open = options.tls.trusted_ca_file.is_none() || options.takes_plaintext();
     let is_open = |listener: &Listener| match &listener.at {
         _ if listener.serves == Serves::Metrics => false,

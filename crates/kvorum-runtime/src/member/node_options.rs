@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use kvorum_api::options::ServeOptions;
 use kvorum_model::MemberRecord;
+use kvorum_options::MemberOptions;
 
 use crate::directory::identity::Identity;
 use crate::ending::StartError;
@@ -15,7 +15,7 @@ const LEASE_CHECKPOINT_INTERVAL: u64 = 300_000_000;
 const MIB: usize = 1024 * 1024;
 
 pub(crate) fn node_options(
-    options: &ServeOptions,
+    options: &MemberOptions,
     identity: &Identity,
     boot: u64,
 ) -> Result<kvorum_node::Options, StartError> {

@@ -1,17 +1,16 @@
 //! Starts a member in four steps: recover the replica, wire it to the services, connect it to its peers, and run its threads.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
+mod workers;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kvorum_api::backup_options::BackupOptions;
-use kvorum_api::etcd_options::WATCH_PROGRESS_MIN;
 use kvorum_api::handle::{
     HandleOptions, Identity as Shown, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
 };
 use kvorum_api::mailbox::Mailbox;
 use kvorum_api::metrics::{Detail, Metrics};
-use kvorum_api::options::ServeOptions;
 use kvorum_api::watching::{WatchHandle, watch_hub};
 use kvorum_api::write_budget::WriteBudget;
 use kvorum_model::MemberRecord;
@@ -21,6 +20,8 @@ use kvorum_node::discovery::Wanted;
 use kvorum_node::peers::Links;
 use kvorum_node::recovery::Replica;
 use kvorum_node::{Health, NodeStatus};
+use kvorum_options::MemberOptions;
+use kvorum_options::etcd::WATCH_PROGRESS_MIN;
 use kvorum_port::Share;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::sockets::Socket;
@@ -35,15 +36,13 @@ use crate::backup::{self, Backed};
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::recovery::recover;
-use crate::directory::space::{SpaceWatch, report_free_space};
 use crate::directory::{Directory, yielded};
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::ending::StartError;
-use crate::extensions::Extensions;
 use crate::listeners::expiry;
 use crate::member::node_options::{node_options, random};
-use crate::member::shutdown::{Ending, task, thread};
+use crate::member::shutdown::Ending;
 use crate::peers::dial::Calls;
 use crate::peers::handshake::own_hello;
 use crate::peers::history::OwnHistory;
@@ -51,16 +50,12 @@ use crate::peers::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::peers::service::{self as peer_service, DrainSignal, PeerService};
 use crate::peers::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
 use crate::peers::{PeerNet, WINDOW_BYTES};
-use crate::threads::apply::Applier;
 use crate::threads::clock;
 use crate::threads::condition::Condition;
 use crate::threads::inbox::{InputSender, Notice, NoticeSender};
 use crate::threads::leadership::Leadership;
-use crate::threads::log::{run_reader, run_writer};
-use crate::threads::log_metrics::LogMetrics;
 use crate::threads::rebuild::Rebuilder;
-use crate::threads::replica::{self as replica_thread, Outlets};
-use crate::threads::scrub::Scrubber;
+use crate::threads::replica::{OnCluster, Outlets};
 
 /// What a member needs for its connections to peers.
 pub(crate) struct PeerSetup {
@@ -73,8 +68,7 @@ pub(crate) struct PeerSetup {
 
 impl Member {
     pub(crate) fn start(
-        options: &ServeOptions,
-        extensions: &Extensions,
+        options: &MemberOptions,
         runtime: &tokio::runtime::Runtime,
         directory: Directory,
         peers: PeerSetup,
@@ -86,10 +80,10 @@ impl Member {
         }
         let mut recovered = Recovered::open(options, directory)?;
         let wiring = Wiring::new(options, &recovered, runtime.handle());
-        let (node, formation) = (&mut recovered.replica.node, &extensions.formation);
+        let node = &mut recovered.replica.node;
         node.prefer_leaders(
-            formation.preferred_leaders.clone(),
-            formation.last_resort_leaders.clone(),
+            options.formation.preferred_leaders.clone(),
+            options.formation.last_resort_leaders.clone(),
         );
         if let Some(wanted) = wanted {
             node.keep_size(wanted.clone());
@@ -99,7 +93,7 @@ impl Member {
         let ending = wiring.ending.clone();
         runtime.spawn(async move { ending.report(End::Stranger(anchors.replaced().await.to_string())) });
         let network = Network::open(options, &recovered, &wiring, peers)?;
-        run_threads(options, &extensions.backup, recovered, wiring, network)
+        run_threads(options, recovered, wiring, network)
     }
 }
 
@@ -118,7 +112,7 @@ struct Recovered {
 }
 
 impl Recovered {
-    fn open(options: &ServeOptions, mut directory: Directory) -> Result<Recovered, ServeError> {
+    fn open(options: &MemberOptions, mut directory: Directory) -> Result<Recovered, ServeError> {
         let store_options = lsm::Options {
             memtable_bytes: options.memtable_bytes as u64,
             stagger: Some(directory.identity.member),
@@ -187,7 +181,7 @@ struct Wiring {
 }
 
 impl Wiring {
-    fn new(options: &ServeOptions, recovered: &Recovered, runtime: &Handle) -> Wiring {
+    fn new(options: &MemberOptions, recovered: &Recovered, runtime: &Handle) -> Wiring {
         let Recovered {
             directory,
             replica,
@@ -275,7 +269,7 @@ struct Network {
 
 impl Network {
     fn open(
-        options: &ServeOptions,
+        options: &MemberOptions,
         recovered: &Recovered,
         wiring: &Wiring,
         peers: PeerSetup,
@@ -389,11 +383,20 @@ impl Network {
             peer_port,
         })
     }
+
+    fn cluster_watcher(&self, options: &MemberOptions, directory: Directory, wiring: &Wiring) -> OnCluster {
+        cluster_watcher(
+            options.clone(),
+            directory,
+            self.net.clone(),
+            &self.rebuilder,
+            wiring.ending.clone(),
+        )
+    }
 }
 
 fn run_threads(
-    options: &ServeOptions,
-    backup: &BackupOptions,
+    options: &MemberOptions,
     recovered: Recovered,
     wiring: Wiring,
     network: Network,
@@ -410,139 +413,48 @@ fn run_threads(
         options.etcd.watch_progress.max(WATCH_PROGRESS_MIN),
         wiring.metrics.clone(),
     );
-    start_reports(options, backup, &replica, &wiring, &network.net, &watch)?;
+    start_reports(options, &replica, &wiring, &network.net, &watch)?;
     let Replica { node, log, apply } = replica;
-    let Wiring {
-        runtime,
-        mailbox,
-        writes,
-        handle,
-        port,
-        inbox,
-        notices,
-        ending,
-        ended,
-        metrics,
-    } = wiring;
-    let Network {
-        net,
-        built,
-        stage,
-        condition,
-        rebuilder,
-        sender,
-        phase,
-        peer_service,
-        peer_port,
-    } = network;
-    let (log_need, store_need) = directory.needs(options);
-    let log_disk = directory.log_disk.clone();
-    let (log_work, log_queue) = mpsc::channel();
-    let (fetch_work, fetch_queue) = mpsc::channel();
-    let (apply_work, apply_queue) = mpsc::channel();
-    let log_metrics = LogMetrics::on(&metrics);
+    let space = workers::watch_space(options, &directory, &wiring);
+    let files = log.reader().wal();
+    let reader = workers::log_reader(log.reader(), &wiring)?;
+    let writer = workers::log_writer(log, space.clone(), &wiring)?;
+    let applier = workers::applier(apply, piece_bytes, watch.clone(), space, &wiring, &network)?;
+    let hub = workers::watch_hub(watch_driver, &wiring)?;
+    let scrub = workers::scrub(&options.backup, files, &writer, &applier, &wiring)?;
     let outlets = Outlets {
-        pending: port.pending().clone(),
-        log: log_work.clone(),
-        fetch: fetch_work,
-        apply: apply_work.clone(),
-        peers: net.clone(),
-        send_snapshot: Box::new(move |message| sender.send(message)),
-        cluster_changed: cluster_watcher(
-            options.clone(),
-            directory,
-            net.clone(),
-            &rebuilder,
-            ending.clone(),
-        ),
-        publish: publisher(options, port.clone(), metrics.clone(), condition),
+        pending: wiring.port.pending().clone(),
+        log: writer.work.clone(),
+        fetch: reader.work,
+        apply: applier.work.clone(),
+        peers: network.net.clone(),
+        cluster_changed: network.cluster_watcher(options, directory, &wiring),
+        send_snapshot: Box::new(move |message| network.sender.send(message)),
+        publish: publisher(options, &wiring, network.condition),
     };
-    runtime.spawn(report_free_space(
-        log_need.dir.clone(),
-        handle.clone(),
-        metrics.clone(),
-        notices.clone(),
-    ));
-    let space = Arc::new(SpaceWatch::new(log_need, store_need, inbox.clone()));
-    log_disk.report_to(space.clone());
-    let applier = Applier {
-        driver: apply,
-        inbox: inbox.clone(),
-        port: port.clone(),
-        metrics: metrics.clone(),
-        watch: watch.clone(),
-        built,
-        stage,
-        wanted: Vec::new(),
-        metrics_at: 0,
-        flushed_told: 0,
-        full: false,
-        since_full: 0,
-        piece_bytes,
-        space: space.clone(),
-        defragmenting: Vec::new(),
-        rebuilder,
-    };
-    let stop = Arc::new(AtomicBool::new(false));
-    let log_reader = log.reader();
-    let work = (log_work.clone(), apply_work.clone());
-    let (scrubber, scrubbing) = Scrubber::new(backup, log_reader.wal(), work, &metrics);
-    let threads = vec![
-        thread("log", &ending, {
-            let inbox = inbox.clone();
-            move || {
-                run_writer(log, &log_queue, &inbox, &space, &log_metrics)
-                    .err()
-                    .map(|error| End::Fatal(error.to_string()))
-            }
-        })?,
-        thread("log-reader", &ending, {
-            let inbox = inbox.clone();
-            move || {
-                run_reader(&log_reader, &fetch_queue, &inbox);
-                None
-            }
-        })?,
-        thread("apply", &ending, move || {
-            applier.run(&apply_queue).err().map(End::Fatal)
-        })?,
-        thread("watch", &ending, move || {
-            watch_driver
-                .run()
-                .err()
-                .map(|error| End::Fatal(error.to_string()))
-        })?,
-        thread("scrub", &ending, move || {
-            scrubber.run();
-            None
-        })?,
-    ];
-    let replica_ended = task("replica", &ending, &runtime, {
-        let stop = stop.clone();
-        async move { replica_thread::run(node, &mailbox, outlets, &stop).await }
-    });
+    let replica = workers::replica(node, outlets, &wiring);
     Ok(Member {
-        handle,
-        port,
-        net,
+        handle: wiring.handle,
+        port: wiring.port,
+        net: network.net,
         watch,
-        metrics,
-        writes,
-        ended,
-        inbox,
-        stop,
-        log_work,
-        apply_work,
-        replica_ended,
-        threads,
-        scrubbing,
-        phase,
-        peer_service,
-        _peer_port: peer_port,
+        metrics: wiring.metrics,
+        writes: wiring.writes,
+        ended: wiring.ended,
+        inbox: wiring.inbox,
+        stop: replica.stop,
+        log_work: writer.work,
+        apply_work: applier.work,
+        replica_ended: replica.ended,
+        threads: vec![writer.thread, reader.thread, applier.thread, hub, scrub.thread],
+        scrubbing: scrub.work,
+        phase: network.phase,
+        peer_service: network.peer_service,
+        _peer_port: network.peer_port,
     })
 }
 
-fn hub_options(options: &ServeOptions) -> HubOptions {
+fn hub_options(options: &MemberOptions) -> HubOptions {
     HubOptions {
         ring_bytes: options.watch_ring_bytes,
         stream_bytes_max: options.watch_stream_bytes_max,
@@ -552,8 +464,7 @@ fn hub_options(options: &ServeOptions) -> HubOptions {
 
 /// Starts the backup, and connects it and the other parts to metrics, `status` and `doctor`.
 fn start_reports(
-    options: &ServeOptions,
-    backup: &BackupOptions,
+    options: &MemberOptions,
     replica: &Replica<LogDisk, LsmStore>,
     wiring: &Wiring,
     net: &PeerNet,
@@ -582,7 +493,7 @@ fn start_reports(
         notices: wiring.notices.clone(),
         runtime: runtime.clone(),
     };
-    let backing = backup::configure(backup, &options.data_dir)?;
+    let backing = backup::configure(&options.backup, &options.data_dir)?;
     surroundings.backup = backing
         .map(|backing| backed.start(backing, metrics))
         .transpose()?;
@@ -593,9 +504,8 @@ fn start_reports(
 
 /// Passes each status of the replica to the log and to the services.
 fn publisher(
-    options: &ServeOptions,
-    port: ReplicaPort,
-    metrics: Arc<Metrics>,
+    options: &MemberOptions,
+    wiring: &Wiring,
     mut condition: Condition,
 ) -> Box<dyn FnMut(NodeStatus, Health) + Send> {
     let leadership = Leadership::new(
@@ -603,6 +513,8 @@ fn publisher(
         &options.data_dir,
         initial_member_names(options),
     );
+    let port = wiring.port.clone();
+    let metrics = wiring.metrics.clone();
     Box::new(move |status, health| {
         metrics.activity().note_status(&status);
         leadership.note(&status, health.rebuild.is_some());

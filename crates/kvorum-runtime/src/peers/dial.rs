@@ -9,9 +9,9 @@ use std::error::Error;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kvorum_api::options::{Address, ServeOptions};
 use kvorum_node::Lane;
 use kvorum_node::peers::{Hello, PATIENCE};
+use kvorum_options::{Address, MemberOptions};
 use kvorum_proto::kvorum::v1::Frame;
 use kvorum_proto::kvorum::v1::peer_client::PeerClient;
 use kvorum_tls::{ClientOptions, Connector, HTTP_2, PeerTls, Refused, open};
@@ -59,7 +59,7 @@ pub(crate) struct Calls {
 
 impl Calls {
     pub(crate) fn new(
-        options: &ServeOptions,
+        options: &MemberOptions,
         tls: Option<Arc<PeerTls>>,
         plaintext_peers: Arc<PlaintextPeers>,
     ) -> Self {

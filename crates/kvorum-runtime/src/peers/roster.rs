@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use kvorum_api::options::ServeOptions;
 use kvorum_node::peers::Backoff;
+use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 
 use crate::directory::identity::{Identity, configured_member_id};
@@ -18,7 +18,7 @@ use crate::threads::replica::OnCluster;
 
 /// Returns a callback that updates peer addresses and the stored cluster UUID when the replicated member list changes.
 pub(crate) fn cluster_watcher(
-    options: ServeOptions,
+    options: MemberOptions,
     directory: Directory,
     net: PeerNet,
     rebuilder: &Rebuilder,
@@ -43,7 +43,7 @@ pub(crate) fn cluster_watcher(
 }
 
 /// The configured peer addresses of the initial members, by member ID. Includes this member.
-pub(crate) fn initial_members(options: &ServeOptions, identity: &Identity) -> BTreeMap<u64, Vec<String>> {
+pub(crate) fn initial_members(options: &MemberOptions, identity: &Identity) -> BTreeMap<u64, Vec<String>> {
     let initial_members = options.initial_members().into_iter().map(|initial_member| {
         let id = configured_member_id(options, &identity.token, &initial_member.name);
         (id, options.initial_member_addresses(&initial_member))
@@ -55,7 +55,7 @@ pub(crate) fn initial_members(options: &ServeOptions, identity: &Identity) -> BT
 
 /// Warns if the options list several initial members, but the directory is that of a cluster of one. After `kvorum restore`
 /// on each machine, the members would otherwise be separate clusters without a sign.
-pub(crate) fn warn_if_apart(options: &ServeOptions, identity: &Identity, configuration: &Configuration) {
+pub(crate) fn warn_if_apart(options: &MemberOptions, identity: &Identity, configuration: &Configuration) {
     let is_alone = identity.initial_members == [identity.member] && configuration.members().len() == 1;
     if is_alone && options.initial_cluster.len() > 1 {
         tracing::warn!(

@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use kvorum_api::etcd_options::Compaction;
 use kvorum_api::handle::WriteError;
 use kvorum_api::shared::Core;
 use kvorum_model::{Command, Error, Revision};
+use kvorum_options::etcd::Compaction;
 
 /// Upper limit of the pause between two periodic compactions. The limit does not apply to the first compaction, which
 /// waits for the whole configured period.

@@ -9,8 +9,8 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use kvorum_api::activity::now_ms;
-use kvorum_api::backup_options::BackupOptions;
 use kvorum_api::metrics::Metrics;
+use kvorum_options::backup::BackupOptions;
 use kvorum_wal::{WalError, WalReader};
 
 use crate::directory::log_disk::LogDisk;

@@ -3,35 +3,35 @@
 use std::time::Duration;
 
 use kvorum_api::handle::ReplicaHandle;
-use kvorum_api::options::ServeOptions;
 use kvorum_follow::FollowOptions;
+use kvorum_options::standby::StandbyOptions;
+use kvorum_options::{MemberOptions, OptionsError};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 const READY_POLL: Duration = Duration::from_millis(100);
 
-/// Follows on a thread of its own until this future is dropped. Returns only if the member cannot follow, with the reason.
-pub(crate) async fn run(
-    options: &ServeOptions,
-    source: Option<FollowOptions>,
-    handle: ReplicaHandle,
-) -> String {
-    let Some(source) = source else {
-        // As the leader, this member would neither follow nor remove a fence. It knows that only when it has caught up.
+/// Copies on a thread of its own until this future is dropped. Returns only if the member cannot copy, with the reason.
+pub(crate) async fn run(options: &MemberOptions, handle: ReplicaHandle) -> String {
+    if !options.standby.is_on() {
+        // As the leader, this member would neither copy nor remove a fence. It knows that only when it has caught up.
         while !handle.is_ready() || handle.state().is_following() {
             let state = handle.state();
             if state.is_following()
                 && handle.read_barrier(handle.deadline(None)).await.is_ok()
                 && state.is_following()
             {
-                return "its cluster follows etcd and is not promoted; start it with --follow".to_owned();
+                return "its cluster is a standby of etcd and is not promoted; start it with --standby-of"
+                    .to_owned();
             }
             tokio::time::sleep(READY_POLL).await;
         }
         return std::future::pending().await;
-    };
-    let ((mut failure, failed), scratch) = (oneshot::channel(), options.data_dir.clone());
-    let follow = move || {
+    }
+    let source = source(&options.standby);
+    let scratch = options.data_dir.clone();
+    let (mut failure, failed) = oneshot::channel();
+    let copy = move || {
         let ended = Builder::new_current_thread().enable_all().build().map(|runtime| {
             let ended = runtime.block_on(async {
                 tokio::select! {
@@ -45,15 +45,33 @@ pub(crate) async fn run(
         // Nobody listens if the member stops.
         let _ = failure.send(ended.unwrap_or_else(|error| Err(error.to_string())));
     };
-    if let Err(error) = std::thread::Builder::new()
-        .name("follow".to_owned())
-        .spawn(follow)
-    {
+    if let Err(error) = std::thread::Builder::new().name("standby".to_owned()).spawn(copy) {
         return format!("cannot start a thread: {error}");
     }
     match failed.await {
         Ok(Ok(())) => std::future::pending().await,
         Ok(Err(why)) => why,
-        Err(_) => "following etcd has panicked; the message is above".to_owned(),
+        Err(_) => "copying etcd has panicked; the message is above".to_owned(),
     }
+}
+
+/// Checks the form of the endpoints, and reads the certificates. Does not call the source.
+///
+/// # Errors
+/// An endpoint is invalid, or a certificate cannot be used.
+pub fn check_standby(options: &StandbyOptions) -> Result<(), OptionsError> {
+    source(options).validate().map_err(OptionsError)
+}
+
+pub(crate) fn source(options: &StandbyOptions) -> FollowOptions {
+    let mut source = FollowOptions::default();
+    source.endpoints = options.endpoints.clone();
+    source.tls = options.tls.clone();
+    source.quota_bytes = options.quota_bytes;
+    if let Some(user) = options.user.clone() {
+        let credentials = source.credentials.get_or_insert_default();
+        credentials.user = user.name;
+        credentials.password = user.password.unwrap_or_default();
+    }
+    source
 }

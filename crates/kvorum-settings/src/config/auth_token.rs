@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use kvorum_api::options::{AuthToken, JwtOptions, SignMethod};
 use kvorum_cli::units::{format_duration, parse_duration};
+use kvorum_options::{AuthToken, JwtOptions, SignMethod};
 
 const OPTIONS: &str = "write sign-method, priv-key, pub-key or ttl";
 
@@ -50,7 +50,7 @@ fn jwt<'a>(parts: impl Iterator<Item = &'a str>) -> Result<JwtOptions, String> {
     let method: SignMethod = of("sign-method")
         .ok_or("jwt needs a sign-method, for example sign-method=RS256")?
         .parse()
-        .map_err(|error: kvorum_api::OptionsError| error.0)?;
+        .map_err(|error: kvorum_options::OptionsError| error.0)?;
     let mut options = JwtOptions {
         public_key: of("pub-key").map(PathBuf::from),
         private_key: of("priv-key").map(PathBuf::from),

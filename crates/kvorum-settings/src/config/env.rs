@@ -2,22 +2,16 @@
 
 use kvorum_cli::failure::Failure;
 
-use super::Assignment;
-use super::settings::TABLE;
+use super::settings::{Setting, TABLE};
+use super::{Assignment, Origin};
 use crate::start::Variables;
 
 const PREFIX: &str = "KVORUM_";
 /// The `KVORUM_*` variables that are not member settings. They are options of commands, which read them from the
 /// environment only.
-const ELSEWHERE: [&str; 15] = [
+const ELSEWHERE: [&str; 9] = [
     "KVORUM_CONFIG",
     "KVORUM_FORMER_DATA_DIR",
-    "KVORUM_FOLLOW",
-    "KVORUM_FOLLOW_CACERT",
-    "KVORUM_FOLLOW_CERT",
-    "KVORUM_FOLLOW_KEY",
-    "KVORUM_FOLLOW_QUOTA_BYTES",
-    "KVORUM_FOLLOW_USER",
     "KVORUM_CONTEXT",
     "KVORUM_ENDPOINTS",
     "KVORUM_USER",
@@ -38,6 +32,17 @@ pub(super) fn variable(key: &str) -> String {
     format!("{PREFIX}{}", key.replace('-', "_").to_ascii_uppercase())
 }
 
+fn setting_of(name: &str) -> Option<&'static Setting> {
+    TABLE
+        .iter()
+        .find(|setting| setting.keys().any(|key| variable(key) == name))
+}
+
+/// Whether this variable is a setting of a standby.
+pub(crate) fn is_of_standby(name: &str) -> bool {
+    setting_of(name).is_some_and(|setting| setting.key.starts_with("standby-"))
+}
+
 pub(super) fn read(variables: &Variables) -> Result<Environment, Failure> {
     let mut environment = Environment {
         assignments: Vec::new(),
@@ -49,7 +54,7 @@ pub(super) fn read(variables: &Variables) -> Result<Environment, Failure> {
             continue;
         }
         variables.note_use(name);
-        let Some(setting) = TABLE.iter().find(|setting| variable(setting.key) == name) else {
+        let Some(setting) = setting_of(name) else {
             environment.warnings.push(format!(
                 "ignored unknown variable {name}; `kvorum config` lists all settings"
             ));
@@ -61,6 +66,10 @@ pub(super) fn read(variables: &Variables) -> Result<Environment, Failure> {
             origin: given.origin.clone(),
         });
     }
+    // The last assignment counts. The environment must override a file that has another name of the same setting.
+    environment
+        .assignments
+        .sort_by_key(|assignment| matches!(assignment.origin, Origin::Environment(_)));
     Ok(environment)
 }
 

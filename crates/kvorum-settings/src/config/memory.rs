@@ -9,12 +9,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use kvorum_api::ServeOptions;
-use kvorum_api::options::MEMORY_BUDGET;
 use kvorum_cli::units::{format_size, parse_size};
+use kvorum_options::MEMORY_BUDGET;
+use kvorum_options::MemberOptions;
 
 pub use crate::assignment::format_memory as format;
 use crate::assignment::{Assignment, Origin};
+#[allow(deprecated)]
+pub use crate::released::report;
 
 /// The settings whose defaults scale with the memory budget, as `(name, default, minimum)`. Sizes are in bytes. The
 /// default applies when the budget is [`MEMORY_BUDGET`].
@@ -153,7 +155,7 @@ pub(super) fn defaults(budget: Option<u64>, available: Option<u64>) -> Vec<Assig
 }
 
 /// The log line that a starting member writes: the available memory, and the sizes of caches and buffers.
-pub fn report(options: &ServeOptions) -> String {
+pub fn summary(options: &MemberOptions) -> String {
     let available = available().map_or("unknown".to_owned(), format);
     let size = |bytes: usize| format_size(bytes as u64);
     format!(

@@ -1,20 +1,21 @@
 //! The table of settings: name, help text, parser and formatter of each.
 
 use std::fmt::Display;
-use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use kvorum_api::Address;
-use kvorum_api::backup_options::{BackupMoment, parse_location};
-use kvorum_api::etcd_options::{Endpoint, Listener, Serves};
-use kvorum_api::formation_options::Discover;
-pub use kvorum_api::options::LogOutput;
-use kvorum_api::options::OnAuditFailure;
 use kvorum_cli::moment::{self, Moment};
+use kvorum_cli::password::parse_user;
 use kvorum_cli::units::{format_duration, format_size, parse_bool, parse_duration_in, parse_size};
+use kvorum_options::Address;
+pub use kvorum_options::LogOutput;
+use kvorum_options::OnAuditFailure;
+use kvorum_options::backup::{BackupMoment, parse_location};
+use kvorum_options::etcd::{Endpoint, Listener, Serves};
+use kvorum_options::formation::Discover;
+use kvorum_options::standby::SourceUser;
 
-use super::{MoreSettings, Settings, auth_token};
+use super::{ServeSettings, auth_token};
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,33 +53,14 @@ impl Default for LogOptions {
 pub(super) enum Kind {
     /// A string, also for durations and sizes.
     Text,
+    /// A string with a password, in which spaces at the ends count.
+    Secret,
     /// A comma-separated string, or an array of strings.
     List,
     /// `true` or `false`.
     Bool,
     /// An integer.
     Number,
-}
-
-/// The values of all settings.
-#[derive(Default)]
-pub(super) struct Values {
-    pub(super) settings: Settings,
-    pub(super) more: MoreSettings,
-}
-
-impl Deref for Values {
-    type Target = Settings;
-
-    fn deref(&self) -> &Settings {
-        &self.settings
-    }
-}
-
-impl DerefMut for Values {
-    fn deref_mut(&mut self) -> &mut Settings {
-        &mut self.settings
-    }
 }
 
 /// One setting.
@@ -91,14 +73,34 @@ pub(super) struct Setting {
     /// Help text.
     pub(super) help: &'static str,
     /// Formats the current value so that [`Setting::set`] accepts it; empty if unset.
-    pub(super) show: fn(&Values) -> String,
+    pub(super) show: fn(&ServeSettings) -> String,
     /// Parses and stores a value.
-    pub(super) set: fn(&mut Values, &str) -> Result<(), String>,
+    pub(super) set: fn(&mut ServeSettings, &str) -> Result<(), String>,
+}
+
+impl Setting {
+    /// The name that a release had for this setting. It still works as a flag, a variable and a key.
+    pub(super) fn former_key(&self) -> Option<&'static str> {
+        match self.key {
+            "standby-of" => Some("follow"),
+            "standby-cacert" => Some("follow-cacert"),
+            "standby-cert" => Some("follow-cert"),
+            "standby-key" => Some("follow-key"),
+            "standby-user" => Some("follow-user"),
+            "standby-quota-bytes" => Some("follow-quota-bytes"),
+            _ => None,
+        }
+    }
+
+    /// All names of this setting.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &'static str> {
+        std::iter::once(self.key).chain(self.former_key())
+    }
 }
 
 /// The setting with this name.
 pub(super) fn find(key: &str) -> Option<&'static Setting> {
-    TABLE.iter().find(|setting| setting.key == key)
+    TABLE.iter().find(|setting| setting.keys().any(|own| own == key))
 }
 
 fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
@@ -177,6 +179,14 @@ fn show_moment(moment: &BackupMoment) -> String {
     }
 }
 
+/// Does not ask for a missing password, because `kvorum config` needs none.
+fn source_user(text: &str) -> Result<SourceUser, String> {
+    let user = parse_user(text)?;
+    let password = user.has_password().then(|| user.password()).transpose();
+    let password = password.map_err(|failure| failure.to_string())?;
+    Ok(SourceUser::new(user.name().to_owned(), password))
+}
+
 fn metrics_addresses(listeners: &[Listener]) -> Vec<Address> {
     let addresses = listeners.iter().filter_map(|listener| match &listener.at {
         Endpoint::Tcp(address) => Some(address.clone()),
@@ -185,7 +195,7 @@ fn metrics_addresses(listeners: &[Listener]) -> Vec<Address> {
     addresses.collect()
 }
 
-/// A setting whose value is one field of [`Values`]. `$show` formats the field, and `$parse` parses its new value.
+/// A setting whose value is one field of [`ServeSettings`]. `$show` formats the field, and `$parse` parses its new value.
 macro_rules! setting {
     ($key:literal, $hint:literal, $kind:ident, $help:literal, $($field:ident).+, $show:expr, $parse:expr) => {
         Setting {
@@ -261,7 +271,7 @@ macro_rules! optional_path {
 }
 
 /// The settings grouped by purpose, in the order of the help text.
-pub(super) const GROUPS: [(&str, &[&str]); 13] = [
+pub(super) const GROUPS: &[(&str, &[&str])] = &[
     (
         "Cluster",
         &[
@@ -416,6 +426,17 @@ pub(super) const GROUPS: [(&str, &[&str]); 13] = [
         ],
     ),
     (
+        "Standby of etcd",
+        &[
+            "standby-of",
+            "standby-cacert",
+            "standby-cert",
+            "standby-key",
+            "standby-user",
+            "standby-quota-bytes",
+        ],
+    ),
+    (
         "Compatibility",
         &[
             "compat-version",
@@ -428,7 +449,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 13] = [
 ];
 
 /// The settings that most members need: `serve -h` shows only these.
-pub(super) const COMMON: [&str; 13] = [
+pub(super) const COMMON: &[&str] = &[
     "name",
     "initial-cluster",
     "discover",
@@ -442,6 +463,7 @@ pub(super) const COMMON: [&str; 13] = [
     "history",
     "quota-bytes",
     "log-level",
+    "standby-of",
 ];
 
 /// All settings, in the order in which `kvorum config` prints them.
@@ -494,33 +516,33 @@ pub(super) static TABLE: &[Setting] = &[
         List,
         "Find out whether to found, join or return: from the peers in this list, or below this domain, where the member STEM-N is \
          at STEM-N.DOMAIN:PORT",
-        more.formation.discover,
+        serve.formation.discover,
         |discover: &Option<Discover>| discover.as_ref().map_or(String::new(), ToString::to_string),
         |text: &str| (!text.is_empty()).then(|| parsed(text)).transpose()
     ),
     number!(
         "cluster-size",
         "Number of members at the founding; `kvorum cluster resize` changes it later [default: all in the list, or 3]",
-        more.formation.size
+        serve.formation.size
     ),
     optional_path!(
         "founded-file",
         "FILE",
         "File outside data-dir in which this member remembers its cluster. Without it, founding needs `kvorum cluster found`",
-        more.formation.founded_file
+        serve.formation.founded_file
     ),
     optional_path!(
         "initial-snapshot",
         "FILE",
         "Snapshot or data directory of kvorum or etcd from which the first member founds the cluster",
-        more.formation.initial_snapshot
+        serve.formation.initial_snapshot
     ),
     setting!(
         "initial-backup",
         "DIR|s3://BUCKET/PREFIX",
         Text,
         "Backup from which the first member founds the cluster; read with backup-key-file",
-        more.formation.initial_backup,
+        serve.formation.initial_backup,
         String::to_owned,
         parse_location
     ),
@@ -529,7 +551,7 @@ pub(super) static TABLE: &[Setting] = &[
         "REVISION|TIME",
         Text,
         "Moment in initial-backup, such as 41 or 2026-03-01T14:05:30Z [default: the newest]",
-        more.formation.initial_backup_at,
+        serve.formation.initial_backup_at,
         show_moment,
         fixed_moment
     ),
@@ -537,14 +559,14 @@ pub(super) static TABLE: &[Setting] = &[
         "initial-revision-bump",
         "Add this to the revision of initial-snapshot or initial-backup and drop the history, so that watchers start over. A \
          backup is always bumped, by default above its earlier restores",
-        more.formation.initial_revision_bump
+        serve.formation.initial_revision_bump
     ),
     setting!(
         "backup-to",
         "DIR|s3://BUCKET/PREFIX",
         Text,
         "Back up continuously to this location; the same on all members",
-        more.backup.to,
+        serve.backup.to,
         String::to_owned,
         parse_location
     ),
@@ -552,42 +574,42 @@ pub(super) static TABLE: &[Setting] = &[
         "backup-key-file",
         "FILE",
         "Encrypt the backup with the key in this file. Without it, the backup cannot be restored",
-        more.backup.key_file
+        serve.backup.key_file
     ),
     duration!(
         h,
         "backup-keep",
         "How far back moments can be restored; 0: for ever",
-        more.backup.keep
+        serve.backup.keep
     ),
     duration!(
         h,
         "backup-base-interval",
         "Longest time between two snapshots in the backup",
-        more.backup.base_interval
+        serve.backup.base_interval
     ),
     duration!(
         h,
         "scrub-interval",
         "Pause between two checks of all files of the log and the store; 0: no checks",
-        more.backup.scrub_interval
+        serve.backup.scrub_interval
     ),
     size!(
         "scrub-rate",
         "Bytes that these checks read in a second",
-        more.backup.scrub_rate
+        serve.backup.scrub_rate
     ),
     list!(
         "preferred-leaders",
         "NAME,...",
         "Members that lead whenever one of them is healthy; the same on all members",
-        more.formation.preferred_leaders
+        serve.formation.preferred_leaders
     ),
     list!(
         "last-resort-leaders",
         "NAME,...",
         "Members that lead only if no other can; the same on all members",
-        more.formation.last_resort_leaders
+        serve.formation.last_resort_leaders
     ),
     text!(
         "cluster-token",
@@ -771,7 +793,7 @@ pub(super) static TABLE: &[Setting] = &[
     switch!(
         "allow-plaintext-clients",
         "Allow client ports without a certificate, but no plaintext on ports that have one, such as the peer port",
-        more.allow_plaintext_clients
+        serve.allow_plaintext_clients
     ),
     optional_path!(
         "cert-file",
@@ -1050,7 +1072,7 @@ pub(super) static TABLE: &[Setting] = &[
         "etcd version to report to clients",
         serve.etcd.version,
         String::to_owned,
-        |text: &str| match kvorum_api::etcd_options::check_version(text) {
+        |text: &str| match kvorum_options::etcd::check_version(text) {
             Ok(()) => Ok(text.to_owned()),
             Err(error) => Err(error.to_string()),
         }
@@ -1158,5 +1180,48 @@ pub(super) static TABLE: &[Setting] = &[
         "log-bytes-max",
         "Maximum size of the log that a restart replays",
         serve.log_bytes_max
+    ),
+    list!(
+        "standby-of",
+        "URLS",
+        "Copy the etcd with these client URLs, and serve only reads and watches until `kvorum promote`",
+        serve.standby.endpoints
+    ),
+    optional_path!(
+        "standby-cacert",
+        "FILE",
+        "CA certificates that verify etcd",
+        serve.standby.tls.ca_file
+    ),
+    optional_path!(
+        "standby-cert",
+        "FILE",
+        "Client certificate for etcd",
+        serve.standby.tls.cert_file
+    ),
+    optional_path!(
+        "standby-key",
+        "FILE",
+        "Private key of standby-cert",
+        serve.standby.tls.key_file
+    ),
+    setting!(
+        "standby-user",
+        "NAME[:PASSWORD]",
+        Secret,
+        "A user of etcd with the role root; `kvorum config` does not print it. Other users of this machine can see a \
+         password in a flag, but not in KVORUM_STANDBY_USER",
+        serve.standby.user,
+        |_| String::new(),
+        |text: &str| (!text.is_empty()).then(|| source_user(text)).transpose()
+    ),
+    setting!(
+        "standby-quota-bytes",
+        "SIZE",
+        Text,
+        "The --quota-backend-bytes of an etcd 3.4 or 3.5 whose client URLs do not serve /metrics",
+        serve.standby.quota_bytes,
+        |bytes: &Option<u64>| bytes.map_or(String::new(), format_size),
+        |text: &str| (!text.is_empty()).then(|| parse_size(text)).transpose()
     ),
 ];

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::PathBuf;
 
-use kvorum_api::etcd_options::{Endpoint, EtcdIdentity, Listener, Serves};
-use kvorum_api::{Address, InitialMember, ServeOptions};
+use kvorum_options::etcd::{Endpoint, EtcdIdentity, Listener, Serves};
+use kvorum_options::{Address, InitialMember, MemberOptions};
 
 use super::IsInitialized;
 use super::flags::find;
@@ -53,7 +53,7 @@ fn peer_addresses(
 }
 
 /// Sets the addresses to listen on for clients and peers, and the advertised client URLs.
-pub fn sockets(values: &Values, serve: &mut ServeOptions) -> Result<(), String> {
+pub fn sockets(values: &Values, serve: &mut MemberOptions) -> Result<(), String> {
     let has_certificate = serve.tls.is_on();
     let listen = urls(values, "listen-client-urls")?;
     let http = urls(values, "listen-client-http-urls")?;
@@ -153,7 +153,7 @@ fn default_host() -> Option<IpAddr> {
 }
 
 /// Sets the name and the directories of this member.
-pub fn directories(values: &Values, serve: &mut ServeOptions, notes: &mut Vec<String>) {
+pub fn directories(values: &Values, serve: &mut MemberOptions, notes: &mut Vec<String>) {
     let name = match values.text("name") {
         "" => "default",
         name => name,
@@ -175,7 +175,7 @@ pub fn directories(values: &Values, serve: &mut ServeOptions, notes: &mut Vec<St
 /// Sets the cluster that this member starts or joins.
 pub fn membership(
     values: &Values,
-    serve: &mut ServeOptions,
+    serve: &mut MemberOptions,
     is_initialized: IsInitialized,
 ) -> Result<(), String> {
     let name = &serve.name.clone();

@@ -1,4 +1,4 @@
-//! Entry points for `kvorum-fuzz`. Unlike [`super::read`], they use neither the process's environment nor the network.
+//! Entry points for `kvorum-fuzz`. Unlike [`super::read_arguments`], they use neither the process's environment nor the network.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use super::command_line::{self, Invocation};
 use super::values::Values;
 use super::{config_file, plan};
-use crate::config::Settings;
+use crate::config::ServeSettings;
 
 /// Reads etcd's flags and variables. `None` if they are invalid.
 pub fn flags(arguments: &[OsString], variables: impl Iterator<Item = (OsString, OsString)>) -> Option<()> {
@@ -27,6 +27,6 @@ fn planned(mut values: Values) -> Option<()> {
     values.take("listen-client-urls");
     values.take("listen-peer-urls");
     // For a member without data, the plan resolves host names.
-    let plan = plan::plan(values, Settings::default(), |_| true).ok()?;
+    let plan = plan::plan(values, ServeSettings::default(), |_| true).ok()?;
     plan.settings.serve.validate().ok()
 }

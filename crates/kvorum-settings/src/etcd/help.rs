@@ -22,7 +22,7 @@ pub const USAGE: &str = "Usage:
 pub fn version() -> String {
     format!(
         "etcd Version: {}\nkvorum Version: {}\nOS/Arch: {}/{}\n",
-        kvorum_api::etcd_options::ETCD_VERSION,
+        kvorum_options::etcd::ETCD_VERSION,
         env!("CARGO_PKG_VERSION"),
         std::env::consts::OS,
         std::env::consts::ARCH

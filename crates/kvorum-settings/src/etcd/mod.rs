@@ -25,12 +25,15 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use command_line::{Invocation, UsageError};
-use kvorum_api::ServeOptions;
 use kvorum_cli::failure::Failure;
-pub use plan::Plan;
+use kvorum_options::MemberOptions;
+pub use plan::MemberPlan;
 use values::{ValueSource, Values};
 
+use crate::config::env::is_of_standby;
 use crate::config::{self, Flags, Sources};
+#[allow(deprecated)]
+pub use crate::released::{Plan, Start, own_config, read, read_file, read_with_force, restored_member};
 use crate::start::{EnvFile, StoreFlags, Variables};
 
 /// The etcd flags that the user set, as `(name, value)`.
@@ -43,12 +46,16 @@ pub type IsInitialized = fn(&Path) -> bool;
 pub const NAME: &str = "etcd";
 
 /// The action that the arguments request.
-pub enum Start {
-    /// Print text, such as the help or the version. The optional first field goes to standard error, then the second
-    /// field goes to standard output.
-    Text(Option<&'static str>, String),
+pub enum Action {
+    /// Print the help or the version.
+    Print {
+        /// Goes to standard error first.
+        usage: Option<&'static str>,
+        /// Goes to standard output.
+        text: String,
+    },
     /// Run a member.
-    Member(Box<Plan>),
+    Serve(Box<MemberPlan>),
 }
 
 /// Reads etcd's flags, variables and configuration file.
@@ -56,25 +63,19 @@ pub enum Start {
 /// # Errors
 /// A flag, a variable or the configuration file is invalid. If the flags cannot be parsed, the exit code is 2 and the
 /// usage follows the error.
-pub fn read(arguments: &[OsString], is_initialized: IsInitialized) -> Result<Start, Failure> {
-    Ok(read_with_force(arguments, is_initialized)?.0)
-}
-
-/// Like [`read`], and also returns the value of `--force-new-cluster`.
-///
-/// # Errors
-/// See [`read`].
-pub fn read_with_force(
-    arguments: &[OsString],
-    is_initialized: IsInitialized,
-) -> Result<(Start, bool), Failure> {
+pub fn read_arguments(arguments: &[OsString], is_initialized: IsInitialized) -> Result<Action, Failure> {
     Ok(match command_line::read(arguments).map_err(usage_failure)? {
-        Invocation::Help => (Start::Text(Some(help::USAGE), help::flags()), false),
-        Invocation::Member(values) if values.is_set("version") => (Start::Text(None, help::version()), false),
+        Invocation::Help => Action::Print {
+            usage: Some(help::USAGE),
+            text: help::flags(),
+        },
+        Invocation::Member(values) if values.is_set("version") => Action::Print {
+            usage: None,
+            text: help::version(),
+        },
         Invocation::Member(values) => {
             let values = with_file_or_environment(values)?;
-            let forces = values.is_set("force-new-cluster");
-            (Start::Member(Box::new(planned(values, is_initialized)?)), forces)
+            Action::Serve(Box::new(planned(values, is_initialized)?))
         }
     })
 }
@@ -93,35 +94,52 @@ pub const RESTORE_FLAGS: [&str; 6] = [
 ///
 /// # Errors
 /// A value is invalid, or contradicts another one.
-pub fn restored_member(texts: [&str; 6]) -> Result<ServeOptions, String> {
-    let (mut values, mut serve) = (Values::default(), ServeOptions::default());
-    for (name, text) in RESTORE_FLAGS.into_iter().zip(texts) {
-        values.put(name, (text.to_owned(), ValueSource::Flag));
+pub fn member_to_restore<'a>(value_of: &dyn Fn(&str) -> &'a str) -> Result<MemberOptions, String> {
+    let mut values = Values::default();
+    for name in RESTORE_FLAGS {
+        values.put(name, (value_of(name).to_owned(), ValueSource::Flag));
     }
+    let mut serve = MemberOptions::default();
     cluster::directories(&values, &mut serve, &mut Vec::new());
     cluster::membership(&values, &mut serve, |_| false)?;
     serve.validate().map_err(|error| error.to_string())?;
     Ok(serve)
 }
 
-/// Reads an etcd configuration file as [`read`] does. Returns the flags set in the file, and the resulting plan.
+/// A configuration file of etcd that is valid.
+pub struct CheckedFile {
+    /// The flags that the file sets.
+    pub given: Given,
+    /// The member that they describe.
+    pub plan: MemberPlan,
+}
+
+/// Reads an etcd configuration file as [`read_arguments`] does.
 ///
 /// # Errors
 /// The file cannot be read, or a value in it is invalid.
-pub fn read_file(path: &Path, is_initialized: IsInitialized) -> Result<(Given, Plan), Failure> {
+pub fn check_file(path: &Path, is_initialized: IsInitialized) -> Result<CheckedFile, Failure> {
     let values = config_file::read(path).map_err(Failure::error)?;
     let given = values
         .all()
         .map(|(flag, text)| (flag.name, text.to_owned()))
         .collect();
-    Ok((given, planned(values, is_initialized)?))
+    let plan = planned(values, is_initialized)?;
+    Ok(CheckedFile { given, plan })
 }
 
 /// Translates the values of etcd's flags into kvorum's settings, and validates the combined result.
-fn planned(values: Values, is_initialized: IsInitialized) -> Result<Plan, Failure> {
-    let plan = plan::plan(values, own_config()?.settings, is_initialized).map_err(Failure::error)?;
+fn planned(values: Values, is_initialized: IsInitialized) -> Result<MemberPlan, Failure> {
+    let mut plan =
+        plan::plan(values, own_configuration()?.settings, is_initialized).map_err(Failure::error)?;
     let valid = plan.settings.serve.validate();
     valid.map_err(|error| Failure::error(error.to_string()))?;
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    for name in names.filter(|name| is_of_standby(name)) {
+        plan.warnings.push(format!(
+            "{name} has no effect with etcd's flags; start a standby with `kvorum serve`"
+        ));
+    }
     Ok(plan)
 }
 
@@ -160,15 +178,17 @@ fn with_file_or_environment(mut values: Values) -> Result<Values, Failure> {
     Ok(read)
 }
 
-/// kvorum's own settings, from the `KVORUM_*` variables.
+/// kvorum's own settings, from the `KVORUM_*` variables. A member with etcd's flags is never a standby.
 ///
 /// # Errors
 /// One of them is invalid.
-pub fn own_config() -> Result<config::Config, Failure> {
-    let is_ours =
-        |(name, _): &(OsString, OsString)| name.to_str().is_some_and(|name| name.starts_with("KVORUM_"));
+pub(crate) fn own_configuration() -> Result<config::Configuration, Failure> {
+    let is_ours = |(name, _): &(OsString, OsString)| {
+        name.to_str()
+            .is_some_and(|name| name.starts_with("KVORUM_") && !is_of_standby(name))
+    };
     let variables = Variables::read(std::env::vars_os().filter(is_ours), EnvFile::None, Path::new(""))?;
-    config::Config::load(Sources {
+    config::Configuration::load(Sources {
         file: None,
         variables: &variables,
         flags: &Flags::default(),

@@ -5,15 +5,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use kvorum_api::ServeOptions;
-use kvorum_api::etcd_options::{Compaction, WATCH_PROGRESS_MIN, check_version};
-use kvorum_api::options::{BCRYPT_COST_MAX, BCRYPT_COST_MIN, ELECTION_TIMEOUT_MAX, Quota};
+use kvorum_options::MemberOptions;
+use kvorum_options::etcd::{Compaction, WATCH_PROGRESS_MIN, check_version};
+use kvorum_options::{BCRYPT_COST_MAX, BCRYPT_COST_MIN, ELECTION_TIMEOUT_MAX, Quota};
 
 use super::IsInitialized;
 use super::flags::{GATES, Support};
 use super::values::{Values, boolean, is_same, nanoseconds};
 use super::{cluster, tls};
-use crate::config::{LogFormat, LogOutput, Settings, auth_token};
+use crate::config::{LogFormat, LogOutput, ServeSettings, auth_token};
 
 /// Default quota of the store, in bytes.
 const QUOTA_BYTES: u64 = 2 << 30;
@@ -32,9 +32,9 @@ const BCRYPT_COSTS: std::ops::RangeInclusive<u64> = BCRYPT_COST_MIN as u64..=BCR
 
 /// The result of translating etcd's flags: everything needed to start a member.
 #[derive(Debug)]
-pub struct Plan {
+pub struct MemberPlan {
     /// The member's settings.
-    pub settings: Settings,
+    pub settings: ServeSettings,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
     /// Messages to log at startup, one line each.
@@ -47,8 +47,12 @@ pub struct Plan {
 ///
 /// # Errors
 /// Fails at the first invalid or unsupported value, or at flags that contradict each other. The message is one line.
-pub fn plan(mut values: Values, base: Settings, is_initialized: IsInitialized) -> Result<Plan, String> {
-    let mut plan = Plan {
+pub fn plan(
+    mut values: Values,
+    base: ServeSettings,
+    is_initialized: IsInitialized,
+) -> Result<MemberPlan, String> {
+    let mut plan = MemberPlan {
         settings: base,
         warnings: std::mem::take(&mut values.warnings),
         notes: std::mem::take(&mut values.notes),
@@ -64,6 +68,7 @@ pub fn plan(mut values: Values, base: Settings, is_initialized: IsInitialized) -
     watching(&values, &mut plan)?;
     auth(&values, &mut plan)?;
     let serve = &mut plan.settings.serve;
+    serve.force_new_cluster = Some(values.is_set("force-new-cluster"));
     serve.surfaces.health_as_etcd = true;
     serve.surfaces.errors_as_text = true;
     serve.surfaces.cors = match values.list("cors") {
@@ -171,7 +176,7 @@ fn gates(values: &Values, warnings: &mut Vec<String>) -> Result<(), String> {
     Ok(())
 }
 
-fn logging(values: &Values, plan: &mut Plan) -> Result<(), String> {
+fn logging(values: &Values, plan: &mut MemberPlan) -> Result<(), String> {
     let log = &mut plan.settings.log;
     log.format = match values.text("log-format") {
         "json" | "" => LogFormat::Json,
@@ -214,7 +219,7 @@ fn logging(values: &Values, plan: &mut Plan) -> Result<(), String> {
     Ok(())
 }
 
-fn timing(values: &Values, serve: &mut ServeOptions) -> Result<(), String> {
+fn timing(values: &Values, serve: &mut MemberOptions) -> Result<(), String> {
     let heartbeat = values.number("heartbeat-interval");
     let election = values.number("election-timeout");
     let longest = ELECTION_TIMEOUT_MAX.as_millis() as u64;
@@ -238,7 +243,7 @@ fn timing(values: &Values, serve: &mut ServeOptions) -> Result<(), String> {
     Ok(())
 }
 
-fn limits(values: &Values, plan: &mut Plan) -> Result<(), String> {
+fn limits(values: &Values, plan: &mut MemberPlan) -> Result<(), String> {
     let serve = &mut plan.settings.serve;
     let quota = match values.integer("quota-backend-bytes") {
         0 => QUOTA_BYTES,
@@ -281,7 +286,7 @@ fn limits(values: &Values, plan: &mut Plan) -> Result<(), String> {
     Ok(())
 }
 
-fn compaction(values: &Values, serve: &mut ServeOptions) -> Result<(), String> {
+fn compaction(values: &Values, serve: &mut MemberOptions) -> Result<(), String> {
     let retention = match values.text("auto-compaction-retention") {
         "" => "0",
         retention => retention,
@@ -331,7 +336,7 @@ fn removals_per_second(values: &Values) -> Result<u64, String> {
     Ok(u64::try_from(rate).unwrap_or(u64::MAX))
 }
 
-fn watching(values: &Values, plan: &mut Plan) -> Result<(), String> {
+fn watching(values: &Values, plan: &mut MemberPlan) -> Result<(), String> {
     let etcd = &mut plan.settings.serve.etcd;
     if let Some(given) = values.given("watch-progress-notify-interval") {
         let interval = values.duration("watch-progress-notify-interval");
@@ -362,7 +367,7 @@ fn watching(values: &Values, plan: &mut Plan) -> Result<(), String> {
 }
 
 /// Sets the type and lifetime of authentication tokens, and the cost of password hashes.
-fn auth(values: &Values, plan: &mut Plan) -> Result<(), String> {
+fn auth(values: &Values, plan: &mut MemberPlan) -> Result<(), String> {
     let token = values.text("auth-token");
     // Parse `--auth-token` only if the token type is not `simple`. As in etcd, options after `simple` are ignored.
     if !matches!(token.split(',').next(), Some("simple" | "")) {

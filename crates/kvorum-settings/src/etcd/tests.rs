@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kvorum_api::etcd_options::{Compaction, Endpoint, Serves};
-use kvorum_api::options::{AuthToken, SignMethod};
-use kvorum_api::{Address, ServeOptions};
+use kvorum_options::etcd::{Compaction, Endpoint, Serves};
+use kvorum_options::{Address, MemberOptions};
+use kvorum_options::{AuthToken, SignMethod};
 
 use super::command_line::{Invocation, read};
 use super::flags::{FLAGS, FORGOTTEN, GATES, Kind, Support, find};
-use super::plan::{Plan, plan};
+use super::plan::{MemberPlan, plan};
 use super::values::{ValueSource, Values, is_same};
-use crate::config::{LogFormat, LogOutput, Settings};
+use crate::config::{LogFormat, LogOutput, ServeSettings};
 
 /// The flags of etcd 3.6.16, from its source (`embed.Config.AddFlags` and `etcdmain`). etcd 3.7.5 has no others.
 const OF_ETCD: &str = "advertise-client-urls auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention \
@@ -68,12 +68,12 @@ fn values(line: &str) -> Values {
     }
 }
 
-fn planned(line: &str) -> Result<Plan, String> {
-    plan(values(line), Settings::default(), |_| false)
+fn planned(line: &str) -> Result<MemberPlan, String> {
+    plan(values(line), ServeSettings::default(), |_| false)
 }
 
 #[track_caller]
-fn served(line: &str) -> ServeOptions {
+fn served(line: &str) -> MemberOptions {
     match planned(line) {
         Ok(plan) => {
             let serve = plan.settings.serve;

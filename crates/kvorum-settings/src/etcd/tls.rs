@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use kvorum_api::ServeOptions;
+use kvorum_options::MemberOptions;
 use kvorum_tls::{PeerOptions, ServerOptions};
 
 use super::cluster::urls;
@@ -48,7 +48,7 @@ const OF_ALL: [&str; 4] = [
 /// Sets the TLS options for clients and for connections between members. Needs the data directory in `serve`.
 pub fn translate(
     values: &Values,
-    serve: &mut ServeOptions,
+    serve: &mut MemberOptions,
     warnings: &mut Vec<String>,
 ) -> Result<(), String> {
     clients(values, serve, warnings)?;
@@ -59,7 +59,7 @@ pub fn translate(
     Ok(())
 }
 
-fn clients(values: &Values, serve: &mut ServeOptions, warnings: &mut Vec<String>) -> Result<(), String> {
+fn clients(values: &Values, serve: &mut MemberOptions, warnings: &mut Vec<String>) -> Result<(), String> {
     let version = |name: &str, default| match values.text(name) {
         "" => Ok(default),
         text => text.parse().map_err(|why| format!("--{name}: {why}")),
@@ -106,7 +106,7 @@ fn clients(values: &Values, serve: &mut ServeOptions, warnings: &mut Vec<String>
     Ok(())
 }
 
-fn peers(values: &Values, serve: &mut ServeOptions, warnings: &mut Vec<String>) -> Result<(), String> {
+fn peers(values: &Values, serve: &mut MemberOptions, warnings: &mut Vec<String>) -> Result<(), String> {
     let given = PeerOptions {
         cert_file: file(values, "peer-cert-file"),
         key_file: file(values, "peer-key-file"),
@@ -160,8 +160,8 @@ fn peers(values: &Values, serve: &mut ServeOptions, warnings: &mut Vec<String>) 
 }
 
 /// The options of a member whose own peer ports are plaintext. With a certificate, it can still connect to members that
-/// have moved to TLS; see [`ServeOptions::has_peer_tls_only_for_calls`].
-fn for_calls(given: PeerOptions, serve: &ServeOptions) -> PeerOptions {
+/// have moved to TLS; see [`MemberOptions::has_peer_tls_only_for_calls`].
+fn for_calls(given: PeerOptions, serve: &MemberOptions) -> PeerOptions {
     let separate = given.client_cert_file.zip(given.client_key_file);
     let ((certificate, key), trusted_ca_file) = match separate.or(given.cert_file.zip(given.key_file)) {
         Some(pair) => (pair, given.trusted_ca_file),

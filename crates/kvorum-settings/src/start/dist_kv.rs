@@ -2,10 +2,10 @@
 //!
 //! The first member starts a cluster of one. Each later member joins through the HTTP address of an existing member.
 
-use kvorum_api::Address;
-use kvorum_api::options::EVERY_INTERFACE;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::units::parse_bool;
+use kvorum_options::Address;
+use kvorum_options::EVERY_INTERFACE;
 
 use super::Translation;
 use super::dist_kv_names::{COMMON, PREFIXES, VARIABLES};

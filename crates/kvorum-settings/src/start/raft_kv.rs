@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use kvorum_api::options::{EVERY_INTERFACE, HEARTBEATS_PER_ELECTION_MIN};
-use kvorum_api::{Address, InitialMember};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::units::format_duration;
+use kvorum_options::{Address, InitialMember};
+use kvorum_options::{EVERY_INTERFACE, HEARTBEATS_PER_ELECTION_MIN};
 
 use super::Translation;
 use super::variables::{Variable, Variables};

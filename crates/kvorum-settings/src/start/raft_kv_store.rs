@@ -7,8 +7,8 @@
 use std::path::Path;
 
 use clap::Args;
-use kvorum_api::{Address, InitialMember};
 use kvorum_cli::failure::Failure;
+use kvorum_options::{Address, InitialMember};
 
 use super::Translation;
 use super::host::Host;
@@ -62,7 +62,7 @@ impl StoreFlags {
 }
 
 fn every_interface(port: u16) -> String {
-    Address::new(kvorum_api::options::EVERY_INTERFACE, port).to_string()
+    Address::new(kvorum_options::EVERY_INTERFACE, port).to_string()
 }
 
 /// Translates the flags into settings.

@@ -1,12 +1,12 @@
 //! Tells the operator what a member waits for.
 
-use kvorum_api::options::ServeOptions;
 use kvorum_node::adoption::{Evidence, Keys, Step};
 use kvorum_node::shell::word;
+use kvorum_options::MemberOptions;
 
 use super::survey::Round;
 
-pub(super) fn describe(options: &ServeOptions, wait: Step, own: &Evidence, round: &Round) -> String {
+pub(super) fn describe(options: &MemberOptions, wait: Step, own: &Evidence, round: &Round) -> String {
     let absent = match round.absent.is_empty() {
         true => String::new(),
         false => format!(" ({})", round.absent.join("; ")),

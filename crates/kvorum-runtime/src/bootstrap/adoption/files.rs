@@ -18,7 +18,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use kvorum_api::options::ServeOptions;
+use kvorum_options::MemberOptions;
 use kvorum_proto::kvorum::v1::Adoption;
 use kvorum_wal::disk::{read_file, replace_file_durably};
 use kvorum_wal::{Disk, RealDisk, Wal};
@@ -49,7 +49,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn of(options: &ServeOptions) -> Files {
+    pub(super) fn of(options: &MemberOptions) -> Files {
         Files::at(
             &options.data_dir,
             options.log_dir.as_deref(),

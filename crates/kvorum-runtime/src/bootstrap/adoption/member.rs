@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use kvorum_api::options::ServeOptions;
 use kvorum_model::{MemberRecord, Revision};
 use kvorum_node::adoption::{self, Choice, Evidence, Keys, Rank, Span, Standing, Step};
 use kvorum_node::recovery::FORCED_TERMS;
+use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use tokio::sync::watch;
 
@@ -27,7 +27,7 @@ const WHY: &str = "this member is taking over its data directory from etcd";
 
 /// A member whose etcd directory is open and locked.
 pub(crate) struct Adopter<'a> {
-    options: &'a ServeOptions,
+    options: &'a MemberOptions,
     files: Files,
     etcd: kvorum_etcd::Directory,
     /// The members whose votes etcd would count.
@@ -43,7 +43,7 @@ pub(crate) struct Adopter<'a> {
 }
 
 impl<'a> Adopter<'a> {
-    pub(super) fn open(options: &'a ServeOptions, choice: Choice) -> Result<Adopter<'a>, StartError> {
+    pub(super) fn open(options: &'a MemberOptions, choice: Choice) -> Result<Adopter<'a>, StartError> {
         let files = Files::of(options);
         let etcd = kvorum_etcd::Directory::open_with(&files.snap, &[&files.wal], options.etcd.learners_max);
         let etcd = etcd.map_err(|error| refusal(options, error))?;
@@ -377,7 +377,7 @@ fn progress(done: &'static str, stopped: &watch::Receiver<bool>) -> impl FnMut(u
     }
 }
 
-fn refusal(options: &ServeOptions, why: impl std::fmt::Display) -> StartError {
+fn refusal(options: &MemberOptions, why: impl std::fmt::Display) -> StartError {
     unusable(
         options,
         format!("cannot take it over from etcd, whose files are unchanged: {why}"),

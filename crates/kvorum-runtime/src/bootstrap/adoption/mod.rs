@@ -15,9 +15,9 @@ mod survey;
 mod unswap;
 
 use kvorum_api::etcd_ids::first_8;
-use kvorum_api::options::{Address, ServeOptions};
 use kvorum_mvcc::{LsmStore, lsm};
 use kvorum_node::adoption::Choice;
+use kvorum_options::{Address, MemberOptions};
 use kvorum_proto::kvorum::v1::Adoption;
 use kvorum_wal::{HardState, RealDisk, Wal, Write};
 use sha2::{Digest, Sha256};
@@ -36,7 +36,7 @@ use crate::ending::StartError;
 pub(crate) const BACKUP: &str = "etcd-backup";
 
 /// Whether the directory has etcd's log, or is on its way back to etcd.
-pub(super) fn has_files_of_etcd(options: &ServeOptions) -> bool {
+pub(super) fn has_files_of_etcd(options: &MemberOptions) -> bool {
     kvorum_etcd::has_log(&Files::of(options).wal) || options.data_dir.join(unswap::JOURNAL).exists()
 }
 
@@ -44,7 +44,7 @@ pub(super) fn has_files_of_etcd(options: &ServeOptions) -> bool {
 ///
 /// # Errors
 /// The directory cannot be taken over, or the member is asked to stop.
-pub(super) fn run(options: &mut ServeOptions, context: &mut StartContext<'_>) -> Result<(), StartError> {
+pub(super) fn run(options: &mut MemberOptions, context: &mut StartContext<'_>) -> Result<(), StartError> {
     // The adopter keeps etcd's files locked until they are moved.
     let mut adopter = open(options)?;
     if let Some(adopter) = &mut adopter {
@@ -57,7 +57,7 @@ pub(super) fn run(options: &mut ServeOptions, context: &mut StartContext<'_>) ->
 }
 
 /// Gives a member that has no state of its cluster yet the term and the addresses that it had in etcd.
-fn inherit(options: &mut ServeOptions) -> Result<(), StartError> {
+fn inherit(options: &mut MemberOptions) -> Result<(), StartError> {
     let files = Files::of(options);
     // Opening the directory reports a damaged identity.
     let identity = Identity::load(&RealDisk, &files.data).ok().flatten();
@@ -91,7 +91,7 @@ fn inherit(options: &mut ServeOptions) -> Result<(), StartError> {
 }
 
 /// Begins the log at `term`, so that the first leader is elected above it. Clients such as Patroni take a lower term for stale data.
-fn create_log(options: &ServeOptions, identity: &Identity, term: u64) -> Result<(), StartError> {
+fn create_log(options: &MemberOptions, identity: &Identity, term: u64) -> Result<(), StartError> {
     let files = Files::of(options);
     let _lock = lock(&files.data)?;
     // Beside an existing log, a missing store counts as lost.
@@ -111,7 +111,7 @@ fn create_log(options: &ServeOptions, identity: &Identity, term: u64) -> Result<
 }
 
 /// Opens etcd's files, if this member has to take them over and knows no founder yet.
-pub(crate) fn open(options: &ServeOptions) -> Result<Option<Adopter<'_>>, StartError> {
+pub(crate) fn open(options: &MemberOptions) -> Result<Option<Adopter<'_>>, StartError> {
     let (files, dir) = (Files::of(options), &options.data_dir);
     if dir.join(unswap::JOURNAL).exists() {
         return Err(unusable(
@@ -155,13 +155,13 @@ pub(crate) fn open(options: &ServeOptions) -> Result<Option<Adopter<'_>>, StartE
 }
 
 /// The last choice of a member that has taken over a directory of etcd.
-pub(crate) fn outcome(options: &ServeOptions) -> Option<Adoption> {
+pub(crate) fn outcome(options: &MemberOptions) -> Option<Adoption> {
     let stored = Files::of(options).choice().ok().flatten();
     stored.filter(|stored| stored.is_founder)
 }
 
 /// Makes the directory that of a member, if the founder is known and that is not done yet.
-fn finish(options: &ServeOptions) -> Result<(), StartError> {
+fn finish(options: &MemberOptions) -> Result<(), StartError> {
     let (files, dir) = (Files::of(options), &options.data_dir);
     let Some(stored) = outcome(options).filter(|_| !files.has_member()) else {
         return Ok(());
@@ -207,7 +207,7 @@ fn finish(options: &ServeOptions) -> Result<(), StartError> {
     Ok(())
 }
 
-fn unusable(options: &ServeOptions, why: String) -> StartError {
+fn unusable(options: &MemberOptions, why: String) -> StartError {
     let dir = options.data_dir.clone();
     StartError::Directory { dir, why }
 }

@@ -2,9 +2,9 @@
 //!
 //! No advice deletes data. A new cluster may lack writes, so it is advised only if the answers show that the old one cannot go on.
 
-use kvorum_api::formation_options::Roster;
 use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{self, Holding, Obstacle, Standing, Wanted};
+use kvorum_options::formation::Roster;
 use tonic::Status;
 
 use super::survey::Survey;

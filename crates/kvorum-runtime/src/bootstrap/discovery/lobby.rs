@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use kvorum_api::etcd_options::Serves;
-use kvorum_api::options::ServeOptions;
 use kvorum_api::routes::{Answering, Rest, RoutesBuilder};
 use kvorum_api::service::Service;
 use kvorum_node::discovery::{Content, Holding, Standing};
+use kvorum_options::MemberOptions;
+use kvorum_options::etcd::Serves;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::plain;
 use kvorum_port::sockets::Socket;
@@ -52,8 +52,8 @@ struct State {
 
 impl Lobby {
     pub(super) fn open(
-        options: &ServeOptions,
-        discovery: &Discovery<'_>,
+        options: &MemberOptions,
+        discovery: &Discovery,
         holding: Holding,
         listeners: &Listeners,
     ) -> Result<Lobby, StartError> {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use kvorum_api::formation_options::Roster;
-use kvorum_api::options::InitialMember;
 use kvorum_mvcc::TermMark;
 use kvorum_node::discovery::Standing;
 use kvorum_node::history::History;
+use kvorum_options::InitialMember;
+use kvorum_options::formation::Roster;
 use kvorum_proto::kvorum::v1::history_witness::Mark;
 use kvorum_proto::kvorum::v1::peer_discovery_client::PeerDiscoveryClient;
 use kvorum_proto::kvorum::v1::peer_history_client::PeerHistoryClient;

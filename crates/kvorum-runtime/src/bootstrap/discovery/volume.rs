@@ -4,11 +4,10 @@ use std::cell::OnceCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kvorum_api::formation_options::FormationOptions;
-use kvorum_api::options::ServeOptions;
 use kvorum_mvcc::TermMark;
 use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
 use kvorum_node::history::History;
+use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
 
 use crate::bootstrap::initial;
@@ -39,9 +38,7 @@ pub(super) struct StoredReplica {
 }
 
 pub(super) struct Volume<'a> {
-    options: &'a ServeOptions,
-    formation: &'a FormationOptions,
-    backup_key_file: Option<&'a Path>,
+    options: &'a MemberOptions,
     identity: Option<Identity>,
     /// The content of the founded-file.
     memory: Option<Vec<u8>>,
@@ -52,19 +49,17 @@ pub(super) struct Volume<'a> {
 
 impl<'a> Volume<'a> {
     /// Locks the directory. Refuses one that the member could not use, before the cluster replaces anybody for it.
-    pub(super) fn open(
-        options: &'a ServeOptions,
-        formation: &'a FormationOptions,
-        backup_key_file: Option<&'a Path>,
-    ) -> Result<Volume<'a>, StartError> {
+    pub(super) fn open(options: &'a MemberOptions) -> Result<Volume<'a>, StartError> {
         let dir = &options.data_dir;
         let claim = directory::prepare(options)?;
         let identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
-        let memory = formation.founded_file.as_deref().map_or(Ok(None), read_memory)?;
+        let memory = options
+            .formation
+            .founded_file
+            .as_deref()
+            .map_or(Ok(None), read_memory)?;
         let mut volume = Volume {
             options,
-            formation,
-            backup_key_file,
             identity,
             memory,
             claim,
@@ -111,6 +106,7 @@ impl<'a> Volume<'a> {
     pub(super) fn has_changed(&self) -> bool {
         let dir = &self.options.data_dir;
         let memory = self
+            .options
             .formation
             .founded_file
             .as_deref()
@@ -232,7 +228,7 @@ impl<'a> Volume<'a> {
     }
 
     pub(super) fn snapshot(&self) -> Option<&Path> {
-        self.formation.initial_snapshot.as_deref()
+        self.options.formation.initial_snapshot.as_deref()
     }
 
     /// Why this member would not found a cluster, even with a permission.
@@ -265,20 +261,20 @@ impl<'a> Volume<'a> {
     pub(super) fn found(&mut self) -> Result<(), StartError> {
         let dir = &self.options.data_dir;
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
-        if !self.formation.has_initial_data() {
+        if !self.options.formation.has_initial_data() {
             tracing::info!("founding a new, empty cluster");
             return self.store(initial::identity(self.options)?);
         }
         // A restore needs an empty directory.
         self.write(|dir| std::fs::remove_file(dir.join("lock")))?;
         discard_partial(dir);
-        let (source, restored) = match &self.formation.initial_snapshot {
+        let (source, restored) = match &self.options.formation.initial_snapshot {
             Some(snapshot) => (
                 format!("initial-snapshot {}", snapshot.display()),
                 self.restore(Source::Path(snapshot)),
             ),
             None => (
-                format!("initial-backup {}", self.formation.initial_backup),
+                format!("initial-backup {}", self.options.formation.initial_backup),
                 self.restore_backup(),
             ),
         };
@@ -296,15 +292,18 @@ impl<'a> Volume<'a> {
 
     fn restore(&self, source: Source<'_>) -> Result<RestoreReport, restore::Error> {
         let how = RestoreOptions {
-            bump_revision: self.formation.initial_revision_bump as u64,
+            bump_revision: self.options.formation.initial_revision_bump as u64,
             ..RestoreOptions::default()
         };
         restore_from(self.options, source, &how, &mut |_, _, _| {})
     }
 
     fn restore_backup(&self) -> Result<RestoreReport, restore::Error> {
-        let archive = open_backup(&self.formation.initial_backup, self.backup_key_file)?;
-        let source = Backup::new(&archive, self.formation.initial_backup_at)?;
+        let archive = open_backup(
+            &self.options.formation.initial_backup,
+            self.options.backup.key_file.as_deref(),
+        )?;
+        let source = Backup::new(&archive, self.options.formation.initial_backup_at)?;
         source.notes().iter().for_each(|note| tracing::warn!("{note}"));
         self.restore(Source::Backup(&source))
     }
@@ -359,6 +358,7 @@ impl<'a> Volume<'a> {
     pub(super) fn remember(&self) -> Result<(), StartError> {
         let text = self.text_of_memory();
         let Some(path) = self
+            .options
             .formation
             .founded_file
             .as_ref()
@@ -393,7 +393,7 @@ pub(super) fn note_removal(dir: &Path, member: u64) -> io::Result<()> {
 }
 
 /// The member's files with their sizes. They change while somebody copies or deletes there.
-pub(super) fn listing(options: &ServeOptions) -> Vec<(PathBuf, u64)> {
+pub(super) fn listing(options: &MemberOptions) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     let identity = options.data_dir.join("identity");
     let restoring = options.data_dir.join(".restoring");

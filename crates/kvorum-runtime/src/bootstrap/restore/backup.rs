@@ -4,9 +4,9 @@ use std::io::Write;
 use std::path::Path;
 
 use kvorum_api::activity::now_ms;
-use kvorum_api::backup_options::BackupMoment;
-use kvorum_api::options::ServeOptions;
 use kvorum_backup::{Archive, BaseReader, Key, Location, Plan, Point};
+use kvorum_options::MemberOptions;
+use kvorum_options::backup::BackupMoment;
 use tempfile::TempDir;
 
 use super::replay::{Replay, plan};
@@ -78,7 +78,7 @@ impl Backup {
     /// See [`restore_from`](super::restore_from).
     pub(super) fn restore(
         &self,
-        options: &ServeOptions,
+        options: &MemberOptions,
         how: &RestoreOptions,
         progress: Progress<'_>,
     ) -> Result<RestoreReport, Error> {
@@ -144,7 +144,7 @@ impl Backup {
     /// The state at the moment, in a new directory below `scratch`.
     pub(super) fn replayed(
         &self,
-        options: &ServeOptions,
+        options: &MemberOptions,
         scratch: &Path,
         progress: Progress<'_>,
     ) -> Result<(Replay, TempDir), Error> {
@@ -156,7 +156,7 @@ impl Backup {
     fn replayed_from(
         &self,
         way: (&Plan, &mut BaseReader),
-        options: &ServeOptions,
+        options: &MemberOptions,
         scratch: &Path,
         progress: Progress<'_>,
     ) -> Result<(Replay, TempDir), Error> {
@@ -178,11 +178,12 @@ impl Backup {
     /// An object is missing or altered, or a write fails.
     pub fn save(
         &self,
-        options: &ServeOptions,
+        options: &(impl Clone + Into<MemberOptions>),
         scratch: &Path,
         (format, out): (SnapshotFormat, &mut dyn Write),
         progress: Progress<'_>,
     ) -> Result<Point, Error> {
+        let options: &MemberOptions = &options.clone().into();
         let (replay, work) = self.replayed(options, scratch, progress)?;
         let saved = tools::save(replay.machine(), format, out, progress);
         let moment = point_of(&replay.machine().reader().view());
@@ -197,10 +198,11 @@ impl Backup {
     /// An object is missing or altered, or the state is not the one that the cluster had.
     pub fn verify(
         &self,
-        options: &ServeOptions,
+        options: &(impl Clone + Into<MemberOptions>),
         scratch: &Path,
         progress: Progress<'_>,
     ) -> Result<(Point, u64, u32), Error> {
+        let options: &MemberOptions = &options.clone().into();
         let way = (&self.plan, &mut self.archive.base(&self.plan));
         let (replay, work) = self.replayed_from(way, options, scratch, progress)?;
         let view = replay.machine().reader().view();

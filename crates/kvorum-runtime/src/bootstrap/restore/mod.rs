@@ -20,10 +20,10 @@ use std::io::Read;
 use std::path::Path;
 
 use kvorum_api::etcd_ids::first_8;
-use kvorum_api::options::ServeOptions;
 use kvorum_backup::Point;
 use kvorum_model::{MemberRecord, Revision};
 use kvorum_mvcc::LsmStore;
+use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use sha2::{Digest, Sha256};
 
@@ -114,11 +114,12 @@ pub struct RestoreReport {
 /// Fails if `options` or the source is invalid, the target is not empty, or a read or write fails. The temporary directory with
 /// the partly restored data is then removed.
 pub fn restore_from(
-    options: &ServeOptions,
+    options: &(impl Clone + Into<MemberOptions>),
     source: Source<'_>,
     how: &RestoreOptions,
     progress: Progress<'_>,
 ) -> Result<RestoreReport, Error> {
+    let options: &MemberOptions = &options.clone().into();
     check_bump(how)?;
     if let Source::Backup(backup) = source {
         return backup.restore(options, how, progress);
@@ -141,7 +142,7 @@ fn check_bump(how: &RestoreOptions) -> Result<(), Error> {
 
 /// Fills `options.data_dir` with the state that `load` reads into a store. `load` also gets a directory for temporary files.
 fn restore_with(
-    options: &ServeOptions,
+    options: &MemberOptions,
     load: impl FnOnce(&Path, LsmStore) -> Result<(State, RestoreOptions), Error>,
 ) -> Result<RestoreReport, Error> {
     target::make(options, |partial| {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use kvorum_api::options::ServeOptions;
 use kvorum_backup::{Point, Stop};
 use kvorum_model::{KeyRange, KeyValue, Revision};
 use kvorum_mvcc::{LsmStore, Page, ReadView, Wanted};
+use kvorum_options::MemberOptions;
 use tempfile::TempDir;
 
 use super::backup::Backup;
@@ -56,7 +56,7 @@ impl Backup {
         scratch: &Path,
         progress: Progress<'_>,
     ) -> Result<Past, Error> {
-        let (mut replay, work) = self.replayed(&ServeOptions::default(), scratch, progress)?;
+        let (mut replay, work) = self.replayed(&MemberOptions::default(), scratch, progress)?;
         let (reader, mut fates) = (replay.machine().reader(), BTreeMap::<Bytes, Fate>::new());
         let before = reader.view();
         let mut follow = |stop| -> Result<Point, Error> {

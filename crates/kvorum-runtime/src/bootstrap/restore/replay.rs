@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::io::BufReader;
 
-use kvorum_api::backup_options::BackupMoment;
-use kvorum_api::options::ServeOptions;
 use kvorum_backup::{Archive, BaseReader, Catalog, ChangesReader, Plan, Point, Stop};
 use kvorum_model::Envelope;
 use kvorum_mvcc::{LsmStore, MemoryLimit, SnapshotSink, StateMachine};
 use kvorum_node::ApplyDriver;
+use kvorum_options::MemberOptions;
+use kvorum_options::backup::BackupMoment;
 use kvorum_raft::{Entry, EntryKind};
 
 use super::saved::read_frames;
@@ -43,7 +43,7 @@ pub(super) struct Replay {
 impl Replay {
     /// Loads the base of `plan` into an empty store.
     pub(super) fn begin(
-        options: &ServeOptions,
+        options: &MemberOptions,
         archive: &Archive,
         (plan, base): (&Plan, &mut BaseReader),
         store: LsmStore,

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use kvorum_api::options::ServeOptions;
 use kvorum_etcd::{Converted, Database, Replay};
 use kvorum_model::{MemberRecord, Revision, limits};
 use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::lsm::{self, InstallRecord, Installer};
 use kvorum_mvcc::{Founding, LsmStore, SnapshotSink, StateMachine, StoreError};
+use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 
 use super::saved::{Saved, read_frames};
@@ -29,7 +29,7 @@ pub(crate) struct State {
 }
 
 /// Creates the store for a [`State`] in `dir`.
-pub(crate) fn new_store(options: &ServeOptions, dir: &Path) -> Result<LsmStore, StoreError> {
+pub(crate) fn new_store(options: &MemberOptions, dir: &Path) -> Result<LsmStore, StoreError> {
     let options = lsm::Options {
         memtable_bytes: options.memtable_bytes as u64,
         cache_bytes: options.cache_bytes as u64,
@@ -102,7 +102,7 @@ impl State {
 
     /// The state after the whole log of a stopped member. Uses `scratch` for a copy of its files.
     pub(super) fn of_directory(
-        options: &ServeOptions,
+        options: &MemberOptions,
         from: &Path,
         store: LsmStore,
         scratch: &Path,
@@ -138,7 +138,7 @@ impl State {
 
     /// The state after the whole log of a stopped member of etcd.
     pub(crate) fn of_etcd(
-        options: &ServeOptions,
+        options: &MemberOptions,
         etcd: &kvorum_etcd::Directory,
         store: LsmStore,
         progress: kvorum_etcd::Progress<'_>,
@@ -188,7 +188,7 @@ impl State {
     /// Gives the state its new members, and makes the store current.
     pub(crate) fn found(
         &mut self,
-        options: &ServeOptions,
+        options: &MemberOptions,
         configuration: &Configuration,
         members: Vec<MemberRecord>,
         revision_bump: Revision,

@@ -7,10 +7,10 @@
 use std::io;
 use std::path::Path;
 
-use kvorum_api::options::ServeOptions;
 use kvorum_mvcc::{LsmStore, SkipEntry, StateMachine, lsm};
 use kvorum_node::discovery::Content;
 use kvorum_node::recovery::assemble;
+use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Wal};
 
@@ -97,7 +97,7 @@ impl Survivor {
         let machine = StateMachine::open(store, machine_options);
         let machine = machine.map_err(|error| damaged(&error))?;
         let options =
-            node_options(&ServeOptions::default(), &identity, 0).map_err(|error| damaged(&error))?;
+            node_options(&MemberOptions::default(), &identity, 0).map_err(|error| damaged(&error))?;
         let installed = install.map(|record| (record.index, record.term));
         let replica = assemble(options, wal, recovered, machine, installed, clock::now());
         let mut replica = replica.map_err(|error| damaged(&error))?;

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kvorum_api::options::ServeOptions;
+use kvorum_options::MemberOptions;
 use kvorum_wal::Wal;
 use kvorum_wal::disk::RealDisk;
 
@@ -18,7 +18,7 @@ use crate::directory::{notes, placement};
 
 /// Creates `options.data_dir`: fills a temporary directory first, and moves it into place when it is complete.
 pub(super) fn make<T>(
-    options: &ServeOptions,
+    options: &MemberOptions,
     fill: impl FnOnce(&Path) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let place = &options.data_dir;
@@ -118,7 +118,7 @@ fn private(path: &Path) -> std::io::Result<()> {
 }
 
 /// Completes the temporary directory `dir` with an empty log and the identity.
-pub(super) fn complete(options: &ServeOptions, dir: &Path, identity: Identity) -> Result<(), Error> {
+pub(super) fn complete(options: &MemberOptions, dir: &Path, identity: Identity) -> Result<(), Error> {
     let log_dir = options.log_dir.clone().unwrap_or_else(|| dir.join("log"));
     let log_options = log_options(options.log_dir.is_some(), dir);
     let first = kvorum_node::recovery::founding_write(&identity.initial_members);

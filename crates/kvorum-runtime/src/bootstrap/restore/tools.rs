@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use kvorum_api::options::ServeOptions;
 use kvorum_etcd::{Database, Export};
 use kvorum_mvcc::{LsmStore, SnapshotCheck, StateMachine};
+use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use sha2::{Digest, Sha256};
 
@@ -104,7 +104,7 @@ pub fn save_directory(
         ErrorKind::Target.because(format!("cannot write to {}: {error}", scratch.display()))
     })?;
     if is_of_etcd(from) {
-        let options = ServeOptions::default();
+        let options = MemberOptions::default();
         let store = new_store(&options, &work.path().join("store"))?;
         let mut state = State::of_directory(&options, from, store, work.path(), progress)?;
         state.found(&options, &Configuration::default(), Vec::new(), 0)?;

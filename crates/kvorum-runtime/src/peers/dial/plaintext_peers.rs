@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 use std::{fs, io};
 
-use kvorum_api::options::ServeOptions;
+use kvorum_options::MemberOptions;
 
 use crate::directory::is_initialized;
 
@@ -35,7 +35,7 @@ struct State {
 
 impl PlaintextPeers {
     /// Reads the file. At a member's first start, the schemes in `--initial-cluster` take its place.
-    pub(crate) fn open(options: &ServeOptions) -> PlaintextPeers {
+    pub(crate) fn open(options: &MemberOptions) -> PlaintextPeers {
         let Some(identity) = &options.etcd.identity else {
             return PlaintextPeers::default();
         };

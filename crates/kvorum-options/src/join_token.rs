@@ -15,12 +15,17 @@ use sha2::{Digest, Sha256};
 pub struct JoinToken {
     /// The ID of the token in its cluster.
     pub id: u64,
-    pub(crate) secret: u128,
+    secret: u128,
     /// The UUID of the cluster.
     pub cluster: u128,
 }
 
 impl JoinToken {
+    #[doc(hidden)]
+    pub fn new(id: u64, secret: u128, cluster: u128) -> JoinToken {
+        JoinToken { id, secret, cluster }
+    }
+
     /// The token as text, including its secret. The type does not implement `Display`, so that the secret is not logged
     /// by accident.
     pub fn text(&self) -> String {
@@ -28,12 +33,14 @@ impl JoinToken {
     }
 
     /// The hash of the secret, as the cluster stores it.
-    pub(crate) fn hash(&self) -> Secret {
+    #[doc(hidden)]
+    pub fn hash(&self) -> Secret {
         hash_of(self.secret)
     }
 }
 
-pub(crate) fn hash_of(secret: u128) -> Secret {
+#[doc(hidden)]
+pub fn hash_of(secret: u128) -> Secret {
     Secret(Bytes::copy_from_slice(&Sha256::digest(secret.to_be_bytes())))
 }
 

@@ -48,7 +48,7 @@ impl JwtOptions {
     }
 
     /// Checks that the options are consistent. Does not read the key files.
-    pub(crate) fn validate(&self) -> Result<(), OptionsError> {
+    pub fn validate(&self) -> Result<(), OptionsError> {
         let method = self.sign_method;
         require(self.private_key.is_some() || !method.is_hmac(), || {
             format!("auth-token: {method} needs priv-key, a file with the shared secret")

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use kvorum_node::discovery::SIZE_MAX;
 
 use super::backup::BackupMoment;
-use super::{Address, InitialMember, OptionsError, ServeOptions, check_name, require};
+use super::{Address, InitialMember, MemberOptions, OptionsError, check_name, refuse_first, require};
 
 /// The size of a cluster that is found through a domain, unless the options have another one.
 const SIZE: usize = 3;
@@ -88,17 +88,23 @@ pub struct Roster {
     pub is_listed: bool,
 }
 
+impl MemberOptions {
+    /// Checks `formation` together with the other options. Returns the roster if `discover` is set.
+    ///
+    /// # Errors
+    /// An option is invalid or conflicts with another. The message says which, and what to do.
+    pub fn roster(&self) -> Result<Option<Roster>, OptionsError> {
+        self.formation.checked_roster(self)
+    }
+}
+
 impl FormationOptions {
     /// Whether the cluster is founded from a snapshot or a backup.
     pub fn has_initial_data(&self) -> bool {
         self.initial_snapshot.is_some() || !self.initial_backup.is_empty()
     }
 
-    /// Checks these options together with `serve`. Returns the roster if `discover` is set.
-    ///
-    /// # Errors
-    /// An option is invalid or conflicts with another. The message says which, and what to do.
-    pub fn roster(&self, serve: &ServeOptions) -> Result<Option<Roster>, OptionsError> {
+    fn checked_roster(&self, serve: &MemberOptions) -> Result<Option<Roster>, OptionsError> {
         self.validate_leaders()?;
         let Some(discover) = &self.discover else {
             let given = [
@@ -154,7 +160,7 @@ impl FormationOptions {
         })
     }
 
-    fn validate_with(&self, serve: &ServeOptions, address: &Address) -> Result<(), OptionsError> {
+    fn validate_with(&self, serve: &MemberOptions, address: &Address) -> Result<(), OptionsError> {
         let is_elsewhere = serve.advertise_peer.as_ref().is_some_and(|own| own != address);
         let given = [
             ("initial-cluster", !serve.initial_cluster.is_empty()),
@@ -188,11 +194,6 @@ impl FormationOptions {
             },
         )
     }
-}
-
-fn refuse_first(given: &[(&str, bool)], why: &str) -> Result<(), OptionsError> {
-    let mut given = given.iter();
-    given.try_for_each(|(option, is_given)| require(!is_given, || format!("{option} {why}")))
 }
 
 fn below(domain: &Address, own: &str) -> Result<Vec<InitialMember>, OptionsError> {
@@ -245,18 +246,19 @@ mod tests {
     fn roster(
         name: &str,
         discover: &str,
-        change: fn(&mut FormationOptions, &mut ServeOptions),
+        change: fn(&mut FormationOptions, &mut MemberOptions),
     ) -> Result<Roster, String> {
-        let mut serve = ServeOptions {
+        let mut serve = MemberOptions {
             name: name.to_owned(),
-            ..ServeOptions::default()
+            ..MemberOptions::default()
         };
         let mut formation = FormationOptions {
             discover: Some(discover.parse().unwrap()),
             ..FormationOptions::default()
         };
         change(&mut formation, &mut serve);
-        let roster = formation.roster(&serve).map_err(|error| error.to_string());
+        serve.formation = formation;
+        let roster = serve.roster().map_err(|error| error.to_string());
         roster.map(Option::unwrap)
     }
 

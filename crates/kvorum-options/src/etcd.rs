@@ -1,10 +1,9 @@
-//! Options for running as a drop-in replacement for etcd. They are plain data, like those in [`crate::options`]. A
-//! member that does not replace etcd can leave them at their defaults.
+//! Options for running as a drop-in replacement for etcd. Other members can leave them at their defaults.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Address, NAME_BYTES_MAX, OptionsError, ServeOptions, check_name, require};
+use super::{Address, MemberOptions, NAME_BYTES_MAX, OptionsError, check_name, require};
 
 /// The etcd version whose API kvorum implements.
 pub const ETCD_VERSION: &str = "3.6.12";
@@ -116,7 +115,7 @@ pub struct Listener {
 pub enum Endpoint {
     /// A TCP port for plaintext.
     Tcp(Address),
-    /// A TCP port for TLS with the options in [`ServeOptions::tls`].
+    /// A TCP port for TLS with the options in [`MemberOptions::tls`].
     Tls(Address),
     /// A Unix socket. A file that exists at this path is replaced, as in etcd.
     Unix(PathBuf),
@@ -204,9 +203,9 @@ impl EtcdOptions {
     }
 }
 
-impl ServeOptions {
+impl MemberOptions {
     /// The TCP addresses at which this member answers health checks.
-    pub fn probe_addresses(&self) -> impl Iterator<Item = Address> {
+    pub fn probe_addresses(&self) -> impl Iterator<Item = Address> + use<> {
         let more = self
             .etcd
             .listeners

@@ -33,7 +33,7 @@ fn addresses_parse_and_print() {
 
 #[test]
 fn defaults_are_a_valid_lone_member() {
-    let options = ServeOptions::default();
+    let options = MemberOptions::default();
     options.validate().unwrap();
     assert_eq!(
         options.initial_members(),
@@ -45,10 +45,10 @@ fn defaults_are_a_valid_lone_member() {
 /// The Docker command in etcd's release notes sets `0.0.0.0` as the peer address of a single member.
 #[test]
 fn a_lone_member_needs_no_address_for_peers() {
-    let options = ServeOptions {
+    let options = MemberOptions {
         name: "etcd server 1 (a/b:c@d)".into(),
         initial_cluster: vec!["etcd server 1 (a/b:c@d)=0.0.0.0:2380".parse().unwrap()],
-        ..ServeOptions::default()
+        ..MemberOptions::default()
     };
     options.validate().unwrap();
 }
@@ -57,10 +57,10 @@ fn a_lone_member_needs_no_address_for_peers() {
 #[test]
 fn a_member_is_where_it_listens_unless_the_host_differs() {
     let address = |listed: &str, listen: &str| {
-        let options = ServeOptions {
+        let options = MemberOptions {
             initial_cluster: vec![format!("node-1={listed}").parse().unwrap()],
             listen_peer: listen.parse().unwrap(),
-            ..ServeOptions::default()
+            ..MemberOptions::default()
         };
         options.peer_address().to_string()
     };
@@ -74,8 +74,8 @@ fn a_member_is_where_it_listens_unless_the_host_differs() {
 }
 
 #[track_caller]
-fn check(change: impl FnOnce(&mut ServeOptions), expected: &str) {
-    let mut options = ServeOptions::default();
+fn check(change: impl FnOnce(&mut MemberOptions), expected: &str) {
+    let mut options = MemberOptions::default();
     change(&mut options);
     let error = options.validate().unwrap_err().to_string();
     assert!(error.contains(expected), "{error}");
@@ -162,7 +162,7 @@ fn contradictions_are_named() {
 
 #[test]
 fn members_with_certificates_have_a_port_and_an_authority_of_their_own() {
-    let certify = |o: &mut ServeOptions| {
+    let certify = |o: &mut MemberOptions| {
         o.peer_tls.cert_file = Some("n1.crt".into());
         o.peer_tls.key_file = Some("n1.key".into());
     };
@@ -196,9 +196,9 @@ fn members_with_certificates_have_a_port_and_an_authority_of_their_own() {
 #[test]
 fn a_request_waits_as_long_as_it_is_told_and_no_longer() {
     let limit = |configured| {
-        let options = ServeOptions {
+        let options = MemberOptions {
             request_timeout: configured,
-            ..ServeOptions::default()
+            ..MemberOptions::default()
         };
         options.request_limit()
     };
@@ -209,9 +209,9 @@ fn a_request_waits_as_long_as_it_is_told_and_no_longer() {
 #[test]
 fn initial_members_are_looked_for_in_the_domain_too() {
     let addresses = |initial_member: &str| {
-        let options = ServeOptions {
+        let options = MemberOptions {
             peer_domain: "kv.default.svc.cluster.local".into(),
-            ..ServeOptions::default()
+            ..MemberOptions::default()
         };
         options.initial_member_addresses(&initial_member.parse().unwrap())
     };
@@ -226,13 +226,13 @@ fn initial_members_are_looked_for_in_the_domain_too() {
 
 #[test]
 fn what_others_are_told_can_be_reached() {
-    let options = ServeOptions {
+    let options = MemberOptions {
         name: "n2".into(),
         initial_cluster: vec!["n1=a:2380".parse().unwrap(), "n2=b:2380".parse().unwrap()],
         listen_client: vec![Address::new("0.0.0.0", 2379)],
         listen_peer: Address::new("0.0.0.0", 2380),
         allow_plaintext: true,
-        ..ServeOptions::default()
+        ..MemberOptions::default()
     };
     options.validate().unwrap();
     assert_eq!(options.peer_address(), Address::new("b", 2380));

@@ -1,6 +1,6 @@
 //! How a member divides its memory budget.
 
-use super::ServeOptions;
+use super::MemberOptions;
 
 /// The default memory budget, in bytes. A smaller budget shrinks all [`MemoryParts`] proportionally.
 pub const MEMORY_BUDGET: usize = 2 << 30;
@@ -19,7 +19,7 @@ pub struct MemoryParts {
     pub key_index: usize,
 }
 
-impl ServeOptions {
+impl MemberOptions {
     /// Divides the memory budget. A budget above the default enlarges only the index of live keys (`key_index` and
     /// `places`), which grows with the number of keys. The caches would not benefit from more memory.
     pub fn memory_parts(&self) -> MemoryParts {
@@ -43,14 +43,14 @@ mod tests {
     #[test]
     fn parts_follow_the_budget() {
         let parts = |memory_budget| {
-            let options = ServeOptions {
+            let options = MemberOptions {
                 memory_budget,
-                ..ServeOptions::default()
+                ..MemberOptions::default()
             };
             options.memory_parts()
         };
         let (full, half, more) = (parts(2 << 30), parts(1 << 30), parts(4 << 30));
-        assert_eq!(full, ServeOptions::default().memory_parts());
+        assert_eq!(full, MemberOptions::default().memory_parts());
         assert_eq!(
             (half.records, half.key_index),
             (full.records / 2, full.key_index / 2)

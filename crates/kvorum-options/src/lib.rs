@@ -1,8 +1,14 @@
-//! Options of a member, as plain data. This module does not read the command line, the environment or files.
+//! The options of a member, as one tree of plain data. This crate does not read the command line, the environment or files.
 //!
-//! The binary merges defaults, a file, the environment and flags into one [`ServeOptions`], and reports the source of
-//! an invalid value. Consistency checks are in [`ServeOptions::validate`], so a program that embeds kvorum gets the
+//! What version 0.3.0 exported as `kvorum_api::options` keeps working. Newer items are internal to kvorum, and may change,
+//! unless `kvorum-server` offers them.
+//!
+//! `kvorum-settings` merges defaults, a file, the environment and flags into one [`MemberOptions`], and reports the source of
+//! an invalid value. Consistency checks are in [`MemberOptions::validate`], so a program that embeds kvorum gets the
 //! same errors as the command line.
+//!
+//! A new option is a field of [`MemberOptions`], or of a group that is `#[non_exhaustive]`. Other programs construct the
+//! remaining groups field by field.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,7 +20,10 @@ mod auth_token;
 pub mod backup;
 pub mod etcd;
 pub mod formation;
+pub mod join_token;
 mod memory;
+mod released;
+pub mod standby;
 
 use kvorum_model::limits::KEY_BYTES_CEILING;
 
@@ -22,13 +31,16 @@ pub use self::audit::{AuditOptions, OnAuditFailure};
 pub use self::auth_token::{AuthToken, JwtOptions, SignMethod};
 pub use self::memory::{MEMORY_BUDGET, MemoryParts};
 
-use crate::join_token::JoinToken;
 pub use kvorum_mvcc::SkipEntry;
 pub use kvorum_port::address::{Address, EVERY_INTERFACE, OptionsError};
 
+use self::backup::BackupOptions;
 use self::etcd::EtcdOptions;
+use self::formation::FormationOptions;
+use self::join_token::JoinToken;
+use self::standby::StandbyOptions;
 #[allow(deprecated)]
-pub use crate::released::{FOUNDERS_MAX, Founder, SurfaceOptions};
+pub use crate::released::{FOUNDERS_MAX, Founder, ServeOptions, SurfaceOptions};
 
 /// Bytes by which a gRPC message may exceed the largest request. Larger messages are refused before they are read
 /// (etcd's `grpcOverheadBytes`).
@@ -179,9 +191,10 @@ impl Default for AuthOptions {
     }
 }
 
-/// All options of a member. [`ServeOptions::default`] is a one-member cluster on loopback.
+/// All options of a member. [`MemberOptions::default`] is a one-member cluster on loopback.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServeOptions {
+#[non_exhaustive]
+pub struct MemberOptions {
     /// This member's name. The ID of an initial member is computed from its name and the cluster token.
     pub name: String,
     /// The data directory; created with mode 0700 if it is missing.
@@ -216,6 +229,8 @@ pub struct ServeOptions {
     /// Whether this member was added with `kvorum member add` or `kvorum member replace`. With an empty data directory,
     /// such a member gets its ID from the peers in `initial_cluster` instead of creating a cluster.
     pub join: bool,
+    /// etcd's `--force-new-cluster`; `None` for a member without etcd's flags.
+    pub force_new_cluster: Option<bool>,
     /// Addresses to listen on for clients. Each serves all services.
     pub listen_client: Vec<Address>,
     /// Additional addresses to listen on for clients. If an address is already in use, this member logs a message and
@@ -225,9 +240,9 @@ pub struct ServeOptions {
     pub listen_peer: Address,
     /// DNS search domain for initial members whose host name has no dot; empty for none.
     pub peer_domain: String,
-    /// URLs to advertise to clients; empty: made from `listen_client`, see [`ServeOptions::client_urls`].
+    /// URLs to advertise to clients; empty: made from `listen_client`, see [`MemberOptions::client_urls`].
     pub advertise_client: Vec<String>,
-    /// The address to advertise to peers; `None`: see [`ServeOptions::peer_address`].
+    /// The address to advertise to peers; `None`: see [`MemberOptions::peer_address`].
     pub advertise_peer: Option<Address>,
     /// TLS for clients: the server's certificate, and the requirements for client certificates. Without a server
     /// certificate, clients use plaintext.
@@ -237,6 +252,8 @@ pub struct ServeOptions {
     /// Allow plaintext on addresses that other machines can reach. Ports with a certificate then accept both TLS and
     /// plaintext.
     pub allow_plaintext: bool,
+    /// Client ports without a certificate may be reached from other machines. Ports with a certificate still require TLS.
+    pub allow_plaintext_clients: bool,
     /// Minimum election timeout T. The actual timeouts are random, from [T, 2T).
     pub election_timeout: Duration,
     /// Heartbeat interval of a leader, at most a fifth of the election timeout.
@@ -258,7 +275,7 @@ pub struct ServeOptions {
     /// How long automatic compaction keeps old revisions; zero: forever. Used only when a cluster is created.
     pub history: Duration,
     /// Time limit of a request, unless the caller sets a shorter one. Zero: etcd's default, see
-    /// [`ServeOptions::request_limit`].
+    /// [`MemberOptions::request_limit`].
     pub request_timeout: Duration,
     /// How long this member waits before creating a cluster in an empty data directory. If a peer from an existing
     /// cluster connects during the wait, this member joins that cluster instead. Zero: no wait.
@@ -274,7 +291,7 @@ pub struct ServeOptions {
     /// Maximum number of requests that wait for the replica. Applies separately to writes, linearizable reads, lease
     /// renewals and admin requests.
     pub requests_max: usize,
-    /// Limit on the writes that are not in the log yet, in bytes; see [`ServeOptions::write_limit`].
+    /// Limit on the writes that are not in the log yet, in bytes; see [`MemberOptions::write_limit`].
     pub write_bytes_max: usize,
     /// Maximum number of open client connections.
     pub connections_max: usize,
@@ -285,7 +302,7 @@ pub struct ServeOptions {
     /// Limit on the unsent events of one watch stream, in bytes. Further events are not buffered: the stream's watchers
     /// read them from the store later.
     pub watch_stream_bytes_max: usize,
-    /// Total memory for caches and buffers, in bytes. Determines the sizes in [`ServeOptions::memory_parts`], and the
+    /// Total memory for caches and buffers, in bytes. Determines the sizes in [`MemberOptions::memory_parts`], and the
     /// defaults that `kvorum-settings` computes for options such as `cache_bytes`.
     pub memory_budget: usize,
     /// Size of the store's memtable, in bytes. A full memtable is flushed.
@@ -307,12 +324,18 @@ pub struct ServeOptions {
     pub auth_token: AuthToken,
     /// The audit log.
     pub audit: AuditOptions,
+    /// How the cluster forms, and who leads it.
+    pub formation: FormationOptions,
+    /// The continuous backup, and the scrub.
+    pub backup: BackupOptions,
+    /// The running etcd that the cluster copies, if it is a standby.
+    pub standby: StandbyOptions,
 }
 
-impl Default for ServeOptions {
+impl Default for MemberOptions {
     fn default() -> Self {
         const MIB: usize = 1024 * 1024;
-        ServeOptions {
+        MemberOptions {
             name: "node-1".to_owned(),
             data_dir: PathBuf::from("data"),
             log_dir: None,
@@ -328,6 +351,7 @@ impl Default for ServeOptions {
             serve_when_voter: false,
             start_delay: Duration::ZERO,
             join: false,
+            force_new_cluster: None,
             listen_client: vec![Address::new("127.0.0.1", 2379)],
             listen_client_optional: Vec::new(),
             listen_peer: Address::new("127.0.0.1", 2380),
@@ -337,6 +361,7 @@ impl Default for ServeOptions {
             tls: kvorum_tls::ServerOptions::default(),
             peer_tls: kvorum_tls::PeerOptions::default(),
             allow_plaintext: false,
+            allow_plaintext_clients: false,
             election_timeout: Duration::from_millis(750),
             heartbeat_interval: Duration::from_millis(100),
             check_quorum: Duration::ZERO,
@@ -368,11 +393,14 @@ impl Default for ServeOptions {
             auth: AuthOptions::default(),
             auth_token: AuthToken::default(),
             audit: AuditOptions::default(),
+            formation: FormationOptions::default(),
+            backup: BackupOptions::default(),
+            standby: StandbyOptions::default(),
         }
     }
 }
 
-impl ServeOptions {
+impl MemberOptions {
     /// The initial members, including this one: `initial_cluster`, or this member alone.
     pub fn initial_members(&self) -> Vec<InitialMember> {
         match self.initial_cluster.is_empty() {
@@ -477,14 +505,13 @@ impl ServeOptions {
     /// Fails if an option is invalid or conflicts with another. The error describes the first such option and how to
     /// fix it, in one line.
     pub fn validate(&self) -> Result<(), OptionsError> {
-        self.validate_allowing(false)
+        self.validate_member()?;
+        self.backup.validate()?;
+        self.roster()?;
+        self.standby.validate()
     }
 
-    /// Like [`Self::validate`]. With `plaintext_clients`, client ports need no certificate.
-    ///
-    /// # Errors
-    /// See [`Self::validate`].
-    pub fn validate_allowing(&self, plaintext_clients: bool) -> Result<(), OptionsError> {
+    fn validate_member(&self) -> Result<(), OptionsError> {
         check_name("name", &self.name)?;
         self.validate_token()?;
         self.etcd.validate()?;
@@ -493,7 +520,7 @@ impl ServeOptions {
         if !self.has_peer_tls_only_for_calls() {
             self.peer_tls.validate().map_err(OptionsError)?;
         }
-        self.validate_listeners(plaintext_clients)?;
+        self.validate_listeners()?;
         self.validate_timing()?;
         require(!self.auth.token_ttl.is_zero(), || {
             "auth-token-ttl must be greater than 0, for example 5m".to_owned()
@@ -602,7 +629,7 @@ impl ServeOptions {
         self.initial_cluster.len() <= 1 && !self.join
     }
 
-    fn validate_listeners(&self, plaintext_clients: bool) -> Result<(), OptionsError> {
+    fn validate_listeners(&self) -> Result<(), OptionsError> {
         let is_nowhere = self.listen_client.is_empty() && self.etcd.listeners.is_empty();
         require(!is_nowhere, || "listen-client is empty; write host:port".into())?;
         let listeners = self.listen_client.iter().map(|a| ("listen-client", a));
@@ -617,7 +644,7 @@ impl ServeOptions {
                 "listen-peer" => (self.peer_tls.is_on(), "peer-cert-file"),
                 // Metrics contain no keys or values, so plaintext is permitted.
                 "listen-metrics" => (true, ""),
-                _ => (self.tls.is_on() || plaintext_clients, "cert-file"),
+                _ => (self.tls.is_on() || self.allow_plaintext_clients, "cert-file"),
             };
             // A member started with etcd's flags needs no `allow-plaintext`: an `http://` URL already asks for
             // plaintext.
@@ -747,6 +774,12 @@ pub(crate) fn require(holds: bool, message: impl FnOnce() -> String) -> Result<(
     } else {
         Err(OptionsError(message()))
     }
+}
+
+/// Fails with the name of the first option that is given.
+fn refuse_first(given: &[(&str, bool)], why: &str) -> Result<(), OptionsError> {
+    let mut given = given.iter();
+    given.try_for_each(|(option, is_given)| require(!is_given, || format!("{option} {why}")))
 }
 
 #[cfg(test)]

@@ -1,0 +1,148 @@
+//! Starts each thread and task of a member. When one of them fails or panics, the member ends.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+
+use kvorum_api::watching::{WatchDriver, WatchHandle};
+use kvorum_mvcc::LsmStore;
+use kvorum_node::{ApplyDriver, LogDriver, LogReader, Node};
+use kvorum_options::MemberOptions;
+use kvorum_options::backup::BackupOptions;
+use kvorum_wal::WalReader;
+
+use super::{Network, Wiring};
+use crate::directory::Directory;
+use crate::directory::log_disk::LogDisk;
+use crate::directory::space::{SpaceWatch, report_free_space};
+use crate::ending::{End, StartError};
+use crate::member::shutdown::{task, thread};
+use crate::threads::apply::{Applier, ApplyWork};
+use crate::threads::log::{FetchWork, LogWork, run_reader, run_writer};
+use crate::threads::log_metrics::LogMetrics;
+use crate::threads::replica::{self, Outlets};
+use crate::threads::scrub::Scrubber;
+
+/// A running thread, and the channel on which it waits.
+pub(super) struct Worker<Work> {
+    pub(super) work: mpsc::Sender<Work>,
+    pub(super) thread: JoinHandle<()>,
+}
+
+/// The running event loop of the replica.
+pub(super) struct ReplicaTask {
+    pub(super) stop: Arc<AtomicBool>,
+    /// Disconnects when the task ends.
+    pub(super) ended: mpsc::Receiver<()>,
+}
+
+pub(super) fn watch_space(
+    options: &MemberOptions,
+    directory: &Directory,
+    wiring: &Wiring,
+) -> Arc<SpaceWatch> {
+    let (log_need, store_need) = directory.needs(options);
+    wiring.runtime.spawn(report_free_space(
+        log_need.dir.clone(),
+        wiring.handle.clone(),
+        wiring.metrics.clone(),
+        wiring.notices.clone(),
+    ));
+    let space = Arc::new(SpaceWatch::new(log_need, store_need, wiring.inbox.clone()));
+    directory.log_disk.report_to(space.clone());
+    space
+}
+
+pub(super) fn log_writer(
+    log: LogDriver<LogDisk>,
+    space: Arc<SpaceWatch>,
+    wiring: &Wiring,
+) -> Result<Worker<LogWork>, StartError> {
+    let inbox = wiring.inbox.clone();
+    let metrics = LogMetrics::on(&wiring.metrics);
+    let (work, queue) = mpsc::channel();
+    let thread = thread("log", &wiring.ending, move || {
+        let ended = run_writer(log, &queue, &inbox, &space, &metrics);
+        ended.err().map(|error| End::Fatal(error.to_string()))
+    })?;
+    Ok(Worker { work, thread })
+}
+
+pub(super) fn log_reader(log: LogReader<LogDisk>, wiring: &Wiring) -> Result<Worker<FetchWork>, StartError> {
+    let inbox = wiring.inbox.clone();
+    let (work, queue) = mpsc::channel();
+    let thread = thread("log-reader", &wiring.ending, move || {
+        run_reader(&log, &queue, &inbox);
+        None
+    })?;
+    Ok(Worker { work, thread })
+}
+
+pub(super) fn applier(
+    driver: ApplyDriver<LsmStore>,
+    piece_bytes: usize,
+    watch: WatchHandle,
+    space: Arc<SpaceWatch>,
+    wiring: &Wiring,
+    network: &Network,
+) -> Result<Worker<ApplyWork>, StartError> {
+    let applier = Applier {
+        driver,
+        inbox: wiring.inbox.clone(),
+        port: wiring.port.clone(),
+        metrics: wiring.metrics.clone(),
+        watch,
+        built: network.built.clone(),
+        stage: network.stage.clone(),
+        wanted: Vec::new(),
+        metrics_at: 0,
+        flushed_told: 0,
+        full: false,
+        since_full: 0,
+        piece_bytes,
+        space,
+        defragmenting: Vec::new(),
+        rebuilder: network.rebuilder.clone(),
+    };
+    let (work, queue) = mpsc::channel();
+    let thread = thread("apply", &wiring.ending, move || {
+        applier.run(&queue).err().map(End::Fatal)
+    })?;
+    Ok(Worker { work, thread })
+}
+
+pub(super) fn watch_hub(
+    driver: WatchDriver<LsmStore>,
+    wiring: &Wiring,
+) -> Result<JoinHandle<()>, StartError> {
+    thread("watch", &wiring.ending, move || {
+        driver.run().err().map(|error| End::Fatal(error.to_string()))
+    })
+}
+
+/// The scrub takes no work. It ends when its channel is dropped.
+pub(super) fn scrub(
+    options: &BackupOptions,
+    log: WalReader<LogDisk>,
+    writer: &Worker<LogWork>,
+    applier: &Worker<ApplyWork>,
+    wiring: &Wiring,
+) -> Result<Worker<()>, StartError> {
+    let owners = (writer.work.clone(), applier.work.clone());
+    let (scrubber, work) = Scrubber::new(options, log, owners, &wiring.metrics);
+    let thread = thread("scrub", &wiring.ending, move || {
+        scrubber.run();
+        None
+    })?;
+    Ok(Worker { work, thread })
+}
+
+pub(super) fn replica(node: Node, outlets: Outlets, wiring: &Wiring) -> ReplicaTask {
+    let mailbox = wiring.mailbox.clone();
+    let stop = Arc::new(AtomicBool::new(false));
+    let ended = task("replica", &wiring.ending, &wiring.runtime, {
+        let stop = stop.clone();
+        async move { replica::run(node, &mailbox, outlets, &stop).await }
+    });
+    ReplicaTask { stop, ended }
+}
