@@ -12,6 +12,8 @@
 //! **To change what an entry does:** add a constant below with the next level, set [`FEATURE_LEVEL`] to it, ask
 //! `ClusterState::has` where the behaviours differ, and keep the old behaviour. It can go when no release runs it any
 //! more. Values in `kvorum_model::limits` that decide what an entry does are behaviour, too.
+//!
+//! Formats have their levels beside them: `Content::feature_level` for entries, `kvorum_store::lsm` for files.
 
 use kvorum_model::{Command, Setting};
 
@@ -55,9 +57,6 @@ pub(crate) const REVISION_TIMES: u32 = 6;
 
 /// From this level on, clients know a session by an ID that other clusters do not give out. Earlier versions do not know that ID.
 pub(crate) const MASKED_SESSIONS: u32 = 6;
-
-/// From this level on, the store keeps large values in files of their own. Earlier versions cannot open such a store.
-pub(crate) const VALUES_APART: u32 = 6;
 
 /// From this level on, the state has a mark of each term, so that members notice a term that was led twice.
 pub(crate) const TERMS_MARKED: u32 = 7;

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_model::{Error, Secret, limits};
+use kvorum_store::{StoreError, View};
 
 use crate::layout::{META, corrupt};
 use crate::records::{Fields, Write, id_key, prefixed};
-use crate::store::{StoreError, View};
 
 const JOIN_TOKEN: u8 = b'j';
 

@@ -14,8 +14,7 @@
 
 use bytes::Bytes;
 use kvorum_model::{EventKind, KeyRange, KeyValue, Revision};
-
-use crate::store::StoreError;
+use kvorum_store::StoreError;
 
 pub(crate) const AUTH: u8 = b'a';
 pub(crate) const DATA: u8 = b'd';

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kvorum_model::{Error, LeaseProof, LeaseRemainder, limits};
+use kvorum_store::{StoreError, View};
 
 use crate::layout::{LEASE, corrupt};
 use crate::records::{Fields, prefixed};
-use crate::store::{StoreError, View};
 
 const GRANT: u8 = b'g';
 const KEY: u8 = b'k';
@@ -325,7 +325,7 @@ fn id_of(stored: &[u8]) -> Result<i64, StoreError> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::store::{Batch, MemStore, Store};
+    use kvorum_store::{Batch, MemStore, Store};
 
     fn record(id: i64, ttl_s: i64, granted: u64) -> LeaseRecord {
         LeaseRecord {
@@ -392,7 +392,7 @@ mod tests {
         leases.moved(&a, 0, 7, &mut writes);
         leases.moved(&b, 0, 7, &mut writes);
         leases.moved(&a, 7, 8, &mut writes);
-        let store = MemStore::new();
+        let store = MemStore::lazy();
         store.write(Batch { writes, mark: 1 }).unwrap();
         let view = store.view();
         assert_eq!(stored_keys(&view, 7), Ok(vec![b.clone()]));

@@ -13,7 +13,7 @@
 //! - [`follow`] keeps it equal to a running etcd.
 //! - [`inspect`] answers the questions of people: folders, sizes, changes.
 //! - [`watch::Hub`] turns events into the answers of watch streams.
-//! - [`Store`] is what an engine must do for all of them.
+//! - [`Store`] is what an engine must do for all of them. It comes from `kvorum-store`, and is exported here with its engines.
 
 mod auth;
 mod cache;
@@ -23,20 +23,18 @@ mod features;
 pub mod follow;
 pub mod inspect;
 mod join_tokens;
-mod key_map;
 mod keys;
 mod layout;
 mod leases;
-pub mod lsm;
 mod machine;
 mod outcome;
 mod read;
 mod records;
+mod released;
 mod samples;
 mod sessions;
 mod snapshot;
 mod state;
-pub mod store;
 mod term_marks;
 mod terms;
 mod timeline;
@@ -46,8 +44,12 @@ pub use auth::{AuthChange, AuthState};
 pub use features::FEATURE_LEVEL;
 pub use join_tokens::{JoinToken, JoinTokens};
 pub use keys::Metadata;
+pub use kvorum_store::work::walk_at_most;
+pub use kvorum_store::{
+    Batch, LazyIter, LazyValue, LsmStore, MemStore, MemView, SimStore, Store, StoreError, StoreItem,
+    StoreIter, View, lsm,
+};
 pub use leases::{LeaseChange, LeaseRecord};
-pub use lsm::LsmStore;
 pub use machine::{
     Applied, ApplyEntry, ApplyOutcome, Fatal, Founding, Maintenance, MemoryLimit, OpenError, Options,
     Payload, RevisionEvents, SkipEntry, StateMachine, Unread,
@@ -56,14 +58,12 @@ pub use read::{
     HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Values,
     Wanted,
 };
+#[allow(deprecated)]
+pub use released::store;
 pub use snapshot::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, SnapshotReader,
     SnapshotSink, frame_bytes,
 };
 pub use state::{ClusterState, HISTORY_MS, Settings};
-pub use store::work::walk_at_most;
-pub use store::{
-    Batch, LazyIter, LazyValue, MemStore, MemView, SimStore, Store, StoreError, StoreItem, StoreIter, View,
-};
 pub use term_marks::TermMark;
 pub use terms::Terms;

@@ -3,9 +3,9 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use kvorum_store::{StoreError, StoreIter, View};
 
 use crate::layout::{META, corrupt};
-use crate::store::{StoreError, StoreIter, View};
 
 /// A write to the store.
 pub(crate) type Write = (Bytes, Option<Bytes>);

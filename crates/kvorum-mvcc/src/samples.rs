@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kvorum_model::Revision;
+use kvorum_store::StoreError;
 
 use crate::layout::corrupt;
 use crate::records::Fields;
 use crate::state::SAMPLES_KEY;
-use crate::store::StoreError;
 
 /// Entry time between two samples, in ms.
 const INTERVAL_MS: u64 = 60 * 1000;

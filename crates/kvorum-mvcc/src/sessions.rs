@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use kvorum_model::{DecodeError, Error, Reply, Revision, SessionRef, limits};
+use kvorum_store::{StoreError, View};
 
 use crate::layout::{SESSION, corrupt, session_key, session_reply_key};
 use crate::records::{Fields, prefixed};
-use crate::store::{StoreError, View};
 
 /// What a kept outcome takes beside its bytes.
 const KEPT_BYTES: usize = 64;

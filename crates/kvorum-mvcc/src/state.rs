@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kvorum_model::{Alarm, Command, MemberRecord, Revision, limits};
+use kvorum_store::{StoreError, View};
 
 use crate::features::{
     ETCD_SNAPSHOTS, FIRST_LEVEL, JOIN_TOKENS, LAG_REPORTS, MASKED_SESSIONS, REVISION_TIMES,
@@ -27,7 +28,6 @@ use crate::features::{
 use crate::join_tokens::JoinTokens;
 use crate::layout::{META, corrupt};
 use crate::records::{Fields, Write, id_key, prefixed};
-use crate::store::{StoreError, View};
 
 /// The newest format of the store that this version writes and reads.
 pub(crate) const FORMAT: u16 = 2;

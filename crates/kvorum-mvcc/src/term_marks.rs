@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use kvorum_store::{StoreError, View};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::records::{Fields, Write};
 use crate::state::TERM_MARKS_KEY;
-use crate::store::{StoreError, View};
 
 /// The first command of a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_store::StoreError;
 
 use crate::layout::corrupt;
 use crate::records::Fields;
 use crate::state::TERMS_KEY;
-use crate::store::StoreError;
 
 /// Most runs that are kept: the newest.
 const RUNS_MAX: usize = 256;

@@ -16,10 +16,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use kvorum_model::Revision;
+use kvorum_store::{StoreError, View};
 
 use crate::layout::{META, corrupt};
 use crate::records::{Fields, Write, id_key, prefixed};
-use crate::store::{StoreError, View};
 
 const OFFSET_KEY: Bytes = Bytes::from_static(&[META, b'w']);
 const MARK: u8 = b'r';

@@ -27,11 +27,11 @@ use kvorum_model::{
     Access, AuthCommand, Caller, Command, CompareTarget, Error, KeyRange, Permission, PutRequest, ROOT_ROLE,
     ROOT_USER, Reply, RequestOp, Secret, TxnRequest,
 };
+use kvorum_store::{StoreError, View};
 
 use crate::inspect::Scope;
 use crate::layout::{AUTH, corrupt};
 use crate::records::{Fields, prefixed, put_bytes, put_count};
-use crate::store::{StoreError, View};
 use grants::Grants;
 
 const STATE_KEY: Bytes = Bytes::from_static(&[AUTH, b's']);

@@ -1,9 +1,9 @@
 #![allow(clippy::unwrap_used)]
 
 use kvorum_model::{Compare, CompareResult, DeleteRangeRequest, RangeRequest};
+use kvorum_store::{Batch, MemStore, Store};
 
 use super::*;
-use crate::store::{Batch, MemStore, Store};
 
 /// A state, and everything that it wrote.
 #[derive(Default)]
@@ -450,12 +450,12 @@ fn the_store_holds_everything() {
         name: "gone".to_owned(),
     });
     auth.does(permit("r", Access::ReadWrite, "x", "\0"));
-    let store = MemStore::new();
+    let store = MemStore::lazy();
     let writes = std::mem::take(&mut auth.writes);
     store.write(Batch { writes, mark: 1 }).unwrap();
     assert_eq!(AuthState::load(&store.view()).unwrap(), auth.state);
     assert_eq!(
-        AuthState::load(&MemStore::new().view()).unwrap(),
+        AuthState::load(&MemStore::lazy().view()).unwrap(),
         AuthState::default()
     );
 }

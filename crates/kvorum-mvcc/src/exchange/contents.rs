@@ -4,6 +4,7 @@ use std::ops::Bound;
 use std::path::PathBuf;
 
 use kvorum_model::{EventKind, KeyValue, Revision};
+use kvorum_store::{Store, StoreError, View};
 
 use super::{Extras, Retention, Version};
 use crate::layout::{
@@ -13,7 +14,6 @@ use crate::layout::{
 use crate::leases::stored_leases;
 use crate::read::ReadView;
 use crate::records::prefixed;
-use crate::store::{Store, StoreError, View};
 
 /// One consistent state, for an export. Its methods may block, and keep the view from expiring.
 pub trait Contents: Send {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kvorum_model::{EventKind, Revision, limits};
+use kvorum_store::{Batch, Store, StoreError, View};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Extras, Retention, Version};
@@ -20,7 +21,6 @@ use crate::leases::{LeaseRecord, attachment_write, grant_write};
 use crate::machine::{OpenError, Options, StateMachine};
 use crate::records::{Write, prefixed};
 use crate::state::{ClusterState, STATE_KEY, State};
-use crate::store::{Batch, Store, StoreError, View};
 
 const BATCH_BYTES: usize = 1 << 20;
 /// Term and index at which a loaded state stands. It is beyond the first entry of a new cluster's log, so that no member

@@ -2,13 +2,13 @@
 
 use bytes::{BufMut, Bytes};
 use kvorum_model::{Event, EventKind, KeyValue, Secret};
+use kvorum_store::StoreError;
 
 use super::{Contact, Following, Phase, Proof, Step};
 use crate::auth::{put_permissions, read_permissions};
 use crate::exchange::{Account, Accounts};
 use crate::layout::corrupt;
 use crate::records::{Fields, put_bytes, put_count};
-use crate::store::StoreError;
 
 const CHANGES: u8 = 1;
 const LEASES: u8 = 2;

@@ -12,12 +12,12 @@ mod codec;
 
 use bytes::Bytes;
 use kvorum_model::{Event, Revision};
+use kvorum_store::{StoreError, View};
 
 pub(crate) use self::codec::Part;
 use crate::exchange::Accounts;
 use crate::layout::META;
 use crate::records::{Write, id_key, prefixed};
-use crate::store::{StoreError, View};
 
 const FOLLOWING_KEY: Bytes = Bytes::from_static(&[META, b'f']);
 const PART: u8 = b'p';

@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, Revision};
+use kvorum_store::StoreError;
 
 use super::walk::Work;
 use super::{Inspector, Items, Part, Scope, rest, successor};
 use crate::keys::{KeysAt, Metadata};
 use crate::read::ReadError;
-use crate::store::StoreError;
 
 /// A key or a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,6 +16,7 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, Revision};
+use kvorum_store::{Store, StoreError, StoreIter, View};
 
 pub use self::folders::{Child, Folder};
 pub use self::past::{Difference, Span, Version};
@@ -24,7 +25,6 @@ pub use self::usage::{Size, Usage};
 use self::walk::{Work, each_key};
 use crate::keys::{KeysAt, Metadata, Packed};
 use crate::read::{ReadError, ReadView, check_bounds, check_revision};
-use crate::store::{Store, StoreError, StoreIter, View};
 use crate::timeline::Times;
 
 /// An answer ends after the item with which its keys and values reach this size, in bytes.

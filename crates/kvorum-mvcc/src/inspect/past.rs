@@ -4,13 +4,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_model::{Error, EventKind, KeyValue, Revision};
+use kvorum_store::StoreError;
 
 use super::walk::{Record, Versions, Work, each_key};
 use super::{Inspector, Items, Part, Scope};
 use crate::keys::Metadata;
 use crate::layout::{corrupt, data_key, history_key, read_change, read_record};
 use crate::read::{ReadError, check_revision};
-use crate::store::StoreError;
 
 /// A put or a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, Revision};
+use kvorum_store::StoreError;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::walk::{Versions, Work, each_key};
 use super::{Inspector, Scope};
-use crate::store::StoreError;
 
 /// The finest step, in bytes.
 const STEP_MIN: u64 = if cfg!(test) { 1 } else { 32 * 1024 };

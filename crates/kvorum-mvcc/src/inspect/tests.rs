@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 
 use kvorum_model::{Command, DeleteRangeRequest, Envelope, Origin, PutRequest};
+use kvorum_store::MemStore;
 use kvorum_testkit::Random;
 
 use super::*;
 use crate::machine::{ApplyEntry, Options, Payload, StateMachine};
-use crate::store::MemStore;
 
 const WALL_MS: u64 = 1_800_000_000_000;
 
@@ -23,7 +23,7 @@ struct World {
 impl World {
     fn new() -> World {
         let mut world = World {
-            machine: StateMachine::open(MemStore::default(), Options::default()).unwrap(),
+            machine: StateMachine::open(MemStore::lazy(), Options::default()).unwrap(),
             changes: Vec::new(),
             time_ms: 0,
         };

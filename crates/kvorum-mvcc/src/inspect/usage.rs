@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use kvorum_store::StoreError;
 
 use super::walk::{Work, each_key};
 use super::{ANSWER_BYTES_MAX, Inspector, Part, Scope};
 use crate::read::ReadError;
-use crate::store::StoreError;
 
 /// The work for counting the history exactly, for a part of the survey, and for the live keys.
 const EXACT_STEPS: u64 = if cfg!(test) { 40 } else { 30_000 };

@@ -4,13 +4,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
+use kvorum_store::{StoreError, StoreIter, work};
 
 use super::{Flow, Source};
 use crate::keys::Metadata;
 use crate::layout::{
     after, corrupt, data_bounds, data_key, data_prefix, raw_key, read_record, split_data_key,
 };
-use crate::store::{StoreError, StoreIter, work};
 
 /// Versions that are stepped over before a search, which costs as much as about this many steps.
 const STEPS_PER_SEARCH: u64 = if cfg!(test) { 2 } else { 96 };

@@ -20,11 +20,13 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, Revision};
+use kvorum_store::{KeyMap, NODE_LEN_MAX, StoreError};
 
 use self::latest::Latest;
 pub use self::latest::Metadata;
-use crate::key_map::KeyMap;
-use crate::store::StoreError;
+
+/// Tests need deep trees.
+type KeySet = KeyMap<Latest, { if cfg!(test) { 8 } else { NODE_LEN_MAX } }>;
 
 /// Changes that are kept for readers of older revisions.
 const RECENT_MAX: usize = if cfg!(test) { 64 } else { 64 * 1024 };
@@ -64,7 +66,7 @@ pub(crate) struct LiveKeys(RwLock<Option<Gathered>>);
 
 #[derive(Debug)]
 struct Gathered {
-    set: KeyMap<Latest>,
+    set: KeySet,
     /// The last changes in `set`, the oldest first.
     recent: VecDeque<LifeChange>,
     recent_bytes: usize,
@@ -75,7 +77,7 @@ struct Gathered {
 /// The keys while they are gathered, in order: those below `end` are complete.
 #[derive(Debug, Default)]
 pub(crate) struct Gathering {
-    set: KeyMap<Latest>,
+    set: KeySet,
     /// A place in the store.
     pub end: Vec<u8>,
 }
@@ -285,7 +287,7 @@ fn change_bytes(change: &LifeChange) -> usize {
 }
 
 impl KeysAt<'_> {
-    fn set(&self) -> &KeyMap<Latest> {
+    fn set(&self) -> &KeySet {
         &self.keys.as_ref().expect("checked at the beginning").set
     }
 

@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 use kvorum_model::{Error, KeyValue, RangeRequest, RangeResponse, Reply, SortOrder, SortTarget, limits};
+use kvorum_store::{StoreError, View};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::core::Core;
@@ -17,7 +18,6 @@ use crate::features::READS_NOT_REPLICATED;
 use crate::layout::{corrupt, data_key, read_record};
 use crate::outcome::{fits, shorten, shorten_to_outline, without_records};
 use crate::read::{ReadError, answer_range, drop_value, kv_bytes, takes_first};
-use crate::store::{StoreError, View};
 
 /// Memory for pieces of values while records are sorted by value, in bytes.
 const SORT_BYTES: usize = if cfg!(test) { 2 } else { 8 << 20 };

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kvorum_model::{
     Alarm, Caller, Command, Envelope, Error, Origin, Reply, RequestOp, Revision, Setting, limits,
 };
+use kvorum_store::{Batch, Store, StoreError, View};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::core::Core;
@@ -23,7 +24,6 @@ use crate::read::ReadError;
 use crate::records::Write;
 use crate::sessions::{Admission, Ran};
 use crate::state::{CONFIGURATION_KEY, STATE_KEY};
-use crate::store::{Batch, Store, StoreError, View};
 
 /// An answer that is to be read from history once its batch is published.
 struct ToRead {

@@ -7,6 +7,7 @@ use kvorum_model::{
     DeleteRangeRequest, DeleteRangeResponse, Error, Event, EventKind, KeyRange, KeyValue, LeaseProof,
     PutRequest, PutResponse, RangeRequest, Reply, Revision,
 };
+use kvorum_store::{Store, StoreError, View};
 
 use super::core::{Core, check_key};
 use crate::cache::{Head, hash_of};
@@ -14,7 +15,6 @@ use crate::events::RevisionEvents;
 use crate::keys::{KeyWrite, Metadata};
 use crate::layout::{REVISION_BYTES, write_delete, write_put};
 use crate::read::{ReadError, Source, check_bounds, drop_value, kv_bytes};
-use crate::store::{Store, StoreError, View};
 
 /// Keys of a range that are found before they are deleted.
 const DELETE_AT_ONCE: usize = if cfg!(test) { 2 } else { 4096 };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{Error, Reply, Revision, limits};
+use kvorum_store::{Store, StoreError, View};
 
 use super::answer::Answer;
 use super::changes::NextRevision;
@@ -26,7 +27,6 @@ use crate::read::{Shared, newest};
 use crate::samples::Samples;
 use crate::sessions::Sessions;
 use crate::state::{ClusterState, State};
-use crate::store::{Store, StoreError, View};
 use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Timeline;

@@ -4,12 +4,12 @@
 
 use bytes::Bytes;
 use kvorum_model::{Error, Reply};
+use kvorum_store::{StoreError, View};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use super::core::Core;
 use crate::features::FIRST_LEVEL;
 use crate::outcome::outline;
-use crate::store::{StoreError, View};
 
 /// Bytes that are gathered before they are hashed.
 const BUFFER_BYTES: usize = if cfg!(test) { 256 } else { 128 * 1024 };

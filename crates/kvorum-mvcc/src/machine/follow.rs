@@ -12,12 +12,12 @@ use kvorum_model::{
     AuthCommand, Command, DeleteRangeRequest, Error, Event, EventKind, KeyRange, PutRequest, Reply, Revision,
     limits,
 };
+use kvorum_store::{Store, StoreError, View};
 
 use super::core::Core;
 use crate::follow::{Contact, Following, Part, Phase, Proof, Step};
 use crate::leases::LeaseRecord;
 use crate::read::ReadError;
-use crate::store::{Store, StoreError, View};
 
 /// The result of a step that does not count: another one came first, or it is malformed.
 const IGNORED: Result<Reply, Error> = Err(Error::SessionExpired);

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{MemberRecord, Revision};
+use kvorum_store::{Batch, Store, StoreError};
 
 use super::StateMachine;
 use crate::follow::Following;
 use crate::state::{CONFIGURATION_KEY, ClusterState, STATE_KEY};
-use crate::store::{Batch, Store, StoreError};
 
 /// What a new cluster begins with, beside the keys, history, leases, users and sessions of the old one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, Revision};
+use kvorum_store::{StoreError, View};
 
 use crate::layout::{after, data_bounds, split_data_key};
 use crate::read::{Found, RawScan, scan_between};
-use crate::store::{StoreError, View};
 
 /// A walk over so many records without a live key is worth remembering. (Tests remember every one.)
 const WALK_MIN: u64 = if cfg!(test) { 2 } else { 1024 };

@@ -33,6 +33,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kvorum_model::{DecodeError, Error, Origin, Reply, Revision};
+use kvorum_store::{Batch, Store, StoreError, View};
 
 use self::core::Core;
 use crate::auth::{AuthChange, AuthState};
@@ -49,7 +50,6 @@ use crate::sessions::Sessions;
 use crate::state::{
     CONFIGURATION_KEY, ClusterState, FORMAT, SAMPLES_KEY, STATE_KEY, State, StateError, TERMS_KEY,
 };
-use crate::store::{Batch, Store, StoreError, View};
 use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Timeline;

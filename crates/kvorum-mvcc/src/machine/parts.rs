@@ -6,10 +6,11 @@
 
 use std::ops::Bound;
 
+use kvorum_store::{Batch, Store, StoreError, View};
+
 use super::core::Core;
 use crate::layout::{DATA, HISTORY, corrupt, data_key, history_key, read_change};
 use crate::state::State;
-use crate::store::{Batch, Store, StoreError, View};
 
 /// Changes that are rolled back in one batch.
 const ROLL_BACK_CHANGES: usize = if cfg!(test) { 2 } else { 4096 };

@@ -8,13 +8,13 @@
 
 use bytes::Bytes;
 use kvorum_model::{Command, Envelope, RequestOp, Revision, TxnRequest};
+use kvorum_store::{StoreError, View};
 
 use super::ApplyEntry;
 use super::core::{Core, cached_head, check_key};
 use crate::cache::{Head, hash_of};
 use crate::keys::Metadata;
 use crate::read::point_at;
-use crate::store::{StoreError, View};
 
 /// Maximum number of keys that are prefetched for one batch.
 const KEYS_MAX: usize = 64 * 1024;

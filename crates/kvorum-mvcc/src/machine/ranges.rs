@@ -7,13 +7,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
+use kvorum_store::{StoreError, View};
 
 use super::core::Core;
 use super::gaps::LiveScan;
 use crate::cache::hash_of;
 use crate::layout::{corrupt, read_record};
 use crate::read::{Found, Source, Visit, newest, scan_at};
-use crate::store::{StoreError, View};
 
 impl<V: View> Core<V> {
     fn each_record(

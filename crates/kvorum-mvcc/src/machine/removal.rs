@@ -11,11 +11,11 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use kvorum_model::{EventKind, Revision};
+use kvorum_store::{StoreError, View};
 
 use crate::layout::{data_key, history_key, read_change};
 use crate::records::Fields;
 use crate::state::REMOVAL_KEY;
-use crate::store::{StoreError, View};
 
 /// Most records of one step, whatever the rate limit allows.
 pub(super) const STEP_RECORDS_MAX: u64 = 1000;

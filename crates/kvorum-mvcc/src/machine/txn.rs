@@ -8,10 +8,10 @@ use bytes::Bytes;
 use kvorum_model::{
     Error, KeyRange, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
+use kvorum_store::{Store, View};
 
 use super::core::{Core, check_key};
 use crate::read::{ReadError, Source, check_bounds, check_revision_in_txn, holds};
-use crate::store::{Store, View};
 
 /// The keys that the operations of a transaction have written so far.
 #[derive(Default)]

@@ -7,6 +7,7 @@ use kvorum_model::{
     Command, DeleteRangeRequest, DeleteRangeResponse, KeyRange, KeyValue, Origin, PutRequest, PutResponse,
     RangeRequest, RangeResponse, Reply, RequestOp, ResponseOp, Revision, SortTarget, TxnRequest, TxnResponse,
 };
+use kvorum_store::Store;
 
 use super::Applied;
 use super::txn::chosen;
@@ -14,7 +15,6 @@ use crate::read::{
     Place, ReadError, ReadView, Reserve, Source, Values, WithPlaceholders, answer_range,
     check_revision_in_txn, kv_bytes,
 };
-use crate::store::Store;
 
 /// The flag asks for placeholders.
 type Read = dyn Fn(&Reply, bool, &Reserve<'_>) -> Result<Reply, ReadError> + Send + Sync;

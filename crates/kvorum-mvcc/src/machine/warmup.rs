@@ -6,11 +6,12 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use kvorum_store::{StoreError, View};
+
 use super::core::Core;
 use crate::cache::{KeyFilter, hash_of};
 use crate::keys::{Gathering, Metadata};
 use crate::layout::{DATA, after, raw_key, read_record, split_data_key};
-use crate::store::{StoreError, View};
 
 /// Records that one step walks over: well below a millisecond.
 const STEP_RECORDS: usize = 256;

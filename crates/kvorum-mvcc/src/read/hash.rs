@@ -17,6 +17,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use kvorum_model::{Error, EventKind, KeyRange, KeyValue, Revision};
+use kvorum_store::{Store, StoreError, View};
 
 use super::{Found, ReadError, ReadView, scan_at};
 use crate::layout::{
@@ -24,7 +25,6 @@ use crate::layout::{
     split_data_key,
 };
 use crate::state::REMOVAL_KEY;
-use crate::store::{Store, StoreError, View};
 
 const BUCKET: &[u8] = b"key";
 const TOMBSTONE: u8 = b't';

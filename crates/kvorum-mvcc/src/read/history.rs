@@ -4,12 +4,12 @@
 use std::ops::{Bound, RangeInclusive};
 
 use kvorum_model::{Event, EventKind, KeyValue, Revision};
+use kvorum_store::{LazyValue, Store, StoreError, View};
 
 use super::{ReadError, ReadView};
 use crate::cache::detached;
 use crate::events::event_bytes;
 use crate::layout::{Change, corrupt, data_key, history_key, read_change, read_record, record_sub};
-use crate::store::{LazyValue, Store, StoreError, View};
 
 /// The size of a block of the store. A larger value is most of the buffer that it lies in.
 const BLOCK_BYTES: usize = 4096;

@@ -4,13 +4,12 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
+use kvorum_store::{LazyIter, Store, StoreError, View, work};
 
 use super::{Found, ReadView, Visit, scan_at};
 use crate::cache::{Head, hash_of};
 use crate::keys::{Metadata, Packed};
 use crate::layout::{DATA, corrupt, data_key, push_data_prefix, read_record, split_data_key};
-use crate::store::work;
-use crate::store::{LazyIter, Store, StoreError, View};
 
 /// Records that are walked over on the way to one key before it is searched for, see `STEPS_BEFORE_SEEK`.
 const STEPS_MAX: usize = 96;

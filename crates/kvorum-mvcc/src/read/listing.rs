@@ -3,11 +3,11 @@
 use std::ops::ControlFlow;
 
 use kvorum_model::{KeyValue, RangeRequest};
+use kvorum_store::{Store, StoreError};
 
 use super::answer::{drop_value, is_plain};
 use super::{ReadError, ReadView, Source, check_bounds, check_revision};
 use crate::keys::Metadata;
-use crate::store::{Store, StoreError};
 
 /// Computes the encoded size of a record from the size of its key and its metadata, in bytes.
 pub type Measure = fn(usize, &Metadata) -> usize;

@@ -11,6 +11,7 @@ mod values;
 mod view;
 
 use kvorum_model::{Error, KeyRange, KeyValue, Revision, limits};
+use kvorum_store::StoreError;
 
 pub(crate) use answer::{answer_range, drop_value, holds, takes_first};
 pub use hash::KeyspaceHash;
@@ -24,8 +25,6 @@ pub use values::Values;
 pub(crate) use values::WithPlaceholders;
 pub use view::{Page, ReadView, Reader};
 pub(crate) use view::{Published, Shared};
-
-use crate::store::StoreError;
 
 /// Asks for memory while an answer is read. It is called with the size of the records whenever they exceed the last limit,
 /// and returns the new limit. Both are in bytes.

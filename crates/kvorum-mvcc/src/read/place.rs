@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
+use kvorum_store::StoreError;
 
 use super::{Found, Source, Visit};
-use crate::store::StoreError;
 
 /// The revision before a transaction, with the changes of its earlier operations. A transaction writes each key once, so the
 /// record of a put is that of the next revision.

@@ -4,12 +4,11 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
+use kvorum_store::{LazyIter, StoreError, View, work};
 
 use crate::cache::KeyFilter;
 use crate::keys::Metadata;
 use crate::layout::{after, data_bounds, data_key, data_prefix, is_live, read_record, split_data_key};
-use crate::store::work;
-use crate::store::{LazyIter, StoreError, View};
 
 /// Versions of one key that are walked over before the rest of them is jumped over. A jump opens the range anew, which
 /// costs as much as about this many steps (measured: 70 us against 0.75 us): at worst, twice the better of the two.

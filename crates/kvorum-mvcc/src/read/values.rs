@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{Error, KeyRange, KeyValue, Revision};
+use kvorum_store::{Store, StoreError};
 
 use super::{Found, ReadError, Reader, Source, Visit};
-use crate::store::{Store, StoreError};
 
 type ReadVersion = dyn Fn(&[u8], Revision) -> Result<Option<KeyValue>, StoreError> + Send + Sync;
 

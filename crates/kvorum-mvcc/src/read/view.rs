@@ -9,6 +9,7 @@ use kvorum_model::{
     Alarm, KeyRange, KeyValue, RangeRequest, RangeResponse, RequestOp, ResponseOp, Revision, TxnRequest,
     TxnResponse,
 };
+use kvorum_store::{Store, StoreError, View};
 
 use super::{
     ReadError, Reserve, Scan, Source, Visit, answer_range, check_bounds, check_revision, drop_value, holds,
@@ -23,7 +24,6 @@ use crate::keys::{LiveKeys, Waiting};
 use crate::layout::{data_key, read_record};
 use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
 use crate::state::{ClusterState, State};
-use crate::store::{Store, StoreError, View};
 use crate::term_marks::{TermMark, TermMarks};
 use crate::terms::Terms;
 use crate::timeline::Times;

@@ -19,8 +19,9 @@ pub use format::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotHeader, frame_byte
 pub use reader::SnapshotReader;
 pub use sink::{SnapshotCheck, SnapshotSink};
 
+use kvorum_store::StoreError;
+
 use crate::machine::OpenError;
-use crate::store::StoreError;
 
 /// Why a snapshot cannot be taken in.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

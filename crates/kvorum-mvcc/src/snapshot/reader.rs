@@ -3,12 +3,12 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use kvorum_store::{Store, StoreError, View};
 
 use super::SnapshotHeader;
 use super::format::{ChunkWriter, Hash, end_frame};
 use crate::machine::StateMachine;
 use crate::read::{Published, ReadView};
-use crate::store::{Store, StoreError, View};
 
 /// Yields the frames of a snapshot, one a call; on any thread, while entries are applied elsewhere.
 ///

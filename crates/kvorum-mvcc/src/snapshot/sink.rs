@@ -1,12 +1,12 @@
 //! Checking a snapshot's frames, and loading them into a new store.
 
 use bytes::Bytes;
+use kvorum_store::{Batch, Store, View};
 
 use super::format::{Frame, Hash, closing_hash};
 use super::{SnapshotError, SnapshotHeader};
 use crate::machine::{Options, StateMachine};
 use crate::state::STATE_KEY;
-use crate::store::{Batch, Store, View};
 
 /// Verifies the frames of one snapshot in their order. A refused frame changes nothing, so the right one may follow.
 #[derive(Debug, Default)]

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use kvorum_model::{Command, PutRequest};
+use kvorum_store::{Batch, MemStore, Store};
 
 use super::*;
 use crate::machine::tests::{entry, put};
 use crate::machine::{Options, StateMachine};
-use crate::store::{Batch, MemStore, Store};
 
 fn machine(keys: usize, value_bytes: usize) -> StateMachine<MemStore> {
-    let mut machine = StateMachine::open(MemStore::new(), Options::default()).unwrap();
+    let mut machine = StateMachine::open(MemStore::lazy(), Options::default()).unwrap();
     for n in 0..keys {
         let value = Bytes::from(vec![n as u8; value_bytes]);
         let command = Command::Put(PutRequest {
@@ -32,7 +32,7 @@ fn frames(machine: &StateMachine<MemStore>) -> Vec<Bytes> {
 }
 
 fn sink() -> SnapshotSink<MemStore> {
-    SnapshotSink::new(MemStore::new()).unwrap()
+    SnapshotSink::new(MemStore::lazy()).unwrap()
 }
 
 fn install(frames: &[Bytes]) -> Result<StateMachine<MemStore>, SnapshotError> {
@@ -227,7 +227,7 @@ fn records(frames: &[Bytes]) -> u64 {
 
 #[test]
 fn only_an_empty_store_takes_a_snapshot() {
-    let used = MemStore::new();
+    let used = MemStore::lazy();
     used.write(Batch {
         writes: vec![],
         mark: 1,
@@ -243,7 +243,7 @@ fn only_an_empty_store_takes_a_snapshot() {
 #[test]
 fn a_full_store_refuses_a_chunk_and_says_so() {
     let frames = frames(&machine(10, 10));
-    let store = MemStore::new();
+    let store = MemStore::lazy();
     store.set_fault(Some(StoreError::NoSpace));
     let mut sink = SnapshotSink::new(store).unwrap();
     sink.push(frames[0].clone()).unwrap();

@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use kvorum_model::{Error, Event, Revision};
+use kvorum_store::Store;
 
 use super::{Hub, StreamId, WatcherId};
 use crate::read::{ReadError, ReadView, Wanted};
-use crate::store::Store;
 
 type Read = dyn Fn(RangeInclusive<u32>, usize) -> Result<(Vec<Event>, u32), ReadError> + Send + Sync;
 

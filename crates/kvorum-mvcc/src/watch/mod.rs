@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kvorum_model::{Error, Event, KeyRange, Revision, limits};
+use kvorum_store::Store;
 
 use self::index::Index;
 pub use self::large::LargeRevision;
@@ -35,7 +36,6 @@ use self::ring::Ring;
 use self::stream::{Delivery, Room, Stream, Watcher};
 use crate::events::{RevisionEvents, event_bytes};
 use crate::read::{ReadError, ReadView, Reader, Wanted};
-use crate::store::Store;
 
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use kvorum_model::{Event, Revision};
+use kvorum_store::Store;
 
 use super::{Hub, WatcherId};
 use crate::events::{RevisionEvents, event_bytes, lacks_previous};
 use crate::read::{ReadView, RequestedEvent};
-use crate::store::Store;
 
 /// A revision with more bytes of previous records stays incomplete. Its watchers read it from history, in parts.
 const REVISION_BYTES_MAX: usize = 4 << 20;

@@ -107,7 +107,7 @@ fn a_permission_that_goes_between_proposal_and_apply_is_gone() {
         by(13, None, put("own/a", "2")),
         by(14, Some(("root", 8)), put("own/a", "3")),
     ]);
-    let mut whole = open(MemStore::new());
+    let mut whole = open(MemStore::lazy());
     let answers = results(&mut whole, &entries);
     assert!(answers[..9].iter().all(Result::is_ok), "{answers:?}");
     assert_eq!(
@@ -123,7 +123,7 @@ fn a_permission_that_goes_between_proposal_and_apply_is_gone() {
     let value = whole.reader().view().get(b"own/a").unwrap().unwrap().value;
     assert_eq!(value, "3");
 
-    let (mut one_by_one, mut one_by_one_answers) = (open(MemStore::new()), Vec::new());
+    let (mut one_by_one, mut one_by_one_answers) = (open(MemStore::lazy()), Vec::new());
     for (number, entry) in entries.iter().enumerate() {
         if number % 3 == 0 {
             // A restart, from what was flushed.
@@ -136,9 +136,9 @@ fn a_permission_that_goes_between_proposal_and_apply_is_gone() {
     assert_eq!(one_by_one.digest(), whole.digest());
 
     for cut in [7, 9, 12] {
-        let mut sender = open(MemStore::new());
+        let mut sender = open(MemStore::lazy());
         results(&mut sender, &entries[..cut]);
-        let (mut frames, mut sink) = (sender.snapshot(), SnapshotSink::new(MemStore::new()).unwrap());
+        let (mut frames, mut sink) = (sender.snapshot(), SnapshotSink::new(MemStore::lazy()).unwrap());
         while let Some(frame) = frames.next_frame().unwrap() {
             sink.push(frame).unwrap();
         }
@@ -155,13 +155,13 @@ fn a_permission_that_goes_between_proposal_and_apply_is_gone() {
 /// Views show users, roles and permissions as of the same entry as keys; the digest covers them.
 #[test]
 fn views_and_digests_cover_users() {
-    let (mut machine, entries) = (open(MemStore::new()), setup());
+    let (mut machine, entries) = (open(MemStore::lazy()), setup());
     let before = machine.reader().view();
     results(&mut machine, &entries);
     assert!(!before.auth().is_enabled());
     let after = machine.reader().view().auth();
     assert_eq!((after.is_enabled(), after.revision()), (true, 7));
-    let mut other = open(MemStore::new());
+    let mut other = open(MemStore::lazy());
     let mut changed = setup();
     changed[5] = by(6, None, auth(permission(Access::Read)));
     results(&mut other, &changed);
@@ -193,7 +193,7 @@ fn logins_reach_every_member_in_order() {
         by(13, None, auth(AuthCommand::Disable)),
         by(14, Some(("root", 8)), auth(AuthCommand::Disable)),
     ]);
-    let outcome = open(MemStore::new()).apply(&entries).unwrap();
+    let outcome = open(MemStore::lazy()).apply(&entries).unwrap();
     let token = Secret(Bytes::from_static(b"abc.8"));
     let answers: Vec<_> = outcome.replies[7..]
         .iter()
@@ -239,7 +239,7 @@ fn a_session_is_its_users() {
         in_session(11, session, None, own()),
         in_session(12, session, Some(("me", 7)), own()),
     ]);
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let answers = results(&mut machine, &entries);
     let expired = Err(Error::SessionExpired);
     assert_eq!(answers[7], Ok(Reply::Registered(8)));

@@ -3,6 +3,7 @@
 use std::ops::{Bound, ControlFlow};
 
 use kvorum_model::{Command, CommandLimits, Event, RangeRequest, Reply, Revision, Setting};
+use kvorum_store::{MemStore, Store, View};
 
 use super::model::Model;
 use super::{entry, open, open_with, random};
@@ -12,7 +13,6 @@ use crate::machine::{ApplyEntry, StateMachine};
 use crate::read::{ReadError, Wanted};
 use crate::snapshot::SnapshotSink;
 use crate::state::REMOVAL_KEY;
-use crate::store::{MemStore, Store, View};
 use kvorum_testkit::Random;
 
 struct Run {
@@ -35,7 +35,7 @@ impl Run {
         let mut run = Run {
             rng: Random::new(seed),
             model: Model::new(),
-            machine: open_with(MemStore::new(), cache_bytes),
+            machine: open_with(MemStore::lazy(), cache_bytes),
             log: Vec::new(),
             digests: Vec::new(),
             now_ms: 0,
@@ -222,7 +222,7 @@ impl Run {
     /// The state goes into a snapshot and comes out of it.
     fn snapshot(&mut self) {
         let mut reader = self.machine.snapshot();
-        let mut sink = SnapshotSink::new(MemStore::new()).unwrap();
+        let mut sink = SnapshotSink::new(MemStore::lazy()).unwrap();
         while let Some(frame) = reader.next_frame().unwrap() {
             sink.push(frame).unwrap();
         }
@@ -319,7 +319,7 @@ fn the_machine_without_a_cache_is_the_model() {
 /// More keys than the cache holds, created after the filter was complete: each is found again, and none twice.
 #[test]
 fn keys_written_after_the_warm_up_are_found() {
-    let mut machine = open_with(MemStore::new(), 0);
+    let mut machine = open_with(MemStore::lazy(), 0);
     machine.maintenance(0).unwrap();
     let put = |n: u64| super::put(&format!("{}", n % 500), &format!("{n}"));
     for n in 0..1_500 {
@@ -339,7 +339,7 @@ fn keys_written_after_the_warm_up_are_found() {
 #[test]
 fn a_put_reads_the_previous_record_only_if_it_is_wanted() {
     for reads_previous in [false, true] {
-        let mut machine = open_with(MemStore::new(), 0);
+        let mut machine = open_with(MemStore::lazy(), 0);
         machine.maintenance(0).unwrap();
         machine.apply(&[entry(1, super::put("a", "1"))]).unwrap();
         let writes = vec![(crate::layout::data_key(b"a", 2), None)];
@@ -353,7 +353,7 @@ fn a_put_reads_the_previous_record_only_if_it_is_wanted() {
 
 #[test]
 fn the_warm_up_overtakes_a_load_of_ascending_keys() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     for n in 1..=4_000 {
         machine
             .apply(&[entry(n, super::put(&format!("{n:04}"), "1"))])
@@ -372,7 +372,7 @@ fn the_warm_up_overtakes_a_load_of_ascending_keys() {
 
 #[test]
 fn the_warm_up_finds_the_sizes_of_values_that_it_does_not_read() {
-    let (mut machine, sizes) = (open(MemStore::new()), [0, 11, 12, 10_000]);
+    let (mut machine, sizes) = (open(MemStore::lazy()), [0, 11, 12, 10_000]);
     for (index, bytes) in (1..).zip(sizes) {
         let put = super::put(&bytes.to_string(), &"v".repeat(bytes));
         machine.apply(&[entry(index, put)]).unwrap();
@@ -388,7 +388,7 @@ fn the_warm_up_finds_the_sizes_of_values_that_it_does_not_read() {
 /// A reader is in the way when a key is created, and then the keys are gathered: the index gets the key once.
 #[test]
 fn a_key_created_before_the_warm_up_is_indexed_once() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let shared = std::sync::Arc::clone(&machine.shared);
     let busy = shared.keys.busy();
     machine.apply(&[entry(1, super::put("a", "1"))]).unwrap();
@@ -445,7 +445,7 @@ fn readable(machine: &StateMachine<MemStore>) -> Vec<(bytes::Bytes, bytes::Bytes
 }
 
 fn open_copy(machine: &StateMachine<MemStore>) -> StateMachine<MemStore> {
-    let store = MemStore::new();
+    let store = MemStore::lazy();
     store.ingest(stored(machine.store())).unwrap();
     open(store)
 }
@@ -455,7 +455,7 @@ fn open_copy(machine: &StateMachine<MemStore>) -> StateMachine<MemStore> {
 #[test]
 fn invalid_commands_are_refused_as_a_whole() {
     let mut rng = Random::new(5);
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let mut refused = 0;
     for index in 1..4_000 {
         let command = random::command(&mut rng, machine.revision());
@@ -488,7 +488,7 @@ fn invalid_commands_are_refused_as_a_whole() {
 #[test]
 fn a_slice_is_one_batch() {
     let mut rng = Random::new(6);
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let mut index = 0;
     for _ in 0..200 {
         let before = machine.store().unflushed_batches();

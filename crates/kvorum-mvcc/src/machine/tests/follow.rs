@@ -10,7 +10,7 @@ use crate::{AuthChange, Founding, LeaseChange, Store};
 type Machine = StateMachine<MemStore>;
 
 fn follower() -> Machine {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let following = Some(Following::new(1, 0));
     machine
         .found(&Founding {
@@ -79,7 +79,7 @@ fn promote(machine: &mut Machine) -> crate::ApplyOutcome {
 
 #[test]
 fn a_step_in_parts_survives_restarts_and_is_seen_whole() {
-    let (mut source, mut machine) = (open(MemStore::new()), follower());
+    let (mut source, mut machine) = (open(MemStore::lazy()), follower());
     let (range, prev_kv) = (KeyRange::prefix(b""), false);
     let all = Command::DeleteRange(DeleteRangeRequest { range, prev_kv });
     let long = "k".repeat(5000);
@@ -120,7 +120,7 @@ fn a_step_in_parts_survives_restarts_and_is_seen_whole() {
 
 #[test]
 fn a_revision_that_does_not_fit_stops_the_follower_and_changes_nothing() {
-    let good = events(&mut open(MemStore::new()), vec![put("a", "1")]).remove(0);
+    let good = events(&mut open(MemStore::lazy()), vec![put("a", "1")]).remove(0);
     type Spoil = fn(&mut Event);
     let spoiled: [(Spoil, &str); 6] = [
         (|event| event.kv.key = "a".into(), "changes the key `a` twice"),
@@ -156,7 +156,7 @@ fn a_revision_that_does_not_fit_stops_the_follower_and_changes_nothing() {
 fn nothing_is_written_expired_or_compacted_before_the_promotion() {
     let mut machine = follower();
     let copied = events(
-        &mut open(MemStore::new()),
+        &mut open(MemStore::lazy()),
         vec![Command::LeaseGrant { id: 7, ttl_s: 60 }, leased("a")],
     );
     assert_eq!(step(&mut machine, changes(copied)).leases, []);

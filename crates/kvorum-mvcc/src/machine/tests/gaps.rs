@@ -4,9 +4,9 @@ use kvorum_model::{
     DeleteRangeRequest, KeyRange, RangeRequest, Reply, RequestOp, ResponseOp, SortOrder, SortTarget,
     TxnRequest,
 };
+use kvorum_store::work;
 
 use super::*;
-use crate::store::work;
 
 /// What etcd's clients ask in the transaction that puts their key: the oldest one of the queue. And how many records the
 /// applier walked over for it.
@@ -46,7 +46,7 @@ fn delete(machine: &mut StateMachine<MemStore>, range: KeyRange) {
 /// Each member that joined a queue below which 100,000 keys had been deleted held up all writes for 150 ms.
 #[test]
 fn deleted_keys_are_walked_over_once() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     for n in 0..3_000 {
         apply(&mut machine, put(&format!("queue/{n:04}"), "1"));
     }
@@ -71,7 +71,7 @@ fn deleted_keys_are_walked_over_once() {
 
 #[test]
 fn with_the_index_no_deleted_key_or_old_version_is_walked_over() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     machine.maintenance(0).unwrap();
     for n in 0..3_000 {
         apply(&mut machine, put(&format!("queue/0{n}"), "1"));
@@ -85,7 +85,7 @@ fn with_the_index_no_deleted_key_or_old_version_is_walked_over() {
 
 #[test]
 fn with_the_index_an_older_revision_is_not_walked_over_either() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     machine.maintenance(0).unwrap();
     for n in 0..300 {
         apply(&mut machine, put(&(n % 3).to_string(), "1"));

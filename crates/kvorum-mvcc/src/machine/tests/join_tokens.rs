@@ -1,16 +1,16 @@
 //! The tokens with which new members join: each is used once, expires, and survives restarts and snapshots.
 
 use kvorum_model::{Error, MemberRecord, Reply, Secret, Setting, limits};
+use kvorum_store::Store;
 
 use super::upgrade::{frames, install};
 use super::*;
 use crate::features::{FEATURE_LEVEL, FIRST_LEVEL};
 use crate::join_tokens::JoinToken;
-use crate::store::Store;
 
 /// Its time is 1000 ms at entry 1, the one that raises the level, and grows by as much with each entry.
 fn machine() -> StateMachine<MemStore> {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let level = Setting::FeatureLevel(FEATURE_LEVEL);
     apply(&mut machine, Command::ClusterSetting(level));
     machine
@@ -75,7 +75,7 @@ fn a_used_token_survives_a_restart_and_a_snapshot() {
 
 #[test]
 fn a_cluster_of_an_older_level_has_no_tokens() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     assert_eq!(machine.cluster().feature_level, FIRST_LEVEL);
     let refused = apply(&mut machine, create(5000));
     assert_eq!(refused.result, Err(Error::FeatureLevelTooLow));

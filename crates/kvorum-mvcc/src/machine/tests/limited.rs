@@ -4,6 +4,7 @@ use kvorum_model::{
     DeleteRangeRequest, Error, KeyRange, RangeRequest, Reply, RequestOp, ResponseOp, Setting, SortOrder,
     SortTarget, TxnRequest, TxnResponse,
 };
+use kvorum_store::{Store, work};
 use kvorum_testkit::Random;
 
 use super::model::Model;
@@ -11,7 +12,6 @@ use super::*;
 use crate::features::READS_NOT_REPLICATED;
 use crate::machine::{ApplyOutcome, MemoryLimit};
 use crate::read::ReadError;
-use crate::store::{Store, work};
 use crate::watch::{CatchUpBudget, Hub, HubOptions, WatchOutput, WatchRequest};
 
 type Machine = StateMachine<MemStore>;
@@ -38,7 +38,7 @@ fn answers(machine: &mut Machine, outcome: ApplyOutcome) -> Vec<Applied> {
 
 /// A machine with `keys` values of 1,000 bytes, all under one lease, and a limit of 4,000 bytes.
 fn filled(level: u32, keys: usize, has_index: bool) -> Machine {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     if has_index {
         machine.maintenance(0).unwrap();
     }
@@ -108,9 +108,9 @@ fn limits_change_no_digest_and_no_answer() {
             machine.take_unread();
             machine
         };
-        let mut whole = open(MemStore::new());
+        let mut whole = open(MemStore::lazy());
         whole.apply(&log).unwrap();
-        let mut limited = kinds.map(|kind| start(MemStore::new(), kind, &log));
+        let mut limited = kinds.map(|kind| start(MemStore::lazy(), kind, &log));
         let (mut seq, mut last, mut retried) = (0, None, 0);
         for _ in 0..250 {
             let (first, mut expected) = (log.len(), Vec::new());

@@ -19,9 +19,9 @@ mod upgrade;
 
 use bytes::Bytes;
 use kvorum_model::{Command, Envelope, Origin, PutRequest, SessionRef};
+use kvorum_store::MemStore;
 
 use super::{Applied, ApplyEntry, Options, Payload, StateMachine};
-use crate::store::MemStore;
 
 /// An entry of a member for which nobody waits.
 pub(crate) fn entry(index: u64, command: Command) -> ApplyEntry {

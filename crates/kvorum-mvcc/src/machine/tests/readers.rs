@@ -17,7 +17,7 @@ fn a_view_is_one_state_whatever_the_cache_holds() {
         cache_bytes: 16 * 1_500,
         ..Options::default()
     };
-    let mut machine = StateMachine::open(MemStore::new(), options).unwrap();
+    let mut machine = StateMachine::open(MemStore::lazy(), options).unwrap();
     let (done, checked) = (AtomicBool::new(false), AtomicU64::new(0));
     let reader = machine.reader();
     std::thread::scope(|scope| {
@@ -82,7 +82,7 @@ fn a_view_is_one_state_whatever_the_cache_holds() {
 
 #[test]
 fn cached_records_count_towards_the_bound_of_a_read() {
-    let mut machine = open_with(MemStore::new(), 1 << 20);
+    let mut machine = open_with(MemStore::lazy(), 1 << 20);
     machine.maintenance(0).unwrap();
     for n in 0..20 {
         apply(&mut machine, put(&n.to_string(), "1"));
@@ -99,7 +99,7 @@ fn cached_records_count_towards_the_bound_of_a_read() {
 
 #[test]
 fn a_range_does_not_lock_the_index_while_it_reads_records() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     machine.maintenance(0).unwrap();
     apply(&mut machine, put("a", "1"));
     let mut visited = 0;

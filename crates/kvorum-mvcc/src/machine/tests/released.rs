@@ -14,9 +14,9 @@ use kvorum_model::{
     Access, Alarm, AuthCommand, Caller, KeyRange, LeaseRemainder, MemberRecord, Permission, Secret, Setting,
     limits,
 };
+use kvorum_store::Store;
 
 use super::*;
-use crate::store::Store;
 use kvorum_testkit::Random;
 
 const LOGS: [&[u8]; 3] = [
@@ -57,7 +57,7 @@ fn check_digests(log: &[u8], limit: Option<usize>) {
         rest = tail;
         Bytes::copy_from_slice(head)
     };
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     for index in 1..=ENTRIES {
         let mut field = || {
             let length = take(4);
@@ -88,7 +88,7 @@ fn check_digests(log: &[u8], limit: Option<usize>) {
 #[ignore = "writes a file"]
 fn writes_a_log() {
     let mut rng = Random::new(1);
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let (mut out, mut time_ms) = (Vec::new(), 1000);
     let mut sessions = Vec::new();
     for index in 1..=ENTRIES {

@@ -6,12 +6,12 @@ use kvorum_model::{
     Compare, CompareResult, CompareTarget, DecodeError, DeleteRangeRequest, Error, KeyRange, MemberRecord,
     PutRequest, RangeRequest, Reply, RequestOp, Setting, TxnRequest, limits,
 };
+use kvorum_store::{Batch, MemView, Store, StoreError, StoreIter, View};
 
 use super::*;
 use crate::features::COMPACTION_FORGETS_DELETIONS;
 use crate::machine::{Fatal, SkipEntry};
 use crate::read::{ReadError, Wanted};
-use crate::store::{Batch, MemView, Store, StoreError, StoreIter, View};
 
 fn range(request: RangeRequest) -> RequestOp {
     RequestOp::Range(request)
@@ -40,7 +40,7 @@ fn delete(key: &str) -> Command {
 
 #[test]
 fn what_changes_nothing_has_an_index_and_no_revision() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     assert_eq!(machine.revision(), 1);
     apply(&mut machine, put("a", "1"));
     assert_eq!(machine.revision(), 2);
@@ -79,7 +79,7 @@ fn what_changes_nothing_has_an_index_and_no_revision() {
 
 #[test]
 fn versions_begin_again_after_a_deletion() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     for command in [put("a", "1"), put("a", "2"), delete("a"), put("a", "3")] {
         apply(&mut machine, command);
     }
@@ -89,7 +89,7 @@ fn versions_begin_again_after_a_deletion() {
 
 #[test]
 fn revisions_out_of_range_are_refused() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     for n in 0..9 {
         apply(&mut machine, put("a", &n.to_string()));
     }
@@ -125,7 +125,7 @@ fn revisions_out_of_range_are_refused() {
 /// etcd holds the revisions that a transaction reads against the state before it, and refuses all of it.
 #[test]
 fn a_read_error_ends_the_transaction_before_any_write() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     apply(&mut machine, put("a", "1"));
     apply(&mut machine, put("a", "2"));
     // Before the first compaction only -1 is the newest, as in etcd.
@@ -191,7 +191,7 @@ fn a_read_error_ends_the_transaction_before_any_write() {
 /// A transaction in a slice reads a revision that an earlier entry of the slice made.
 #[test]
 fn a_revision_of_the_same_slice_can_be_read() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let read = TxnRequest {
         success: vec![range(RangeRequest {
             revision: 2,
@@ -214,7 +214,7 @@ fn a_revision_of_the_same_slice_can_be_read() {
     };
     assert_eq!(found.kvs[0].value.as_ref(), b"1");
     // One by one, they come to the same digest.
-    let mut single = open(MemStore::new());
+    let mut single = open(MemStore::lazy());
     for entry in entries {
         single.apply(&[entry]).unwrap();
     }
@@ -223,7 +223,7 @@ fn a_revision_of_the_same_slice_can_be_read() {
 
 #[test]
 fn compares_see_the_state_before_the_outermost_transaction() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let missing = Compare {
         range: KeyRange::point("k"),
         result: CompareResult::Equal,
@@ -277,7 +277,7 @@ fn compares_see_the_state_before_the_outermost_transaction() {
 /// A guard on the number of live keys holds inside one batch of entries as well: each entry counts those before it.
 #[test]
 fn a_guard_on_the_number_of_keys_lets_exactly_that_many_in() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     apply(&mut machine, put("there", "1"));
     let guarded = |key: String| TxnRequest {
         compare: vec![Compare {
@@ -314,7 +314,7 @@ fn a_guard_on_the_number_of_keys_lets_exactly_that_many_in() {
 
 #[test]
 fn answers_have_a_limit_in_bytes_and_pages_do_not_need_it() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     for n in 0..300 {
         apply(&mut machine, put(&format!("{n:03}"), &"x".repeat(100)));
     }
@@ -347,7 +347,7 @@ fn answers_have_a_limit_in_bytes_and_pages_do_not_need_it() {
 /// A hot key with many versions costs its neighbours nothing: they are jumped over.
 #[test]
 fn old_revisions_of_a_hot_key_are_found() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     apply(&mut machine, put("a", "first"));
     for n in 0..500 {
         apply(&mut machine, put("hot", &n.to_string()));
@@ -377,10 +377,10 @@ fn old_revisions_of_a_hot_key_are_found() {
 
 #[test]
 fn entries_come_in_order_and_each_once() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     apply(&mut machine, put("a", "1"));
     for index in [1, 3] {
-        let mut other = open(MemStore::new());
+        let mut other = open(MemStore::lazy());
         other.apply(&[entry(1, put("a", "1"))]).unwrap();
         let error = other.apply(&[entry(index, put("a", "2"))]).unwrap_err();
         assert_eq!(
@@ -397,7 +397,7 @@ fn entries_come_in_order_and_each_once() {
 
 #[test]
 fn a_failing_store_stops_the_machine_and_readers_keep_the_old_state() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     apply(&mut machine, put("a", "1"));
     let reader = machine.reader();
     machine.store().set_fault(Some(StoreError::Io("broken".into())));
@@ -428,7 +428,7 @@ fn an_unknown_command_stops_the_node_unless_it_is_skipped_on_all() {
         term: 1,
         payload: Payload::Command(bytes.into()),
     };
-    let error = open(MemStore::new())
+    let error = open(MemStore::lazy())
         .apply(std::slice::from_ref(&entry))
         .unwrap_err();
     let Fatal::Decode { entry: name, error } = &error else {
@@ -436,7 +436,7 @@ fn an_unknown_command_stops_the_node_unless_it_is_skipped_on_all() {
     };
     let (what, value) = ("command", 200);
     assert_eq!((name.index, *error), (1, DecodeError::Newer { what, value }));
-    let mut machine = skipping(MemStore::new(), name);
+    let mut machine = skipping(MemStore::lazy(), name);
     let applied = machine.apply(&[entry]).unwrap().replies.pop().unwrap();
     assert_eq!(applied.result, Err(Error::Skipped));
     assert_eq!(
@@ -466,7 +466,7 @@ fn only_the_entry_that_was_named_is_skipped() {
     other.term += 1;
     let name = SkipEntry::of(&other, other.command().unwrap());
     assert_eq!(name.index, 1);
-    let mut machine = skipping(MemStore::new(), &name);
+    let mut machine = skipping(MemStore::lazy(), &name);
     let applied = machine.apply(&[good]).unwrap().replies.pop().unwrap();
     assert!(applied.result.is_ok(), "{applied:?}");
     for bad in ["1", "1-", "-1", "x-1", "1-123456789", ""] {
@@ -539,7 +539,7 @@ fn an_entry_that_panics_is_named_and_can_be_skipped() {
         entry(2, put("bug", "2")),
         entry(3, put("b", "3")),
     ];
-    let mut machine = StateMachine::open(Buggy(MemStore::new()), Options::default()).unwrap();
+    let mut machine = StateMachine::open(Buggy(MemStore::lazy()), Options::default()).unwrap();
     let error = machine.apply(&entries).unwrap_err();
     let Fatal::Panic { entry: name } = &error else {
         panic!("{error}")
@@ -549,7 +549,7 @@ fn an_entry_that_panics_is_named_and_can_be_skipped() {
         "{error}"
     );
     assert_eq!(machine.apply(&entries), Err(Fatal::Stopped));
-    let mut machine = skipping(Buggy(MemStore::new()), name);
+    let mut machine = skipping(Buggy(MemStore::lazy()), name);
     let results = machine.apply(&entries).unwrap().replies;
     let skipped: Vec<bool> = results
         .iter()
@@ -560,7 +560,7 @@ fn an_entry_that_panics_is_named_and_can_be_skipped() {
 
 #[test]
 fn oversize_keys_are_refused_at_apply_too() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let key = "k".repeat(limits::KEY_BYTES_CEILING);
     assert!(apply(&mut machine, put(&key, "v")).result.is_ok());
     let longer = "k".repeat(limits::KEY_BYTES_CEILING + 1);
@@ -583,7 +583,7 @@ fn oversize_keys_are_refused_at_apply_too() {
 /// A member that was moved since it last looked must not move itself back.
 #[test]
 fn a_member_that_says_no_address_stays_where_it_is() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let founder = 0x1234_5678_9abc_def0;
     let record = |name: &str, addresses: &[&str]| MemberRecord {
         id: founder,
@@ -610,7 +610,7 @@ fn a_member_that_says_no_address_stays_where_it_is() {
 /// the log is long. That took the leader's order to promote it away, and it stayed a learner for ever.
 #[test]
 fn a_newcomer_that_says_who_it_is_too_early_is_still_to_be_promoted() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let added = MemberRecord {
         id: 1,
         promote_when_ready: true,
@@ -632,7 +632,7 @@ fn a_newcomer_that_says_who_it_is_too_early_is_still_to_be_promoted() {
 
 #[test]
 fn the_cluster_is_named_once_and_members_never_come_back() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let member = |id: u64, incarnation: u128| MemberRecord {
         id,
         incarnation,
@@ -712,7 +712,7 @@ fn the_cluster_is_named_once_and_members_never_come_back() {
 
 #[test]
 fn history_is_kept_for_an_hour() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let minute = 60_000;
     for n in 1..=180u64 {
         machine
@@ -745,7 +745,7 @@ fn history_is_kept_for_an_hour() {
 
 #[test]
 fn removal_keeps_to_its_rate_and_goes_on_after_a_crash() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     for n in 1..=5_000u64 {
         machine
             .apply(&[entry(n, put(&format!("{}", n % 7), "v"))])
@@ -778,7 +778,7 @@ fn removal_keeps_to_its_rate_and_goes_on_after_a_crash() {
 /// One revision with more changes than a step takes.
 #[test]
 fn removal_takes_a_large_revision_in_steps() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     for n in 1..=3_000u64 {
         machine.apply(&[entry(n, put(&format!("{n}"), "v"))]).unwrap();
     }
@@ -809,7 +809,7 @@ fn removal_takes_a_large_revision_in_steps() {
 /// all its keys.
 #[test]
 fn nothing_is_left_of_what_a_compaction_finds_deleted() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let level = Setting::FeatureLevel(COMPACTION_FORGETS_DELETIONS);
     apply(&mut machine, Command::ClusterSetting(level));
     for key in ["a", "b", "c"] {
@@ -833,12 +833,12 @@ fn nothing_is_left_of_what_a_compaction_finds_deleted() {
 
 #[test]
 fn readers_stay_when_a_snapshot_takes_the_states_place() {
-    let mut old = open(MemStore::new());
+    let mut old = open(MemStore::lazy());
     apply(&mut old, put("a", "1"));
     let reader = old.reader();
     let before = reader.view();
     assert!(before.get(b"a").unwrap().is_some());
-    let mut new = open(MemStore::new());
+    let mut new = open(MemStore::lazy());
     for command in [put("a", "1"), put("a", "2"), delete("a"), put("b", "3")] {
         apply(&mut new, command);
     }
@@ -858,7 +858,7 @@ fn readers_stay_when_a_snapshot_takes_the_states_place() {
 #[test]
 fn the_digest_covers_entries_writes_and_outcomes() {
     let digest = |entries: &[ApplyEntry]| {
-        let mut machine = open(MemStore::new());
+        let mut machine = open(MemStore::lazy());
         machine.apply(entries).unwrap();
         machine.digest()
     };

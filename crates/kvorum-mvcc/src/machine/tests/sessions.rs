@@ -1,10 +1,10 @@
 //! Sessions: once, within the window, and at every limit and one beyond.
 
 use kvorum_model::{DeleteRangeRequest, Error, KeyRange, Reply, Setting, limits};
+use kvorum_store::Store;
 
 use super::*;
 use crate::features::SESSIONS_MAKE_ROOM;
-use crate::store::Store;
 
 const WINDOW: u64 = limits::SESSION_WINDOW;
 
@@ -17,7 +17,7 @@ struct Client {
 impl Client {
     fn new() -> Self {
         let mut client = Client {
-            machine: open(MemStore::new()),
+            machine: open(MemStore::lazy()),
             session: 0,
             now_ms: 1000,
         };

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use kvorum_model::{
     Compare, CompareResult, CompareTarget, KeyRange, RangeRequest, Reply, SortOrder, TxnRequest,
 };
+use kvorum_store::{Batch, HEAD_BYTES, LazyIter, LazyValue, MemView, Store, StoreError, StoreIter, View};
 
 use super::*;
-use crate::store::{Batch, HEAD_BYTES, LazyValue, MemView, Store, StoreError, StoreIter, View};
 use crate::watch::{CatchUpBudget, Hub, HubOptions, Previous, WatchOutput, WatchRequest};
 
 /// A store or a view that counts gets and ranges, except those in [`View::read_each`].
@@ -47,6 +47,11 @@ impl View for Counted<MemView> {
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
         self.1.fetch_add(1, Relaxed);
         self.0.range(from, to)
+    }
+
+    fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
+        self.1.fetch_add(1, Relaxed);
+        self.0.lazy_range(from, to)
     }
 
     fn read_each<T: Send>(
@@ -106,7 +111,7 @@ fn filled_with_cache(has_index: bool, cache_bytes: usize) -> Machine {
         ..Options::default()
     };
     let mut machine =
-        StateMachine::open(Counted(MemStore::new(), Arc::default(), Arc::default()), options).unwrap();
+        StateMachine::open(Counted(MemStore::lazy(), Arc::default(), Arc::default()), options).unwrap();
     machine.set_reads_previous(false);
     if has_index {
         machine.maintenance(0).unwrap();

@@ -1,12 +1,12 @@
 //! Machines of two versions in one cluster: what both do before the feature level rises, and after it.
 
 use kvorum_model::{Error, Reply, Setting, limits};
+use kvorum_store::Store;
 
 use super::*;
 use crate::features::FEATURE_LEVEL;
 use crate::machine::{Fatal, OpenError};
 use crate::snapshot::{SnapshotError, SnapshotSink};
-use crate::store::Store;
 use kvorum_testkit::Random;
 
 fn options(feature_level_max: u32) -> Options {
@@ -26,7 +26,7 @@ pub(super) fn frames(machine: &StateMachine<MemStore>) -> Vec<Bytes> {
 }
 
 pub(super) fn install(frames: &[Bytes], options: Options) -> Result<StateMachine<MemStore>, SnapshotError> {
-    let mut sink = SnapshotSink::new(MemStore::new()).unwrap();
+    let mut sink = SnapshotSink::new(MemStore::lazy()).unwrap();
     for frame in frames {
         sink.push(frame.clone())?;
     }
@@ -44,8 +44,8 @@ fn formats(machine: &StateMachine<MemStore>) -> (u8, u8) {
 /// its store, and comes to the same.
 #[test]
 fn members_of_two_versions_agree_through_an_upgrade() {
-    let mut old = StateMachine::open(MemStore::new(), options(1)).unwrap();
-    let mut new = StateMachine::open(MemStore::new(), options(FEATURE_LEVEL)).unwrap();
+    let mut old = StateMachine::open(MemStore::lazy(), options(1)).unwrap();
+    let mut new = StateMachine::open(MemStore::lazy(), options(FEATURE_LEVEL)).unwrap();
     let mut both = |entries: &[ApplyEntry]| {
         let mut outcome = new.apply(entries).unwrap();
         assert_eq!(old.apply(entries).unwrap(), outcome);
@@ -90,7 +90,7 @@ fn members_of_two_versions_agree_through_an_upgrade() {
 /// A member that comes back with an old version, or gets a snapshot, must not go on with the old behaviour.
 #[test]
 fn an_old_version_takes_no_state_of_a_higher_level() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     machine.apply(&[entry(1, put("a", "1"))]).unwrap();
     let before = frames(&machine);
     assert!(install(&before, options(1)).is_ok());
@@ -113,8 +113,8 @@ fn an_old_version_takes_no_state_of_a_higher_level() {
 
 #[test]
 fn the_level_never_falls_and_is_part_of_the_digest() {
-    let mut machine = open(MemStore::new());
-    let mut other = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
+    let mut other = open(MemStore::lazy());
     machine.apply(&[entry(1, raise(FEATURE_LEVEL))]).unwrap();
     other.apply(&[entry(1, raise(1))]).unwrap();
     assert_ne!(machine.digest(), other.digest());

@@ -5,11 +5,11 @@
 #![allow(clippy::unwrap_used)]
 
 use kvorum_model::{Command, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use kvorum_store::MemStore;
 
 use super::*;
 use crate::machine::StateMachine;
 use crate::machine::tests::{entry, open, put};
-use crate::store::MemStore;
 
 fn apply(machine: &mut StateMachine<MemStore>, command: Command) {
     let index = machine.applied().1 + 1;
@@ -75,7 +75,7 @@ fn operation(line: &str) -> RequestOp {
 #[test]
 fn a_random_history_hashes_as_in_etcd() {
     for remove in [false, true] {
-        let (mut machine, mut now_ms, mut hashes) = (open(MemStore::new()), 0, 0);
+        let (mut machine, mut now_ms, mut hashes) = (open(MemStore::lazy()), 0, 0);
         for line in include_str!("../../../testdata/hashkv.txt").lines().skip(1) {
             let (what, rest) = line.split_once(' ').unwrap();
             let command = match what {
@@ -121,7 +121,7 @@ fn pick_key(i: i64) -> &'static str {
 
 /// etcd's tests write 72 keys, hash, compact at the hashed revision, and so on 18 times; then 1211 keys at once.
 fn as_etcd_tests_do(at: impl Fn(Revision, i64) -> Revision, expected: &[(u32, Revision, Revision)]) {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     let mut begin = 0;
     for &(hash, compacted, hashed) in expected {
         let count = if begin < 1210 { 71 } else { 1210 };
@@ -189,7 +189,7 @@ fn etcds_own_values_at_the_newest_revision() {
 
 #[test]
 fn revisions_that_cannot_be_hashed() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     for value in ["1", "2", "3"] {
         apply(&mut machine, put("k", value));
     }
@@ -207,7 +207,7 @@ fn revisions_that_cannot_be_hashed() {
 /// etcd hashes a deletion at the compacted revision in no version, whether the version keeps it or not.
 #[test]
 fn a_deletion_at_the_compaction_is_not_hashed() {
-    let mut machine = open(MemStore::new());
+    let mut machine = open(MemStore::lazy());
     apply(&mut machine, put("stays", "1"));
     apply(&mut machine, put("goes", "1"));
     let without = machine.reader().view();
@@ -241,7 +241,7 @@ fn checksums_combine() {
 #[test]
 fn members_at_the_same_entry_have_the_same_hash_of_everything() {
     let run = |remove: bool| {
-        let (mut machine, mut now_ms) = (open(MemStore::new()), 0);
+        let (mut machine, mut now_ms) = (open(MemStore::lazy()), 0);
         for value in ["1", "2", "3"] {
             apply(&mut machine, put("k", value));
         }

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_model::{Command, DeleteRangeRequest, EventKind, KeyRange, PutRequest, RequestOp, TxnRequest};
+use kvorum_store::MemStore;
 
 use super::*;
 use crate::machine::tests::{entry, put};
 use crate::machine::{Options, StateMachine};
-use crate::store::MemStore;
 
 struct World {
     machine: StateMachine<MemStore>,
@@ -21,7 +21,7 @@ struct World {
 
 impl World {
     fn new(options: HubOptions) -> Self {
-        let machine = StateMachine::open(MemStore::new(), Options::default()).unwrap();
+        let machine = StateMachine::open(MemStore::lazy(), Options::default()).unwrap();
         World {
             hub: Hub::new(machine.revision(), options),
             machine,
@@ -589,7 +589,7 @@ fn an_installed_snapshot_leaves_no_gap() {
         },
     );
     world.puts("a", 2);
-    let mut other = StateMachine::open(MemStore::new(), Options::default()).unwrap();
+    let mut other = StateMachine::open(MemStore::lazy(), Options::default()).unwrap();
     for index in 1..=8 {
         other
             .apply(&[entry(index, put("a", &format!("value {}", index - 1)))])

@@ -44,7 +44,7 @@ impl Watchers {
         Watchers {
             rng: Random::new(seed),
             world,
-            complete: StateMachine::open(MemStore::new(), Options::default()).unwrap(),
+            complete: StateMachine::open(MemStore::lazy(), Options::default()).unwrap(),
             events: vec![vec![]; 2],
             compacted: 0,
             clients: BTreeMap::new(),

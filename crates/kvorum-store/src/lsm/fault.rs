@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rustix::io::Errno;
 
-use crate::store::StoreError;
+use crate::StoreError;
 
 /// A failure, cheap to copy because the first one latches and is handed to every later caller.
 #[derive(Clone, Debug)]

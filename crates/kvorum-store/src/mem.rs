@@ -12,8 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuar
 
 use bytes::Bytes;
 
-use super::{Batch, Store, StoreError, StoreItem, StoreIter, View};
-use crate::store::work;
+use crate::{Batch, HEAD_BYTES, LazyIter, LazyValue, Store, StoreError, StoreItem, StoreIter, View, work};
 
 /// Records that an iterator fetches under one lock.
 const PAGE_RECORDS: usize = 64;
@@ -39,6 +38,8 @@ struct Shared {
     records: RwLock<Records>,
     /// How many views stand at each batch number.
     views: Mutex<BTreeMap<u64, usize>>,
+    /// See [`MemStore::lazy`].
+    is_lazy: bool,
 }
 
 /// Invariants: versions of a key ascend strictly by batch; no key has an empty list of versions.
@@ -73,6 +74,19 @@ impl MemStore {
         MemStore::default()
     }
 
+    /// An empty store whose [`LazyValue`]s show only [`HEAD_BYTES`] until they are read, like large values on disk. With it, tests
+    /// find a caller that takes the head for the value.
+    pub fn lazy() -> Self {
+        let shared = Shared {
+            is_lazy: true,
+            ..Shared::default()
+        };
+        MemStore {
+            shared: Arc::new(shared),
+            disk: Mutex::default(),
+        }
+    }
+
     /// What is found after a crash at this instant: a new store that holds the flushed batches only. This one may
     /// be used on (a simulation compares both), but the two share nothing.
     pub fn crash(&self) -> MemStore {
@@ -91,6 +105,7 @@ impl MemStore {
             shared: Arc::new(Shared {
                 records: RwLock::new(records),
                 views: Mutex::default(),
+                is_lazy: self.shared.is_lazy,
             }),
             disk: Mutex::new(Disk {
                 durable: disk.durable.clone(),
@@ -291,9 +306,27 @@ impl Drop for MemView {
     }
 }
 
+impl MemView {
+    fn lazy_value(&self, value: Bytes) -> LazyValue {
+        match self.shared.is_lazy && value.len() > HEAD_BYTES {
+            true => LazyValue::unread(value.slice(..HEAD_BYTES), value.len(), move || Ok(value)),
+            false => value.into(),
+        }
+    }
+}
+
 impl View for MemView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         Ok(self.shared.records().get(key, self.seq))
+    }
+
+    fn request(&self, key: &[u8]) -> Result<Option<LazyValue>, StoreError> {
+        Ok(self.get(key)?.map(|value| self.lazy_value(value)))
+    }
+
+    fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
+        let records = self.range(from, to);
+        Box::new(records.map(|item| item.map(|(key, value)| (key, self.lazy_value(value)))))
     }
 
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
@@ -413,14 +446,14 @@ impl DoubleEndedIterator for MemIter<'_> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::store::contract::{self, Harness};
+    use crate::contract::{self, Harness};
 
     struct InMemory;
 
     impl Harness for InMemory {
         type Store = MemStore;
         fn fresh(&mut self) -> MemStore {
-            MemStore::new()
+            MemStore::lazy()
         }
         fn crash(&mut self, store: MemStore) -> MemStore {
             store.crash()
@@ -436,7 +469,7 @@ mod tests {
 
     #[test]
     fn old_versions_go_when_no_view_needs_them() {
-        let store = MemStore::new();
+        let store = MemStore::lazy();
         let mut views = Vec::new();
         for mark in 1..100u64 {
             let value = (mark % 3 != 0).then(|| Bytes::from(mark.to_string()));
@@ -468,7 +501,7 @@ mod tests {
 
     #[test]
     fn a_crash_keeps_the_flushed_batches() {
-        let store = MemStore::new();
+        let store = MemStore::lazy();
         for mark in 1..=3u64 {
             let key = Bytes::from(vec![mark as u8]);
             store

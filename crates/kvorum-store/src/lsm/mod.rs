@@ -63,8 +63,10 @@ use self::shape::Tables;
 pub use self::view::LsmView;
 use self::view::Published;
 use self::workers::{Control, Structure};
-use crate::features::VALUES_APART;
-use crate::store::{Batch, STORE_KEY_BYTES_MAX, Store, StoreError};
+use crate::{Batch, STORE_KEY_BYTES_MAX, Store, StoreError};
+
+/// From this feature level on, the store keeps large values in files of their own. Earlier versions cannot open such a store.
+const VALUES_APART: u32 = 6;
 
 /// Where the mark of the last batch is kept. Keys from here on are the store's own.
 const MARK_KEY: &[u8] = b"\xff\xffmark";

@@ -19,9 +19,9 @@ use tempfile::TempDir;
 
 use super::fault::Fault;
 use super::{L0_RUNS_MAX, LsmStore, MARK_KEY, Options, SEALED_MAX, lock};
-use crate::store::contract::{self, Harness};
-use crate::store::work::walk_at_most;
-use crate::store::{Batch, Store, StoreError, View};
+use crate::contract::{self, Harness};
+use crate::work::walk_at_most;
+use crate::{Batch, Store, StoreError, View};
 use kvorum_testkit::Random;
 
 pub(super) type Model = BTreeMap<Bytes, Bytes>;

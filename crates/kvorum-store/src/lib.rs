@@ -1,7 +1,9 @@
-//! The seam to the storage engine: an ordered map of byte strings that takes atomic batches.
+//! The storage engine: an ordered map of byte strings that takes atomic batches.
 //!
-//! It owns the [`Store`] and [`View`] traits, [`MemStore`] (in memory, also the simulator's store), and the
-//! contract suite that every engine passes (`contract`, test builds only).
+//! What version 0.3.0 exported from `kvorum-mvcc` keeps working there. This crate is internal to kvorum, and may change.
+//!
+//! It owns the [`Store`] and [`View`] traits, [`LsmStore`] (on disk), [`MemStore`] (in memory, also the simulator's store), and
+//! the contract suite that every engine passes (`contract`, test builds only). It must not know what the records mean.
 //!
 //! What the state machine relies on:
 //! - **One writer.** Only the applier calls `get`, `write`, `maintain`, `flush` and `ingest`; views may be taken
@@ -16,10 +18,14 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 #[cfg(test)]
-pub(crate) mod contract;
+mod contract;
+mod key_map;
+pub mod lsm;
 mod mem;
-pub(crate) mod work;
+pub mod work;
 
+pub use key_map::{KeyMap, NODE_LEN_MAX};
+pub use lsm::LsmStore;
 pub use mem::{MemStore, MemView, SimStore};
 
 /// The longest store key that is ever written or looked up, in bytes.
@@ -50,7 +56,7 @@ pub enum StoreError {
     /// The view is older than the engine keeps versions for: take a new one.
     #[error("store: the view has expired")]
     ViewExpired,
-    /// The read walked over as many records as its caller allows on this thread ([`crate::walk_at_most`]).
+    /// The read walked over as many records as its caller allows on this thread ([`work::walk_at_most`]).
     #[error("store: the read goes too far for this thread")]
     TooFar,
     /// The store was closed, or stands in a crashed simulation.
@@ -65,7 +71,7 @@ pub type StoreItem = Result<(Bytes, Bytes), StoreError>;
 pub type StoreIter<'a> = Box<dyn DoubleEndedIterator<Item = StoreItem> + Send + 'a>;
 
 /// So many bytes of a value are known without reading it. The metadata of a version fits.
-pub(crate) const HEAD_BYTES: usize = 32;
+pub const HEAD_BYTES: usize = 32;
 
 /// A value that may not have been read from the disk yet.
 pub struct LazyValue {
@@ -75,7 +81,8 @@ pub struct LazyValue {
 }
 
 impl LazyValue {
-    pub(crate) fn unread(
+    /// A value of `bytes` bytes that begins with `head`. `read` returns all of it.
+    pub fn unread(
         head: Bytes,
         bytes: usize,
         read: impl FnOnce() -> Result<Bytes, StoreError> + Send + 'static,
@@ -87,32 +94,27 @@ impl LazyValue {
         }
     }
 
-    /// A value of an engine without a disk. Tests show no more than every engine must, so that they find a caller that takes the
-    /// head for the value.
-    fn at_hand(value: Bytes) -> Self {
-        match cfg!(test) && value.len() > HEAD_BYTES {
-            true => LazyValue::unread(value.slice(..HEAD_BYTES), value.len(), move || Ok(value)),
-            false => value.into(),
-        }
-    }
-
     /// The whole value, or at least its first 32 bytes.
+    #[inline]
     pub fn head(&self) -> &Bytes {
         &self.head
     }
 
     /// The number of bytes that follow the head.
-    pub(crate) fn unread_bytes(&self) -> usize {
+    #[inline]
+    pub fn unread_bytes(&self) -> usize {
         self.bytes - self.head.len()
     }
 
     /// The whole value.
+    #[inline]
     pub fn read(self) -> Result<Bytes, StoreError> {
         self.read.map_or(Ok(self.head), |read| read())
     }
 }
 
 impl From<Bytes> for LazyValue {
+    #[inline]
     fn from(head: Bytes) -> Self {
         LazyValue {
             bytes: head.len(),
@@ -185,17 +187,17 @@ pub trait View: Clone + Send + Sync + 'static {
 
     /// Like [`View::get`], but need not wait for the value. The disk works on all requested values at the same time.
     fn request(&self, key: &[u8]) -> Result<Option<LazyValue>, StoreError> {
-        Ok(self.get(key)?.map(LazyValue::at_hand))
+        Ok(self.get(key)?.map(LazyValue::from))
     }
 
     /// The records in an interval. An interval whose start is not below its end is empty, never a panic. Each record
-    /// that it walks over, deleted ones included, counts against the bound of [`crate::walk_at_most`].
+    /// that it walks over, deleted ones included, counts against the bound of [`work::walk_at_most`].
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_>;
 
     /// Like [`View::range`], for a caller that needs only some of the values, or only their beginnings.
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
         let records = self.range(from, to);
-        Box::new(records.map(move |item| item.map(|(key, value)| (key, LazyValue::at_hand(value)))))
+        Box::new(records.map(move |item| item.map(|(key, value)| (key, LazyValue::from(value)))))
     }
 
     /// Asks the engine not to end this view for its age yet, because its reader makes progress.

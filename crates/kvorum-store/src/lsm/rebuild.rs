@@ -11,7 +11,7 @@ use super::fault::Fault;
 use super::layout::{self, CURRENT, Current, InstallRecord, UNFINISHED};
 use super::manifest::{MANIFEST, Manifest};
 use super::{Installer, LsmStore, Options, install};
-use crate::store::{Store, StoreError};
+use crate::{Store, StoreError};
 
 const ASIDE_PREFIX: &str = "damaged-";
 /// How many damaged stores are kept. Without a limit, a disk that damages data again and again would fill up.

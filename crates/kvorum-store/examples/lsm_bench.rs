@@ -1,7 +1,7 @@
 //! Measures the store on disk: puts with a second small write each, exact gets, seeks and scans, answers checked.
 //!
 //! ```text
-//! cargo run --release -p kvorum-mvcc --example lsm_bench -- [DIR] [PUTS]
+//! cargo run --release -p kvorum-store --example lsm_bench -- [DIR] [PUTS]
 //! ```
 //! `DIR` must be on a real file system and must not hold a store; without it a temporary directory is used.
 //! The CPU figures are of the whole process: flush and compaction included, and so is making the input.
@@ -13,8 +13,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kvorum_mvcc::lsm::Options;
-use kvorum_mvcc::{Batch, LsmStore, Store, View};
+use kvorum_store::lsm::Options;
+use kvorum_store::{Batch, LsmStore, Store, View};
 
 const BATCH: u64 = 100;
 const VALUE_BYTES: usize = 280;

@@ -10,7 +10,7 @@ use std::path::Path;
 use super::fault::Fault;
 use super::layout::{self, Current, Generation, InstallRecord};
 use super::{LsmStore, Options, manifest};
-use crate::store::{Store, StoreError};
+use crate::{Store, StoreError};
 
 /// Prepares a directory for its first store.
 ///

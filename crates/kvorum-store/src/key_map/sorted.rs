@@ -17,23 +17,28 @@ pub(super) struct SortedKeys {
 }
 
 impl SortedKeys {
+    #[inline]
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
     /// Size of the keys without prefix compression, in bytes.
+    #[inline]
     pub fn key_bytes(&self) -> usize {
         self.bytes.len() + self.len() * self.prefix_len - self.prefix_len
     }
 
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.bytes.capacity() + self.ends.capacity() * size_of::<u32>()
     }
 
+    #[inline]
     pub fn prefix(&self) -> &[u8] {
         &self.bytes[..self.prefix_len]
     }
 
+    #[inline]
     pub fn suffix(&self, at: usize) -> &[u8] {
         &self.bytes[self.start(at)..self.ends[at] as usize]
     }
@@ -42,6 +47,7 @@ impl SortedKeys {
         [self.prefix(), self.suffix(at)].concat()
     }
 
+    #[inline]
     fn start(&self, at: usize) -> usize {
         match at {
             0 => self.prefix_len,
@@ -50,6 +56,7 @@ impl SortedKeys {
     }
 
     /// The position of a key, or the position at which to insert it.
+    #[inline]
     pub fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let Some(suffix) = key.strip_prefix(self.prefix()) else {
             return Err(if key < self.prefix() { 0 } else { self.len() });
@@ -66,6 +73,7 @@ impl SortedKeys {
         Err(low)
     }
 
+    #[inline]
     pub fn insert(&mut self, at: usize, key: &[u8]) {
         if self.ends.is_empty() {
             (self.bytes, self.prefix_len) = (key.to_vec(), key.len());
@@ -87,6 +95,7 @@ impl SortedKeys {
         }
     }
 
+    #[inline]
     pub fn remove(&mut self, at: usize) {
         let removed = self.bytes.drain(self.start(at)..self.ends[at] as usize).len();
         self.ends.remove(at);
@@ -139,6 +148,7 @@ fn common_len(a: &[u8], b: &[u8]) -> usize {
 }
 
 /// Like `a.cmp(b)`. Most suffixes differ in their first bytes, which are compared without a call of `memcmp`.
+#[inline]
 fn compare(a: &[u8], b: &[u8]) -> Ordering {
     match (a.first_chunk(), b.first_chunk()) {
         (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)),

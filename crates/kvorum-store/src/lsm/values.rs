@@ -16,7 +16,7 @@ use bytes::Bytes;
 use self::file::ValueFile;
 use super::fault::Fault;
 use super::layout::{u32_at, u64_at};
-use crate::store::HEAD_BYTES;
+use crate::HEAD_BYTES;
 
 /// Values from this size on are kept apart. Reading one costs up to four more system calls.
 pub(super) const APART_BYTES_MIN: usize = 2048;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::*;
-use crate::features::VALUES_APART;
+use crate::lsm::VALUES_APART;
 use crate::lsm::values::Pointer;
 
 /// A value that does not compress.

@@ -25,8 +25,8 @@ use super::layout::Generation;
 use super::shape::{Entries, Shape};
 use super::values::ahead::{ReadAhead, Reads};
 use super::values::{Pointer, Values};
-use crate::store::work;
-use crate::store::{LazyIter, LazyValue, StoreError, StoreItem, StoreIter, View};
+use crate::work;
+use crate::{LazyIter, LazyValue, StoreError, StoreItem, StoreIter, View};
 
 /// What all views of one published state share.
 pub(super) struct ViewState {

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::fault::{Fault, guarded};
 use super::{LsmStore, Shared, lock};
-use crate::store::StoreError;
+use crate::StoreError;
 
 const PIECE_BYTES: usize = 256 * 1024;
 /// Direct reads need memory that is aligned to the disk's blocks.

@@ -8,24 +8,26 @@ use std::ops::ControlFlow;
 use self::sorted::SortedKeys;
 
 /// Maximum number of keys in a leaf, and of children of an inner node. Tests need deep trees.
-const NODE_LEN_MAX: usize = if cfg!(test) { 8 } else { 64 };
+pub const NODE_LEN_MAX: usize = if cfg!(test) { 8 } else { 64 };
 /// A leaf whose keys take more bytes is split, too, if it has at least two keys.
 const LEAF_BYTES_MAX: usize = 16 * 1024;
 /// The values of a leaf grow in steps of this size. Doubling would leave a third of their memory unused.
 const VALUES_GROWTH_BYTES: usize = 256;
 
+/// An ordered map from keys to small values. Tests of other crates lower `LEN_MAX` to get deep trees.
+///
 /// Invariant: all leaves have the same depth, and only the root can be empty.
 #[derive(Debug)]
-pub(crate) struct KeyMap<V> {
-    root: Node<V>,
+pub struct KeyMap<V, const LEN_MAX: usize = NODE_LEN_MAX> {
+    root: Node<V, LEN_MAX>,
 }
 
 #[derive(Debug)]
-struct Node<V> {
+struct Node<V, const LEN_MAX: usize> {
     /// In a leaf, one key for each value. In an inner node, one separator between each two children: it is above the
     /// keys of the left child, and at most the first key of the right one.
     keys: SortedKeys,
-    items: Items<V>,
+    items: Items<V, LEN_MAX>,
     /// Number of keys in this subtree.
     len: usize,
     /// Memory of the subtrees of all children, in bytes.
@@ -33,31 +35,38 @@ struct Node<V> {
 }
 
 #[derive(Debug)]
-enum Items<V> {
+enum Items<V, const LEN_MAX: usize> {
     Values(Vec<V>),
-    Children(Vec<Node<V>>),
+    Children(Vec<Node<V, LEN_MAX>>),
 }
 
 /// What an insertion did to a node.
-enum Inserted<V> {
+enum Inserted<V, const LEN_MAX: usize> {
     Replaced(V),
     Added,
     /// The key was added, and the upper part of the node moved to a new one behind this separator.
-    Split(Vec<u8>, Box<Node<V>>),
+    Split(Vec<u8>, Box<Node<V, LEN_MAX>>),
 }
 
-impl<V> Default for KeyMap<V> {
+impl<V, const LEN_MAX: usize> Default for KeyMap<V, LEN_MAX> {
     fn default() -> Self {
         let root = Node::new(SortedKeys::default(), Items::Values(Vec::new()));
         KeyMap { root }
     }
 }
 
-impl<V> KeyMap<V> {
+impl<V, const LEN_MAX: usize> KeyMap<V, LEN_MAX> {
+    /// The number of keys.
     pub fn len(&self) -> usize {
         self.root.len
     }
 
+    /// Whether it has no key.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The allocated memory, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.root.memory_bytes()
     }
@@ -77,6 +86,7 @@ impl<V> KeyMap<V> {
         None
     }
 
+    /// Removes a key, and returns its value.
     pub fn remove(&mut self, key: &[u8]) -> Option<V> {
         let removed = self.root.remove(key)?;
         while let Items::Children(children) = &mut self.root.items
@@ -87,6 +97,7 @@ impl<V> KeyMap<V> {
         Some(removed)
     }
 
+    /// The value of a key.
     pub fn get(&self, key: &[u8]) -> Option<&V> {
         let mut node = &self.root;
         loop {
@@ -115,12 +126,13 @@ impl<V> KeyMap<V> {
 }
 
 /// The position of the child whose range contains a key.
+#[inline]
 fn child_of(separators: &SortedKeys, key: &[u8]) -> usize {
     separators.find(key).map_or_else(|at| at, |at| at + 1)
 }
 
-impl<V> Node<V> {
-    fn new(keys: SortedKeys, items: Items<V>) -> Self {
+impl<V, const LEN_MAX: usize> Node<V, LEN_MAX> {
+    fn new(keys: SortedKeys, items: Items<V, LEN_MAX>) -> Self {
         let mut node = Node {
             keys,
             items,
@@ -149,7 +161,7 @@ impl<V> Node<V> {
         self.keys.memory_bytes() + items + self.bytes_below
     }
 
-    fn insert(&mut self, key: &[u8], value: V) -> Inserted<V> {
+    fn insert(&mut self, key: &[u8], value: V) -> Inserted<V, LEN_MAX> {
         let (at, is_full) = match &mut self.items {
             Items::Values(values) => {
                 let at = match self.keys.find(key) {
@@ -159,12 +171,12 @@ impl<V> Node<V> {
                 self.keys.insert(at, key);
                 if values.len() == values.capacity() {
                     values.reserve_exact(
-                        (VALUES_GROWTH_BYTES / size_of::<V>().max(1)).min(NODE_LEN_MAX - values.len()),
+                        (VALUES_GROWTH_BYTES / size_of::<V>().max(1)).min(LEN_MAX - values.len()),
                     );
                 }
                 values.insert(at, value);
                 let is_large = values.len() > 1 && self.keys.key_bytes() > LEAF_BYTES_MAX;
-                (at, is_large || values.len() == NODE_LEN_MAX)
+                (at, is_large || values.len() == LEN_MAX)
             }
             Items::Children(children) => {
                 let at = child_of(&self.keys, key);
@@ -179,7 +191,7 @@ impl<V> Node<V> {
                     }
                 }
                 self.bytes_below = self.bytes_below + children[at].memory_bytes() - bytes_before;
-                (at, children.len() == NODE_LEN_MAX)
+                (at, children.len() == LEN_MAX)
             }
         };
         self.len += 1;
@@ -191,7 +203,7 @@ impl<V> Node<V> {
         self.split(if is_last { at } else { self.keys.len() / 2 })
     }
 
-    fn split(&mut self, at: usize) -> Inserted<V> {
+    fn split(&mut self, at: usize) -> Inserted<V, LEN_MAX> {
         let mut keys = self.keys.split_off(at);
         let separator = keys.key(0);
         let items = match &mut self.items {
@@ -229,7 +241,7 @@ impl<V> Node<V> {
             if !children.is_empty() {
                 self.keys.remove(at.saturating_sub(1));
             }
-        } else if children[at].keys.len() < NODE_LEN_MAX / 4 && children.len() > 1 {
+        } else if children[at].keys.len() < LEN_MAX / 4 && children.len() > 1 {
             merge(&mut self.keys, children, at.min(children_before - 2));
         }
         if children.len() < children_before {
@@ -268,10 +280,13 @@ impl<V> Node<V> {
 }
 
 /// Joins the child at `left` and the next one, if the result has room for more.
-fn merge<V>(separators: &mut SortedKeys, children: &mut Vec<Node<V>>, left: usize) {
+fn merge<V, const LEN_MAX: usize>(
+    separators: &mut SortedKeys,
+    children: &mut Vec<Node<V, LEN_MAX>>,
+    left: usize,
+) {
     let (lower, upper) = (&children[left].keys, &children[left + 1].keys);
-    if lower.len() + upper.len() >= NODE_LEN_MAX * 3 / 4
-        || lower.key_bytes() + upper.key_bytes() > LEAF_BYTES_MAX
+    if lower.len() + upper.len() >= LEN_MAX * 3 / 4 || lower.key_bytes() + upper.key_bytes() > LEAF_BYTES_MAX
     {
         return;
     }
@@ -298,7 +313,7 @@ mod tests {
     use kvorum_testkit::Random;
 
     /// Checks the shape and the sums of a subtree. Returns the number of its leaves.
-    fn checked<V>(node: &Node<V>) -> usize {
+    fn checked<V>(node: &Node<V, NODE_LEN_MAX>) -> usize {
         let Items::Children(children) = &node.items else {
             assert_eq!(node.len, node.keys.len());
             return 1;
@@ -324,7 +339,7 @@ mod tests {
     fn it_is_an_ordered_map_that_counts() {
         for seed in 0..20 {
             let mut random = Random::new(seed);
-            let (mut map, mut model) = (KeyMap::default(), BTreeMap::new());
+            let (mut map, mut model) = (KeyMap::<_>::default(), BTreeMap::new());
             // First it grows, then it shrinks until it is empty.
             for step in 0..8000 {
                 let key = random_key(&mut random);
@@ -357,7 +372,7 @@ mod tests {
 
     #[test]
     fn ascending_keys_fill_the_leaves() {
-        let mut map = KeyMap::default();
+        let mut map = KeyMap::<_>::default();
         for n in 0..7_000u32 {
             map.insert(&n.to_be_bytes(), ());
         }
@@ -366,7 +381,7 @@ mod tests {
 
     #[test]
     fn long_keys_do_not_pile_up_in_a_leaf() {
-        let mut map = KeyMap::default();
+        let mut map = KeyMap::<_>::default();
         for n in 0..50u8 {
             map.insert(&[&[n][..], &[7; 60_000]].concat(), ());
         }

@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-use crate::store::StoreError;
+use crate::StoreError;
 
 thread_local! {
     /// Records that ranges have walked over on this thread, ever.
@@ -29,7 +29,8 @@ pub fn walk_at_most<T>(records_max: u64, read: impl FnOnce() -> T) -> T {
 }
 
 /// A range walks over one more record, deleted ones included.
-pub(crate) fn step() -> Result<(), StoreError> {
+#[inline]
+pub fn step() -> Result<(), StoreError> {
     let walked = walked();
     if walked >= END.get() {
         return Err(StoreError::TooFar);
@@ -39,6 +40,7 @@ pub(crate) fn step() -> Result<(), StoreError> {
 }
 
 /// Records that ranges have walked over on this thread: to be compared with a later number.
-pub(crate) fn walked() -> u64 {
+#[inline]
+pub fn walked() -> u64 {
     WALKED.get()
 }

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::{Batch, Store, StoreError, View};
-use crate::store::work::walk_at_most;
+use crate::work::walk_at_most;
 use kvorum_testkit::Random;
 
 /// How the suite makes and breaks stores of one engine.
