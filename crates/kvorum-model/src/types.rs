@@ -142,7 +142,33 @@ pub struct RangeRequest {
     pub max_create_revision: Revision,
 }
 
-/// Its answer.
+impl RangeRequest {
+    /// Whether it has a filter by revision.
+    #[inline]
+    pub fn is_filtered(&self) -> bool {
+        let filters = [
+            self.min_mod_revision,
+            self.max_mod_revision,
+            self.min_create_revision,
+            self.max_create_revision,
+        ];
+        filters != [0; 4]
+    }
+
+    /// Whether a record passes the filters by revision.
+    #[inline]
+    pub fn admits(&self, kv: &KeyValue) -> bool {
+        let within = |value, min, max| (min == 0 || value >= min) && (max == 0 || value <= max);
+        within(kv.mod_revision, self.min_mod_revision, self.max_mod_revision)
+            && within(
+                kv.create_revision,
+                self.min_create_revision,
+                self.max_create_revision,
+            )
+    }
+}
+
+/// The answer to a [`RangeRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct RangeResponse {
     /// The records.

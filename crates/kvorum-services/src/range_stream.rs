@@ -16,12 +16,6 @@ pub(crate) type RangeStream = BoxStream<'static, Result<pb::RangeStreamResponse,
 /// Whether `RangeStream` supports the request. `RangeStream` returns records only in ascending order of their keys, and
 /// cannot filter them by revision.
 pub(crate) fn is_streamable(request: &model::RangeRequest) -> bool {
-    let filters = [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ];
     let natural = matches!(
         (request.sort_order, request.sort_target),
         (
@@ -29,7 +23,7 @@ pub(crate) fn is_streamable(request: &model::RangeRequest) -> bool {
             model::SortTarget::Key
         )
     );
-    natural && filters == [0; 4]
+    natural && !request.is_filtered()
 }
 
 /// The chunks of a list. Only the last one has the header, `more` and `count`.

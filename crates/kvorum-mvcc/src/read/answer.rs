@@ -5,8 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Compare, CompareResult, CompareTarget, KeyValue, RangeRequest, RangeResponse, Revision, SortOrder,
-    SortTarget,
+    Compare, CompareResult, CompareTarget, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget,
 };
 
 use super::{ReadError, Reserve, Source, check_bounds, check_revision, kv_bytes};
@@ -64,7 +63,7 @@ pub(crate) fn answer_range(
             return Ok(ControlFlow::Continue(()));
         }
         let mut kv = found.into_kv()?;
-        if !passes(request, &kv) {
+        if !request.admits(&kv) {
             return Ok(ControlFlow::Continue(()));
         }
         if drop_values {
@@ -102,7 +101,7 @@ fn finish(request: &RangeRequest, count: i64, mut kvs: Vec<KeyValue>) -> Result<
             count,
         });
     }
-    kvs.retain(|kv| passes(request, kv));
+    kvs.retain(|kv| request.admits(kv));
     sort(request, &mut kvs);
     let mut more = false;
     if let Ok(limit @ 1..) = usize::try_from(request.limit)
@@ -129,7 +128,7 @@ pub(crate) fn drop_value(kv: &mut KeyValue) {
 pub(crate) fn takes_first(request: &RangeRequest) -> bool {
     request.limit > 0
         && (request.sort_order == SortOrder::None || is_in_key_order(request))
-        && !is_filtered(request)
+        && !request.is_filtered()
 }
 
 fn is_in_key_order(request: &RangeRequest) -> bool {
@@ -138,32 +137,7 @@ fn is_in_key_order(request: &RangeRequest) -> bool {
 
 /// Returns true if the answer consists of the first records of the range, in key order.
 pub(super) fn is_plain(request: &RangeRequest) -> bool {
-    is_in_key_order(request) && !is_filtered(request) && !request.count_only
-}
-
-fn is_filtered(request: &RangeRequest) -> bool {
-    let filters = [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ];
-    filters != [0; 4]
-}
-
-fn passes(request: &RangeRequest, kv: &KeyValue) -> bool {
-    let within = |value: Revision, min: Revision, max: Revision| {
-        (min == 0 || value >= min) && (max == 0 || value <= max)
-    };
-    within(
-        kv.mod_revision,
-        request.min_mod_revision,
-        request.max_mod_revision,
-    ) && within(
-        kv.create_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    )
+    is_in_key_order(request) && !request.is_filtered() && !request.count_only
 }
 
 /// Sorts records that are in key order; equal ones stay in it.

@@ -203,7 +203,7 @@ impl Cursor {
             .ok()
             .filter(|limit| *limit > 0)
             .unwrap_or(usize::MAX);
-        let is_filtered = is_filtered(&request);
+        let is_filtered = request.is_filtered();
         let records_max = if is_filtered {
             PART_RECORDS
         } else {
@@ -227,7 +227,7 @@ impl Cursor {
             more: false,
             count: 0,
         };
-        part.kvs.retain(|kv| passes(&request, kv));
+        part.kvs.retain(|kv| request.admits(kv));
         part.more = part.kvs.len() > limit;
         part.kvs.truncate(limit);
         let Some(next) = page.next else {
@@ -262,29 +262,6 @@ impl Cursor {
             answer: (part, None),
         })
     }
-}
-
-fn is_filtered(request: &RangeRequest) -> bool {
-    [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ] != [0; 4]
-}
-
-/// Whether a record passes the filters of a request.
-fn passes(request: &RangeRequest, kv: &KeyValue) -> bool {
-    let within = |value, min, max| (min == 0 || value >= min) && (max == 0 || value <= max);
-    within(
-        kv.mod_revision,
-        request.min_mod_revision,
-        request.max_mod_revision,
-    ) && within(
-        kv.create_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    )
 }
 
 /// The parts of a list that are not read yet.
