@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod delegation;
+mod entries;
 pub mod following;
 
 use std::sync::Arc;
@@ -194,7 +195,7 @@ impl Core {
             }
         }
         if result == Err(WriteError::Refused(Error::NoSpace)) && self.follows_with_full_disk() {
-            result = delegation::by_leader(self, command.clone(), caller, session, deadline).await;
+            result = delegation::by_leader(self, command.clone().into(), caller, session, deadline).await;
         }
         if !matches!(result, Ok(_) | Err(WriteError::Refused(_))) {
             self.metrics.proposals_failed.add_one();

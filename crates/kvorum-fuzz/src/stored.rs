@@ -8,7 +8,10 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
-use kvorum_model::{Command, CommandLimits, Envelope, Error, KeyRange, RangeRequest, Reply, Secret, Setting};
+use kvorum_model::{
+    ClusterSize, Command, CommandLimits, Content, Error, KeyRange, LogEntry, Note, RangeRequest, Reply,
+    Secret, Setting,
+};
 use kvorum_mvcc::{
     ApplyEntry, Batch, FRAME_HEADER_BYTES, LsmStore, MemStore, Options, Payload, SnapshotSink, StateMachine,
     Store, Wanted, lsm,
@@ -94,16 +97,26 @@ pub(crate) fn entry_examples() -> Vec<Vec<u8>> {
         Command::UseJoinToken { token: 1, member: 2 },
         Command::DeleteJoinToken(1),
     ];
-    let first = Envelope::decode(examples[0].clone().into()).unwrap();
+    let first = LogEntry::decode(examples[0].clone().into()).unwrap();
     let later = later.map(|command| {
-        Envelope {
-            command,
+        LogEntry {
+            content: command.into(),
             ..first.clone()
         }
         .encode()
         .to_vec()
     });
     examples.splice(1..1, later);
+    let size = ClusterSize {
+        changes: 1,
+        members: 3,
+    };
+    for content in [
+        Content::Note(Note::Size(size)),
+        Content::WallClock { unix_ms: 1 << 40 },
+    ] {
+        examples.push(LogEntry::new(first.origin, content).encode().to_vec());
+    }
     examples
 }
 
@@ -119,18 +132,21 @@ pub(crate) fn apply(machine: &mut StateMachine<MemStore>, command: &[u8]) -> Vec
 
 fn entry(input: &[u8]) -> bool {
     let _ = (
-        Envelope::peek_time(input),
-        Envelope::peek_origin(input),
-        Envelope::peek_command(input),
+        LogEntry::peek_time(input),
+        LogEntry::peek_origin(input),
+        LogEntry::peek_content(input),
     );
-    let Ok(envelope) = Envelope::decode(Bytes::copy_from_slice(input)) else {
+    let Ok(envelope) = LogEntry::decode(Bytes::copy_from_slice(input)) else {
         return false;
     };
     let encoded = envelope.encode();
     assert_eq!(encoded.len(), envelope.encoded_len());
-    assert_eq!(Envelope::peek_time(input), Ok(envelope.time_ms));
-    assert_eq!(Envelope::decode(encoded).as_ref(), Ok(&envelope));
-    envelope.command.validate(&CommandLimits::default()).is_ok()
+    assert_eq!(LogEntry::peek_time(input), Ok(envelope.time_ms));
+    assert_eq!(LogEntry::decode(encoded).as_ref(), Ok(&envelope));
+    envelope
+        .content
+        .command()
+        .is_none_or(|command| command.validate(&CommandLimits::default()).is_ok())
 }
 
 fn reply_examples() -> Vec<Vec<u8>> {

@@ -1,6 +1,6 @@
 //! What travels through the log, and what comes back from applying it.
 
-use crate::auth::{AuthCommand, Caller, Secret};
+use crate::auth::{AuthCommand, Secret};
 use crate::types::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, Revision, TxnRequest, TxnResponse,
 };
@@ -25,22 +25,7 @@ pub struct SessionRef {
     pub seq: u64,
 }
 
-/// One entry's content. See `docs/design/entry-format.md` for its bytes.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Envelope {
-    /// Cluster time in ms, stamped by the leader (`Envelope::stamp`); the only time in replicated state.
-    pub time_ms: u64,
-    /// Who waits for the reply.
-    pub origin: Origin,
-    /// The session, if the caller uses one.
-    pub session: Option<SessionRef>,
-    /// Who asks; `None`: the cluster itself, or nobody that is known.
-    pub caller: Option<Caller>,
-    /// The command.
-    pub command: Command,
-}
-
-/// Something that changes replicated state.
+/// Something that changes replicated state. This enum is closed: a new kind of entry is a variant of [`crate::Content`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Command {
     /// Write one key.
@@ -159,7 +144,7 @@ pub enum Alarm {
     Corrupt,
 }
 
-/// A setting that all members must agree on.
+/// A setting that all members must agree on. This enum is closed: further kinds are [`crate::Note`]s.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Setting {
     /// Longest key in bytes.

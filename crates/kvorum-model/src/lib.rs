@@ -1,5 +1,5 @@
 //! The words of kvorum: keys, requests, commands, replies, events, errors and limits, and the versioned
-//! encoding of a command.
+//! encoding of a log entry.
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 //!
@@ -9,17 +9,22 @@
 mod auth;
 mod codec;
 mod command;
+mod entry;
 mod error;
 pub mod limits;
+mod released;
 mod types;
 mod validate;
 
 pub use auth::{Access, AuthCommand, Caller, Permission, ROOT_ROLE, ROOT_USER, Secret};
 pub use codec::{DecodeError, SizedCommand};
 pub use command::{
-    Alarm, Command, Envelope, LeaseProof, LeaseRemainder, MemberRecord, Origin, Reply, SessionRef, Setting,
+    Alarm, Command, LeaseProof, LeaseRemainder, MemberRecord, Origin, Reply, SessionRef, Setting,
 };
+pub use entry::{ClusterSize, Content, LogEntry, Note};
 pub use error::{Error, ErrorKind};
+#[allow(deprecated)]
+pub use released::Envelope;
 pub use types::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, Event, EventKind,
     KeyRange, KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseOp,

@@ -11,7 +11,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use kvorum_model::{Command, Envelope, KeyRange, Origin, PutRequest, RangeRequest};
+use kvorum_model::{Command, KeyRange, LogEntry, Origin, PutRequest, RangeRequest};
 use kvorum_mvcc::{ApplyEntry, LsmStore, MemStore, Options, Payload, StateMachine, Store};
 
 const VALUE_BYTES: usize = 256;
@@ -61,12 +61,12 @@ fn entry(index: u64, keys: u64) -> ApplyEntry {
         boot: 1,
         seq: index,
     };
-    let envelope = Envelope {
+    let envelope = LogEntry {
         time_ms: index / 30,
         origin,
         session: None,
         caller: None,
-        command,
+        content: command.into(),
     };
     ApplyEntry {
         index,

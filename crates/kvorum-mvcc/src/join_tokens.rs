@@ -13,6 +13,7 @@ use kvorum_model::{Error, Secret, limits};
 use kvorum_store::{StoreError, View};
 
 use crate::layout::{META, corrupt};
+use crate::notes::Notes;
 use crate::records::{Fields, Write, id_key, prefixed};
 
 const JOIN_TOKEN: u8 = b'j';
@@ -30,17 +31,22 @@ pub struct JoinToken {
 
 /// All tokens, by ID. See the module's documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct JoinTokens(BTreeMap<u64, JoinToken>);
+pub struct JoinTokens {
+    tokens: BTreeMap<u64, JoinToken>,
+    /// Only for `ClusterState::notes`. That released struct can get no field, and this is its only part with private ones
+    /// (ADR 23).
+    pub(crate) notes: Notes,
+}
 
 impl JoinTokens {
     /// The token with this ID.
     pub fn get(&self, id: u64) -> Option<&JoinToken> {
-        self.0.get(&id)
+        self.tokens.get(&id)
     }
 
     /// All tokens in the order in which they were created, expired ones among them.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &JoinToken)> {
-        self.0.iter().map(|(id, token)| (*id, token))
+        self.tokens.iter().map(|(id, token)| (*id, token))
     }
 
     /// Adds a token in the entry with this index and time. Its ID is the index.
@@ -52,10 +58,10 @@ impl JoinTokens {
         writes: &mut Vec<Write>,
     ) -> Result<(), Error> {
         self.remove_all(|token| token.expires_ms <= time_ms, writes);
-        if self.0.len() >= limits::JOIN_TOKENS_MAX {
+        if self.tokens.len() >= limits::JOIN_TOKENS_MAX {
             self.remove_all(|token| token.member != 0, writes);
         }
-        if self.0.len() >= limits::JOIN_TOKENS_MAX {
+        if self.tokens.len() >= limits::JOIN_TOKENS_MAX {
             return Err(Error::TooManyJoinTokens);
         }
         let token = JoinToken {
@@ -70,31 +76,31 @@ impl JoinTokens {
 
     /// Removes a token.
     pub(crate) fn delete(&mut self, id: u64, writes: &mut Vec<Write>) -> Result<(), Error> {
-        self.0.remove(&id).ok_or(Error::JoinTokenNotFound)?;
+        self.tokens.remove(&id).ok_or(Error::JoinTokenNotFound)?;
         writes.push((id_key(JOIN_TOKEN, id), None));
         Ok(())
     }
 
     /// A member was added with a token.
     pub(crate) fn note_use(&mut self, id: u64, member: u64, writes: &mut Vec<Write>) {
-        if let Some(token) = self.0.get(&id).cloned() {
+        if let Some(token) = self.tokens.get(&id).cloned() {
             self.put(id, JoinToken { member, ..token }, writes);
         }
     }
 
     fn put(&mut self, id: u64, token: JoinToken, writes: &mut Vec<Write>) {
         writes.push((id_key(JOIN_TOKEN, id), Some(token.encode())));
-        self.0.insert(id, token);
+        self.tokens.insert(id, token);
     }
 
     fn remove_all(&mut self, is_due: impl Fn(&JoinToken) -> bool, writes: &mut Vec<Write>) {
-        let removed = self.0.extract_if(.., |_, token| is_due(token));
+        let removed = self.tokens.extract_if(.., |_, token| is_due(token));
         writes.extend(removed.map(|(id, _)| (id_key(JOIN_TOKEN, id), None)));
     }
 
     /// The keys of all records.
     pub(crate) fn keys(&self) -> impl Iterator<Item = Bytes> {
-        self.0.keys().map(|id| id_key(JOIN_TOKEN, *id))
+        self.tokens.keys().map(|id| id_key(JOIN_TOKEN, *id))
     }
 
     /// Reads what the store holds.
@@ -105,7 +111,10 @@ impl JoinTokens {
             let id = key[2..].try_into().map_err(|_| corrupt("a join token's key"))?;
             tokens.insert(u64::from_be_bytes(id), JoinToken::decode(&record)?);
         }
-        Ok(JoinTokens(tokens))
+        Ok(JoinTokens {
+            tokens,
+            ..JoinTokens::default()
+        })
     }
 }
 

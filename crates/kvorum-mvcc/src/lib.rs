@@ -27,6 +27,7 @@ mod keys;
 mod layout;
 mod leases;
 mod machine;
+mod notes;
 mod outcome;
 mod read;
 mod records;
@@ -54,6 +55,7 @@ pub use machine::{
     Applied, ApplyEntry, ApplyOutcome, Fatal, Founding, Maintenance, MemoryLimit, OpenError, Options,
     Payload, RevisionEvents, SkipEntry, StateMachine, Unread,
 };
+pub use notes::Notes;
 pub use read::{
     HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Values,
     Wanted,

@@ -8,7 +8,8 @@
 //! m x | id → nothing: a member that is gone and never comes back
 //! m a | alarm | member → nothing: an alarm that stands
 //! m j | id → a join token
-//! m f, m p → the state of a follower of etcd
+//! m o | kind → a note
+//! m f, m p → the state of a standby of etcd
 //! m h → samples of time and revision
 //! m w, m r → the wall times of revisions (see `timeline`)
 //! m t → runs of terms of the applied entries
@@ -19,7 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kvorum_model::{Alarm, Command, MemberRecord, Revision, limits};
+use kvorum_model::{Alarm, Command, Content, MemberRecord, Revision, limits};
 use kvorum_store::{StoreError, View};
 
 use crate::features::{
@@ -27,6 +28,7 @@ use crate::features::{
 };
 use crate::join_tokens::JoinTokens;
 use crate::layout::{META, corrupt};
+use crate::notes::Notes;
 use crate::records::{Fields, Write, id_key, prefixed};
 
 /// The newest format of the store that this version writes and reads.
@@ -204,6 +206,20 @@ impl Default for ClusterState {
 }
 
 impl ClusterState {
+    /// The settings of the cluster beyond [`ClusterState::settings`].
+    pub fn notes(&self) -> &Notes {
+        &self.join_tokens.notes
+    }
+
+    pub(crate) fn notes_mut(&mut self) -> &mut Notes {
+        &mut self.join_tokens.notes
+    }
+
+    /// Whether all members can read an entry of this kind. Before that it must not be proposed: it would stop an older member.
+    pub fn can_read(&self, content: &Content) -> bool {
+        self.has(content.feature_level())
+    }
+
     /// The record of everything but the members.
     pub(crate) fn record(&self) -> Write {
         let mut out = Vec::with_capacity(48);
@@ -259,6 +275,7 @@ impl ClusterState {
             cluster.alarms.insert(read_alarm_key(&key)?);
         }
         cluster.join_tokens = JoinTokens::load(view)?;
+        *cluster.notes_mut() = Notes::load(view)?;
         Ok(cluster)
     }
 
@@ -277,7 +294,7 @@ impl ClusterState {
         self.put_member(&member, writes);
     }
 
-    /// The writes after which the store knows no member, none that was removed, no alarm and no join token.
+    /// The writes after which the store knows no member, none that was removed, no alarm, no join token and no note.
     pub(crate) fn forget(&self) -> Vec<Write> {
         let members = self.members.keys().map(|id| id_key(MEMBER, *id));
         let removed = self.removed.iter().map(|id| id_key(REMOVED, *id));
@@ -289,6 +306,7 @@ impl ClusterState {
             .chain(removed)
             .chain(alarms)
             .chain(self.join_tokens.keys())
+            .chain(self.notes().keys())
             .map(|key| (key, None))
             .collect()
     }

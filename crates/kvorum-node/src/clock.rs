@@ -2,7 +2,7 @@
 //!
 //! A wrong wall clock moves nothing, and time in the log never goes back.
 
-use kvorum_model::Envelope;
+use kvorum_model::LogEntry;
 use kvorum_raft::{Entry, EntryKind, Micros, Term};
 
 use crate::node::Node;
@@ -28,7 +28,7 @@ impl ClusterClock {
             .iter()
             .rev()
             .find(|entry| entry.kind == EntryKind::Command);
-        if let Some(time_ms) = last.and_then(|entry| Envelope::peek_time(&entry.data).ok())
+        if let Some(time_ms) = last.and_then(|entry| LogEntry::peek_time(&entry.data).ok())
             && time_ms > self.base_ms
         {
             *self = ClusterClock {

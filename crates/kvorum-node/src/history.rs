@@ -16,7 +16,6 @@ use kvorum_mvcc::{ReadView, Store, TermMark};
 use kvorum_raft::{Configuration, DecodeError, Index, LogId, MemberId, Term};
 
 pub use self::membership::Membership;
-pub(crate) use self::membership::forcing_note;
 pub use self::rivals::{Rival, Rivals};
 
 /// A summary of the entries that a member has applied. It outlives the log, and travels with snapshots.

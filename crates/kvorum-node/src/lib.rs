@@ -9,7 +9,7 @@
 //!
 //! Modules: `writes` (proposals, forwarding, outcomes), `pacing` (backpressure), `reads` (the read gate), `leases`
 //! (renewals and questions) with `lessor` (when leases end), `readiness` (what may be answered after a start),
-//! `membership` (changes, records, promotion), `upgrade` (when the feature level rises),
+//! `membership` (changes, records, promotion), `upgrade` (when the feature level rises), `reserved_ids` (facts that every version stores),
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
 //! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `damage` (a
 //! damaged store), `preference` (who should lead), `health`, [`discovery`] (a cluster that looks after itself),
@@ -38,6 +38,7 @@ mod readiness;
 mod reads;
 pub mod recovery;
 mod released;
+mod reserved_ids;
 mod retention;
 pub mod shell;
 mod slowness;

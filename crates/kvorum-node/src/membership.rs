@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use kvorum_model::limits::KEY_BYTES_MAX;
-use kvorum_model::{Command, Envelope, MemberRecord, Origin, Setting};
+use kvorum_model::{Command, Content, LogEntry, MemberRecord, Origin, Setting};
 use kvorum_raft::{Index, MemberChange, MemberId, Micros, RefuseReason, Token};
 use rustc_hash::FxHashMap;
 
@@ -278,7 +278,7 @@ impl Node {
         let token = self.next_token();
         self.membership.pending.insert(token, pending);
         let bytes = command
-            .map(|command| self.internal_envelope(context, command))
+            .map(|command| self.internal_entry(context, command.into()))
             .unwrap_or_default();
         self.step_raft(
             context,
@@ -473,11 +473,11 @@ impl Node {
     }
 
     /// Proposes commands of this member's own, in order.
-    pub(crate) fn propose_internal(&mut self, context: &mut Context<'_>, commands: Vec<Command>) {
+    pub(crate) fn propose_internal(&mut self, context: &mut Context<'_>, entries: Vec<impl Into<Content>>) {
         let deadline = context.now + self.options.raft.election_timeout;
-        let proposals = commands.into_iter().map(|command| crate::interface::Proposal {
+        let proposals = entries.into_iter().map(|content| crate::interface::Proposal {
             seq: Node::INTERNAL | self.next_token(),
-            command: self.internal_envelope(context, command),
+            command: self.internal_entry(context, content.into()),
             deadline,
         });
         let proposals = proposals.collect();
@@ -493,15 +493,11 @@ impl Node {
         }
     }
 
-    /// An envelope of this member's own.
-    pub(crate) fn internal_envelope(&mut self, context: &Context<'_>, command: Command) -> bytes::Bytes {
-        let origin = self.internal_origin();
-        Envelope {
+    /// An entry of this member's own.
+    fn internal_entry(&self, context: &Context<'_>, content: Content) -> bytes::Bytes {
+        LogEntry {
             time_ms: self.clock.time_ms(context.now),
-            origin,
-            session: None,
-            caller: None,
-            command,
+            ..LogEntry::new(self.internal_origin(), content)
         }
         .encode()
     }

@@ -4,7 +4,7 @@
 //! ahead of its log is legal only right after an install whose log reset a crash prevented: then the store
 //! carries an install record, and the log is reset to it here.
 
-use kvorum_model::{Command, Envelope, Origin};
+use kvorum_model::{Command, LogEntry, Origin};
 use kvorum_mvcc::{StateMachine, Store};
 use kvorum_raft::{
     ConfigEntry, Configuration, Entry, EntryKind, Index, LogId, Micros, Raft, Restored, SnapshotMeta, Term,
@@ -13,10 +13,10 @@ use kvorum_raft::{
 use kvorum_wal::{Base, Disk, Recovered, Wal, WalError, Write};
 
 use crate::apply_driver::{ApplyDriver, ApplyError, configuration};
-use crate::history::forcing_note;
 use crate::interface::{ApplyReport, Options};
 use crate::log_driver::{LogDriver, encoded, entry_from_log, entry_to_log};
 use crate::node::Node;
+use crate::reserved_ids::record_forcing;
 
 /// A forced cluster skips so many terms. The lost members may have held elections without the survivor, and clients such as Patroni
 /// refuse a term below one that they have seen.
@@ -70,7 +70,7 @@ pub fn sole_voter_write(raft: &Raft) -> Write {
     let others = || old.members().into_iter().filter(move |other| *other != id);
     let mut configuration = Configuration::of_voters([id]);
     configuration.removed = old.removed.iter().copied().chain(others()).collect();
-    let removal = Envelope {
+    let removal = LogEntry {
         time_ms: 0,
         origin: Origin {
             member: id,
@@ -79,12 +79,13 @@ pub fn sole_voter_write(raft: &Raft) -> Write {
         },
         session: None,
         caller: None,
-        command: Command::Batch(
+        content: Command::Batch(
             others()
                 .map(Command::RemoveMember)
-                .chain([forcing_note(id, index)])
+                .chain([record_forcing(id, index)])
                 .collect(),
-        ),
+        )
+        .into(),
     };
     let context = removal.encode();
     let entry = Entry {
@@ -235,7 +236,7 @@ fn recovered_time(recovered: &Recovered) -> u64 {
         .rev()
         .filter(|entry| entry.kind == EntryKind::Command as u8);
     stamps
-        .filter_map(|entry| Envelope::peek_time(&entry.data).ok())
+        .filter_map(|entry| LogEntry::peek_time(&entry.data).ok())
         .next()
         .unwrap_or(0)
 }

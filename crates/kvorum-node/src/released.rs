@@ -1,8 +1,12 @@
 //! Released names that the program no longer uses, as adapters to those that it does.
 
+use kvorum_model::Command;
+use kvorum_mvcc::ClusterState;
 use kvorum_raft::{Configuration, MemberId};
 
+use crate::discovery::Size;
 use crate::peers::{Hello, Inquiry, Links};
+use crate::reserved_ids;
 
 impl Links {
     /// The former name of [`Self::is_duplicate`].
@@ -21,5 +25,13 @@ impl Links {
     #[deprecated = "use `on_removal_notice`"]
     pub fn hear_removal(&mut self, peer: MemberId, configuration: &Configuration) -> Inquiry {
         self.on_removal_notice(peer, configuration)
+    }
+}
+
+impl Size {
+    /// Like [`Self::set`], in the form that every feature level applies.
+    #[deprecated = "use `set`"]
+    pub fn change(cluster: &ClusterState, size: usize) -> Command {
+        reserved_ids::record_size(Size::next(cluster, size))
     }
 }

@@ -3,13 +3,14 @@
 //! A new cluster starts at the newest level. Otherwise the level rises when an operator finishes the upgrade, or when all members
 //! have run the new version for [`WAIT`] and no operator holds the upgrade.
 //!
-//! The hold and the start of the wait are replicated as [notes](Note), which older versions store without understanding them.
+//! The hold and the start of the wait are replicated as [`reserved_ids`], which older versions store without understanding them.
 
 use kvorum_model::{Command, Setting};
 use kvorum_mvcc::ClusterState;
 use kvorum_raft::{Configuration, MemberId, Micros};
 
 use crate::node::{Context, Node};
+use crate::reserved_ids;
 use crate::status::NodeStatus;
 
 /// How long all members must run the new version before the level rises by itself.
@@ -20,34 +21,6 @@ const STEADY_PART: u64 = 24 * 60;
 /// The wait is measured in cluster time, which outlasts a restart only as far as the last entry. So a waiting leader writes an
 /// entry at this interval.
 const STAMP_INTERVAL: Micros = 10 * 60 * 1_000_000;
-
-/// A fact about the upgrade from one feature level. It is written as the removal of a member that never existed: every
-/// version keeps the IDs of removed members for ever, and shows them to nobody.
-///
-/// ```text
-/// 24 bits: ff 55 50 | 1 bit: is a hold | 7 bits: the level | 32 bits: cluster time in seconds
-/// ```
-#[derive(Clone, Copy, Debug)]
-enum Note {
-    /// An operator holds the upgrade.
-    Held,
-    /// All members have run the new version since this time. The latest note counts.
-    Since(u32),
-}
-
-impl Note {
-    fn id(self, level: u32) -> MemberId {
-        let (is_hold, time_s) = match self {
-            Note::Held => (1, 0),
-            Note::Since(time_s) => (0, time_s),
-        };
-        0xff_5550 << 40 | is_hold << 39 | u64::from(level % 128) << 32 | u64::from(time_s)
-    }
-
-    fn command(self, level: u32) -> Command {
-        Command::RemoveMember(self.id(level))
-    }
-}
 
 /// How far the upgrade of a cluster has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,13 +49,12 @@ impl Upgrade {
         let mut older: Vec<MemberId> = configuration.members().into_iter().collect();
         let target = older.iter().map(published).fold(level, u32::max);
         older.retain(|id| published(id) < target);
-        let notes = Note::Since(0).id(level)..=Note::Since(u32::MAX).id(level);
         Upgrade {
             level,
             target,
             older,
-            is_held: cluster.removed.contains(&Note::Held.id(level)),
-            since_s: cluster.removed.range(notes).next_back().map(|id| *id as u32),
+            is_held: reserved_ids::is_held(cluster),
+            since_s: reserved_ids::waits_since_s(cluster),
         }
     }
 
@@ -103,7 +75,7 @@ impl Upgrade {
 
     /// The command that keeps the level from rising by itself. Every version can apply it.
     pub fn hold(&self) -> Command {
-        Note::Held.command(self.level)
+        reserved_ids::record_hold(self.level)
     }
 
     /// The command that raises the level; `None` unless [`Upgrade::can_finish`].
@@ -176,7 +148,7 @@ impl Node {
         if upgrade.since_s.is_none() || upgrade.since_s == state.interrupted {
             let time_s = u32::try_from(time_ms.div_ceil(1000)).unwrap_or(u32::MAX);
             let after_last = upgrade.since_s.map_or(0, |since_s| since_s.saturating_add(1));
-            return Some(Note::Since(time_s.max(after_last)).command(upgrade.level));
+            return Some(reserved_ids::record_wait(upgrade.level, time_s.max(after_last)));
         }
         if upgrade.is_held {
             return None;

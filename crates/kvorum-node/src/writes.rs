@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeBounds;
 
 use bytes::Bytes;
-use kvorum_model::Envelope;
+use kvorum_model::{Command, Content, LogEntry};
 use kvorum_raft::{Index, MemberId, Micros, RefuseReason, Term, Token};
 use rustc_hash::FxHashMap;
 
@@ -174,7 +174,8 @@ impl Node {
         {
             let proposal = Proposal {
                 seq: Node::INTERNAL | self.next_token(),
-                command: Envelope::encode_clock(self.internal_origin(), wall_ms),
+                command: LogEntry::new(self.internal_origin(), Content::WallClock { unix_ms: wall_ms })
+                    .encode(),
                 deadline: now,
             };
             self.writes.gathered.push_front(Gathered::Local(vec![proposal]));
@@ -503,12 +504,13 @@ fn stamped(command: Bytes, time_ms: u64) -> Bytes {
     let mut buffer = command
         .try_into_mut()
         .unwrap_or_else(|shared| shared.as_ref().into());
-    Envelope::stamp(&mut buffer, time_ms);
+    LogEntry::stamp(&mut buffer, time_ms);
     buffer.freeze()
 }
 
 fn needs_space(command: &Bytes) -> bool {
-    Envelope::decode(command.clone()).is_ok_and(|envelope| envelope.command.needs_space())
+    LogEntry::decode(command.clone())
+        .is_ok_and(|entry| entry.content.command().is_some_and(Command::needs_space))
 }
 
 #[cfg(test)]

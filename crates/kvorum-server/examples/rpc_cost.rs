@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Envelope, PutResponse, Reply};
+use kvorum_model::{LogEntry, PutResponse, Reply};
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{Applied, ClusterState, MemStore, StateMachine};
 use kvorum_node::NodeStatus;
@@ -168,7 +168,7 @@ fn answer_at_once(mailbox: &Mailbox<()>, port: &ReplicaPort) {
         let mut applied = Vec::with_capacity(batch.writes.len());
         for write in batch.writes.drain(..) {
             revision += 1;
-            let origin = Envelope::peek_origin(&write.command).unwrap();
+            let origin = LogEntry::peek_origin(&write.command).unwrap();
             let result = Ok(Reply::Put(PutResponse::default()));
             applied.push(Applied {
                 origin,

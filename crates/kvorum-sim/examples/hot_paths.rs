@@ -10,7 +10,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use kvorum_model::{Command, Envelope, KeyRange, Origin, PutRequest, RangeRequest};
+use kvorum_model::{Command, KeyRange, LogEntry, Origin, PutRequest, RangeRequest};
 use kvorum_mvcc::{ApplyEntry, LsmStore, Options, Payload, StateMachine};
 use kvorum_raft::{Effect, Input, Raft, Restored, founders_entry};
 use kvorum_wal::{SimDisk, Wal, Write};
@@ -72,12 +72,12 @@ fn put(index: u64) -> Bytes {
         boot: 1,
         seq: index,
     };
-    Envelope {
+    LogEntry {
         time_ms: index / 30,
         origin,
         session: None,
         caller: None,
-        command,
+        content: command.into(),
     }
     .encode()
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use kvorum_model::{Envelope, Origin, RangeRequest, SessionRef};
+use kvorum_model::{LogEntry, Origin, RangeRequest, SessionRef};
 use kvorum_mvcc::{FEATURE_LEVEL, MemView, ReadView, SimStore, SnapshotReader, StateMachine};
 use kvorum_node::peers::Links;
 use kvorum_node::recovery::Replica;
@@ -282,12 +282,12 @@ impl Process {
                     boot: self.boot,
                     seq,
                 };
-                let command = Envelope {
+                let command = LogEntry {
                     time_ms: 0,
                     origin,
                     session,
                     caller: None,
-                    command,
+                    content: command.into(),
                 }
                 .encode();
                 self.writes.insert(seq, caller);
@@ -736,7 +736,7 @@ impl Process {
 
     /// The session of an encoded command, if it has one.
     pub(crate) fn session_of(data: &Bytes) -> Option<SessionRef> {
-        Envelope::decode(data.clone()).ok()?.session
+        LogEntry::decode(data.clone()).ok()?.session
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use kvorum_model::Envelope;
+use kvorum_model::LogEntry;
 use kvorum_mvcc::{Options, RevisionEvents, Wanted};
 use kvorum_node::{Applications, Input, Staged};
 use kvorum_raft::{Entry, EntryKind, Index, LogId, MemberId, Micros, Persist, SnapshotMeta};
@@ -339,7 +339,7 @@ impl Process {
                 .filter(|entry| entry.kind == EntryKind::Command)
             {
                 let mut data = entry.data.to_vec();
-                Envelope::stamp(&mut data, own_ms);
+                LogEntry::stamp(&mut data, own_ms);
                 entry.data = data.into();
             }
         }

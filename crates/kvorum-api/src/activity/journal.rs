@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use kvorum_model::{Alarm, Envelope};
+use kvorum_model::{Alarm, LogEntry};
 use kvorum_node::NodeStatus;
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::kvorum::v1::event::Kind;
@@ -109,7 +109,7 @@ impl Journal {
         }
         for entry in &persist.entries[persist.entries.len().saturating_sub(ENTRIES_MAX)..] {
             let kind = match entry.kind {
-                EntryKind::Command => Envelope::peek_kind(&entry.data),
+                EntryKind::Command => LogEntry::peek_kind(&entry.data),
                 EntryKind::Config => "membership",
                 EntryKind::Noop => "new leader",
             };

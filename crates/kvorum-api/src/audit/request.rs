@@ -150,6 +150,13 @@ impl RequestAudit {
 
     /// Records the result of a write.
     pub(crate) fn wrote(&self, command: &Command, result: &Result<Applied, WriteError>) {
+        if self.0.is_some() {
+            self.changed(Subject::Command(command), result);
+        }
+    }
+
+    /// Records the result of an entry about `subject`.
+    pub(crate) fn changed(&self, subject: Subject<'_>, result: &Result<Applied, WriteError>) {
         let Some(entry) = &self.0 else { return };
         let (is_answered, is_anonymous) = {
             let notes = entry.notes();
@@ -165,7 +172,7 @@ impl RequestAudit {
             Err(error) => (Some(Refusal::new(Outcome::Failed, error)), None),
         };
         let subject = match is_answered {
-            true => Subject::Command(command),
+            true => subject,
             false => Subject::Nothing,
         };
         self.step(subject, true, || refusal, revision);

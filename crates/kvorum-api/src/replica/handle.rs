@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Caller, Command, CommandLimits, Envelope, Origin, SessionRef, SizedCommand};
+use kvorum_model::{Caller, Command, CommandLimits, Content, LogEntry, Origin, SessionRef, SizedCommand};
 use kvorum_mvcc::{Applied, AuthChange, Unread};
 use kvorum_node::discovery::Wanted;
 use kvorum_node::{AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, Readiness};
@@ -477,6 +477,24 @@ impl ReplicaHandle {
     /// # Errors
     /// As [`Self::write`].
     pub async fn follow(&self, part: &[u8], deadline: Instant) -> Result<Applied, WriteError> {
+        let content = Content::StandbyPart(part.to_vec().into());
+        self.write_entry(content, None, None, deadline).await
+    }
+
+    /// Like [`Self::write`], for any kind of entry. Refuses one that the cluster's feature level does not allow yet.
+    pub async fn write_entry(
+        &self,
+        content: Content,
+        caller: Option<Caller>,
+        session: Option<SessionRef>,
+        deadline: Instant,
+    ) -> Result<Applied, WriteError> {
+        if let Content::Command(command) = content {
+            return self.write(command, caller, session, deadline).await;
+        }
+        if !self.state().cluster().can_read(&content) {
+            return Err(WriteError::Refused(kvorum_model::Error::FeatureLevelTooLow));
+        }
         let Shared {
             pending,
             identity,
@@ -484,19 +502,25 @@ impl ReplicaHandle {
             ..
         } = &*self.0;
         let wait = pending.register(Kind::Write, deadline, WriteError::Overloaded, WriteError::Stopped)?;
-        let (member, boot, seq) = (identity.member_id, identity.boot, wait.id());
-        let command = Envelope::encode_follow(Origin { member, boot, seq }, part);
-        let deadline = earlier(deadline);
-        submit
-            .write(Write {
-                seq,
-                command,
-                deadline,
-            })
-            .map_err(|Full| WriteError::Overloaded)?;
+        let origin = Origin {
+            member: identity.member_id,
+            boot: identity.boot,
+            seq: wait.id(),
+        };
+        let entry = LogEntry {
+            session,
+            caller,
+            ..LogEntry::new(origin, content)
+        };
+        let write = Write {
+            seq: origin.seq,
+            command: entry.encode(),
+            deadline: earlier(deadline),
+        };
+        submit.write(write).map_err(|Full| WriteError::Overloaded)?;
         match wait.await {
             Answer::Write(result) => result,
-            _ => unreachable!("a step has no records in its answer"),
+            _ => unreachable!("only the answer to a command has records"),
         }
     }
 

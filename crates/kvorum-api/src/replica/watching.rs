@@ -768,7 +768,7 @@ fn charge(budget: &Budget, outputs: &[WatchOutput], values: &mut HashMap<usize, 
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use kvorum_model::{Command, Envelope, KeyRange, Origin, PutRequest};
+    use kvorum_model::{Command, KeyRange, LogEntry, Origin, PutRequest};
     use kvorum_mvcc::{ApplyEntry, MemStore, Options, Payload, StateMachine};
 
     /// Creates a state machine and its watch hub. The hub's driver is not started.
@@ -790,12 +790,12 @@ mod tests {
             ..PutRequest::default()
         };
         let command = Command::Put(request);
-        let envelope = Envelope {
+        let envelope = LogEntry {
             time_ms: 1,
             origin: Origin::default(),
             session: None,
             caller: None,
-            command,
+            content: command.into(),
         };
         let index = machine.applied().1 + 1;
         let payload = Payload::Command(envelope.encode());

@@ -524,6 +524,12 @@ impl Core {
         }
         .map(|Passed(caller)| caller)
     }
+
+    /// The caller to attach to an administrator's entry. It is anonymous while authentication is off: see [`caller_while_off`].
+    pub(crate) async fn permit_admin(&self, context: &Context) -> Result<Caller, Error> {
+        let Passed(caller) = self.check(context, AuthState::check_admin).await?;
+        Ok(caller.unwrap_or_default())
+    }
 }
 
 /// The caller to attach to a client's command while authentication is off.

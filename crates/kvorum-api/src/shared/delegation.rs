@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Caller, Command, Envelope, Error, Origin, Reply, SessionRef};
+use kvorum_model::{Caller, Content, Error, LogEntry, Origin, Reply, SessionRef};
 use kvorum_mvcc::Applied;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
@@ -20,23 +20,23 @@ use crate::shared::Core;
 /// - `LeaderLost` if the call to the leader fails in any other way. The write may have been applied.
 pub(crate) async fn by_leader(
     core: &Core,
-    command: Command,
+    content: Content,
     caller: Option<Caller>,
     session: Option<SessionRef>,
     deadline: Instant,
 ) -> Result<Applied, WriteError> {
     let origin = Origin::default();
-    let envelope = Envelope {
+    let entry = LogEntry {
         time_ms: 0,
         origin,
         session,
         caller,
-        command,
+        content,
     };
     let left = deadline.saturating_duration_since(Instant::now());
     let request = PeerWriteRequest {
         hello: None,
-        envelope: envelope.encode(),
+        envelope: entry.encode(),
         timeout_ms: left.as_millis().try_into().unwrap_or(u32::MAX),
     };
     let written = (core.operations.forward_write)(core.handle.leader(), request);
@@ -72,10 +72,10 @@ pub async fn for_member(
     if handle.leader() != handle.identity().member_id {
         return Err(Outcome::NotApplied.mark(Status::failed_precondition("etcdserver: not leader")));
     }
-    let envelope = Envelope::decode(request.envelope)
+    let entry = LogEntry::decode(request.envelope)
         .map_err(|error| Outcome::NotApplied.mark(Status::invalid_argument(error.to_string())))?;
     let deadline = handle.deadline(Some(Duration::from_millis(request.timeout_ms.into())));
-    let written = handle.write(envelope.command, envelope.caller, envelope.session, deadline);
+    let written = handle.write_entry(entry.content, entry.caller, entry.session, deadline);
     let applied = written.await?;
     let mut result = Vec::new();
     Reply::encode_result(&applied.result, &mut result);

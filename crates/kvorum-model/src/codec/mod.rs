@@ -7,14 +7,15 @@
 //! [`limits::TXN_DEPTH_MAX`], and allocates no more than a small multiple of the input's length.
 
 mod auth;
-mod primitive;
+pub(crate) mod primitive;
 mod reply;
-mod request;
+pub(crate) mod request;
 
 use bytes::Bytes;
 
 use crate::auth::Caller;
-use crate::command::{Command, Envelope, Origin, Reply, SessionRef};
+use crate::command::{Command, Origin, Reply, SessionRef};
+use crate::entry::{Content, LogEntry};
 use crate::error::Error;
 use crate::limits;
 use primitive::{Counter, Reader, Sink};
@@ -129,7 +130,7 @@ impl<'a> SizedCommand<'a> {
     }
 }
 
-impl Envelope {
+impl LogEntry {
     /// The entry's bytes.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.encoded_len());
@@ -140,26 +141,18 @@ impl Envelope {
     /// Appends the entry's bytes.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         put_header(out, self.time_ms, self.origin, self.session, self.caller.as_ref());
-        request::command(out, &self.command);
+        self.content.write(out);
     }
 
-    /// The bytes of an entry without a time, which the leader stamps. `command` stays with its owner.
-    pub fn encode_unstamped(
-        origin: Origin,
-        session: Option<SessionRef>,
-        caller: Option<&Caller>,
-        command: &Command,
-    ) -> Bytes {
-        SizedCommand::new(command).encode_unstamped(origin, session, caller)
-    }
-
-    /// How many bytes [`Envelope::encode`] makes.
+    /// How many bytes [`LogEntry::encode`] makes.
     pub fn encoded_len(&self) -> usize {
-        header_len(self.session, self.caller.as_ref()) + self.command.encoded_len()
+        let mut counter = Counter(header_len(self.session, self.caller.as_ref()));
+        self.content.write(&mut counter);
+        counter.0
     }
 
     /// Reads an entry; keys and values share `bytes`.
-    pub fn decode(bytes: Bytes) -> Result<Envelope, DecodeError> {
+    pub fn decode(bytes: Bytes) -> Result<LogEntry, DecodeError> {
         let flags = checked_flags(&bytes)?;
         let (time_ms, origin) = (u64_at(&bytes, TIME_AT), origin_at(&bytes));
         let mut reader = Reader::new(bytes, HEADER_BYTES);
@@ -173,14 +166,14 @@ impl Envelope {
             let (auth_revision, user) = (reader.u64("the caller")?, reader.string("the caller")?);
             caller = Some(Caller { user, auth_revision });
         }
-        let command = request::read_command(&mut reader)?;
+        let content = Content::read(&mut reader)?;
         reader.finish()?;
-        Ok(Envelope {
+        Ok(LogEntry {
             time_ms,
             origin,
             session,
             caller,
-            command,
+            content,
         })
     }
 
@@ -204,47 +197,15 @@ impl Envelope {
         Ok(origin_at(encoded))
     }
 
-    /// The encoded command in an encoded entry: equal for equal requests, whoever sent them and when.
-    pub fn peek_command(encoded: &[u8]) -> Result<&[u8], DecodeError> {
+    /// The encoded content in an encoded entry: equal for equal requests, whoever sent them and when.
+    pub fn peek_content(encoded: &[u8]) -> Result<&[u8], DecodeError> {
         Ok(&encoded[body_at(encoded)?..])
-    }
-
-    /// The bytes of an entry that has no [`Command`], but a part of a step of a cluster that follows etcd. The leader stamps it.
-    pub fn encode_follow(origin: Origin, part: &[u8]) -> Bytes {
-        let mut out = Vec::with_capacity(HEADER_BYTES + 1 + part.len());
-        put_header(&mut out, 0, origin, None, None);
-        out.u8(request::FOLLOW);
-        out.put(part);
-        out.into()
-    }
-
-    /// The part in an entry of [`Envelope::encode_follow`]; `None` for other entries. [`Envelope::decode`] reads only those.
-    pub fn peek_follow(encoded: &Bytes) -> Option<Bytes> {
-        let at = body_at(encoded).ok()?;
-        (encoded.get(at) == Some(&request::FOLLOW)).then(|| encoded.slice(at + 1..))
-    }
-
-    /// The bytes of an entry that has no [`Command`], but the leader's wall clock at the entry's time, in Unix ms.
-    pub fn encode_clock(origin: Origin, wall_ms: u64) -> Bytes {
-        let mut out = Vec::with_capacity(HEADER_BYTES + 9);
-        put_header(&mut out, 0, origin, None, None);
-        out.u8(request::CLOCK);
-        out.put(&wall_ms.to_le_bytes());
-        out.into()
-    }
-
-    /// The time in an entry of [`Envelope::encode_clock`]; `None` for other entries.
-    pub fn peek_clock(encoded: &[u8]) -> Option<u64> {
-        let wall_ms = Envelope::peek_command(encoded)
-            .ok()?
-            .strip_prefix(&[request::CLOCK])?;
-        Some(u64::from_le_bytes(wall_ms.try_into().ok()?))
     }
 
     /// What an encoded entry does, in a word or two for people.
     pub fn peek_kind(encoded: &[u8]) -> &'static str {
-        let tag = Envelope::peek_command(encoded).ok().and_then(<[u8]>::first);
-        tag.map_or("unknown", |tag| request::kind(*tag))
+        let tag = LogEntry::peek_content(encoded).ok().and_then(<[u8]>::first);
+        tag.map_or("unknown", |tag| Content::name(*tag))
     }
 }
 

@@ -6,7 +6,7 @@ use super::DecodeError;
 use crate::types::KeyValue;
 
 /// Where encoded bytes go.
-pub(super) trait Sink {
+pub(crate) trait Sink {
     fn put(&mut self, bytes: &[u8]);
 
     fn u8(&mut self, value: u8) {
@@ -74,7 +74,7 @@ impl<P: FnMut(&[u8]), V: FnMut(&KeyValue) -> Bytes> Sink for Stream<P, V> {
 }
 
 /// Reads from shared bytes without copying.
-pub(super) struct Reader {
+pub(crate) struct Reader {
     bytes: Bytes,
     at: usize,
 }
@@ -87,6 +87,16 @@ impl Reader {
 
     pub fn remaining(&self) -> usize {
         self.bytes.len() - self.at
+    }
+
+    /// The next byte, which stays unread.
+    pub fn peek(&self) -> Option<u8> {
+        self.bytes.get(self.at).copied()
+    }
+
+    /// Reads all that remains.
+    pub fn rest(&mut self) -> Bytes {
+        self.bytes.split_off(self.at)
     }
 
     pub fn malformed(&self, what: &'static str) -> DecodeError {

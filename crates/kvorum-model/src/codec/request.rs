@@ -20,7 +20,7 @@ const CLUSTER_INIT: u8 = 7;
 const PUBLISH_MEMBER: u8 = 8;
 const ADD_MEMBER: u8 = 9;
 const REMOVE_MEMBER: u8 = 10;
-const CLUSTER_SETTING: u8 = 11;
+pub(crate) const CLUSTER_SETTING: u8 = 11;
 const BATCH: u8 = 12;
 const LEASE_GRANT: u8 = 13;
 const LEASE_REVOKE: u8 = 14;
@@ -31,13 +31,10 @@ const MOVE_MEMBER: u8 = 21;
 const CREATE_JOIN_TOKEN: u8 = 22;
 const DELETE_JOIN_TOKEN: u8 = 23;
 const USE_JOIN_TOKEN: u8 = 24;
-/// In the place of a command: a part of a follower's step, which only the state machine reads.
-pub(super) const FOLLOW: u8 = 25;
-/// Not a command either: the leader's wall clock.
-pub(super) const CLOCK: u8 = 26;
+// Tags from 25 on are those of `Content`.
 
 /// What the command with this tag does.
-pub(super) fn kind(tag: u8) -> &'static str {
+pub(crate) fn kind(tag: u8) -> &'static str {
     match tag {
         PUT => "put",
         DELETE_RANGE => "delete",
@@ -48,13 +45,11 @@ pub(super) fn kind(tag: u8) -> &'static str {
         PUBLISH_MEMBER | ADD_MEMBER | REMOVE_MEMBER | MOVE_MEMBER => "membership",
         AUTH => "access",
         SET_ALARM => "alarm",
-        FOLLOW => "copy from etcd",
-        CLOCK => "clock",
         _ => "housekeeping",
     }
 }
 
-pub(super) fn command(out: &mut impl Sink, command: &Command) {
+pub(crate) fn command(out: &mut impl Sink, command: &Command) {
     match command {
         Command::Put(request) => {
             out.u8(PUT);
@@ -181,7 +176,14 @@ pub(super) fn command(out: &mut impl Sink, command: &Command) {
 }
 
 pub(super) fn read_command(reader: &mut Reader) -> Result<Command, DecodeError> {
-    match reader.u8("the command")? {
+    let tag = reader.u8("the command")?;
+    read_tagged(reader, tag)
+}
+
+/// The command whose tag was just read.
+#[inline]
+pub(crate) fn read_tagged(reader: &mut Reader, tag: u8) -> Result<Command, DecodeError> {
+    match tag {
         BATCH => Ok(Command::Batch(reader.list(1, "a batch", |reader| {
             let tag = reader.u8("the command")?;
             match tag {

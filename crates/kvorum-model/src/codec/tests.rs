@@ -246,8 +246,8 @@ impl Rng {
         }
     }
 
-    fn envelope(&mut self) -> Envelope {
-        Envelope {
+    fn envelope(&mut self) -> LogEntry {
+        LogEntry {
             time_ms: self.number() as u64,
             origin: Origin {
                 member: self.number() as u64,
@@ -262,7 +262,7 @@ impl Rng {
                 user: self.text(),
                 auth_revision: self.number() as u64,
             }),
-            command: self.command(),
+            content: self.command().into(),
         }
     }
 
@@ -376,13 +376,13 @@ impl Rng {
     }
 }
 
-fn put(key: &str, value: &str) -> Envelope {
+fn put(key: &str, value: &str) -> LogEntry {
     let request = PutRequest {
         key: key.to_string().into(),
         value: value.to_string().into(),
         ..PutRequest::default()
     };
-    Envelope {
+    LogEntry {
         time_ms: 1,
         origin: Origin {
             member: 2,
@@ -391,7 +391,7 @@ fn put(key: &str, value: &str) -> Envelope {
         },
         session: None,
         caller: None,
-        command: Command::Put(request),
+        content: Command::Put(request).into(),
     }
 }
 
@@ -440,24 +440,22 @@ fn what_is_encoded_decodes_and_has_one_encoding() {
         let envelope = rng.envelope();
         let bytes = envelope.encode();
         assert_eq!(bytes.len(), envelope.encoded_len());
-        assert_eq!(Envelope::decode(bytes.clone()).unwrap(), envelope);
-        assert_eq!(Envelope::peek_origin(&bytes).unwrap(), envelope.origin);
-        assert_eq!(Envelope::peek_time(&bytes).unwrap(), envelope.time_ms);
+        assert_eq!(LogEntry::decode(bytes.clone()).unwrap(), envelope);
+        assert_eq!(LogEntry::peek_origin(&bytes).unwrap(), envelope.origin);
+        assert_eq!(LogEntry::peek_time(&bytes).unwrap(), envelope.time_ms);
         let (origin, session, caller) = (envelope.origin, envelope.session, envelope.caller.as_ref());
-        let unstamped = Envelope::encode_unstamped(origin, session, caller, &envelope.command);
+        let command = envelope.content.command().unwrap();
+        let unstamped = SizedCommand::new(command).encode_unstamped(origin, session, caller);
         assert_eq!(
-            Envelope::decode(unstamped).unwrap(),
-            Envelope {
+            LogEntry::decode(unstamped).unwrap(),
+            LogEntry {
                 time_ms: 0,
                 ..envelope.clone()
             }
         );
-        assert_eq!(
-            Command::decode(envelope.command.encode()).unwrap(),
-            envelope.command
-        );
-        let body = envelope.command.encode();
-        assert_eq!(Envelope::peek_command(&bytes).unwrap(), &body[1..]);
+        assert_eq!(Command::decode(command.encode()).unwrap(), *command);
+        let body = command.encode();
+        assert_eq!(LogEntry::peek_content(&bytes).unwrap(), &body[1..]);
 
         let result = rng.result();
         let mut out = Vec::new();
@@ -471,10 +469,10 @@ fn what_is_encoded_decodes_and_has_one_encoding() {
 fn stamping_changes_the_time_and_nothing_else() {
     let envelope = put("k", "v");
     let mut bytes = envelope.encode().to_vec();
-    Envelope::stamp(&mut bytes, 99);
+    LogEntry::stamp(&mut bytes, 99);
     assert_eq!(
-        Envelope::decode(bytes.into()).unwrap(),
-        Envelope {
+        LogEntry::decode(bytes.into()).unwrap(),
+        LogEntry {
             time_ms: 99,
             ..envelope
         }
@@ -484,7 +482,7 @@ fn stamping_changes_the_time_and_nothing_else() {
 #[test]
 fn keys_and_values_share_the_entrys_memory() {
     let bytes = put("key", "value").encode();
-    let Command::Put(request) = Envelope::decode(bytes.clone()).unwrap().command else {
+    let Content::Command(Command::Put(request)) = LogEntry::decode(bytes.clone()).unwrap().content else {
         panic!("a put")
     };
     assert!(bytes.as_ptr_range().contains(&request.key.as_ptr()));
@@ -498,19 +496,19 @@ fn damaged_entries_are_refused_or_canonical() {
     for _ in 0..400 {
         let bytes = rng.envelope().encode();
         for cut in 0..bytes.len() {
-            assert!(Envelope::decode(bytes.slice(..cut)).is_err());
+            assert!(LogEntry::decode(bytes.slice(..cut)).is_err());
         }
         for at in 0..bytes.len() {
             let mut damaged = bytes.to_vec();
             damaged[at] ^= 1 << rng.below(8);
             let damaged = Bytes::from(damaged);
-            if let Ok(envelope) = Envelope::decode(damaged.clone()) {
+            if let Ok(envelope) = LogEntry::decode(damaged.clone()) {
                 assert_eq!(envelope.encode(), damaged);
             }
         }
         let mut longer = bytes.to_vec();
         longer.push(0);
-        assert!(Envelope::decode(longer.into()).is_err());
+        assert!(LogEntry::decode(longer.into()).is_err());
 
         let mut reply = Vec::new();
         Reply::encode_result(&rng.result(), &mut reply);
@@ -529,7 +527,7 @@ fn what_a_newer_version_writes_is_named() {
     let with = |at: usize, value: u8| {
         let mut changed = bytes.to_vec();
         changed[at] = value;
-        Envelope::decode(changed.into()).unwrap_err()
+        LogEntry::decode(changed.into()).unwrap_err()
     };
     let newer = |what, value| DecodeError::Newer { what, value };
     assert_eq!(with(0, 2), newer("entry format", 2));
@@ -570,7 +568,7 @@ fn counts_are_held_against_the_length() {
     let mut bytes = put("k", "v").encode().to_vec();
     bytes[38..42].copy_from_slice(&u32::MAX.to_le_bytes());
     assert!(matches!(
-        Envelope::decode(bytes.into()),
+        LogEntry::decode(bytes.into()),
         Err(DecodeError::Truncated { .. })
     ));
 }

@@ -1,4 +1,4 @@
-//! The bytes of a follower's steps and state, as in `docs/design/following.md`.
+//! The bytes of a standby's steps and state, as in `docs/design/following.md`.
 
 use bytes::{BufMut, Bytes};
 use kvorum_model::{Event, EventKind, KeyValue, Secret};
@@ -142,7 +142,7 @@ impl Step {
             STOP => Step::Stop(fields.text()?),
             BEGIN => Step::Begin(fields.u32()?),
             PROMOTE => Step::Promote(fields.u32()?, fields.i64()?),
-            _ => return Err(corrupt("the kind of a follower's step")),
+            _ => return Err(corrupt("the kind of a standby's step")),
         };
         fields.end().map(|()| step)
     }
@@ -171,7 +171,7 @@ impl Following {
 
     pub(super) fn decode(record: &[u8]) -> Result<Following, StoreError> {
         let mut fields = Fields(record);
-        let unknown = || corrupt("the phase of a follower");
+        let unknown = || corrupt("the phase of a standby");
         let following = Following {
             source: fields.u64()?,
             bump: fields.i64()?,

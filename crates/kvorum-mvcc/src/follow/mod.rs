@@ -22,7 +22,7 @@ use crate::records::{Write, id_key, prefixed};
 const FOLLOWING_KEY: Bytes = Bytes::from_static(&[META, b'f']);
 const PART: u8 = b'p';
 
-/// How far a follower has come.
+/// How far a standby has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Phase {
@@ -47,7 +47,7 @@ pub struct Contact {
     pub term: u64,
     /// The newest revision that the source has reported.
     pub revision: Revision,
-    /// How long the follower took to reach a revision of the source, or has been taking, in ms.
+    /// How long the standby took to reach a revision of the source, or has been taking, in ms.
     pub lag_ms: u64,
     /// Why the source cannot be followed at the moment; empty if it can.
     pub trouble: String,
@@ -79,7 +79,7 @@ pub struct Following {
     pub attempts: u32,
     /// The number of applied parts of steps, without those of [`Step::Begin`].
     pub sequence: u64,
-    /// Why the follower has stopped, or why its last promotion was cancelled.
+    /// Why the standby has stopped, or why its last promotion was cancelled.
     pub why: String,
     /// The last look at the source.
     pub contact: Contact,
@@ -88,7 +88,7 @@ pub struct Following {
 }
 
 impl Following {
-    /// The state of a new follower.
+    /// The state of a new standby.
     pub fn new(source: u64, bump: Revision) -> Following {
         Following {
             source,
@@ -119,7 +119,7 @@ impl Following {
     }
 }
 
-/// A change of a follower.
+/// A change of a standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {

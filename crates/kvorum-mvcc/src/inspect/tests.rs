@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_model::{Command, DeleteRangeRequest, Envelope, Origin, PutRequest};
+use kvorum_model::{Command, Content, DeleteRangeRequest, LogEntry, Origin, PutRequest};
 use kvorum_store::MemStore;
 use kvorum_testkit::Random;
 
@@ -35,7 +35,7 @@ impl World {
 
     fn apply(&mut self, entry: Bytes) {
         let mut entry = entry.to_vec();
-        Envelope::stamp(&mut entry, self.time_ms);
+        LogEntry::stamp(&mut entry, self.time_ms);
         let entry = ApplyEntry {
             index: self.machine.applied().1 + 1,
             term: 1,
@@ -51,12 +51,12 @@ impl World {
     }
 
     fn run(&mut self, command: Command) {
-        let envelope = Envelope {
+        let envelope = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
             session: None,
             caller: None,
-            command,
+            content: command.into(),
         };
         self.apply(envelope.encode());
     }
@@ -70,7 +70,7 @@ impl World {
     }
 
     fn set_clock(&mut self, wall_ms: u64) {
-        self.apply(Envelope::encode_clock(Origin::default(), wall_ms));
+        self.apply(LogEntry::new(Origin::default(), Content::WallClock { unix_ms: wall_ms }).encode());
     }
 
     fn restart(&mut self) {

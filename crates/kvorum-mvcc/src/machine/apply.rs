@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Alarm, Caller, Command, Envelope, Error, Origin, Reply, RequestOp, Revision, Setting, limits,
+    Alarm, Caller, Command, Content, Error, LogEntry, Origin, Reply, RequestOp, Revision, Setting, limits,
 };
 use kvorum_store::{Batch, Store, StoreError, View};
 use xxhash_rust::xxh3::xxh3_64;
@@ -119,19 +119,12 @@ impl<S: Store> StateMachine<S> {
             skip.index == index && bytes.is_some_and(|bytes| SkipEntry::of(entry, bytes) == *skip)
         };
         let skip = self.options.skip.iter().any(is_it);
-        let envelope = match bytes {
-            Some(bytes) if !skip => match Envelope::decode(bytes.clone()) {
-                Ok(envelope) => Some(envelope),
-                Err(_) if Envelope::peek_follow(bytes).is_some() || Envelope::peek_clock(bytes).is_some() => {
-                    None
-                }
-                Err(error) => return Err(decode(error)),
-            },
+        let decoded = match bytes {
+            Some(bytes) if !skip => Some(LogEntry::decode(bytes.clone()).map_err(decode)?),
             _ => None,
         };
-        let level = envelope
-            .as_ref()
-            .and_then(|envelope| asked_level(&envelope.command));
+        let command = decoded.as_ref().and_then(|decoded| decoded.content.command());
+        let level = command.and_then(asked_level);
         if let Some(level) = level.filter(|level| *level > self.options.feature_level_max) {
             return Err(Fatal::FeatureLevel {
                 index,
@@ -140,21 +133,19 @@ impl<S: Store> StateMachine<S> {
             });
         }
         let reads_batch = !self.core.cluster.has(READS_NOT_REPLICATED)
-            && envelope
-                .as_ref()
-                .is_some_and(|envelope| reads_above(&envelope.command, self.core.view_revision));
+            && command.is_some_and(|command| reads_above(command, self.core.view_revision));
         if reads_batch || self.core.room.is_write_due() && self.core.has_space(&self.store)? {
             self.write_batch()?;
             self.core.renew_view(&self.store);
         }
 
         let core = &mut self.core;
-        let is_answered = envelope
-            .as_ref()
-            .is_some_and(|envelope| core.room.is_answered(envelope.origin));
-        let has_session = envelope
-            .as_ref()
-            .is_some_and(|envelope| envelope.session.is_some());
+        // Only the answer to a command has records.
+        let is_answered = command.is_some()
+            && decoded
+                .as_ref()
+                .is_some_and(|decoded| core.room.is_answered(decoded.origin));
+        let has_session = decoded.as_ref().is_some_and(|decoded| decoded.session.is_some());
         core.begin_answer(is_answered, has_session);
         core.digest.next_write = core.writes.len();
         (core.state.index, core.state.term) = (index, term);
@@ -173,12 +164,11 @@ impl<S: Store> StateMachine<S> {
             core.writes
                 .push((CONFIGURATION_KEY, Some(core.configuration.clone())));
         }
-        let (origin, ran) = match (bytes, envelope) {
-            (Some(bytes), Some(envelope)) => {
-                let origin = envelope.origin;
-                let request = Envelope::peek_command(bytes).map_err(decode)?;
+        let (origin, ran) = match (bytes, decoded) {
+            (Some(bytes), Some(decoded)) => {
+                let origin = decoded.origin;
                 let ran = core
-                    .command(&self.store, envelope, request)
+                    .run_once(&self.store, decoded, bytes)
                     .map_err(|error| match error {
                         CommandError::Store(error) => Fatal::Store(error),
                         CommandError::Decode(error) => decode(error),
@@ -186,20 +176,8 @@ impl<S: Store> StateMachine<S> {
                 (origin, ran)
             }
             (Some(bytes), None) => {
-                let origin = Envelope::peek_origin(bytes).unwrap_or_default();
-                if !skip {
-                    core.note_time(Envelope::peek_time(bytes).map_err(decode)?);
-                }
-                let result = match (Envelope::peek_follow(bytes), Envelope::peek_clock(bytes)) {
-                    (Some(part), _) if !skip => core.follow(&self.store, &part)?,
-                    (_, Some(wall_ms)) if !skip => {
-                        core.timeline
-                            .set_clock(wall_ms, core.state.time_ms, &mut core.writes);
-                        Ok(Reply::Done)
-                    }
-                    _ => Err(Error::Skipped),
-                };
-                (origin, core.ran(result))
+                let origin = LogEntry::peek_origin(bytes).unwrap_or_default();
+                (origin, core.ran(Err(Error::Skipped)))
             }
             (None, _) => (Origin::default(), core.ran(Ok(Reply::Done))),
         };
@@ -212,8 +190,9 @@ impl<S: Store> StateMachine<S> {
             revision: ran.revision,
             result: ran.result,
         };
-        if !core.settle_answer(&mut applied, is_answered) {
-            let command = Envelope::decode(bytes.clone()).map_err(decode)?.command;
+        if !core.settle_answer(&mut applied, is_answered)
+            && let Content::Command(command) = LogEntry::decode(bytes.clone()).map_err(decode)?.content
+        {
             let before = core.revision_to_read(&command, &mut applied, ran.is_outline);
             let at = replies.len();
             to_read.extend(before.map(|before| ToRead { at, command, before }));
@@ -306,21 +285,21 @@ impl From<StoreError> for CommandError {
 }
 
 impl<V: View> Core<V> {
-    /// Runs a command, of which `request` are the bytes, unless its session knows the outcome.
-    fn command(
+    /// Runs an entry, which was decoded from `encoded`, unless its session knows the outcome.
+    fn run_once(
         &mut self,
         store: &impl Store<View = V>,
-        envelope: Envelope,
-        request: &[u8],
+        entry: LogEntry,
+        encoded: &[u8],
     ) -> Result<Ran, CommandError> {
-        self.note_time(envelope.time_ms);
+        self.note_time(entry.time_ms);
         let time_ms = self.state.time_ms;
-        let caller = envelope.caller.as_ref();
-        let Some(session) = envelope.session else {
-            let result = self.run(store, envelope.command, caller, envelope.origin.boot)?;
+        let caller = entry.caller.as_ref();
+        let Some(session) = entry.session else {
+            let result = self.run(store, entry.content, caller, entry.origin.boot)?;
             return Ok(self.ran(result));
         };
-        let request = xxh3_64(request);
+        let request = xxh3_64(LogEntry::peek_content(encoded).map_err(CommandError::Decode)?);
         let admission = self
             .sessions
             .admit(session, owner(caller), request, time_ms, &mut self.writes);
@@ -328,7 +307,7 @@ impl<V: View> Core<V> {
             Admission::Refused(error) => Ok(self.ran(Err(error))),
             Admission::Again(ran) => Ok(ran),
             Admission::Run => {
-                let result = self.run(store, envelope.command, caller, envelope.origin.boot)?;
+                let result = self.run(store, entry.content, caller, entry.origin.boot)?;
                 let ran = self.ran(result);
                 if self.cluster.has(SESSIONS_MAKE_ROOM) {
                     self.sessions.free_bytes(session.id, time_ms, &mut self.writes);
@@ -396,7 +375,39 @@ impl<V: View> Core<V> {
         None
     }
 
+    /// What each kind of entry does.
     fn run(
+        &mut self,
+        store: &impl Store<View = V>,
+        content: Content,
+        caller: Option<&Caller>,
+        boot: u64,
+    ) -> Result<Result<Reply, Error>, StoreError> {
+        // Commands have permissions of their own. All other entries come from the cluster itself or from an administrator.
+        if content.command().is_none()
+            && caller.is_some()
+            && let Err(error) = self.auth.check_admin(caller)
+        {
+            return Ok(Err(error));
+        }
+        match content {
+            Content::Command(command) => self.run_command(store, command, caller, boot),
+            Content::Note(note) => {
+                Arc::make_mut(&mut self.cluster)
+                    .notes_mut()
+                    .set(note, &mut self.writes);
+                Ok(Ok(Reply::Done))
+            }
+            Content::StandbyPart(part) => self.follow(store, &part),
+            Content::WallClock { unix_ms } => {
+                self.timeline
+                    .set_clock(unix_ms, self.state.time_ms, &mut self.writes);
+                Ok(Ok(Reply::Done))
+            }
+        }
+    }
+
+    fn run_command(
         &mut self,
         store: &impl Store<View = V>,
         command: Command,

@@ -1,8 +1,8 @@
 //! Applies the steps of a cluster that follows etcd ([`crate::follow`]).
 //!
-//! A revision is checked against the state before anything of it is applied. One that does not fit stops the follower.
+//! A revision is checked against the state before anything of it is applied. One that does not fit stops the standby.
 //!
-//! A follower's leases are hidden from the replica until the promotion, so none of them expires.
+//! A standby's leases are hidden from the replica until the promotion, so none of them expires.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::read::ReadError;
 /// The result of a step that does not count: another one came first, or it is malformed.
 const IGNORED: Result<Reply, Error> = Err(Error::SessionExpired);
 
-/// Whether a command changes what a follower takes from its source.
+/// Whether a command changes what a standby takes from its source.
 pub(super) fn changes_data(command: &Command) -> bool {
     use Command::*;
     match command {

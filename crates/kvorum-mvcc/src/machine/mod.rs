@@ -110,13 +110,13 @@ pub struct ApplyEntry {
 /// What an entry is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// An encoded [`kvorum_model::Envelope`].
+    /// An encoded [`kvorum_model::LogEntry`].
     Command(Bytes),
     /// A change of membership.
     Config {
         /// The configuration that holds from here on; kept as it is, and never looked into.
         configuration: Bytes,
-        /// An encoded [`kvorum_model::Envelope`] that is applied with it, or nothing.
+        /// An encoded [`kvorum_model::LogEntry`] that is applied with it, or nothing.
         context: Bytes,
     },
     /// Nothing but its index.
@@ -443,7 +443,7 @@ impl<S: Store> StateMachine<S> {
         self.core.sessions.len()
     }
 
-    /// All leases that this cluster must expire, by ID. A follower of etcd has none.
+    /// All leases that this cluster must expire, by ID. A standby of etcd has none.
     pub fn leases(&self) -> Vec<LeaseRecord> {
         match self.core.is_following() {
             true => Vec::new(),

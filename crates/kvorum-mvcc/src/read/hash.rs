@@ -8,7 +8,7 @@
 //! - At or below it those that are live and the newest of their key at the *hashed* revision. If there is no live key
 //!   at that revision, etcd leaves nothing out: then those that the compaction kept.
 //! - A deletion exactly at the compaction is kept by etcd from 3.5.16 and 3.6 on, and hashed by none of them.
-//! - A restore with `--bump-revision` leaves a record without key and value in etcd. A follower of such an etcd hashes it, too.
+//! - A restore with `--bump-revision` leaves a record without key and value in etcd. A standby of such an etcd hashes it, too.
 //!
 //! The records below the compaction are found in key order. Their checksums, each with its length, are gathered in
 //! bounded memory, sorted, and combined as zlib does it, so that no value is read twice and none is kept.

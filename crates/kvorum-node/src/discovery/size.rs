@@ -2,46 +2,63 @@
 //!
 //! The size is replicated, so that members with different settings cannot add and remove each other for ever.
 
-use kvorum_model::{Command, MemberRecord};
+use kvorum_model::{ClusterSize, Content, MemberRecord, Note};
 use kvorum_mvcc::ClusterState;
 use kvorum_raft::{Configuration, MemberId};
 
 use super::SIZE_MAX;
 use crate::node::{Context, Node};
+use crate::reserved_ids;
 use crate::status::NodeStatus;
 
-/// A size in the replicated state. Like a note of an upgrade, it is written as the removal of a member that never existed, which
-/// every version can apply. The highest one counts.
+/// A size in the replicated state: a [`Note`], or a reserved ID below feature level 7.
 ///
-/// ```text
-/// 24 bits: ff 55 51 | 32 bits: the number of earlier changes | 8 bits: the size
-/// ```
+/// The two forms count their changes together, and the newest of either counts. So an upgrade converts nothing, and an entry that
+/// was made before the level rose may be applied after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Size(u64);
+pub struct Size(ClusterSize);
 
 impl Size {
-    const FIRST: u64 = 0xff_5551 << 40;
-
     /// The size of the cluster; `None` until it has had all wanted members.
     pub fn of(cluster: &ClusterState) -> Option<Size> {
-        let notes = cluster.removed.range(Size::FIRST..Size::FIRST + (1 << 40));
-        let mut sizes = notes.rev().map(|id| Size(*id));
-        sizes.find(|size| (1..=SIZE_MAX).contains(&size.get()))
+        let is_valid = |size: &ClusterSize| (1..=SIZE_MAX).contains(&size.members.into());
+        let noted = match cluster.notes().get(Note::SIZE) {
+            Some(Note::Size(size)) if is_valid(size) => Some(*size),
+            _ => None,
+        };
+        let reserved = reserved_ids::sizes(cluster).find(is_valid);
+        noted.max(reserved).map(Size)
     }
 
     /// The number of wanted members.
     pub fn get(self) -> usize {
-        usize::from(self.0 as u8)
+        self.0.members.into()
     }
 
-    /// The command that sets the size. Of two commands that were made from the same state, the larger size counts.
+    /// The entry that sets the size. Of two entries that were made from the same state, the larger size counts.
     ///
     /// # Panics
     /// If `size` is 0 or above [`SIZE_MAX`].
-    pub fn change(cluster: &ClusterState, size: usize) -> Command {
+    pub fn set(cluster: &ClusterState, size: usize) -> Content {
+        in_readable_form(cluster, Size::next(cluster, size))
+    }
+
+    pub(crate) fn next(cluster: &ClusterState, size: usize) -> ClusterSize {
         assert!((1..=SIZE_MAX).contains(&size), "the caller checks the size");
-        let before = Size::of(cluster).map_or(Size::FIRST, |size| size.0 & !0xff);
-        Command::RemoveMember(before + 0x100 + size as u64)
+        let changes = Size::of(cluster).map_or(0, |present| present.0.changes);
+        ClusterSize {
+            changes: changes.saturating_add(1),
+            members: size as u8,
+        }
+    }
+}
+
+/// The entry for `size` that all members of the cluster can read.
+fn in_readable_form(cluster: &ClusterState, size: ClusterSize) -> Content {
+    let note = Content::Note(Note::Size(size));
+    match cluster.can_read(&note) {
+        true => note,
+        false => reserved_ids::record_size(size).into(),
     }
 }
 
@@ -148,7 +165,12 @@ impl Node {
                 let highest = members.filter_map(|known| wanted.ordinal(&known.name)).max();
                 let size = highest.map_or(0, |ordinal| ordinal + 1).max(wanted.initial_size);
                 self.record_size_at = context.now + self.options.raft.election_timeout;
-                self.propose_internal(context, vec![Command::RemoveMember(Size::FIRST + size as u64)]);
+                // It counts as no change, so an operator's size wins in either order.
+                let first = ClusterSize {
+                    changes: 0,
+                    members: size as u8,
+                };
+                self.propose_internal(context, vec![in_readable_form(&self.cluster, first)]);
             }
             return;
         }
@@ -168,29 +190,4 @@ impl Node {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_latest_size_counts_also_if_an_older_command_arrives_late() {
-        let mut cluster = ClusterState::default();
-        let apply = |cluster: &mut ClusterState, command| {
-            let Command::RemoveMember(id) = command else {
-                panic!("{command:?} is no note")
-            };
-            cluster.removed.insert(id);
-            Size::of(cluster).map(Size::get)
-        };
-        assert_eq!(apply(&mut cluster, Command::RemoveMember(u64::MAX)), None);
-        let late = Size::change(&cluster, 9);
-        for size in [5, 3, 1] {
-            let command = Size::change(&cluster, size);
-            assert_eq!(apply(&mut cluster, command), Some(size));
-        }
-        assert_eq!(apply(&mut cluster, late), Some(1));
-        assert_eq!(
-            apply(&mut cluster, Command::RemoveMember(Size::FIRST + 7)),
-            Some(1)
-        );
-    }
-}
+mod tests;

@@ -2,23 +2,11 @@
 //! move forward: they join, vote, and leave for good.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
-use kvorum_model::Command;
 use kvorum_mvcc::ClusterState;
-use kvorum_raft::{Configuration, Index, MemberId};
+use kvorum_raft::{Configuration, MemberId};
 
-/// A forced cluster has a note, written as the removal of a member that never existed, because every feature level needs it.
-///
-/// ```text
-/// 24 bits: ff 55 52 | the low 16 bits of the surviving member | the low 24 bits of the entry's index
-/// ```
-const FORCINGS: Range<u64> = 0xff_5552 << 40..0xff_5553 << 40;
-
-/// The command that notes that `survivor` forces a new cluster with the entry at `index`.
-pub(crate) fn forcing_note(survivor: MemberId, index: Index) -> Command {
-    Command::RemoveMember(FORCINGS.start | ((survivor & 0xffff) << 24) | (index & 0xff_ffff))
-}
+use crate::reserved_ids;
 
 /// The members of a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +15,7 @@ pub struct Membership {
     pub configuration: Configuration,
     /// The data directory of each member that has started. Two histories may give one ID to different members.
     pub incarnations: BTreeMap<MemberId, u128>,
-    /// A note for each time that the cluster was forced.
+    /// An ID for each time that the cluster was forced.
     pub forcings: BTreeSet<u64>,
 }
 
@@ -46,7 +34,7 @@ impl Membership {
         Membership {
             configuration,
             incarnations: started.map(|member| (member.id, member.incarnation)).collect(),
-            forcings: cluster.removed.range(FORCINGS).copied().collect(),
+            forcings: reserved_ids::forcings(cluster).collect(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_model::{Command, Envelope, MemberRecord, Origin, Setting};
+use kvorum_model::{Command, Content, LogEntry, MemberRecord, Origin, Setting};
 use kvorum_mvcc::{ClusterState, FEATURE_LEVEL, HISTORY_MS};
 use kvorum_node::{
     AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, Node, Options, Proposal, Readiness,
@@ -91,8 +91,14 @@ impl Alone {
                             .entries
                             .iter()
                             .filter(|entry| entry.kind == EntryKind::Command);
-                        let commands =
-                            commands.map(|entry| Envelope::decode(entry.data.clone()).unwrap().command);
+                        let commands = commands.map(|entry| {
+                            LogEntry::decode(entry.data.clone())
+                                .unwrap()
+                                .content
+                                .command()
+                                .unwrap()
+                                .clone()
+                        });
                         self.written.extend(commands);
                         inputs.push(Input::Persisted(persist.seq));
                     }
@@ -111,10 +117,10 @@ impl Alone {
                 EntryKind::Config => ConfigEntry::decode(&entry.data).unwrap().context,
                 _ => entry.data.clone(),
             };
-            let Ok(envelope) = Envelope::decode(data) else {
+            let Ok(Content::Command(command)) = LogEntry::decode(data).map(|entry| entry.content) else {
                 continue;
             };
-            match envelope.command {
+            match command {
                 Command::ClusterInit { uuid, .. } => self.cluster.uuid = uuid,
                 Command::ClusterSetting(Setting::FeatureLevel(level)) => self.cluster.feature_level = level,
                 Command::ClusterSetting(Setting::HistoryMs(history)) => {
@@ -272,12 +278,12 @@ fn addresses_that_the_cluster_knows_may_stay() {
 fn a_leader_whose_log_is_blocked_by_a_full_disk_refuses_all_writes() {
     let mut alone = Alone::new(HISTORY_MS);
     let propose = |alone: &mut Alone, seq| {
-        let command = Envelope {
+        let command = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
             session: None,
             caller: None,
-            command: Command::LeaseRevoke { id: 7, expiry: None },
+            content: Command::LeaseRevoke { id: 7, expiry: None }.into(),
         };
         let proposal = Proposal {
             seq,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_model::{Command, Envelope, MemberRecord, Origin, Secret};
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin, Secret};
 use kvorum_mvcc::{MemStore, StateMachine};
 use kvorum_node::{AdminError, AdminReply, AdminRequest, ApplyDriver, Effect, Input, Node, Proposal};
 use kvorum_raft::{ConfigEntry, EntryKind, Micros, Raft, Restored, founders_entry};
@@ -71,8 +71,9 @@ impl Leader {
                             .iter()
                             .filter(|entry| entry.kind == EntryKind::Config);
                         let contexts = changes.map(|entry| ConfigEntry::decode(&entry.data).unwrap().context);
-                        let contexts = contexts.filter_map(|context| Envelope::decode(context).ok());
-                        self.contexts.extend(contexts.map(|envelope| envelope.command));
+                        let contexts = contexts.filter_map(|context| LogEntry::decode(context).ok());
+                        self.contexts
+                            .extend(contexts.map(|entry| entry.content.command().unwrap().clone()));
                         inputs.push(Input::Persisted(persist.seq));
                     }
                     Effect::AdminDone { result, .. } => self.answered.push(result),
@@ -92,12 +93,12 @@ impl Leader {
             hash: hash.clone(),
             valid_ms,
         };
-        let envelope = Envelope {
+        let envelope = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
             session: None,
             caller: None,
-            command,
+            content: command.into(),
         };
         self.step(Input::Propose(vec![Proposal {
             seq: 1,
@@ -129,12 +130,12 @@ impl Leader {
 
     /// The member says who it is.
     fn publish(&mut self, record: MemberRecord) {
-        let envelope = Envelope {
+        let envelope = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
             session: None,
             caller: None,
-            command: Command::PublishMember(record),
+            content: Command::PublishMember(record).into(),
         };
         self.step(Input::Propose(vec![Proposal {
             seq: 2,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use kvorum_model::{Command, Envelope, MemberRecord};
+use kvorum_model::{Command, Content, LogEntry, MemberRecord};
 use kvorum_mvcc::{ClusterState, LeaseChange, LeaseRecord};
 use kvorum_node::{ApplyReport, Effect, Input, LeaseAsk, LeaseCall, Node};
 use kvorum_raft::{LogId, Micros, Raft, Restored, founders_entry};
@@ -70,8 +70,9 @@ impl Leader {
                     Effect::Apply(entries) => {
                         for entry in entries {
                             (self.committed.term, self.committed.index) = (entry.term, entry.index);
-                            let command = Envelope::decode(entry.data).map(|envelope| envelope.command);
-                            self.has_proposed_the_end |= matches!(command, Ok(Command::LeaseRevoke { .. }));
+                            let content = LogEntry::decode(entry.data).map(|entry| entry.content);
+                            self.has_proposed_the_end |=
+                                matches!(content, Ok(Content::Command(Command::LeaseRevoke { .. })));
                         }
                     }
                     _ => {}
@@ -109,12 +110,12 @@ impl Leader {
 #[test]
 fn renewal_that_waits_for_a_slow_applier_keeps_the_lease() {
     let mut leader = Leader::new();
-    let envelope = Envelope {
+    let envelope = LogEntry {
         time_ms: 0,
         origin: Default::default(),
         session: None,
         caller: None,
-        command: Command::Compact(1),
+        content: Command::Compact(1).into(),
     };
     leader.step(Input::Propose(vec![kvorum_node::Proposal {
         seq: 1,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use kvorum_model::{Command, Envelope, MemberRecord, Origin, PutRequest};
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin, PutRequest};
 use kvorum_mvcc::{ClusterState, FEATURE_LEVEL};
 use kvorum_node::{
     AdminRequest, ApplyReport, Effect, Input, Node, PeerBody, PeerMessage, Proposal, Setback, WriteFailure,
@@ -96,7 +96,7 @@ impl Cluster {
         self.writes += 1;
         let seq = self.writes;
         self.in_flight.insert(seq, self.now);
-        let envelope = Envelope {
+        let envelope = LogEntry {
             time_ms: 0,
             origin: Origin {
                 seq,
@@ -104,10 +104,11 @@ impl Cluster {
             },
             session: None,
             caller: None,
-            command: Command::Put(PutRequest {
+            content: Command::Put(PutRequest {
                 key: vec![1; 50].into(),
                 ..PutRequest::default()
-            }),
+            })
+            .into(),
         };
         Proposal {
             seq,
@@ -130,7 +131,7 @@ impl Cluster {
         if at == 0
             && let Some(begun) = self
                 .in_flight
-                .remove(&Envelope::peek_origin(&data).unwrap_or_default().seq)
+                .remove(&LogEntry::peek_origin(&data).unwrap_or_default().seq)
         {
             assert!(
                 self.in_flight.values().all(|other| *other >= begun),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_model::{Command, Envelope, MemberRecord, Origin, Setting};
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin, Setting};
 use kvorum_mvcc::{FEATURE_LEVEL, MemStore, StateMachine};
 use kvorum_node::{ApplyDriver, Effect, Input, Node, Proposal, Upgrade};
 use kvorum_raft::{EntryKind, Micros, Raft, Restored, founders_entry};
@@ -96,8 +96,14 @@ impl Cluster {
                             .entries
                             .iter()
                             .filter(|entry| id == 1 && entry.kind == EntryKind::Command);
-                        let commands =
-                            entries.map(|entry| Envelope::decode(entry.data.clone()).unwrap().command);
+                        let commands = entries.map(|entry| {
+                            LogEntry::decode(entry.data.clone())
+                                .unwrap()
+                                .content
+                                .command()
+                                .unwrap()
+                                .clone()
+                        });
                         self.written.extend(commands);
                         inputs.push_back((id, Input::Persisted(persist.seq)));
                     }
@@ -136,12 +142,12 @@ impl Cluster {
 
     /// An operator's command, through a follower.
     fn propose(&mut self, command: Command) {
-        let envelope = Envelope {
+        let envelope = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
             session: None,
             caller: None,
-            command,
+            content: command.into(),
         };
         let proposal = Proposal {
             seq: self.now,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::jwt::Jwt;
-use kvorum_model::{AuthCommand, Caller, Command, Envelope, Origin};
+use kvorum_model::{AuthCommand, Caller, Command, LogEntry, Origin};
 use kvorum_proto::Outcome;
 use kvorum_proto::authpb::permission::Type;
 use kvorum_proto::etcdserverpb::auth_client::AuthClient;
@@ -455,8 +455,8 @@ async fn sessions_belong_to_their_users() {
 }
 
 /// A change of users, roles or permissions as it reaches this member from another one.
-fn by_root(command: AuthCommand) -> Envelope {
-    Envelope {
+fn by_root(command: AuthCommand) -> LogEntry {
+    LogEntry {
         time_ms: 0,
         origin: Origin {
             member: OTHER,
@@ -468,11 +468,11 @@ fn by_root(command: AuthCommand) -> Envelope {
             user: "root".to_owned(),
             auth_revision: 1,
         }),
-        command: Command::Auth(command),
+        content: Command::Auth(command).into(),
     }
 }
 
-fn new_role(name: &str) -> Envelope {
+fn new_role(name: &str) -> LogEntry {
     by_root(AuthCommand::RoleAdd {
         name: name.to_owned(),
     })
@@ -485,7 +485,7 @@ const OLD: &str = "etcdserver: revision of auth store is old";
 #[tokio::test]
 async fn a_write_that_a_change_of_roles_overtook_is_checked_and_tried_once_more() {
     let guarded = Guarded::start().await;
-    let overtake = |changes: &[&[Envelope]]| {
+    let overtake = |changes: &[&[LogEntry]]| {
         let ahead = changes.iter().map(|changes| changes.to_vec()).collect();
         guarded.server.set(|behaviour| behaviour.ahead = ahead);
     };

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use kvorum_model::{Command, Envelope, PutResponse, Reply};
+use kvorum_api::shared::delegation::for_member;
+use kvorum_model::{ClusterSize, Command, Content, LogEntry, Note, Origin, PutResponse, Reply};
 use kvorum_node::WriteFailure;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
@@ -10,12 +11,13 @@ use kvorum_server::operations::{Answer, Operations};
 use tonic::Status;
 
 use crate::etcd_kv::{client, put};
+use crate::join_tokens::upgraded_with;
 use crate::replica::{OTHER, Server, Setting, Trouble};
 
 /// A leader that makes the write, refuses it, or is lost, by the key.
 fn leader(id: u64, request: PeerWriteRequest) -> Answer<PeerWriteResponse> {
     assert_eq!(id, OTHER);
-    let Command::Put(put) = Envelope::decode(request.envelope).unwrap().command else {
+    let Content::Command(Command::Put(put)) = LogEntry::decode(request.envelope).unwrap().content else {
         panic!("a put was sent");
     };
     let mut result = Vec::new();
@@ -58,4 +60,28 @@ async fn a_member_with_a_full_disk_has_the_leader_write() {
         let status = kv.put(put(key, "v")).await.unwrap_err();
         assert_eq!(Outcome::of(&status), Some(outcome), "{key}");
     }
+}
+
+#[tokio::test]
+async fn leader_writes_a_delegated_note_only_at_its_feature_level() {
+    let note = Note::Size(ClusterSize {
+        changes: 1,
+        members: 3,
+    });
+    let request = PeerWriteRequest {
+        hello: None,
+        envelope: LogEntry::new(Origin::default(), Content::Note(note.clone())).encode(),
+        timeout_ms: 10_000,
+    };
+    let older = Server::start();
+    let refusal = for_member(&older.handle, request.clone()).await.unwrap_err();
+    assert_eq!(Outcome::of(&refusal), Some(Outcome::NotApplied));
+    assert_eq!(older.handle.state().cluster().notes().get(Note::SIZE), None);
+
+    let (upgraded, _) = upgraded_with(Setting::default()).await;
+    for_member(&upgraded.handle, request).await.unwrap();
+    assert_eq!(
+        upgraded.handle.state().cluster().notes().get(Note::SIZE),
+        Some(&note)
+    );
 }

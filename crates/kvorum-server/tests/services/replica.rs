@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Envelope, MemberRecord};
+use kvorum_model::{LogEntry, MemberRecord};
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{ApplyEntry, ClusterState, MemStore, Payload, StateMachine};
 use kvorum_node::{
@@ -60,9 +60,9 @@ pub struct Behaviour {
     /// Changes the time that new entries carry.
     pub time_ms: u64,
     /// What others had proposed by the time that the next batch of writes is applied, each list before one.
-    pub ahead: VecDeque<Vec<Envelope>>,
+    pub ahead: VecDeque<Vec<LogEntry>>,
     /// The same for the next batch of reads.
-    pub ahead_of_reads: VecDeque<Vec<Envelope>>,
+    pub ahead_of_reads: VecDeque<Vec<LogEntry>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -452,7 +452,7 @@ fn replicate(
 
 fn apply(
     machine: &mut StateMachine<MemStore>,
-    ahead: Vec<Envelope>,
+    ahead: Vec<LogEntry>,
     batch: &mut Batch<Control>,
     time_ms: u64,
     port: &ReplicaPort,
@@ -461,10 +461,10 @@ fn apply(
     let first = machine.applied().1 + 1;
     let commands = batch.writes.drain(..).map(|write| write.command);
     let entries: Vec<ApplyEntry> = (first..)
-        .zip(ahead.iter().map(Envelope::encode).chain(commands))
+        .zip(ahead.iter().map(LogEntry::encode).chain(commands))
         .map(|(index, command)| {
             let mut command = command.to_vec();
-            Envelope::stamp(&mut command, time_ms);
+            LogEntry::stamp(&mut command, time_ms);
             ApplyEntry {
                 index,
                 term: TERM,

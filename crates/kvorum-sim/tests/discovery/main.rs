@@ -12,6 +12,9 @@ mod pod;
 mod volume;
 mod world;
 
+use kvorum_model::Note;
+use kvorum_mvcc::FEATURE_LEVEL;
+use kvorum_node::Upgrade;
 use kvorum_node::discovery::Size;
 use kvorum_testkit::Random;
 
@@ -34,6 +37,7 @@ impl Life {
         let settings = Settings {
             token: "first".to_owned(),
             size: 1,
+            level: FEATURE_LEVEL,
             can_remember: random.one_in(2) || bug == Some(Bug::Forgets),
             preferred,
             last_resort,
@@ -86,7 +90,7 @@ impl Life {
                 return false;
             }
             if Size::of(&status.cluster).map(Size::get) != Some(size) {
-                world.propose(at, Size::change(&status.cluster, size));
+                world.propose(at, Size::set(&status.cluster, size));
                 return false;
             }
             world.bug == Some(Bug::StopsEarly)
@@ -102,6 +106,36 @@ impl Life {
             };
         }
         is_done
+    }
+
+    /// Restarts all pods with this version, and finishes the upgrade.
+    fn upgrade(&mut self) -> bool {
+        let world = &mut self.world;
+        world.settings.level = FEATURE_LEVEL;
+        for pod in &mut world.pods {
+            pod.stop(world.now + world.random.below(5 * SECOND));
+        }
+        world.until(60 * SECOND, |world| {
+            let Some((at, status)) = world.leader() else {
+                return false;
+            };
+            if let Some(finish) = Upgrade::of(&status).finish() {
+                world.propose(at, finish);
+            }
+            status.cluster.feature_level == FEATURE_LEVEL
+        })
+    }
+
+    /// Waits until the cluster has this size, which is a note or else a reserved ID.
+    fn expect_size(&mut self, size: usize, is_noted: bool) {
+        let is_reached = self.settle(false)
+            && self.world.until(40 * SECOND, |world| {
+                world.leader().is_some_and(|(_, status)| {
+                    Size::of(&status.cluster).map(Size::get) == Some(size)
+                        && status.cluster.notes().get(Note::SIZE).is_some() == is_noted
+                })
+            });
+        assert!(is_reached, "{:?}: {}", self.world.failure, self.describe());
     }
 
     /// Whether the cluster is complete, and survives the loss of a volume.
@@ -380,6 +414,28 @@ fn one_cluster_serves_and_heals_itself() {
     );
     assert!(snapshots > worlds, "only {snapshots} snapshots have arrived");
     assert!(writes > worlds * 10, "only {writes} writes were acknowledged");
+}
+
+#[test]
+fn size_from_level_6_outlasts_the_upgrade_and_changes_as_a_note() {
+    // Even seeds make gentle worlds.
+    for seed in [0, 2, 4] {
+        let mut life = Life::new(seed, None);
+        life.world.settings.level = 6;
+        life.install();
+        life.expect_size(life.world.replicas, false);
+        assert!(life.resize(4));
+        life.expect_size(4, false);
+        assert!(life.upgrade(), "world {seed}: {}", life.describe());
+        life.lose_volumes();
+        life.expect_size(4, false);
+        for size in [3, 5] {
+            assert!(life.resize(size));
+            life.expect_size(size, true);
+            life.lose_volumes();
+            life.expect_size(size, true);
+        }
+    }
 }
 
 #[test]

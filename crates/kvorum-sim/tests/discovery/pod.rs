@@ -19,6 +19,8 @@ pub const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 pub struct Settings {
     pub token: String,
     pub size: usize,
+    /// The newest feature level of the installed version.
+    pub level: u32,
     pub can_remember: bool,
     pub preferred: Vec<String>,
     pub last_resort: Vec<String>,
@@ -126,6 +128,7 @@ impl Pod {
         let volume = self.volume.as_mut().unwrap();
         let mut replica = volume.open(name, boot, now);
         volume.install_record = None;
+        replica.node.run_as_level(settings.level);
         replica.node.keep_size(settings.wanted());
         replica
             .node

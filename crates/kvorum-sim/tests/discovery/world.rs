@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_model::{Command, Envelope, MemberRecord, Origin, PutRequest};
+use kvorum_model::{Command, Content, LogEntry, MemberRecord, Origin, PutRequest};
 use kvorum_mvcc::{MemStore, StateMachine};
 use kvorum_node::discovery::{Holding, Obstacle, Step, is_formed, lost_majority, next};
 use kvorum_node::history::History;
@@ -440,18 +440,11 @@ impl World {
         }
     }
 
-    pub fn propose(&mut self, at: usize, command: Command) {
+    pub fn propose(&mut self, at: usize, content: impl Into<Content>) {
         let seq = self.counter;
         let member = self.pods[at].volume.as_ref().unwrap().id;
         let origin = Origin { member, boot: 0, seq };
-        let command = Envelope {
-            time_ms: 0,
-            origin,
-            session: None,
-            caller: None,
-            command,
-        }
-        .encode();
+        let command = LogEntry::new(origin, content.into()).encode();
         let (seq, deadline) = (self.number(), self.now + 5 * SECOND);
         self.step(
             at,

@@ -1,6 +1,6 @@
 //! Histories that branch from a snapshot, on real state machines: which differences members find, and who yields.
 
-use kvorum_model::{Command, Envelope, MemberRecord, Origin, Setting};
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin, Setting};
 use kvorum_mvcc::{ApplyEntry, FEATURE_LEVEL, MemStore, Options, Payload, SnapshotSink, StateMachine};
 use kvorum_node::history::{Difference, History, Rivals, Witness};
 use kvorum_raft::{Configuration, MemberChange, MemberId};
@@ -67,12 +67,12 @@ impl Branch {
             boot: self.boot,
             seq: 1,
         };
-        let envelope = Envelope {
+        let envelope = LogEntry {
             time_ms: 0,
             origin,
             session: None,
             caller: None,
-            command,
+            content: command.into(),
         };
         self.apply(Payload::Command(envelope.encode()));
     }

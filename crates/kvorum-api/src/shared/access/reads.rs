@@ -355,7 +355,7 @@ fn txn_bytes(answer: &TxnResponse) -> usize {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use kvorum_model::{Command, DeleteRangeRequest, Envelope, KeyRange, Origin, PutRequest};
+    use kvorum_model::{Command, DeleteRangeRequest, KeyRange, LogEntry, Origin, PutRequest};
     use kvorum_mvcc::{ApplyEntry, MemStore, Options, Payload, StateMachine};
 
     use super::*;
@@ -366,12 +366,12 @@ mod tests {
     fn a_range_over_many_deleted_keys_is_no_short_read() {
         let mut machine = StateMachine::open(MemStore::new(), Options::default()).unwrap();
         let mut apply = |command| {
-            let envelope = Envelope {
+            let envelope = LogEntry {
                 time_ms: 1,
                 origin: Origin::default(),
                 session: None,
                 caller: None,
-                command,
+                content: command.into(),
             };
             let payload = Payload::Command(envelope.encode());
             let index = machine.applied().1 + 1;

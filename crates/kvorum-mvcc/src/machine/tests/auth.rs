@@ -1,6 +1,8 @@
 //! What users may do, decided by every replica alike when an entry is applied.
 
-use kvorum_model::{Access, AuthCommand, Caller, Error, KeyRange, Permission, Reply, Secret, SessionRef};
+use kvorum_model::{
+    Access, AuthCommand, Caller, ClusterSize, Error, KeyRange, Note, Permission, Reply, Secret, SessionRef,
+};
 
 use super::*;
 use crate::auth::AuthChange;
@@ -16,7 +18,7 @@ fn in_session(
     caller: Option<(&str, u64)>,
     command: Command,
 ) -> ApplyEntry {
-    let envelope = Envelope {
+    let envelope = LogEntry {
         time_ms: index,
         origin: Origin::default(),
         session,
@@ -24,7 +26,7 @@ fn in_session(
             user: user.to_owned(),
             auth_revision,
         }),
-        command,
+        content: command.into(),
     };
     ApplyEntry {
         index,
@@ -245,4 +247,42 @@ fn a_session_is_its_users() {
     assert_eq!(answers[7], Ok(Reply::Registered(8)));
     assert_eq!(answers[9..11], [expired.clone(), expired]);
     assert_eq!((&answers[11], machine.revision()), (&answers[8], 2));
+}
+
+#[test]
+fn only_an_administrator_or_the_cluster_sets_a_note() {
+    let note = Note::Size(ClusterSize {
+        changes: 1,
+        members: 3,
+    });
+    for (user, is_permitted) in [
+        (Some(""), false),
+        (Some("me"), false),
+        (Some("root"), true),
+        (None, true),
+    ] {
+        let mut machine = open(MemStore::lazy());
+        machine.apply(&setup()).unwrap();
+        let noting = LogEntry {
+            caller: user.map(|user| Caller {
+                user: user.to_owned(),
+                ..Caller::default()
+            }),
+            ..LogEntry::new(Origin::default(), Content::Note(note.clone()))
+        };
+        let entry = ApplyEntry {
+            index: machine.applied().1 + 1,
+            term: machine.applied().0,
+            payload: Payload::Command(noting.encode()),
+        };
+        assert_eq!(
+            results(&mut machine, &[entry])[0].is_ok(),
+            is_permitted,
+            "{user:?}"
+        );
+        assert_eq!(
+            machine.cluster().notes().get(Note::SIZE),
+            is_permitted.then_some(&note)
+        );
+    }
 }

@@ -1,4 +1,4 @@
-//! A follower against a source that is another state machine.
+//! A standby against a source that is another state machine.
 
 use kvorum_model::{AuthCommand, DeleteRangeRequest, Error, Event, KeyRange, Reply, Revision, Secret};
 
@@ -9,7 +9,7 @@ use crate::{AuthChange, Founding, LeaseChange, Store};
 
 type Machine = StateMachine<MemStore>;
 
-fn follower() -> Machine {
+fn standby() -> Machine {
     let mut machine = open(MemStore::lazy());
     let following = Some(Following::new(1, 0));
     machine
@@ -32,7 +32,9 @@ fn state(machine: &Machine) -> Following {
 
 fn send(machine: &mut Machine, part: &[u8]) -> crate::ApplyOutcome {
     let mut entry = entry(machine.applied().1 + 1, Command::Register);
-    entry.payload = Payload::Command(Envelope::encode_follow(Origin::default(), part));
+    entry.payload = Payload::Command(
+        LogEntry::new(Origin::default(), Content::StandbyPart(part.to_vec().into())).encode(),
+    );
     machine.apply(&[entry]).unwrap()
 }
 
@@ -79,7 +81,7 @@ fn promote(machine: &mut Machine) -> crate::ApplyOutcome {
 
 #[test]
 fn a_step_in_parts_survives_restarts_and_is_seen_whole() {
-    let (mut source, mut machine) = (open(MemStore::lazy()), follower());
+    let (mut source, mut machine) = (open(MemStore::lazy()), standby());
     let (range, prev_kv) = (KeyRange::prefix(b""), false);
     let all = Command::DeleteRange(DeleteRangeRequest { range, prev_kv });
     let long = "k".repeat(5000);
@@ -119,7 +121,7 @@ fn a_step_in_parts_survives_restarts_and_is_seen_whole() {
 }
 
 #[test]
-fn a_revision_that_does_not_fit_stops_the_follower_and_changes_nothing() {
+fn a_revision_that_does_not_fit_stops_the_standby_and_changes_nothing() {
     let good = events(&mut open(MemStore::lazy()), vec![put("a", "1")]).remove(0);
     type Spoil = fn(&mut Event);
     let spoiled: [(Spoil, &str); 6] = [
@@ -137,7 +139,7 @@ fn a_revision_that_does_not_fit_stops_the_follower_and_changes_nothing() {
         (|event| event.kv.mod_revision = 4, "revision 4 where 3 was due"),
     ];
     for (spoil, words) in spoiled {
-        let (mut machine, mut bad) = (follower(), good.clone());
+        let (mut machine, mut bad) = (standby(), good.clone());
         bad.kv.key = "b".into();
         spoil(&mut bad);
         let whole = 1 + Revision::from(bad.kv.mod_revision != 2);
@@ -154,7 +156,7 @@ fn a_revision_that_does_not_fit_stops_the_follower_and_changes_nothing() {
 
 #[test]
 fn nothing_is_written_expired_or_compacted_before_the_promotion() {
-    let mut machine = follower();
+    let mut machine = standby();
     let copied = events(
         &mut open(MemStore::lazy()),
         vec![Command::LeaseGrant { id: 7, ttl_s: 60 }, leased("a")],
@@ -198,7 +200,7 @@ fn nothing_is_written_expired_or_compacted_before_the_promotion() {
 
 #[test]
 fn a_cancelled_promotion_never_succeeds() {
-    let mut machine = follower();
+    let mut machine = standby();
     assert!(counts(&mut machine, Step::Begin(1)) && !state(&machine).has_cancelled(1));
     assert!(!counts(&mut machine, Step::Promote(1, 1)), "there is no proof");
     assert!(counts(&mut machine, Step::Proof { revision: 1, hash: 0 }));
@@ -221,7 +223,7 @@ fn accounts_are_replaced_and_old_tokens_end() {
             roles: vec![(role.into(), Vec::new())],
         }
     };
-    let (mut machine, new) = (follower(), accounts(&[("a", "1"), ("b", "2")], "new"));
+    let (mut machine, new) = (standby(), accounts(&[("a", "1"), ("b", "2")], "new"));
     step(
         &mut machine,
         Step::Accounts(accounts(&[("a", "1"), ("b", "1"), ("c", "1")], "old")),

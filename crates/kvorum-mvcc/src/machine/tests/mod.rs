@@ -18,7 +18,7 @@ mod store_reads;
 mod upgrade;
 
 use bytes::Bytes;
-use kvorum_model::{Command, Envelope, Origin, PutRequest, SessionRef};
+use kvorum_model::{Command, Content, LogEntry, Origin, PutRequest, SessionRef};
 use kvorum_store::MemStore;
 
 use super::{Applied, ApplyEntry, Options, Payload, StateMachine};
@@ -34,12 +34,12 @@ fn timed(index: u64, time_ms: u64, session: Option<SessionRef>, command: Command
         boot: 8,
         seq: 1000 + index,
     };
-    let envelope = Envelope {
+    let envelope = LogEntry {
         time_ms,
         origin,
         session,
         caller: None,
-        command,
+        content: command.into(),
     };
     ApplyEntry {
         index,

@@ -110,12 +110,12 @@ fn writes_a_log() {
             user,
             auth_revision: machine.reader().view().auth().revision(),
         });
-        let envelope = Envelope {
+        let envelope = LogEntry {
             time_ms,
             origin: Origin::default(),
             session,
             caller,
-            command,
+            content: command.into(),
         };
         let (command, configuration) = match rng.below(30) {
             0 => (Bytes::new(), Bytes::new()),

@@ -409,7 +409,7 @@ fn a_failing_store_stops_the_machine_and_readers_keep_the_old_state() {
 
 #[test]
 fn an_unknown_command_stops_the_node_unless_it_is_skipped_on_all() {
-    let mut bytes = Envelope {
+    let mut bytes = LogEntry {
         time_ms: 1,
         origin: Origin {
             member: 1,
@@ -418,7 +418,7 @@ fn an_unknown_command_stops_the_node_unless_it_is_skipped_on_all() {
         },
         session: None,
         caller: None,
-        command: Command::Register,
+        content: Command::Register.into(),
     }
     .encode()
     .to_vec();
@@ -661,12 +661,12 @@ fn the_cluster_is_named_once_and_members_never_come_back() {
         Command::RemoveMember(founder),
         Command::AddMember(member(2, 0)),
     ]);
-    let context = Envelope {
+    let context = LogEntry {
         time_ms: 1,
         origin: Origin::default(),
         session: None,
         caller: None,
-        command: replace,
+        content: replace.into(),
     }
     .encode();
     let index = machine.applied().1 + 1;

@@ -158,7 +158,7 @@ fn the_caller_of_a_put_reads_the_previous_record_and_the_next_one_finds_it_cache
         other => panic!("{other:?}"),
     };
     let first = swap(102, "new");
-    let origin = kvorum_model::Envelope::peek_origin(first.command().unwrap()).unwrap();
+    let origin = kvorum_model::LogEntry::peek_origin(first.command().unwrap()).unwrap();
     machine.limit_memory(crate::MemoryLimit::new(origin.member, origin.boot, 1 << 20));
     machine.apply(&[first]).unwrap();
     assert_eq!(reads(&machine), 0);
