@@ -30,6 +30,8 @@ pub enum Format {
     Raw,
 }
 
+/// Default timeout of an operation.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// Default timeout per operation in long-running commands such as `import`. Long enough to outlast a leader election.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -1,4 +1,4 @@
-//! Shared code of the commands: options, output, exit codes, and parsers for text files, sizes, durations and times.
+//! Shared code of the commands: options, output, progress, exit codes, locks, and parsers for text files, sizes, durations and times.
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
@@ -9,13 +9,17 @@
 pub mod output;
 
 pub mod args;
+pub mod concurrency;
 pub mod context;
 pub mod escape;
 pub mod failure;
+pub mod help;
 pub mod moment;
 pub mod new_file;
 pub mod password;
 pub mod print;
+pub mod progress;
 mod released;
 pub mod text;
+pub mod txn;
 pub mod units;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kvorum_cli::args::ClientArgs;
 use kvorum_cli::failure::{Failure, READ_BACK};
 
-use crate::status;
+use crate::commands::status;
 
 /// Time limit of the status requests after a failed command.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_millis(500);

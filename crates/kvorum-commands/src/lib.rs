@@ -1,4 +1,5 @@
-//! The client commands of `kvorum`, its tools for backups and certificates, and etcdctl's commands.
+//! The client commands of `kvorum`, and its tools for backups and certificates. Each is a file in [`commands`]; the other
+//! modules are what they share.
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
@@ -10,47 +11,27 @@
 #[macro_use(println, eprintln)]
 extern crate kvorum_cli;
 
-mod accounts;
-pub mod auth;
-pub mod backup;
-pub mod cert;
-pub mod cluster;
-mod command;
-pub mod completion;
-pub mod concurrency;
-pub mod context;
+mod acquire;
+pub mod commands;
 mod diagnosis;
-pub mod etcdctl;
-pub mod follow;
-pub mod history;
 pub mod inspect;
-pub mod join_token;
-pub mod kv;
-pub mod lease;
-pub mod member;
 mod member_text;
 mod patience;
-mod progress;
-mod restore;
-pub mod send;
+mod range;
+mod released;
+mod runner;
 pub mod signals;
-pub mod snapshot;
-pub mod status;
-pub mod swap;
+mod standby;
 mod table;
-pub mod tree;
-pub mod txn;
-pub mod ui;
-pub mod upgrade;
-pub mod upkeep;
-pub mod watch;
 
-pub use command::{Command, block_on, in_background, run};
 pub use diagnosis::CommandFuture;
 pub use kvorum_cli::args::{LONG_TIMEOUT, is_dash};
 pub use kvorum_cli::failure::revision_failure;
 pub use kvorum_cli::new_file;
 pub use kvorum_records::{export, import, record};
+#[allow(deprecated)]
+pub use released::{Command, paths::*, run};
+pub use runner::{block_on, in_background};
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -61,8 +42,10 @@ use kvorum_cli::args::{ClientArgs, Format, Identity};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::print::Output;
 
+use self::runner::run_client;
+
 /// Default timeout of an operation.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = kvorum_cli::args::TIMEOUT;
 
 /// The bytes of an argument, which need not be UTF-8.
 pub fn bytes(argument: OsString) -> Bytes {

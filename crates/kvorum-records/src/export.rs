@@ -9,6 +9,7 @@ use clap::Args;
 use kvorum_cli::args::{ClientArgs, LONG_TIMEOUT, is_dash};
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{Failure, revision_failure};
+use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, revision_at};
 use kvorum_cli::new_file::NewFile;
 use kvorum_client::{Client, prefix_range};
@@ -17,8 +18,9 @@ use serde_json::json;
 use crate::Running;
 use crate::record::ExportLine;
 
-/// Arguments of `export`.
+/// Export records as JSON lines
 #[derive(Args)]
+#[command(before_help = example(&["kvorum export records.jsonl"]))]
 #[command(after_help = moment::HELP)]
 pub struct ExportArgs {
     /// File to write, or `-` for standard output. The file appears when it is complete

@@ -6,10 +6,9 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
 use clap::{Arg, Command};
+use kvorum_commands::commands::{etcdctl, etcdutl, lease};
 use kvorum_settings::etcd;
 use kvorum_settings::start::REPLACED;
-
-use kvorum_commands::{etcdctl, lease};
 
 /// Arguments of the program itself, not of `serve`.
 const OWN: [&str; 4] = ["-h", "--help", "-V", "--version"];
@@ -23,7 +22,7 @@ pub fn arguments(mut args: Vec<OsString>, program: &Command, is_set: impl Fn(&st
     let name = args
         .first()
         .and_then(|program| Path::new(program).file_name()?.to_str());
-    if let Some(name) = [etcd::NAME, etcdctl::NAME, etcdctl::utl::NAME]
+    if let Some(name) = [etcd::NAME, etcdctl::NAME, etcdutl::NAME]
         .into_iter()
         .find(|own| name == Some(*own))
     {

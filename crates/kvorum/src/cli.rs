@@ -1,17 +1,17 @@
-//! The command line: commands, help texts and usage errors.
+//! The command line: its parsing, the layout of the help, and usage errors.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser};
 use kvorum_cli::failure::{self, Code, Failure};
-use kvorum_commands::etcdctl::utl;
-use kvorum_commands::{completion, context, in_background};
+use kvorum_commands::commands::context;
 use kvorum_mvcc::FEATURE_LEVEL;
 
-use crate::{arguments, demo, etcd, serve};
+use crate::arguments;
+use crate::command::{Command, GROUPS};
 
 #[derive(Parser)]
 #[command(
@@ -25,157 +25,6 @@ struct Cli {
     command: Command,
 }
 
-/// The commands.
-#[derive(Subcommand)]
-pub enum Command {
-    /// Run a member
-    Serve(serve::ServeArgs),
-    /// Run a member with etcd's flags, variables and configuration file
-    Etcd(etcd::EtcdArgs),
-    /// Check or restore a snapshot, with etcdutl's flags and output
-    Etcdutl(utl::EtcdutlArgs),
-    /// Run a local cluster to try kvorum out
-    Demo(demo::DemoArgs),
-    /// Print the effective configuration of `serve` and the origin of each value
-    Config(serve::ConfigArgs),
-    /// Measure the throughput and latency of a cluster
-    Bench(kvorum_bench::BenchArgs),
-    /// Show, hold or finish the upgrade of a cluster
-    Upgrade(kvorum_commands::upgrade::UpgradeArgs),
-    /// List, verify and restore a continuous backup
-    Backup(kvorum_commands::backup::BackupArgs),
-    /// Found or resize a cluster that looks after itself
-    Cluster(kvorum_commands::cluster::ClusterArgs),
-    /// Let a cluster that follows etcd take over from it
-    Promote(kvorum_commands::follow::PromoteArgs),
-    /// Choose whose etcd data the cluster takes over, if no majority agrees
-    Choose(kvorum_commands::swap::ChooseArgs),
-    /// Give a data directory back to etcd, as it was before kvorum took it over
-    Unswap(kvorum_commands::swap::UnswapArgs),
-    /// Save the endpoints, certificates and user of clusters, and switch between them
-    Context(context::ContextArgs),
-    /// Print the script that completes commands and keys in a shell
-    Completion(completion::CompletionArgs),
-    /// Print the version
-    Version,
-    #[command(flatten)]
-    Other(kvorum_commands::Command),
-    #[command(flatten)]
-    Inspect(kvorum_commands::inspect::Command),
-}
-
-/// The commands grouped by purpose, in the order of the help.
-const GROUPS: [(&str, &[&str]); 7] = [
-    ("Start a cluster", &["demo", "serve", "config", "ui"]),
-    (
-        "Read and write keys",
-        &[
-            "put", "get", "del", "ls", "tree", "watch", "txn", "history", "import", "export",
-        ],
-    ),
-    (
-        "Find a problem, and undo a mistake",
-        &["doctor", "top", "du", "search", "diff", "undo"],
-    ),
-    ("Coordinate processes", &["lease", "lock", "elect"]),
-    (
-        "Operate a cluster",
-        &[
-            "status", "member", "cluster", "upgrade", "backup", "snapshot", "restore", "compact", "defrag",
-            "alarm", "auth", "user", "role", "cert", "bench", "send",
-        ],
-    ),
-    (
-        "Replace etcd",
-        &["etcd", "etcdctl", "etcdutl", "promote", "choose", "unswap"],
-    ),
-    ("Set up the shell", &["context", "completion"]),
-];
-
-/// Examples for the help of commands.
-const EXAMPLES: [(&str, &str); 41] = [
-    (
-        "context",
-        "kvorum context add prod --endpoints 10.0.0.1:2379,10.0.0.2:2379 --cacert certs/ca.crt\n  kvorum context use prod",
-    ),
-    ("completion", "kvorum completion bash"),
-    (
-        "cert",
-        "kvorum cert member a --host 10.0.0.1\n  kvorum cert client alice",
-    ),
-    ("demo", "kvorum demo --members 5"),
-    (
-        "serve",
-        "kvorum serve --name a --data-dir /var/lib/kvorum --listen-client 127.0.0.1:2379",
-    ),
-    ("config", "kvorum config --config kvorum.toml"),
-    ("ui", "kvorum ui --endpoints 127.0.0.1:2379"),
-    ("put", "kvorum put greeting hello"),
-    (
-        "get",
-        "kvorum get greeting\n  kvorum get --prefix app/ --limit 10\n  kvorum get greeting --at 10m",
-    ),
-    ("del", "kvorum del --prefix app/"),
-    ("ls", "kvorum ls app/\n  kvorum ls --children app/"),
-    ("tree", "kvorum tree app/ --depth 2"),
-    ("watch", "kvorum watch --prefix app/"),
-    (
-        "txn",
-        "printf 'if:\\n missing(k)\\nthen:\\n put k v\\n' | kvorum txn",
-    ),
-    (
-        "history",
-        "kvorum history greeting\n  kvorum history --prefix app/ --since 15m",
-    ),
-    (
-        "doctor",
-        "kvorum doctor\n  kvorum doctor -o json --ignore open-access",
-    ),
-    ("top", "kvorum top --watch --by bytes"),
-    ("du", "kvorum du app/"),
-    ("search", "kvorum search db.example.com app/ --values"),
-    ("diff", "kvorum diff app/ --from 1h --to 10m"),
-    (
-        "undo",
-        "kvorum undo app/ --to 15m\n  kvorum undo app/ --to 41 --until 42 --yes",
-    ),
-    ("import", "kvorum import records.jsonl"),
-    ("export", "kvorum export records.jsonl"),
-    ("lock", "kvorum lock nightly -- ./backup.sh"),
-    (
-        "elect",
-        "kvorum elect scheduler host-1\n  kvorum elect scheduler --listen",
-    ),
-    (
-        "status",
-        "kvorum status --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379",
-    ),
-    (
-        "restore",
-        "kvorum restore backup.snapshot --data-dir /var/lib/kvorum",
-    ),
-    ("compact", "kvorum compact 1000 --physical"),
-    ("defrag", "kvorum defrag"),
-    ("bench", "kvorum bench put --seconds 5"),
-    ("send", "kvorum send 1000"),
-    ("etcdctl", "kvorum etcdctl endpoint health"),
-    ("etcdutl", "kvorum etcdutl snapshot status backup.db"),
-    ("promote", "kvorum promote --endpoints 10.0.0.4:2379"),
-    ("choose", "kvorum choose --data-dir /var/lib/etcd"),
-    ("unswap", "kvorum unswap --data-dir /var/lib/etcd"),
-    ("lease", "kvorum lease grant 60"),
-    (
-        "member",
-        "kvorum member list\n  kvorum member replace b --peer 10.0.0.4:2380",
-    ),
-    ("upgrade", "kvorum upgrade status\n  kvorum upgrade finish"),
-    (
-        "backup",
-        "kvorum backup list s3://backups/kvorum\n  kvorum backup restore /mnt/backup --at 14:05 --data-dir /var/lib/kvorum",
-    ),
-    ("snapshot", "kvorum snapshot save backup.snapshot"),
-];
-
 /// Shows usage and example before the options.
 const HELP_TEMPLATE: &str = "\
 {about-with-newline}
@@ -184,7 +33,7 @@ const HELP_TEMPLATE: &str = "\
 {before-help}{all-args}{after-help}";
 
 /// The version, and the newest feature level that it runs.
-fn version() -> &'static str {
+pub fn version() -> &'static str {
     static TEXT: LazyLock<String> =
         LazyLock::new(|| format!("{} (feature level {FEATURE_LEVEL})", env!("CARGO_PKG_VERSION")));
     &TEXT
@@ -192,12 +41,7 @@ fn version() -> &'static str {
 
 /// The commands with their options and examples. Unlike [`definition`], it names each variable, even an empty one.
 fn commands() -> clap::Command {
-    let command = context::with_option(Cli::command());
-    EXAMPLES.iter().fold(command, |command, (name, example)| {
-        command.mut_subcommand(name, |command| {
-            command.before_help(format!("Example:\n  {example}"))
-        })
-    })
+    context::with_option(Cli::command())
 }
 
 /// The definition of the command line, with its help.
@@ -223,10 +67,10 @@ pub fn definition() -> clap::Command {
 fn overview(command: &clap::Command) -> String {
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
     let mut text = format!("{about}\n\nUsage: kvorum <COMMAND>\n");
-    for (heading, names) in GROUPS {
-        text.push_str(&format!("\n{heading}:\n"));
-        for name in names {
-            let command = command.find_subcommand(name).expect("groups name commands");
+    for group in GROUPS {
+        text.push_str(&format!("\n{}:\n", group.heading));
+        for command in group.commands(command) {
+            let name = command.get_name();
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
             text.push_str(&format!("  {name:<10} {about}\n"));
         }
@@ -303,35 +147,6 @@ fn one_line(rendered: &str, args: &[OsString]) -> String {
     line
 }
 
-/// Runs a command.
-///
-/// # Errors
-/// The error of the command.
-pub fn run(command: Command) -> Result<(), Failure> {
-    match command {
-        Command::Serve(args) => serve::run(args),
-        Command::Etcd(args) => etcd::run(&args),
-        Command::Etcdutl(args) => utl::run(args),
-        Command::Config(args) => serve::print_config(&args),
-        Command::Bench(args) => kvorum_bench::run(args),
-        Command::Demo(args) => in_background(demo::run(args)),
-        Command::Upgrade(args) => kvorum_commands::upgrade::run(args),
-        Command::Backup(args) => kvorum_commands::backup::run(args),
-        Command::Cluster(args) => kvorum_commands::cluster::run(args),
-        Command::Promote(args) => kvorum_commands::follow::promote(args),
-        Command::Choose(args) => kvorum_commands::swap::choose(&args),
-        Command::Unswap(args) => kvorum_commands::swap::unswap(&args),
-        Command::Context(args) => context::run(args),
-        Command::Completion(args) => completion::run(&args, definition()),
-        Command::Version => {
-            println!("kvorum {}", version());
-            Ok(())
-        }
-        Command::Inspect(command) => kvorum_commands::inspect::run(command),
-        Command::Other(command) => kvorum_commands::run(command),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     mod reference;
@@ -345,11 +160,12 @@ mod tests {
 
     #[test]
     fn each_command_has_one_place_in_the_help() {
+        let command = definition();
         let mut grouped: Vec<&str> = GROUPS
             .iter()
-            .flat_map(|(_, names)| names.iter().copied())
+            .flat_map(|group| group.commands(&command))
+            .map(clap::Command::get_name)
             .collect();
-        let command = definition();
         let mut all: Vec<&str> = command
             .get_subcommands()
             .map(clap::Command::get_name)
@@ -362,8 +178,18 @@ mod tests {
 
     #[test]
     fn examples_are_accepted() {
-        for (_, examples) in EXAMPLES {
-            for line in examples.lines().map(str::trim) {
+        for command in definition().get_subcommands() {
+            let Some(example) = command.get_before_help() else {
+                let name = command.get_name();
+                let needs_none = command.has_subcommands() || ["etcd", "version"].contains(&name);
+                assert!(
+                    needs_none,
+                    "`{name}` has no example; add `before_help` to its arguments"
+                );
+                continue;
+            };
+            // The first line is the heading.
+            for line in example.to_string().lines().skip(1).map(str::trim) {
                 let line = line.rsplit_once(" | ").map_or(line, |(_, command)| command);
                 let parsed = definition().try_get_matches_from(line.split(' '));
                 assert!(parsed.is_ok(), "{line}: {:?}", parsed.err());

@@ -22,7 +22,11 @@ use std::time::Duration;
 use clap::Args;
 use kvorum_cli::args::Identity;
 use kvorum_cli::failure::{self, Failure};
+use kvorum_cli::help::example;
 use kvorum_client::proto::v1::{Role, StatusResponse};
+use kvorum_commands::commands::{cert, status};
+use kvorum_commands::in_background;
+use kvorum_commands::signals::Signals;
 use kvorum_http::console::demo::{Action, Reply, State};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
@@ -34,8 +38,6 @@ use self::console::Console;
 use self::member::Member;
 use self::network::Network;
 use self::screen::{Line, Screen};
-use kvorum_commands::signals::Signals;
-use kvorum_commands::{cert, status};
 
 /// Interval between status requests to the members.
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,8 +50,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 /// A longer line at the prompt counts as several.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// Arguments of `demo`.
+/// Run a local cluster to try kvorum out
 #[derive(Args)]
+#[command(before_help = example(&["kvorum demo --members 5"]))]
 pub struct DemoArgs {
     /// Number of members
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -72,7 +75,11 @@ pub struct DemoArgs {
 }
 
 /// Runs the demo.
-pub async fn run(args: DemoArgs) -> Result<(), Failure> {
+pub fn run(args: DemoArgs) -> Result<(), Failure> {
+    in_background(execute(args))
+}
+
+async fn execute(args: DemoArgs) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     check_ports(&args)?;
     let directory = Directory::open(args.data_dir.clone())?;

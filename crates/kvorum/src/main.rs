@@ -11,6 +11,7 @@ extern crate kvorum_cli;
 
 mod arguments;
 mod cli;
+mod command;
 mod demo;
 mod etcd;
 mod serve;
@@ -26,7 +27,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let outcome = match cli::parse(std::env::args_os().collect()) {
-        Ok(command) => cli::run(command),
+        Ok(command) => command.run(),
         Err(exit) => return exit,
     };
     // A command that could not print its result has failed.

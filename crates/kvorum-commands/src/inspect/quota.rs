@@ -6,9 +6,9 @@ use bytes::Bytes;
 use kvorum_cli::escape;
 use kvorum_client::proto::v1::Size;
 
-use super::usage::{bytes_of, measure};
 use super::words::size;
 use crate::ClientArgs;
+use crate::commands::du::{bytes_of, measure};
 
 /// Time limit for the requests behind the advice.
 const TIMEOUT: Duration = Duration::from_secs(3);

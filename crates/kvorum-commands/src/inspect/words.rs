@@ -3,6 +3,7 @@
 use kvorum_cli::escape;
 use kvorum_cli::moment::format_time;
 use kvorum_client::proto::v1::{MomentResponse, Version};
+pub use kvorum_metrics::rounded_size as size;
 
 /// The bytes of a value that a line shows.
 pub const PREVIEW_BYTES: usize = 60;
@@ -18,16 +19,6 @@ pub fn number(number: u64) -> String {
 /// `1 key`, `2 keys`.
 pub fn count(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(count), if count == 1 { "" } else { "s" })
-}
-
-/// `512B`, `1.5KiB`, `120MiB`.
-pub fn size(bytes: u64) -> String {
-    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    let Some((unit, shift)) = units.into_iter().find(|(_, shift)| bytes >> shift > 0) else {
-        return format!("{bytes}B");
-    };
-    let amount = bytes as f64 / (1u64 << shift) as f64;
-    format!("{amount:.*}{unit}", usize::from(amount < 100.0))
 }
 
 /// `42%`.

@@ -18,6 +18,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use kvorum_cli::args::{ClientArgs, LONG_TIMEOUT, is_dash};
 use kvorum_cli::failure::{self, Code, Failure};
+use kvorum_cli::help::example;
 use kvorum_client::{Client, Error, Op, Txn};
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -30,8 +31,9 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// Minimum size of a file for which a progress bar is shown, in bytes.
 const PROGRESS_BYTES: u64 = 1 << 20;
 
-/// Arguments of `import`.
+/// Import records from a JSON file
 #[derive(Args)]
+#[command(before_help = example(&["kvorum import records.jsonl"]))]
 pub struct ImportArgs {
     /// File to read, or `-` for standard input: JSON lines or a JSON array of objects with `key` and `value` (`key_b64` and
     /// `value_b64` for base64), or the output of `kvorum get -o json` or `etcdctl get -w json`. It may be compressed with gzip

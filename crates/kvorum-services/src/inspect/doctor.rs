@@ -3,6 +3,7 @@
 mod backup;
 mod copies;
 
+use kvorum_metrics::rounded_size;
 use kvorum_model::Alarm;
 use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};
 use kvorum_proto::kvorum::v1::member_report::Reach;
@@ -67,14 +68,6 @@ fn is_learner(report: &MemberReport) -> bool {
         .member
         .as_ref()
         .is_some_and(|member| member.suffrage() == Suffrage::Learner)
-}
-
-fn size(bytes: u64) -> String {
-    match bytes {
-        ..0x10_0000 => format!("{} KiB", bytes.div_ceil(1 << 10)),
-        0x10_0000..0x4000_0000 => format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20)),
-        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
-    }
 }
 
 fn span(ms: u64) -> String {
@@ -478,7 +471,7 @@ fn quota(report: &MemberReport, status: &StatusResponse) -> Option<Finding> {
         _ if percent >= 99 => "The member refuses writes that do not fit.".to_owned(),
         Some(ms) => format!(
             "It grows by {} an hour, and reaches the quota in {}.",
-            size(report.growth_bytes_per_hour as u64),
+            rounded_size(report.growth_bytes_per_hour as u64),
             span(ms)
         ),
         None => "At the quota, the member refuses writes.".to_owned(),
@@ -487,8 +480,8 @@ fn quota(report: &MemberReport, status: &StatusResponse) -> Option<Finding> {
         &format!(
             "The store of {} takes {}, {percent} % of its quota of {}.",
             name(report),
-            size(used),
-            size(quota)
+            rounded_size(used),
+            rounded_size(quota)
         ),
         &cause,
         "Delete what is not needed, then run `kvorum compact` and `kvorum defrag`; or raise the quota.",
@@ -504,7 +497,7 @@ fn disk_space(report: &MemberReport) -> Option<Finding> {
         None if free < DISK_FREE_MIN_BYTES => "With a full disk, the member refuses writes.".to_owned(),
         None => return None,
     };
-    let problem = format!("The disk of {} has {} left.", name(report), size(free));
+    let problem = format!("The disk of {} has {} left.", name(report), rounded_size(free));
     finding(
         "disk-space",
         Warning,
@@ -638,7 +631,7 @@ mod tests {
         let found = findings(|b| b.growth_bytes_per_hour = 256 << 20);
         assert_eq!(
             found[0].cause,
-            "It grows by 256.0 MiB an hour, and reaches the quota in 4 hours."
+            "It grows by 256MiB an hour, and reaches the quota in 4 hours."
         );
     }
 

@@ -9,7 +9,7 @@ use kvorum_http::console::demo::State;
 use tokio::time::Instant;
 
 use super::is_screen;
-use kvorum_commands::status::{notes, role};
+use kvorum_commands::commands::status::{notes, role};
 
 /// Minimum interval between status lines that differ only in numbers, if the output is not a terminal.
 const PLAIN_INTERVAL: Duration = Duration::from_secs(10);

@@ -7,7 +7,8 @@ use clap::{Arg, Args, Command};
 use kvorum_cli::{failure, moment};
 use kvorum_settings::config::Flags;
 
-use crate::cli::{GROUPS, commands};
+use crate::cli::commands;
+use crate::command::GROUPS;
 
 const GENERATE: &str = "KVORUM_GENERATE=1 cargo test --workspace --bin kvorum reference";
 const TABLE_HEAD: &str = "| name | variable | default | meaning |\n|---|---|---|---|\n";
@@ -180,12 +181,13 @@ fn commands_page() -> String {
         "# Commands\n\n`kvorum COMMAND --help` prints the same, and `kvorum version` the version. \
                     The commands of `etcdctl` have [their own page](../etcdctl.md).\n\n"
             .to_owned();
-    for (heading, names) in GROUPS {
-        let links: Vec<String> = names
+    for group in GROUPS {
+        let links: Vec<String> = group
+            .commands(&program)
             .iter()
-            .map(|name| format!("[{name}](#kvorum-{name})"))
+            .map(|command| format!("[{0}](#kvorum-{0})", command.get_name()))
             .collect();
-        text += &format!("- {heading}: {}\n", links.join(", "));
+        text += &format!("- {}: {}\n", group.heading, links.join(", "));
     }
     text += &format!("\n## Client options\n\n{TABLE_HEAD}{}\n", shared.concat());
     text += &format!("## Moments\n\n{}\n\n", markdown(moment::HELP));
@@ -193,9 +195,11 @@ fn commands_page() -> String {
         "## Exit codes\n\n{}",
         block(failure::HELP.trim_start_matches("Exit codes:\n"))
     );
-    for (heading, names) in GROUPS {
-        text += &format!("## {heading}\n\n");
-        text.extend(names.iter().map(|name| section(find(name), 3, &shared)));
+    for group in GROUPS {
+        text += &format!("## {}\n\n", group.heading);
+        for command in group.commands(&program) {
+            text += &section(command, 3, &shared);
+        }
     }
     text
 }

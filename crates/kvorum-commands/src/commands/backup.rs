@@ -1,0 +1,358 @@
+//! `backup` lists, verifies and restores a continuous backup. It needs the location, and no cluster.
+
+use std::io::{IsTerminal, Write};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use kvorum_api::backup_options::BackupMoment;
+use kvorum_backup::{Archive, Point};
+use kvorum_cli::failure::Failure;
+use kvorum_cli::help::example;
+use kvorum_cli::moment::{self, Moment, format_time};
+use kvorum_cli::progress;
+use kvorum_client::proto::v1::BackupStatus;
+use kvorum_etcdctl::restoring::print_notes;
+use kvorum_runtime::restore::{Backup, RestoreOptions, SnapshotFormat, Source, open_backup, restore_from};
+use serde_json::{Value, json};
+
+use crate::commands::restore::{MemberArgs, SkipArgs};
+use crate::commands::snapshot::FileFormat;
+use crate::inspect::words::{count, size};
+use crate::new_file::NewFile;
+use crate::{Format, Output, is_dash};
+
+/// List, verify and restore a continuous backup
+#[derive(Args)]
+#[command(before_help = example(&[
+    "kvorum backup list s3://backups/kvorum",
+    "kvorum backup restore /mnt/backup --at 14:05 --data-dir /var/lib/kvorum",
+]))]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Show which moments can be restored
+    List(SourceArgs),
+    /// Restore the newest moment into a temporary directory, and compare its digest with the cluster's
+    #[command(after_help = moment::HELP)]
+    Verify(VerifyArgs),
+    /// Create the data directory of a new cluster, or a snapshot, from one moment
+    #[command(after_help = moment::HELP)]
+    Restore(RestoreArgs),
+}
+
+#[derive(Args)]
+struct SourceArgs {
+    /// The directory or s3://BUCKET/PREFIX that the members have in --backup-to
+    location: String,
+    #[command(flatten)]
+    key: KeyArgs,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Format::Text)]
+    output: Format,
+}
+
+#[derive(Args)]
+pub(crate) struct KeyArgs {
+    /// File with the key of an encrypted backup
+    #[arg(long, env = "KVORUM_BACKUP_KEY_FILE", value_name = "FILE")]
+    pub(crate) backup_key_file: Option<PathBuf>,
+}
+
+#[derive(Args)]
+struct VerifyArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Verify this moment instead of the newest
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    at: Option<Moment>,
+    /// Verify all bases and all changes
+    #[arg(long, conflicts_with = "at")]
+    all: bool,
+    /// Directory with space for the store [default: the system's temporary directory]
+    #[arg(long, value_name = "DIR")]
+    scratch: Option<PathBuf>,
+    #[command(flatten)]
+    skip: SkipArgs,
+}
+
+#[derive(Args)]
+struct RestoreArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Time or revision to restore [default: the newest]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    at: Option<Moment>,
+    /// Data directory to create; it must be empty or not exist
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["file", "format"], conflicts_with_all = ["file", "format"])]
+    data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    member: MemberArgs,
+    /// Add this to the revision, and drop the history, so that watchers start over [default: above the backup, and for one member above earlier restores]
+    #[arg(long, value_name = "N", conflicts_with = "file", value_parser = clap::value_parser!(u64).range(1..))]
+    bump_revision: Option<u64>,
+    /// Go on with the revision of the moment, and keep the history. Restart all clients then
+    #[arg(long, conflicts_with = "bump_revision")]
+    keep_revisions: bool,
+    /// Write a snapshot to this file instead, or for `-` to standard output
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Format of that snapshot [default: kvorum]
+    #[arg(long, value_enum, requires = "file")]
+    format: Option<FileFormat>,
+    #[command(flatten)]
+    skip: SkipArgs,
+}
+
+/// Runs a `backup` command.
+pub fn run(args: BackupArgs) -> Result<(), Failure> {
+    match args.action {
+        Action::List(args) => list(&args),
+        Action::Verify(args) => verify(&args),
+        Action::Restore(args) => restore(&args),
+    }
+}
+
+pub(crate) fn failure(error: impl ToString) -> Failure {
+    Failure::error(error.to_string())
+}
+
+impl KeyArgs {
+    pub(crate) fn open(&self, location: &str) -> Result<Archive, Failure> {
+        open_backup(location, self.backup_key_file.as_deref()).map_err(failure)
+    }
+}
+
+impl SourceArgs {
+    fn open(&self) -> Result<Archive, Failure> {
+        if self.output == Format::Raw {
+            return Err(Failure::usage(
+                "--output raw is for `get` and `ls`; use text or json",
+            ));
+        }
+        self.key.open(&self.location)
+    }
+
+    /// Prints the JSON, or else the lines.
+    fn print(&self, value: &Value, lines: &[String]) -> Result<(), Failure> {
+        let mut out = Output::start();
+        match self.output {
+            Format::Json => out.json(value)?,
+            _ => lines.iter().try_for_each(|line| out.line(line.as_bytes()))?,
+        }
+        out.end()
+    }
+}
+
+/// Finds a moment, and prints what the user should know about it. A time ago counts from this machine's clock.
+pub(crate) fn find(archive: &Archive, at: Option<Moment>) -> Result<Backup, Failure> {
+    let at = match at {
+        Some(Moment::Revision(revision)) => BackupMoment::Revision(revision),
+        Some(Moment::Time(ms)) => BackupMoment::Time(ms),
+        Some(Moment::Ago(ms @ 1..)) => BackupMoment::Time(kvorum_api::activity::now_ms().saturating_sub(ms)),
+        _ => BackupMoment::Newest,
+    };
+    let source = Backup::new(archive, at).map_err(failure)?;
+    source
+        .notes()
+        .iter()
+        .for_each(|note| eprintln!("warning: {note}"));
+    Ok(source)
+}
+
+pub(crate) fn point_text(point: &Point) -> String {
+    format!("revision {} ({})", point.revision, format_time(point.wall_ms))
+}
+
+fn point_json(point: &Point) -> Value {
+    json!({"revision": point.revision, "time_ms": point.wall_ms})
+}
+
+fn list(args: &SourceArgs) -> Result<(), Failure> {
+    let archive = args.open()?;
+    let (catalog, verified_ms) = (
+        archive.catalog().map_err(failure)?,
+        archive.verified_ms().map_err(failure)?,
+    );
+    let (mut lines, mut spans, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
+    for span in catalog.spans() {
+        let bases: Vec<Value> = span.bases().map(|base| point_json(&base)).collect();
+        lines.push(format!("kept     {span}, {}", count(bases.len() as u64, "base")));
+        spans.push(
+            json!({"first": point_json(&span.first()), "last": point_json(&span.last()), "bases": bases}),
+        );
+        for (after, before) in catalog.gaps().iter().filter(|(after, _)| *after == span.last()) {
+            lines.push(format!("MISSING  after {after} up to {before}"));
+            gaps.push(json!({"after": point_json(after), "before": point_json(before)}));
+        }
+    }
+    if spans.is_empty() {
+        lines.push("No moment can be restored: there is no complete base.".to_owned());
+    }
+    let verified = verified_ms.map_or("never verified".to_owned(), |ms| {
+        format!("last verified {}", format_time(ms))
+    });
+    lines.push(format!("{}, {verified}", size(catalog.bytes())));
+    let value = json!({
+        "cluster_uuid": archive.cluster(),
+        "bytes": catalog.bytes(),
+        "verified_ms": verified_ms,
+        "spans": spans,
+        "gaps": gaps,
+    });
+    args.print(&value, &lines)
+}
+
+fn verify(args: &VerifyArgs) -> Result<(), Failure> {
+    let (archive, options) = (args.source.open()?, args.skip.options()?);
+    let sources = match args.all {
+        true => Backup::all(&archive).map_err(failure)?,
+        false => vec![find(&archive, args.at)?],
+    };
+    let scratch = args.scratch.clone().unwrap_or_else(std::env::temp_dir);
+    for source in sources {
+        let verified = progress::shown(|progress| source.verify(&options, &scratch, progress));
+        let (moment, keys, hash) = verified.map_err(failure)?;
+        let value =
+            json!({"revision": moment.revision, "time_ms": moment.wall_ms, "keys": keys, "hash": hash});
+        let line = format!(
+            "verified {}: {}, hash {hash}",
+            point_text(&moment),
+            count(keys, "key")
+        );
+        args.source.print(&value, &[line])?;
+    }
+    for (after, before) in archive.catalog().map_err(failure)?.gaps() {
+        eprintln!("warning: the moments after {after} up to {before} are missing");
+    }
+    // An old moment says nothing about the present backup.
+    if args.at.is_none()
+        && let Err(error) = archive.note_verified()
+    {
+        eprintln!("warning: cannot record the verification, so the members do not know of it: {error}");
+    }
+    Ok(())
+}
+
+fn restore(args: &RestoreArgs) -> Result<(), Failure> {
+    let Some(data_dir) = &args.data_dir else {
+        return save(
+            args,
+            args.file
+                .as_deref()
+                .expect("the parser wants a directory or a file"),
+        );
+    };
+    let options = args.member.options(data_dir, args.skip.options()?)?;
+    if options.initial_cluster.len() > 1 && !matches!(args.at, Some(Moment::Revision(_) | Moment::Time(_))) {
+        return Err(Failure::usage(
+            "all members must be restored from the same moment; give --at with a revision from `kvorum backup list`",
+        ));
+    }
+    let source = find(&args.source.open()?, args.at)?;
+    let mut how = RestoreOptions::default();
+    how.bump_revision = args.bump_revision.unwrap_or(0);
+    how.keep_revisions = args.keep_revisions;
+    let restored =
+        progress::shown(|progress| restore_from(&options, Source::Backup(&source), &how, progress));
+    let report = restored.map_err(failure)?;
+    let moment = report.moment.expect("the source is a backup");
+    print_notes(&report);
+    let (keys, revision) = (report.restored.keys, report.restored.revision);
+    let lines = [
+        format!(
+            "restored {} of {}; the new cluster goes on from revision {revision}",
+            count(keys, "key"),
+            point_text(&moment)
+        ),
+        format!(
+            "start it with `kvorum serve --name {} --data-dir {}`, and with another --backup-to",
+            options.name,
+            data_dir.display()
+        ),
+    ];
+    let value = json!({"revision": moment.revision, "time_ms": moment.wall_ms, "keys": keys, "new_revision": revision});
+    args.source.print(&value, &lines)
+}
+
+fn save(args: &RestoreArgs, path: &Path) -> Result<(), Failure> {
+    let (source, options) = (find(&args.source.open()?, args.at)?, args.skip.options()?);
+    let format = args.format.map_or(SnapshotFormat::Kvorum, SnapshotFormat::from);
+    let write = |scratch: &Path, out: &mut dyn Write| {
+        progress::shown(|progress| source.save(&options, scratch, (format, out), progress)).map_err(failure)
+    };
+    let moment = if is_dash(path.as_os_str()) {
+        if std::io::stdout().is_terminal() {
+            return Err(Failure::usage(
+                "a snapshot is not written to a terminal; redirect standard output, or name a file",
+            ));
+        }
+        let mut out = Output::start();
+        let moment = write(&std::env::temp_dir(), &mut out)?;
+        out.end().map(|()| moment)?
+    } else {
+        if path.is_file() && path.metadata()?.len() > 0 {
+            return Err(Failure::error(format!(
+                "{} exists; delete it, or name another file",
+                path.display()
+            )));
+        }
+        // The store is about as large as the file, so it goes to the same disk.
+        let mut out = NewFile::at(path)?;
+        let moment = write(&std::path::absolute(path)?.with_file_name(""), &mut out)?;
+        out.commit()?;
+        args.source.print(&point_json(&moment), &[]).map(|()| moment)?
+    };
+    eprintln!(
+        "saved {} with its own revisions; restore it with --bump-revision 1000000000 --mark-compacted if clients have seen \
+         later ones",
+        point_text(&moment)
+    );
+    Ok(())
+}
+
+fn ago(ms: u64) -> String {
+    match ms / 1000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} minutes", seconds / 60),
+        seconds @ 7200..172_800 => format!("{} hours", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// The line of `kvorum status`.
+pub(crate) fn describe(status: &BackupStatus) -> String {
+    if status.writer.is_empty() && !status.error.is_empty() {
+        return format!("backup to {}: FAILS: {}", status.location, status.error);
+    }
+    let state = match status.revision {
+        0 => "nothing to restore yet".to_owned(),
+        revision => format!(
+            "{} old, up to revision {revision}, written by {}",
+            ago(status.age_ms),
+            status.writer
+        ),
+    };
+    let verified = match status.verified_age_ms {
+        0 => "never verified".to_owned(),
+        ms => format!("verified {} ago", ago(ms)),
+    };
+    let error = Some(&status.error).filter(|error| !error.is_empty());
+    let error = error.map(|error| format!("; FAILS: {error}")).unwrap_or_default();
+    format!("backup to {}: {state}, {verified}{error}", status.location)
+}
+
+pub(crate) fn to_json(status: &BackupStatus) -> Value {
+    json!({
+        "location": status.location,
+        "is_encrypted": status.is_encrypted,
+        "writer": status.writer,
+        "revision": Some(status.revision).filter(|revision| *revision > 0),
+        "age_ms": status.age_ms,
+        "verified_age_ms": Some(status.verified_age_ms).filter(|ms| *ms > 0),
+        "error": Some(&status.error).filter(|error| !error.is_empty()),
+    })
+}

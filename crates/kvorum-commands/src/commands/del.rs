@@ -1,0 +1,75 @@
+//! `del`: deletes a key or a range.
+
+use std::ffi::OsString;
+
+use clap::Args;
+use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::failure::Failure;
+use kvorum_cli::help::example;
+use kvorum_client::proto::etcd;
+use serde_json::json;
+
+use crate::inspect::guard;
+use crate::range::RangeArgs;
+use crate::record::{records, revision};
+use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
+
+/// Delete a key or a range
+#[derive(Args)]
+#[command(visible_alias = "delete")]
+#[command(before_help = example(&["kvorum del --prefix app/"]))]
+pub struct DelArgs {
+    /// Key
+    key: OsString,
+    #[command(flatten)]
+    range: RangeArgs,
+    /// Print the deleted records, too
+    #[arg(long)]
+    prev_kv: bool,
+    /// Do not ask before deleting a prefix. The command asks only if input and output are terminals
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    syntax: KeySyntax,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Deletes a key or a range.
+pub fn run(args: DelArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), execute(args))
+}
+
+pub(crate) async fn execute(args: DelArgs) -> Result<(), Failure> {
+    let client = args.client.client(TIMEOUT)?;
+    let (key, range_end) = args.range.resolve_in(args.syntax, args.key.clone())?;
+    let prefix = args.range.prefix.then_some(bytes(args.syntax.read(args.key)?));
+    if let Some(prefix) = prefix.as_ref().filter(|_| !args.yes) {
+        guard::confirm_deletion(&client, prefix).await?;
+    }
+    let answer = client
+        .delete(etcd::DeleteRangeRequest {
+            key,
+            range_end,
+            prev_kv: args.prev_kv,
+        })
+        .await?;
+    let mut out = Output::start();
+    if args.client.json() {
+        let mut line = json!({"revision": revision(answer.header.as_ref()), "deleted": answer.deleted});
+        if args.prev_kv {
+            line["prev_kvs"] = json!(records(&answer.prev_kvs));
+        }
+        out.json(&line)?;
+    } else {
+        out.line(answer.deleted.to_string().as_bytes())?;
+        for kv in &answer.prev_kvs {
+            out.pair(&kv.key, &kv.value)?;
+        }
+    }
+    out.end()?;
+    if let Some(prefix) = prefix.filter(|_| answer.deleted > 0) {
+        guard::offer_undo(&client, &args.client, &prefix, revision(answer.header.as_ref())).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,286 @@
+//! `doctor`: prints what a member finds wrong with the cluster. If no member can check, it reports why.
+
+use std::io::Write;
+use std::time::Duration;
+
+use clap::Args;
+use kvorum_cli::escape;
+use kvorum_cli::failure::{Code, Failure, user_message};
+use kvorum_cli::help::example;
+use kvorum_client::Error;
+use kvorum_client::proto::v1::finding::Severity;
+use kvorum_client::proto::v1::member_report::Reach;
+use kvorum_client::proto::v1::{CheckupRequest, Finding, MemberReport};
+use serde_json::{Value, json};
+
+use crate::commands::status;
+use crate::inspect::words::{count, size};
+use crate::table::aligned;
+use crate::{ClientArgs, Output, TIMEOUT, block_on};
+
+/// Time limit for the status of an endpoint after a checkup without an answer.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+const CHECKED: &str = "Checked: leader and majority, disks, slow members, round trips, clocks, certificates, quota and \
+                       growth,\ncompaction, slow watchers, the upgrade, learners, the number of voters, and access.";
+
+/// Check the cluster for problems, and say what to do
+#[derive(Args)]
+#[command(before_help = example(&["kvorum doctor", "kvorum doctor -o json --ignore open-access"]))]
+#[command(
+    after_help = "Exit code 0 without findings, 1 with findings, 5 if no member can check the cluster."
+)]
+pub struct DoctorArgs {
+    /// Codes of findings to leave out, comma-separated
+    #[arg(long, value_name = "CODE", value_delimiter = ',')]
+    ignore: Vec<String>,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+pub fn run(args: DoctorArgs) -> Result<(), Failure> {
+    block_on(execute(args))
+}
+
+async fn execute(args: DoctorArgs) -> Result<(), Failure> {
+    let client = args.client.client(TIMEOUT)?;
+    let (members, mut findings) = match client.inspect().checkup(CheckupRequest::default()).await {
+        Ok(checkup) => (checkup.members, checkup.findings),
+        Err(Error::Unavailable { message }) => {
+            let findings = why_no_answer(&args.client, client.endpoints(), &message).await?;
+            print(&args.client, &[], &findings, 0)?;
+            return Err(Failure::new(
+                Code::Unavailable,
+                "no member could check the cluster",
+            ));
+        }
+        Err(error) => return Err(error.into()),
+    };
+    if client.endpoints().len() > 1 {
+        let answers = status::ask(client.endpoints(), &args.client.identity()?, PROBE_TIMEOUT).await?;
+        findings.splice(..0, status::several_clusters(&answers).map(several_clusters));
+    }
+    let all = findings.len();
+    findings.retain(|finding| !args.ignore.contains(&finding.code));
+    print(&args.client, &members, &findings, all - findings.len())?;
+    match findings.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::error("")),
+    }
+}
+
+fn several_clusters(clusters: String) -> Finding {
+    Finding {
+        code: "several-clusters".to_owned(),
+        severity: Severity::Critical.into(),
+        member: String::new(),
+        problem: format!("The endpoints belong to different clusters: {clusters}."),
+        cause: "An address is wrong, or old data directories were started after a restore.".to_owned(),
+        advice: "Clients with these endpoints write to either. Find out which one has the right data, and stop the other.".to_owned(),
+        command: "kvorum status".to_owned(),
+    }
+}
+
+/// One finding for each endpoint. `last_error` is that of the checkup.
+async fn why_no_answer(
+    args: &ClientArgs,
+    endpoints: Vec<String>,
+    last_error: &str,
+) -> Result<Vec<Finding>, Failure> {
+    let answers = status::ask(endpoints, &args.identity()?, PROBE_TIMEOUT).await?;
+    let findings = answers.iter().map(|answer| {
+        let cause = answer.status.as_ref().err().map_or(last_error.to_owned(), Error::to_string);
+        let runs = answer.status.as_ref().err().is_none_or(|error| {
+            matches!(error, Error::Rejected { .. }) || status::is_from_member(error)
+        });
+        let (problem, advice) = match runs {
+            true => (
+                "runs, but cannot check the cluster",
+                "Start the members that are down, and read this member's log.",
+            ),
+            false if cause.to_lowercase().contains("refused") => (
+                "accepts no connections",
+                "Start the member, or give its --listen-client address in --endpoints. If it stopped by itself, the \
+                 end of its log says why.",
+            ),
+            false => (
+                "does not answer",
+                "Check the address, the network and firewalls, and whether the member's process is paused or its \
+                 machine is overloaded.",
+            ),
+        };
+        Finding {
+            code: "no-answer".to_owned(),
+            severity: Severity::Critical.into(),
+            member: String::new(),
+            problem: format!("{} {problem}.", answer.endpoint),
+            cause: user_message(&cause).to_owned(),
+            advice: advice.to_owned(),
+            command: format!("kvorum status {}", args.connection_words().join(" ")).trim_end().to_owned(),
+        }
+    });
+    Ok(findings.collect())
+}
+
+fn print(
+    args: &ClientArgs,
+    members: &[MemberReport],
+    findings: &[Finding],
+    ignored: usize,
+) -> Result<(), Failure> {
+    let mut out = Output::start();
+    if args.json() {
+        out.json(&json!({
+            "healthy": findings.is_empty(),
+            "findings": findings.iter().map(finding_json).collect::<Value>(),
+            "ignored": ignored,
+            "members": members.iter().map(member_json).collect::<Value>(),
+        }))?;
+        return out.end();
+    }
+    if !members.is_empty() {
+        out.line(table(members).as_bytes())?;
+    }
+    for finding in findings {
+        // A finding may name a key or a client.
+        let line = |text: &str| escape::line(text.as_bytes());
+        let member = match finding.member.as_str() {
+            "" => String::new(),
+            name => format!(" on {}", line(name)),
+        };
+        writeln!(
+            out,
+            "{} {}{member}",
+            severity(finding).to_uppercase(),
+            line(&finding.code)
+        )?;
+        let parts = [
+            ("Problem:", &finding.problem),
+            ("Cause:", &finding.cause),
+            ("Fix:", &finding.advice),
+            ("Run:", &finding.command),
+        ];
+        for (label, text) in parts.into_iter().filter(|(_, text)| !text.is_empty()) {
+            writeln!(out, "  {label:<8} {}", line(text))?;
+        }
+        writeln!(out)?;
+    }
+    if !members.is_empty() {
+        out.line(summary(members, findings, ignored).as_bytes())?;
+    }
+    out.end()
+}
+
+fn summary(members: &[MemberReport], findings: &[Finding], ignored: usize) -> String {
+    let critical = findings
+        .iter()
+        .filter(|finding| finding.severity() == Severity::Critical)
+        .count();
+    let mut text = match findings.len() {
+        0 => "No problems found".to_owned(),
+        all => format!("Found {}, {critical} critical", count(all as u64, "problem")),
+    };
+    if ignored > 0 {
+        text += &format!("; {ignored} ignored");
+    }
+    text += ".";
+    let unchecked = members.iter().filter(|report| report.reach() != Reach::Answered);
+    let unchecked: Vec<String> = unchecked.map(name).collect();
+    if !unchecked.is_empty() {
+        text += &format!(" Not checked: {}.", unchecked.join(", "));
+    }
+    if findings.is_empty() {
+        text += &format!("\n{CHECKED}");
+    }
+    text
+}
+
+fn severity(finding: &Finding) -> &'static str {
+    match finding.severity() {
+        Severity::Critical => "critical",
+        Severity::Warning | Severity::Unspecified => "warning",
+    }
+}
+
+fn name(report: &MemberReport) -> String {
+    let member = report.member.clone().unwrap_or_default();
+    match member.name.is_empty() {
+        true => crate::member_text::id(member.id),
+        false => escape::line(member.name.as_bytes()),
+    }
+}
+
+fn state(report: &MemberReport) -> &'static str {
+    match (&report.status, report.reach()) {
+        (Some(status), _) => status::role(status),
+        (None, Reach::OlderVersion) => "older version",
+        (None, _) => "unreachable",
+    }
+}
+
+fn table(members: &[MemberReport]) -> String {
+    let unless_zero =
+        |amount, text: fn(u64) -> String| if amount == 0 { "-".to_owned() } else { text(amount) };
+    let time = |us| unless_zero(us, |us| format!("{:.1}ms", us as f64 / 1000.0));
+    let head = [
+        "NAME",
+        "ROLE",
+        "ROUND TRIP",
+        "FSYNC P99",
+        "SIZE",
+        "QUOTA",
+        "DISK FREE",
+        "VERSION",
+    ];
+    let mut rows = vec![head.map(String::from).to_vec()];
+    for report in members {
+        let mut row = vec![name(report), state(report).to_owned()];
+        if let Some(status) = &report.status {
+            row.extend([
+                time(report.round_trip_us),
+                time(report.fsync_p99_us),
+                size(status.db_bytes),
+                unless_zero(report.quota_bytes, size),
+                unless_zero(report.disk_free_bytes, size),
+                status.version.clone(),
+            ]);
+        }
+        rows.push(row);
+    }
+    aligned(&rows)
+}
+
+fn finding_json(finding: &Finding) -> Value {
+    json!({
+        "code": finding.code,
+        "severity": severity(finding),
+        "member": finding.member,
+        "problem": finding.problem,
+        "cause": finding.cause,
+        "advice": finding.advice,
+        "command": finding.command,
+    })
+}
+
+fn member_json(report: &MemberReport) -> Value {
+    let Some(status) = &report.status else {
+        return json!({"name": name(report), "state": state(report)});
+    };
+    let certificates = (report.certificates.iter())
+        .map(|certificate| json!({"name": certificate.name, "expires_ms": certificate.expires_ms}));
+    json!({
+        "name": name(report),
+        "state": state(report),
+        "version": status.version,
+        "round_trip_us": report.round_trip_us,
+        "clock_ahead_ms": report.clock_ahead_ms,
+        "fsync_p50_us": report.fsync_p50_us,
+        "fsync_p99_us": report.fsync_p99_us,
+        "db_bytes": status.db_bytes,
+        "quota_bytes": report.quota_bytes,
+        "growth_bytes_per_hour": report.growth_bytes_per_hour,
+        "disk_free_bytes": report.disk_free_bytes,
+        "slow_watchers": report.slow_watchers,
+        "certificates": certificates.collect::<Value>(),
+    })
+}

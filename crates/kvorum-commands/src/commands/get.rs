@@ -1,0 +1,120 @@
+//! `get`: reads a key or a range.
+
+use std::ffi::OsString;
+use std::io::Write;
+
+use clap::Args;
+use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::help::example;
+use kvorum_cli::moment::{self, Moment, revision_at};
+use kvorum_client::proto::etcd;
+use serde_json::json;
+
+use crate::range::{RangeArgs, print_pages};
+use crate::record::{records, revision};
+use crate::{ClientArgs, Format, Output, TIMEOUT, revision_failure, run_client};
+
+/// Read a key or a range
+#[derive(Args)]
+#[command(before_help = example(&[
+    "kvorum get greeting",
+    "kvorum get --prefix app/ --limit 10",
+    "kvorum get greeting --at 10m",
+]))]
+#[command(after_help = moment::HELP)]
+pub struct GetArgs {
+    /// Key
+    key: OsString,
+    #[command(flatten)]
+    range: RangeArgs,
+    /// Revision to read at [default: the newest]
+    #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
+    rev: i64,
+    /// Time or revision to read at
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse, conflicts_with = "rev")]
+    at: Option<Moment>,
+    #[command(flatten)]
+    syntax: KeySyntax,
+    /// Maximum number of records
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
+    limit: Option<i64>,
+    /// Print the number of keys only
+    #[arg(long)]
+    count: bool,
+    /// Read from the connected member without asking the others; may return old data
+    #[arg(long)]
+    serializable: bool,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Reads a key or a range.
+pub fn run(args: GetArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), execute(args))
+}
+
+pub(crate) async fn execute(args: GetArgs) -> Result<(), Failure> {
+    let client = args.client.any_client(TIMEOUT)?;
+    let is_range = args.range.is_range();
+    let shown = args.key.to_string_lossy().into_owned();
+    let (key, range_end) = args.range.resolve_in(args.syntax, args.key)?;
+    let inspect = client.inspect().serializable(args.serializable);
+    let request = etcd::RangeRequest {
+        key,
+        range_end,
+        revision: revision_at(inspect, args.at).await?.unwrap_or(args.rev),
+        count_only: args.count,
+        serializable: args.serializable,
+        ..Default::default()
+    };
+    let mut out = Output::start();
+    let asked = request.revision;
+    let read = async |request| match client.range(request).await {
+        Ok(answer) => Ok(answer),
+        Err(error) => Err(revision_failure(&client, asked, error).await),
+    };
+    if args.count {
+        let answer = read(request).await?;
+        match args.client.json() {
+            true => {
+                out.json(&json!({"revision": revision(answer.header.as_ref()), "count": answer.count}))?
+            }
+            false => out.line(answer.count.to_string().as_bytes())?,
+        }
+        return out.end();
+    }
+    if is_range {
+        print_pages(
+            &client,
+            request,
+            args.limit,
+            args.client.json(),
+            &mut out,
+            |out, kv| match args.client.raw() {
+                true => out.ended(&kv.key).and_then(|()| out.ended(&kv.value)),
+                false => out.pair(&kv.key, &kv.value),
+            },
+        )
+        .await?;
+        return out.end();
+    }
+    let answer = read(request).await?;
+    if args.client.json() {
+        let revision = revision(answer.header.as_ref());
+        // In the order of a range's fields: `import` needs the revision first.
+        write!(out, r#"{{"revision":{revision},"count":{},"kvs":"#, answer.count)?;
+        out.json_part(&json!(records(&answer.kvs)))?;
+        out.line(b"}")?;
+    }
+    let Some(kv) = answer.kvs.first() else {
+        out.end()?;
+        return Err(Failure::new(Code::NotFound, format!("key `{shown}` not found")));
+    };
+    match args.client.output {
+        Format::Json => {}
+        Format::Raw => out.write_all(&out.value(&kv.value))?,
+        Format::Text => out.value_line(&kv.value)?,
+    }
+    out.end()
+}

@@ -1,0 +1,245 @@
+//! `history`: prints every version of a key that compaction has not discarded, or the changes of a prefix.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::time::Duration;
+
+use clap::Args;
+use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::help::example;
+use kvorum_cli::moment::{self, Moment, Resolver, format_time};
+use kvorum_client::proto::etcd::RangeRequest;
+use kvorum_client::proto::mvcc::Event;
+use kvorum_client::proto::mvcc::event::EventType;
+use kvorum_client::{Client, Error, ErrorKind, WatchItem, WatchOptions};
+
+use crate::commands::watch::to_json;
+use crate::inspect::changes::{self, Span, Times};
+use crate::record::revision;
+use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
+
+/// After this time without an answer, the watch is asked for its progress again.
+const PROGRESS_PAUSE: Duration = Duration::from_millis(200);
+
+/// Print all stored versions of a key, or the changes of a prefix
+#[derive(Args)]
+#[command(before_help = example(&["kvorum history greeting", "kvorum history --prefix app/ --since 15m"]))]
+#[command(after_help = moment::HELP)]
+pub struct HistoryArgs {
+    /// Key
+    key: OsString,
+    /// Print the changes of all keys that start with KEY, with their times
+    #[arg(long)]
+    prefix: bool,
+    /// Print the time of each version, too
+    #[arg(long)]
+    times: bool,
+    /// Only changes after this time or revision
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    since: Option<Moment>,
+    /// Only changes up to this time or revision
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    until: Option<Moment>,
+    /// Print all keys of a revision on a terminal too, not only the first five
+    #[arg(long, requires = "prefix")]
+    all: bool,
+    #[command(flatten)]
+    syntax: KeySyntax,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Prints the history of a key, the oldest revision first.
+pub fn run(args: HistoryArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), execute(args))
+}
+
+pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
+    let client = args.client.client(TIMEOUT)?;
+    let shown = args.key.to_string_lossy().into_owned();
+    let argument = args.syntax.read(args.key)?;
+    let inspect = client.inspect();
+    let (mut resolver, mut span) = (Resolver::new(inspect.clone()), Span::default());
+    if let Some(since) = args.since {
+        span.after = resolver.resolve("--since", since).await?.revision;
+    }
+    if let Some(until) = args.until {
+        span.until = Some(resolver.resolve("--until", until).await?.revision);
+    }
+    if span.until.is_some_and(|until| until < span.after) {
+        return Err(Failure::usage("--until is before --since; swap them"));
+    }
+    if args.prefix {
+        return changes::print(&inspect, bytes(argument), span, args.all, args.client.json()).await;
+    }
+    let read = RangeRequest {
+        key: key(argument)?,
+        ..Default::default()
+    };
+    let now = revision(client.range(read.clone()).await?.header.as_ref());
+    let now = span.until.unwrap_or(now);
+    let times = match args.times {
+        true => Some(Times::of(&inspect, read.key.clone(), now).await?),
+        false => None,
+    };
+    let mut out = Output::start();
+    let mut printed = Printed(span.after);
+    let mut print = |events: &[Event]| {
+        for event in events.iter().filter(|event| printed.is_next(event)) {
+            let time_ms = times.as_ref().map(|times| times.at(revision_of(event)));
+            match args.client.json() {
+                true => out.json(&Line {
+                    event: to_json(event)?,
+                    time_ms,
+                })?,
+                false => print_line(&mut out, event, time_ms)?,
+            }
+        }
+        Ok::<_, Failure>(())
+    };
+    // If a compaction discards unread revisions, `events` returns the compaction revision as `error`. Restart there.
+    let mut compacted = 0;
+    while let Err(error) = events(&client, &read, compacted, now, &mut print).await? {
+        compacted = error;
+    }
+    out.end()?;
+    match printed {
+        Printed(last) if last > span.after => Ok(()),
+        Printed(_) if args.since.or(args.until).is_some() => Err(Failure::new(
+            Code::NotFound,
+            format!("key `{shown}` has no changes in that time"),
+        )),
+        Printed(_) => Err(Failure::new(
+            Code::NotFound,
+            format!("key `{shown}` has no history: it never existed, or its history is compacted"),
+        )),
+    }
+}
+
+#[derive(serde::Serialize)]
+struct Line<E> {
+    #[serde(flatten)]
+    event: E,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_ms: Option<u64>,
+}
+
+fn revision_of(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+/// The revision of the last printed event; before the first one, that of `--since` or 0.
+struct Printed(i64);
+
+impl Printed {
+    /// Returns `true` and records the event's revision if the event is newer than all printed events. This filters out
+    /// duplicates when a compaction forces the watch to restart.
+    fn is_next(&mut self, event: &Event) -> bool {
+        let revision = revision_of(event);
+        let is_next = revision > self.0;
+        self.0 = self.0.max(revision);
+        is_next
+    }
+}
+
+/// Prints the key's version at revision `compacted`, then the key's changes up to revision `now`. Returns
+/// `Ok(Err(revision))` if history is compacted further, up to `revision`.
+async fn events(
+    client: &Client,
+    read: &RangeRequest,
+    compacted: i64,
+    now: i64,
+    print: &mut impl FnMut(&[Event]) -> Result<(), Failure>,
+) -> Result<Result<(), i64>, Failure> {
+    let mut oldest = match compacted {
+        0 => None,
+        revision => {
+            let read = RangeRequest {
+                revision,
+                ..read.clone()
+            };
+            match client.range(read).await {
+                Ok(found) => found.kvs.into_iter().next(),
+                // Another compaction has discarded `revision` in the meantime. Continue: the watch below will fail with
+                // the new compaction revision, and the caller will restart from there.
+                Err(error) if error.kind() == ErrorKind::Compacted => None,
+                Err(error) => return Err(error.into()),
+            }
+        }
+    };
+    let mut watcher = client.watch(WatchOptions {
+        key: read.key.clone(),
+        start_revision: compacted + 1,
+        ..Default::default()
+    });
+    loop {
+        // etcd ignores a request for progress while the watcher catches up.
+        let Ok(item) = tokio::time::timeout(PROGRESS_PAUSE, watcher.next()).await else {
+            watcher.request_progress();
+            continue;
+        };
+        match item {
+            Ok(WatchItem::Created { .. }) => watcher.request_progress(),
+            Ok(WatchItem::Interrupted { .. }) => {}
+            Ok(WatchItem::Progress { revision }) if revision < now => watcher.request_progress(),
+            Ok(WatchItem::Progress { .. }) => break,
+            Ok(WatchItem::Events(mut events)) => {
+                print(&as_event(oldest.take()))?;
+                events.retain(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision <= now));
+                print(&events)?;
+            }
+            Err(Error::Compacted { compact_revision }) if compact_revision > compacted => {
+                return Ok(Err(compact_revision));
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    print(&as_event(oldest))?;
+    Ok(Ok(()))
+}
+
+/// Converts `record` to a list of one put event, or `None` to an empty list.
+fn as_event(record: Option<kvorum_client::proto::mvcc::KeyValue>) -> Vec<Event> {
+    let event = |kv| Event {
+        r#type: EventType::Put.into(),
+        kv: Some(kv),
+        prev_kv: None,
+    };
+    record.map(event).into_iter().collect()
+}
+
+/// Prints the revision, the time if it is given, the type of the event, and the value.
+fn print_line(out: &mut Output, event: &Event, time_ms: Option<u64>) -> Result<(), Failure> {
+    let kv = event.kv.clone().unwrap_or_default();
+    write!(out, "{}\t", kv.mod_revision)?;
+    if let Some(ms) = time_ms {
+        write!(out, "{}\t", format_time(ms))?;
+    }
+    match event.r#type() {
+        EventType::Put => out.pair(b"PUT", &kv.value),
+        EventType::Delete => out.line(b"DELETE"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_client::proto::mvcc::KeyValue;
+
+    use super::*;
+
+    #[test]
+    fn each_revision_is_printed_once() {
+        let mut printed = Printed(0);
+        let event = |mod_revision| {
+            as_event(Some(KeyValue {
+                mod_revision,
+                ..KeyValue::default()
+            }))
+            .remove(0)
+        };
+        let revisions = [2, 5, 5, 2, 6];
+        let is_next = revisions.map(|revision| printed.is_next(&event(revision)));
+        assert_eq!(is_next, [true, true, false, false, true]);
+    }
+}

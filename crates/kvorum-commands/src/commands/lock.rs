@@ -1,0 +1,130 @@
+//! `lock`: acquires a lock, and can run a command while it holds it. [`concurrency`] says when the lock is lost.
+
+use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
+use clap::Args;
+use kvorum_cli::concurrency::{self, Interruption, Lease};
+use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::help::example;
+use kvorum_cli::units::parse_seconds;
+use serde_json::json;
+
+use crate::acquire::{AcquireTimeout, Goal};
+use crate::record::{ExportLine, revision};
+use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
+
+/// Hold a lock while a command runs, or until interrupted
+#[derive(Args)]
+#[command(before_help = example(&["kvorum lock nightly -- ./backup.sh"]))]
+#[command(
+    mut_arg("timeout", |arg| arg.help("Give up if the lock is not acquired within this time [default: no limit]")),
+    after_help = "Exits with the exit code of COMMAND, or with 6 if --timeout expires while another process holds \
+                  the lock. `kvorum --help` lists the other codes."
+)]
+pub struct LockArgs {
+    /// Name of the lock
+    name: OsString,
+    /// Command to run while the lock is held; its exit code is returned. Without a command, the lock is held until
+    /// interrupted
+    #[arg(trailing_var_arg = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+    /// Time to live of the lock's lease, in seconds; if the lease is not renewed in this time, the lock is lost
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
+    ttl: i64,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Runs `lock`: acquires the lock and holds it.
+pub fn run(args: LockArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), execute(args))
+}
+
+pub(crate) async fn execute(args: LockArgs) -> Result<(), Failure> {
+    let client = args.client.client(TIMEOUT)?;
+    let json = args.client.json();
+    let name = bytes(args.name);
+    let acquire_timeout = AcquireTimeout::start(args.client.timeout);
+    let mut interruption = Interruption::listen()?;
+    let lease = tokio::select! {
+        granted = Lease::grant(&client, args.ttl) => granted?,
+        () = interruption.wait() => return Err(interrupted()),
+    };
+    let id = lease.id;
+    let waiting = async {
+        tokio::select! {
+            held = client.lock(name.clone(), id) => Ok(held?),
+            () = interruption.wait() => Err(interrupted()),
+            failure = acquire_timeout.end(&client, Goal::Lock, &name, id) => Err(failure),
+        }
+    };
+    let result = match lease
+        .during("the lease was lost before the lock was acquired", waiting)
+        .await
+    {
+        Ok(held) => {
+            let revision = revision(held.header.as_ref());
+            match args.command.is_empty() {
+                true => hold(&lease, interruption, &held.key, revision, json).await,
+                false => {
+                    let command = concurrency::command(&args.command, &held.key, revision);
+                    concurrency::run(lease.loss(&held.key, revision), interruption, command)
+                        .await
+                        .and_then(passed_on)
+                }
+            }
+        }
+        Err(failure) => Err(failure),
+    };
+    lease.end(result).await
+}
+
+fn interrupted() -> Failure {
+    Failure::new(Code::Error, "interrupted before the lock was acquired")
+}
+
+/// Prints the lock's key and holds the lock until a signal arrives.
+async fn hold(
+    lease: &Lease,
+    mut interruption: Interruption,
+    key: &[u8],
+    revision: i64,
+    json: bool,
+) -> Result<(), Failure> {
+    let mut out = Output::start();
+    if json {
+        let ExportLine { key, key_b64, .. } = ExportLine::new(key, b"");
+        let mut line = json!({"revision": revision, "lease": format!("{:016x}", lease.id)});
+        match key {
+            Some(key) => line["key"] = json!(key),
+            None => line["key_b64"] = json!(key_b64),
+        }
+        out.json(&line)?;
+    } else {
+        out.key_line(key)?;
+    }
+    out.end()?;
+    tokio::select! {
+        () = interruption.wait() => Ok(()),
+        reason = lease.loss(key, revision) => Err(Failure::error(format!("lock lost: {reason}"))),
+    }
+}
+
+/// Makes the command's exit code that of this process.
+fn passed_on(status: ExitStatus) -> Result<(), Failure> {
+    match exit_code(status) {
+        0 => Ok(()),
+        code => Err(Failure::of_command(code)),
+    }
+}
+
+/// The command's exit code. If a signal killed the command, returns 128 plus the signal number, as shells do.
+fn exit_code(status: ExitStatus) -> u8 {
+    let code = status
+        .code()
+        .or(status.signal().map(|signal| 128 + signal))
+        .unwrap_or(1);
+    u8::try_from(code).unwrap_or(1)
+}

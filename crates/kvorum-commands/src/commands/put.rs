@@ -1,0 +1,97 @@
+//! `put`: writes a key.
+
+use std::ffi::OsString;
+use std::io::{IsTerminal, Read};
+
+use bytes::Bytes;
+use clap::Args;
+use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::failure::Failure;
+use kvorum_cli::help::example;
+use kvorum_client::proto::etcd;
+use serde_json::json;
+
+use crate::commands::lease::parse_id;
+use crate::record::{Record, revision};
+use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
+
+/// Maximum size of a value on standard input, in bytes. Servers accept far less by default.
+const STDIN_BYTES_MAX: u64 = 64 << 20;
+
+/// Write a key
+#[derive(Args)]
+#[command(visible_alias = "set")]
+#[command(before_help = example(&["kvorum put greeting hello"]))]
+pub struct PutArgs {
+    /// Key
+    key: OsString,
+    /// Value; read from standard input if omitted
+    value: Option<OsString>,
+    /// Lease to attach the key to, as printed by `lease grant`. The key is deleted when the lease ends
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    lease: Option<i64>,
+    /// Print the previous record, too
+    #[arg(long)]
+    prev_kv: bool,
+    #[command(flatten)]
+    syntax: KeySyntax,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Writes a key.
+pub fn run(args: PutArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), execute(args))
+}
+
+pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
+    let client = args.client.client(TIMEOUT)?;
+    let key = key(args.syntax.read(args.key)?)?;
+    let value = match args.value {
+        Some(value) => bytes(value),
+        None => stdin_value()?,
+    };
+    let request = etcd::PutRequest {
+        key,
+        value,
+        lease: args.lease.unwrap_or(0),
+        prev_kv: args.prev_kv,
+        ..Default::default()
+    };
+    let answer = client.put_request(request).await?;
+    let mut out = Output::start();
+    if args.client.json() {
+        let prev_kv = answer.prev_kv.as_ref().map(Record::from);
+        let mut line = json!({"revision": revision(answer.header.as_ref())});
+        if args.prev_kv {
+            line["prev_kv"] = json!(prev_kv);
+        }
+        out.json(&line)?;
+    } else {
+        out.line(b"OK")?;
+        if let Some(prev) = &answer.prev_kv {
+            out.value_line(&prev.value)?;
+        }
+    }
+    out.end()
+}
+
+fn stdin_value() -> Result<Bytes, Failure> {
+    if std::io::stdin().is_terminal() {
+        eprintln!("reading the value from standard input; end with Ctrl-D");
+    }
+    let mut value = Vec::new();
+    let mut input = std::io::stdin().lock().take(STDIN_BYTES_MAX + 1);
+    input.read_to_end(&mut value).map_err(|error| {
+        Failure::error(format!(
+            "cannot read the value: {}",
+            kvorum_cli::failure::os(&error)
+        ))
+    })?;
+    if value.len() as u64 > STDIN_BYTES_MAX {
+        return Err(Failure::usage(
+            "the value on standard input exceeds 64MiB, the maximum of this command",
+        ));
+    }
+    Ok(value.into())
+}

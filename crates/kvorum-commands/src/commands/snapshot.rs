@@ -1,0 +1,155 @@
+//! `snapshot` saves the state of a member to a file, and checks such a file.
+
+use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use kvorum_cli::failure::Failure;
+use kvorum_cli::help::example;
+use kvorum_cli::progress;
+use kvorum_etcdctl::restoring::print_in_doubt;
+use kvorum_runtime::restore::{SnapshotFormat, inspect, save_directory};
+
+use crate::commands::restore;
+use crate::new_file::NewFile;
+use crate::{ClientArgs, LONG_TIMEOUT, Output, is_dash, run_client};
+
+/// Save and check backups
+#[derive(Args)]
+#[command(before_help = example(&["kvorum snapshot save backup.snapshot"]))]
+pub struct SnapshotArgs {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Save the state of a member to a file
+    Save(SaveArgs),
+    /// Check a saved file, and show its revision and size
+    Status(StatusArgs),
+}
+
+#[derive(Args)]
+struct StatusArgs {
+    /// Snapshot of kvorum or etcd, or `-` for standard input
+    file: PathBuf,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Args)]
+struct SaveArgs {
+    /// File to write, or `-` for standard output. The file appears when it is complete
+    file: PathBuf,
+    /// Format of the file
+    #[arg(long, value_enum, default_value_t = FileFormat::Kvorum)]
+    format: FileFormat,
+    /// Read the data directory of a stopped member of kvorum or etcd, instead of asking a running member
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum FileFormat {
+    /// kvorum's own, which is smaller and also has sessions and settings
+    Kvorum,
+    /// etcd's, which etcdutl restores
+    Etcd,
+}
+
+impl From<FileFormat> for SnapshotFormat {
+    fn from(format: FileFormat) -> Self {
+        match format {
+            FileFormat::Kvorum => SnapshotFormat::Kvorum,
+            FileFormat::Etcd => SnapshotFormat::Etcd,
+        }
+    }
+}
+
+impl SnapshotArgs {
+    /// The client options.
+    pub fn client(&self) -> &ClientArgs {
+        match &self.action {
+            Action::Save(args) => &args.client,
+            Action::Status(args) => &args.client,
+        }
+    }
+}
+
+/// Runs a `snapshot` command.
+pub fn run(args: SnapshotArgs) -> Result<(), Failure> {
+    run_client(args.client().clone(), execute(args))
+}
+
+pub(crate) async fn execute(args: SnapshotArgs) -> Result<(), Failure> {
+    match args.action {
+        Action::Save(args) => save(args).await,
+        Action::Status(args) => show(&args),
+    }
+}
+
+fn show(args: &StatusArgs) -> Result<(), Failure> {
+    let status = restore::from(&args.file, inspect)?;
+    let (summary, format) = (status.summary, status.etcd.map_or("kvorum", |_| "etcd"));
+    let (revision, keys, bytes) = (summary.revision, summary.keys, summary.bytes);
+    let sha256: String = summary.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
+    match args.client.json() {
+        true => {
+            println!(
+                "{}",
+                serde_json::json!({ "revision": revision, "keys": keys, "bytes": bytes, "sha256": sha256, "format": format })
+            );
+        }
+        false => println!(
+            "complete: revision {revision}, {keys} keys, {bytes} bytes, SHA-256 {sha256}, {format}'s format"
+        ),
+    }
+    Ok(())
+}
+
+async fn save(args: SaveArgs) -> Result<(), Failure> {
+    let path = &args.file;
+    if is_dash(path.as_os_str()) {
+        if std::io::stdout().is_terminal() {
+            return Err(Failure::usage(
+                "a snapshot is not written to a terminal; redirect standard output, or name a file",
+            ));
+        }
+        let mut out = Output::start();
+        let bytes = write(&args, &mut out).await?;
+        out.end()?;
+        eprintln!("saved {bytes} bytes to standard output");
+        return Ok(());
+    }
+    let mut out = NewFile::at(path)?;
+    let bytes = write(&args, &mut out).await?;
+    out.commit()?;
+    match args.client.json() {
+        true => println!("{}", serde_json::json!({ "bytes": bytes })),
+        false => eprintln!("saved {bytes} bytes to {}", path.display()),
+    }
+    Ok(())
+}
+
+async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure> {
+    let Some(dir) = &args.data_dir else {
+        let client = args.client.client(LONG_TIMEOUT)?;
+        return Ok(match args.format {
+            FileFormat::Kvorum => client.snapshot(&mut out).await?,
+            FileFormat::Etcd => client.etcd_snapshot(&mut out).await?,
+        });
+    };
+    let format = args.format.into();
+    // The copy of the directory is about as large as the file, so it goes to the same disk.
+    let scratch = match is_dash(args.file.as_os_str()) {
+        true => std::env::temp_dir(),
+        false => std::path::absolute(&args.file)?.with_file_name(""),
+    };
+    let saved = progress::shown(|progress| save_directory(dir, &scratch, format, out, progress));
+    let saved = saved.map_err(|error| Failure::error(error.to_string()))?;
+    print_in_doubt(saved.in_doubt);
+    Ok(saved.bytes)
+}

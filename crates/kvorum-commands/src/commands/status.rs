@@ -1,0 +1,624 @@
+//! `status`: shows the state of the members. Each member reports its own state.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use clap::Args;
+use kvorum_api::activity::{OTHER_HISTORY, unequal_members};
+use kvorum_cli::failure::{Code, Failure, user_message};
+use kvorum_cli::help::example;
+use kvorum_cli::units::{format_duration, format_size};
+use kvorum_client::proto::v1::{self, Role, Suffrage};
+use kvorum_client::{Client, Error};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use crate::member_text::id;
+use crate::table::aligned;
+use crate::{ClientArgs, Identity, Output, block_on};
+
+/// Default time limit for the response of a member.
+const ONE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a member gets to apply what was committed when the others answered. It has no lag then.
+const LAG_GRACE: Duration = Duration::from_millis(200);
+/// Part of the error for a member that answers, but only to a user who is logged in.
+const NO_LOGIN: &str = "runs, but shows its state only after a login, which needs a majority of the members";
+const AWAITS_MEMBERS: &str = "waits for a majority of the initial members of its new cluster";
+
+/// The highest commit index of each cluster, by its UUID.
+type Commits = BTreeMap<bytes::Bytes, u64>;
+
+/// Show the state of the members
+#[derive(Args)]
+#[command(before_help = example(&["kvorum status --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379"]))]
+#[command(
+    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, has met another history, or has stopped following etcd."
+)]
+pub struct StatusArgs {
+    /// Show the given endpoints only, not all members
+    #[arg(long)]
+    only: bool,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// The status of one server, or the error of the request.
+pub struct Answer {
+    /// `host:port`, or `https://host:port`.
+    pub endpoint: String,
+    /// The server's status, or the error if the request failed.
+    pub status: Result<v1::StatusResponse, Error>,
+}
+
+/// Requests the status of several servers concurrently. Results are in the same order as `endpoints`.
+pub async fn ask(
+    endpoints: Vec<String>,
+    identity: &Identity,
+    timeout: Duration,
+) -> Result<Vec<Answer>, Failure> {
+    let asked = ask_with_clients(endpoints, identity, timeout).await?;
+    Ok(asked.into_iter().map(|(answer, _)| answer).collect())
+}
+
+/// Also returns the clients, which can ask again without another login.
+async fn ask_with_clients(
+    endpoints: Vec<String>,
+    identity: &Identity,
+    timeout: Duration,
+) -> Result<Vec<(Answer, Client)>, Failure> {
+    let nobody = identity.credentials.as_ref().map(|_| Identity {
+        credentials: None,
+        tls: identity.tls.clone(),
+    });
+    let mut asked = JoinSet::new();
+    for (position, endpoint) in endpoints.into_iter().enumerate() {
+        let client = identity.client(vec![endpoint.clone()], timeout)?;
+        let anonymous = nobody
+            .as_ref()
+            .map(|nobody| nobody.client(vec![endpoint.clone()], timeout));
+        let anonymous = anonymous.transpose()?;
+        asked.spawn(async move {
+            let status = status_of(&endpoint, &client, anonymous).await;
+            (position, Answer { endpoint, status }, client)
+        });
+    }
+    let mut answers = asked.join_all().await;
+    answers.sort_by_key(|(position, ..)| *position);
+    Ok(answers
+        .into_iter()
+        .map(|(_, answer, client)| (answer, client))
+        .collect())
+}
+
+/// A login needs a majority. If it gets no answer, a request without a user shows whether the member runs.
+async fn status_of(
+    endpoint: &str,
+    client: &Client,
+    anonymous: Option<Client>,
+) -> Result<v1::StatusResponse, Error> {
+    match (client.status().await, anonymous) {
+        (Err(Error::Unavailable { message }), Some(anonymous)) if !message.starts_with("cannot connect") => {
+            match anonymous.status().await {
+                Err(Error::Rejected {
+                    code: kvorum_client::Code::Unauthenticated,
+                    ..
+                }) => Err(Error::Unavailable {
+                    message: format!("{endpoint} {NO_LOGIN}"),
+                }),
+                answer => answer.map_err(|_| Error::Unavailable { message }),
+            }
+        }
+        (answer, _) => answer,
+    }
+}
+
+/// Whether the error comes from a running member that cannot answer now.
+pub(crate) fn is_from_member(error: &Error) -> bool {
+    let marks = [NO_LOGIN, "etcdserver: ", "kvorum: "];
+    matches!(error, Error::Unavailable { message } if marks.iter().any(|mark| message.contains(mark)))
+}
+
+fn answered(answers: &[Answer]) -> impl Iterator<Item = &v1::StatusResponse> {
+    answers.iter().filter_map(|answer| answer.status.as_ref().ok())
+}
+
+fn commits(answers: &[Answer]) -> Commits {
+    let mut commits = Commits::new();
+    for status in answered(answers) {
+        let newest = commits.entry(status.cluster_uuid.clone()).or_default();
+        *newest = status.commit_index.max(*newest);
+    }
+    commits
+}
+
+/// Names the endpoints by cluster, if they belong to several.
+pub(crate) fn several_clusters(answers: &[Answer]) -> Option<String> {
+    let mut clusters: BTreeMap<&[u8], Vec<&str>> = BTreeMap::new();
+    for answer in answers {
+        if let Some(status) = answer
+            .status
+            .as_ref()
+            .ok()
+            .filter(|status| status.cluster_uuid.iter().any(|byte| *byte != 0))
+        {
+            clusters
+                .entry(&status.cluster_uuid)
+                .or_default()
+                .push(&answer.endpoint);
+        }
+    }
+    let lists: Vec<String> = clusters.values().map(|endpoints| endpoints.join(", ")).collect();
+    (lists.len() > 1)
+        .then(|| lists.join("; another has "))
+        .map(|lists| format!("one cluster has {lists}"))
+}
+
+fn lag(status: &v1::StatusResponse, commits: &Commits) -> u64 {
+    let newest = commits.get(&status.cluster_uuid).copied().unwrap_or(0);
+    newest.saturating_sub(status.applied_index)
+}
+
+/// Asks the members again that seem to lag. They may only have answered before the others, while the cluster took writes,
+/// such as the logins of this command.
+async fn confirm_lag(answers: &mut [Answer], clients: Vec<Client>, commits: &Commits) {
+    let mut asked = JoinSet::new();
+    for (position, client) in clients.into_iter().enumerate() {
+        if answers[position]
+            .status
+            .as_ref()
+            .is_ok_and(|status| lag(status, commits) > 0)
+        {
+            asked.spawn(async move {
+                tokio::time::sleep(LAG_GRACE).await;
+                (position, client.status().await)
+            });
+        }
+    }
+    for (position, status) in asked.join_all().await {
+        if status.is_ok() {
+            answers[position].status = status;
+        }
+    }
+}
+
+/// The state of a standby, and the position of the first member that answered. Older versions are no standby.
+async fn standby(answers: &[Answer], clients: &[Client]) -> Option<(usize, v1::FollowResponse)> {
+    let position = answers.iter().position(|answer| answer.status.is_ok())?;
+    let state = clients[position].follow_status().await.ok()?;
+    (state.phase() != v1::FollowPhase::None).then_some((position, state))
+}
+
+/// The backup as each member sees it that has one, with the position of its answer.
+async fn backups(answers: &[Answer], clients: &[Client]) -> Vec<(usize, v1::BackupStatus)> {
+    let positions = (0..answers.len()).filter(|position| answers[*position].status.is_ok());
+    let asked =
+        positions.map(async |position| Some((position, clients[position].inspect().backup().await.ok()?)));
+    let backups = futures_util::future::join_all(asked).await.into_iter().flatten();
+    backups
+        .filter(|(_, backup)| !backup.location.is_empty())
+        .collect()
+}
+
+/// Whether the member has never had a leader: its log has only the entry that it began with.
+fn awaits_initial_members(status: &v1::StatusResponse) -> bool {
+    status.leader_id == 0 && status.last_index == 1 && status.members.len() > 1
+}
+
+/// Formats a client URL as an endpoint: `host:port`, or `https://host:port`.
+fn host_port(url: &str) -> &str {
+    url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/')
+}
+
+/// Queries the members and prints their status.
+pub fn run(args: StatusArgs) -> Result<(), Failure> {
+    block_on(execute(args))
+}
+
+pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
+    let timeout = args.client.timeout.unwrap_or(ONE_TIMEOUT);
+    // Creating a client also checks the format of the endpoints.
+    let endpoints = args.client.client(timeout)?.endpoints();
+    let identity = args.client.identity()?;
+    let asked = ask_with_clients(endpoints, &identity, timeout).await?;
+    let (mut answers, mut clients): (Vec<Answer>, Vec<Client>) = asked.into_iter().unzip();
+    let others = if args.only {
+        Vec::new()
+    } else {
+        other_members(&answers)
+    };
+    let (started, not_started): (Vec<_>, Vec<_>) =
+        others.iter().partition(|member| !member.client_urls.is_empty());
+    let endpoints = started
+        .iter()
+        .map(|member| host_port(&member.client_urls[0]).to_owned());
+    let endpoints = endpoints.filter(|endpoint| answers.iter().all(|answer| answer.endpoint != *endpoint));
+    for (answer, client) in ask_with_clients(endpoints.collect(), &identity, timeout).await? {
+        answers.push(answer);
+        clients.push(client);
+    }
+    let commits = commits(&answers);
+    let standby = standby(&answers, &clients).await;
+    let backups = backups(&answers, &clients).await;
+    confirm_lag(&mut answers, clients, &commits).await;
+    let mut out = Output::start();
+    if args.client.json() {
+        let mut lines: Vec<Value> = answers.iter().map(to_json).collect();
+        if let Some((position, state)) = &standby {
+            lines[*position]["follow"] = crate::standby::to_json(state);
+        }
+        for (position, backup) in &backups {
+            lines[*position]["backup"] = crate::commands::backup::to_json(backup);
+        }
+        out.json(&lines)?;
+    } else {
+        let table = full_table(&answers, &commits, &not_started);
+        std::io::Write::write_all(&mut out, table.as_bytes())?;
+        if let Some((_, state)) = &standby {
+            out.line(crate::standby::describe(state).as_bytes())?;
+        }
+        let backups = backups.iter().map(|(_, backup)| backup);
+        if let Some(freshest) = backups.min_by_key(|backup| (backup.revision == 0, backup.age_ms)) {
+            out.line(crate::commands::backup::describe(freshest).as_bytes())?;
+        }
+    }
+    out.end()?;
+    if let Some(clusters) = several_clusters(&answers) {
+        eprintln!("warning: these members do not have the same data: {clusters}");
+    }
+    if let Some(difference) = unequal_members(answered(&answers)) {
+        return Err(Failure::new(
+            Code::Unavailable,
+            format!("{difference}; run `kvorum doctor`"),
+        ));
+    }
+    let failed = |answer: &Answer| answer.status.is_err();
+    if answers.iter().any(failed) {
+        // The output already has the error of each server, so this message does not repeat it.
+        let refused = |answer: &Answer| {
+            let error = answer.status.as_ref().err();
+            error.is_some_and(|error| matches!(error, Error::Rejected { .. }) || is_from_member(error))
+        };
+        let message = match answers.iter().all(failed) {
+            true if answers.iter().any(refused) => "no member returned its status; see the errors above",
+            true => "no server answered; check --endpoints",
+            false => "",
+        };
+        return Err(Failure::new(Code::Unavailable, message));
+    }
+    let is_cut_off = |answer: &Answer| {
+        answer
+            .status
+            .as_ref()
+            .is_ok_and(|status| !status.majority_contact)
+    };
+    let has_stopped = standby.is_some_and(|(_, state)| state.phase() == v1::FollowPhase::Stopped);
+    let mut errors = answered(&answers).flat_map(|status| &status.errors);
+    let has_rival = errors.any(|error| error.starts_with(OTHER_HISTORY));
+    match has_stopped || has_rival || answers.iter().any(is_cut_off) {
+        true => Err(Failure::new(Code::Unavailable, "")),
+        false => Ok(()),
+    }
+}
+
+/// Explains why the cluster is not making progress; `None` if the responses show no cause.
+pub fn diagnosis(answers: &[Answer]) -> Option<String> {
+    let answered: Vec<(&str, &v1::StatusResponse)> = answers
+        .iter()
+        .filter_map(|answer| Some((answer.endpoint.as_str(), answer.status.as_ref().ok()?)))
+        .collect();
+    // If any member has a leader and reaches a majority, the cluster can make progress, so there is nothing to report.
+    if answered
+        .iter()
+        .any(|(_, status)| status.majority_contact && status.leader_id != 0)
+    {
+        return None;
+    }
+    let (endpoint, status) = answered.first()?;
+    Some(match status.majority_contact {
+        _ if awaits_initial_members(status) => {
+            format!("{} ({endpoint}) {AWAITS_MEMBERS}: start them", status.name)
+        }
+        false => format!(
+            "{} ({endpoint}) is cut off from the majority of the members: start those that are down, or point \
+             --endpoints at members that can reach the majority",
+            status.name
+        ),
+        true => format!(
+            "{} ({endpoint}) has no leader: try again after the election",
+            status.name
+        ),
+    })
+}
+
+/// The members that have not answered. The member list comes from the response with the highest applied index.
+fn other_members(answers: &[Answer]) -> Vec<v1::Member> {
+    let best = answered(answers).max_by_key(|status| status.applied_index);
+    let members = best.into_iter().flat_map(|status| &status.members);
+    let others = members.filter(|member| answered(answers).all(|status| status.member_id != member.id));
+    others.cloned().collect()
+}
+
+/// The role of the member in one word.
+pub fn role(status: &v1::StatusResponse) -> &'static str {
+    match (status.suffrage(), status.role()) {
+        (Suffrage::Learner, _) => "learner",
+        (_, Role::Leader) => "leader",
+        (_, Role::Follower) => "follower",
+        (_, Role::PreCandidate | Role::Candidate) => "candidate",
+        (_, Role::Unspecified) => "unknown",
+    }
+}
+
+/// The problems of a member.
+pub fn notes(status: &v1::StatusResponse) -> Vec<String> {
+    let mut notes = Vec::new();
+    if awaits_initial_members(status) {
+        notes.push(format!("{AWAITS_MEMBERS}: start them"));
+    } else if !status.majority_contact {
+        notes.push("CUT OFF from the majority: no writes, no linearizable reads".to_owned());
+    } else if status.leader_id == 0 {
+        notes.push("no leader known".to_owned());
+    }
+    // Skip the server's "cut off" error if `notes` already has the "CUT OFF" note.
+    let is_shown = |error: &&String| status.majority_contact || !error.starts_with("cut off");
+    notes.extend(status.errors.iter().filter(is_shown).cloned());
+    notes
+}
+
+/// Formats the status as text: a table with a row per server, followed by the problems.
+pub fn table(answers: &[Answer]) -> String {
+    full_table(answers, &commits(answers), &[])
+}
+
+/// [`table`] with the lag behind `commits`, and with rows for members whose client address is unknown.
+fn full_table(answers: &[Answer], commits: &Commits, not_started: &[&v1::Member]) -> String {
+    let mut names: BTreeMap<&str, &str> = BTreeMap::new();
+    for status in answered(answers) {
+        for member in &status.members {
+            names.extend(
+                member
+                    .client_urls
+                    .iter()
+                    .map(|url| (host_port(url), member.name.as_str())),
+            );
+        }
+    }
+    let header = [
+        "NAME", "ENDPOINT", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "REVISION", "KEYS", "SIZE", "UP",
+        "VERSION", "LEVEL",
+    ];
+    let mut rows: Vec<Vec<String>> = vec![header.map(String::from).to_vec()];
+    let mut remarks = String::new();
+    for answer in answers {
+        match &answer.status {
+            Ok(status) => {
+                let up = Duration::from_secs(status.uptime_ms / 1000);
+                rows.push(vec![
+                    status.name.clone(),
+                    answer.endpoint.clone(),
+                    role(status).to_owned(),
+                    status.term.to_string(),
+                    status.commit_index.to_string(),
+                    status.applied_index.to_string(),
+                    lag(status, commits).to_string(),
+                    status.revision.to_string(),
+                    status.keys.to_string(),
+                    rounded_size(status.db_bytes),
+                    format_duration(up),
+                    status.version.clone(),
+                    // Members of version 0.2.0 and older do not report it.
+                    match status.cluster_feature_level {
+                        0 => "-".to_owned(),
+                        level => level.to_string(),
+                    },
+                ]);
+                for note in notes(status) {
+                    // Writing to a string cannot fail.
+                    let _ = writeln!(remarks, "{}: {note}", status.name);
+                }
+            }
+            Err(error) => {
+                let name = names.get(answer.endpoint.as_str()).copied();
+                let about = error.to_string();
+                let about = user_message(&about);
+                let _ = match name {
+                    None if about.contains(answer.endpoint.as_str()) => writeln!(remarks, "{about}"),
+                    name => writeln!(remarks, "{}: {about}", name.unwrap_or(&answer.endpoint)),
+                };
+                let name = name.unwrap_or("-").to_owned();
+                let state = match error {
+                    Error::Rejected { .. } => "refuses",
+                    // The full error is printed below the table.
+                    _ if is_from_member(error) => "running",
+                    _ => "unavailable",
+                };
+                rows.push(vec![name, answer.endpoint.clone(), state.to_owned()]);
+            }
+        }
+    }
+    // Without a leader, a running member cannot publish its address either.
+    let has_leader = answered(answers).any(|status| status.leader_id != 0);
+    for member in not_started {
+        let name = Some(member.name.clone()).filter(|name| !name.is_empty());
+        let name = name.unwrap_or_else(|| id(member.id));
+        if has_leader {
+            let _ = writeln!(
+                remarks,
+                "{name}: has never taken part; start it, or run `kvorum member remove {name}`"
+            );
+        }
+        let state = if has_leader { "not started" } else { "unknown" };
+        rows.push(vec![name, "-".to_owned(), state.to_owned()]);
+    }
+    if let Some(status) =
+        answered(answers).find(|status| (1..status.feature_level).contains(&status.cluster_feature_level))
+    {
+        let level = status.feature_level;
+        let _ = writeln!(
+            remarks,
+            "the upgrade to feature level {level} is not finished; see `kvorum upgrade status`"
+        );
+    }
+    aligned(&rows) + &remarks
+}
+
+/// Formats a size, rounded down to whole GiB, MiB or KiB. Uses the largest unit in which the number is at least 10.
+fn rounded_size(bytes: u64) -> String {
+    let unit = [1u64 << 30, 1 << 20, 1 << 10]
+        .into_iter()
+        .find(|unit| bytes >= 10 * unit)
+        .unwrap_or(1);
+    format_size(bytes / unit * unit)
+}
+
+fn to_json(answer: &Answer) -> Value {
+    let status = match &answer.status {
+        Ok(status) => status,
+        Err(error) => return json!({"endpoint": answer.endpoint, "error": error.to_string()}),
+    };
+    let members: Vec<Value> = status
+        .members
+        .iter()
+        .map(crate::commands::member::to_json)
+        .collect();
+    json!({
+        "endpoint": answer.endpoint,
+        "version": status.version,
+        "cluster_uuid": hex(&status.cluster_uuid),
+        "cluster_id": id(status.cluster_id),
+        "member_id": id(status.member_id),
+        "name": status.name,
+        "role": role(status),
+        "term": status.term,
+        "leader_id": id(status.leader_id),
+        "majority_contact": status.majority_contact,
+        "first_index": status.first_index,
+        "last_index": status.last_index,
+        "last_term": status.last_term,
+        "persisted_index": status.persisted_index,
+        "commit_index": status.commit_index,
+        "applied_index": status.applied_index,
+        "flushed_index": status.flushed_index,
+        "revision": status.revision,
+        "compact_revision": status.compact_revision,
+        "keys": status.keys,
+        "db_bytes": status.db_bytes,
+        "db_bytes_in_use": status.db_bytes_in_use,
+        "digest": hex(&status.digest),
+        "sessions": status.sessions,
+        "watchers": status.watchers,
+        "pending_writes": status.pending_writes,
+        "uptime_ms": status.uptime_ms,
+        "feature_level": status.feature_level,
+        "cluster_feature_level": status.cluster_feature_level,
+        "errors": status.errors,
+        "members": members,
+    })
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn member(name: &str, role: Role, commit: u64, applied: u64) -> v1::StatusResponse {
+        let mut status = v1::StatusResponse {
+            name: name.to_owned(),
+            term: 3,
+            leader_id: 1,
+            majority_contact: true,
+            commit_index: commit,
+            applied_index: applied,
+            revision: 17,
+            keys: 4,
+            db_bytes: 20_000_000,
+            uptime_ms: 61_000,
+            version: "0.3.0".into(),
+            feature_level: 5,
+            cluster_feature_level: 4,
+            ..Default::default()
+        };
+        status.set_role(role);
+        status.set_suffrage(Suffrage::Voter);
+        status
+    }
+
+    #[test]
+    fn the_table_shows_lag_silence_and_cut_off_members() {
+        let mut leader = member("node-1", Role::Leader, 120, 120);
+        let gone = v1::Member {
+            name: "node-3".into(),
+            client_urls: vec!["http://h:7403".into()],
+            ..Default::default()
+        };
+        leader.members.push(gone);
+        let mut cut_off = member("node-2", Role::Candidate, 100, 99);
+        cut_off.majority_contact = false;
+        cut_off.errors = vec![
+            "cut off from the majority: writes wait".into(),
+            "the disk is full".into(),
+        ];
+        let answers = [
+            Answer {
+                endpoint: "h:7401".into(),
+                status: Ok(leader),
+            },
+            Answer {
+                endpoint: "h:7402".into(),
+                status: Ok(cut_off),
+            },
+            Answer {
+                endpoint: "h:7403".into(),
+                status: Err(Error::Unavailable {
+                    message: "cannot connect to h:7403: connection refused".into(),
+                }),
+            },
+        ];
+        let expected = "\
+NAME    ENDPOINT  ROLE         TERM  COMMIT  APPLIED  LAG  REVISION  KEYS  SIZE   UP    VERSION  LEVEL
+node-1  h:7401    leader          3     120      120    0        17     4  19MiB  1m1s  0.3.0        4
+node-2  h:7402    candidate       3     100       99   21        17     4  19MiB  1m1s  0.3.0        4
+node-3  h:7403    unavailable
+node-2: CUT OFF from the majority: no writes, no linearizable reads
+node-2: the disk is full
+node-3: cannot connect to h:7403: connection refused
+the upgrade to feature level 5 is not finished; see `kvorum upgrade status`
+";
+        assert_eq!(table(&answers), expected);
+        assert_eq!(diagnosis(&answers), None, "node-1 leads");
+        let cut_off = diagnosis(&answers[1..]).unwrap();
+        assert!(cut_off.starts_with("node-2 (h:7402) is cut off"), "{cut_off}");
+        assert_eq!(diagnosis(&answers[2..]), None, "nobody knows");
+    }
+
+    #[test]
+    fn a_member_does_not_lag_behind_another_cluster() {
+        let answers = [("a", 900), ("b", 7)].map(|(name, index)| {
+            let mut status = member(name, Role::Leader, index, index);
+            status.cluster_uuid = name.into();
+            Answer {
+                endpoint: name.into(),
+                status: Ok(status),
+            }
+        });
+        assert!(answered(&answers).all(|status| lag(status, &commits(&answers)) == 0));
+    }
+
+    #[test]
+    fn a_server_that_is_not_there_is_told_of_once() {
+        let answers = [Answer {
+            endpoint: "h:1".into(),
+            status: Err(Error::Unavailable {
+                message: "cannot connect to h:1: connection refused".into(),
+            }),
+        }];
+        let rows = table(&answers);
+        assert!(rows.contains("\n-     h:1       unavailable\n"), "{rows}");
+        assert_eq!(rows.matches("refused").count(), 1, "{rows}");
+    }
+}

@@ -1,0 +1,423 @@
+//! `undo`: shows what it takes to set a prefix back, asks, and does it.
+//!
+//! It goes through the keys twice, page by page: for the plan, and to write. Both passes use the same three revisions, so the
+//! second one reverts only what the first one showed, and the command can be repeated with them after any failure.
+
+mod backed;
+mod tally;
+
+use std::ffi::OsString;
+use std::io::Write;
+
+use bytes::Bytes;
+use clap::Args;
+use kvorum_cli::escape::{self, KeySyntax};
+use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::help::example;
+use kvorum_cli::moment::{self, Moment, Resolver};
+use kvorum_cli::progress::Steps;
+use kvorum_client::proto::v1::{Difference, MomentResponse, UndoRequest};
+use kvorum_client::{Client, Inspect};
+use serde_json::json;
+
+use self::backed::Backed;
+use self::tally::{Kind, Tally};
+use crate::commands::backup::{KeyArgs, point_text};
+use crate::inspect::command_line::CommandLine;
+use crate::inspect::guard;
+use crate::inspect::json::{difference, with_bytes};
+use crate::inspect::words::{self, RESTRICTED, count, number};
+use crate::signals::Signals;
+use crate::{ClientArgs, LONG_TIMEOUT, Output, bytes, key, run_client};
+
+/// How much of each value the plan fetches to show it.
+const PLAN_VALUE_BYTES: u32 = 256;
+/// The feature level of version 0.3.0, whose undo takes no notice of live leases.
+const LEVEL_THAT_IGNORES_LEASES: u32 = 6;
+
+const AFTER_HELP: &str = "\
+Undo writes new revisions, each key by compare-and-swap. It skips conflicts: keys that changed after --until or, \
+without it, more than once. It skips keys that have a live lease now, and never restores a key whose lease has ended. \
+Exit code 1 if a key was not reverted.";
+
+/// Set the keys of a prefix back to an earlier time
+#[derive(Args)]
+#[command(before_help = example(&[
+    "kvorum undo app/ --to 15m",
+    "kvorum undo app/ --to 41 --until 42 --yes",
+]))]
+#[command(after_help = format!("{AFTER_HELP}\n{}", moment::HELP))]
+pub struct UndoArgs {
+    /// Prefix of the keys; '' for all keys
+    prefix: OsString,
+    /// The last time or revision before the mistake
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    to: Moment,
+    /// The last time or revision of the mistake
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    until: Option<Moment>,
+    /// Take the old keys from this backup, which reaches further back than the history. Needs temporary space for the store
+    #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
+    from: Option<String>,
+    #[command(flatten)]
+    key: KeyArgs,
+    /// Do not ask. Without it, nothing is written unless input and output are terminals
+    #[arg(short, long)]
+    yes: bool,
+    /// Overwrite the conflicts, too
+    #[arg(long)]
+    force: bool,
+    /// Also delete and overwrite keys that have a live lease now. Holders of locks among them lose their locks
+    #[arg(long)]
+    include_leased: bool,
+    /// Show the plan, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// List all keys, not only the first ten of each kind
+    #[arg(long)]
+    all: bool,
+    /// Take PREFIX as one key
+    #[arg(long)]
+    exact: bool,
+    /// Revision of an earlier plan; changes after it are never overwritten [default: the newest]
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    plan_rev: Option<i64>,
+    #[command(flatten)]
+    syntax: KeySyntax,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Plan,
+    Write,
+}
+
+struct Undo<'a> {
+    args: &'a UndoArgs,
+    inspect: Inspect,
+    backed: Option<Backed>,
+    /// The prefix and the revisions.
+    request: UndoRequest,
+    is_restricted: bool,
+    out: Output,
+}
+
+pub fn run(args: UndoArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), execute(args))
+}
+
+async fn execute(args: UndoArgs) -> Result<(), Failure> {
+    let prefix = args.syntax.read(args.prefix.clone())?;
+    let prefix = if args.exact { key(prefix)? } else { bytes(prefix) };
+    let client = args.client.client(LONG_TIMEOUT)?;
+    let inspect = client.inspect().include_leased(args.include_leased);
+    let mut backed = None;
+    let (request, title) = match &args.from {
+        Some(location) => {
+            let Backed { past, revision, .. } =
+                backed.insert(Backed::open(client.clone(), &args, location, &prefix).await?);
+            let until = past.until.map(|until| (until.revision, point_text(&until)));
+            plan_of(
+                &args,
+                prefix,
+                (past.moment.revision, point_text(&past.moment)),
+                until,
+                *revision,
+            )
+        }
+        None => resolve(&inspect, &args, prefix).await?,
+    };
+    let mut undo = Undo {
+        args: &args,
+        inspect,
+        backed,
+        request,
+        is_restricted: false,
+        out: Output::start(),
+    };
+    undo.say(&title)?;
+    let mut plan = Tally::default();
+    undo.pass(Pass::Plan, &mut plan, Steps::new("keys planned", None))
+        .await?;
+    if plan.has_leased_keys() && !args.include_leased && args.from.is_none() {
+        check_members_keep_leased_keys(&client).await?;
+    }
+    undo.show(&plan)?;
+    let planned = plan.keys(|kind| undo.reverts(kind));
+    if planned > 0 && !args.dry_run && undo.is_confirmed(planned).await? {
+        return undo.write(&plan, planned).await;
+    }
+    undo.report(&plan, None)?;
+    let outcome = match (args.dry_run, planned) {
+        (true, _) => Ok(()),
+        (false, 0) => undo.verdict(&plan),
+        (false, _) if guard::can_ask() => Err(Failure::error("cancelled; nothing was written")),
+        (false, _) => Err(Failure::usage(
+            "nothing was written, because there is no terminal to ask on; add --yes",
+        )),
+    };
+    if planned > 0 && (args.dry_run || !guard::can_ask()) {
+        eprintln!("to carry out this plan, run:\n  {}", undo.command());
+    }
+    undo.out.end().and(outcome)
+}
+
+/// Any member may get the writes, whichever one made the plan.
+async fn check_members_keep_leased_keys(client: &Client) -> Result<(), Failure> {
+    let members = client.upgrade_status().await?.members;
+    match members
+        .iter()
+        .find(|member| member.feature_level == LEVEL_THAT_IGNORES_LEASES)
+    {
+        None => Ok(()),
+        Some(member) => Err(Failure::error(format!(
+            "nothing was written: some of the keys have a live lease, and member {} runs kvorum 0.3.0, which would \
+             revert them too; upgrade it, choose a narrower prefix, or add --include-leased",
+            member.name
+        ))),
+    }
+}
+
+/// Turns the moments into revisions, once. Also returns the first line of the plan.
+async fn resolve(
+    inspect: &Inspect,
+    args: &UndoArgs,
+    prefix: Bytes,
+) -> Result<(UndoRequest, String), Failure> {
+    let mut resolver = Resolver::new(inspect.clone());
+    let to = resolver.resolve("--to", args.to).await?;
+    let mut later = async |flag, moment: Option<Moment>| -> Result<Option<MomentResponse>, Failure> {
+        let Some(moment) = moment else { return Ok(None) };
+        let found = resolver.resolve(flag, moment).await?;
+        if found.revision < to.revision {
+            let (found, to) = (words::moment(&found), words::moment(&to));
+            return Err(Failure::usage(format!(
+                "{flag} is {found}, which is before --to, {to}"
+            )));
+        }
+        Ok(Some(found))
+    };
+    let until = later("--until", args.until).await?;
+    later("--plan-rev", args.plan_rev.map(Moment::Revision)).await?;
+    let revision = args
+        .plan_rev
+        .unwrap_or(until.as_ref().unwrap_or(&to).newest_revision);
+    let named = |moment: &MomentResponse| (moment.revision, words::moment(moment));
+    Ok(plan_of(
+        args,
+        prefix,
+        named(&to),
+        until.as_ref().map(named),
+        revision,
+    ))
+}
+
+/// The request and the first line of the plan. Each moment is its revision and its text.
+fn plan_of(
+    args: &UndoArgs,
+    prefix: Bytes,
+    to: (i64, String),
+    until: Option<(i64, String)>,
+    revision: i64,
+) -> (UndoRequest, String) {
+    let subject = match args.exact {
+        true => format!("of the key {}", escape::key(&prefix)),
+        false => words::below(&prefix),
+    };
+    let end = until.as_ref().map(|(_, text)| format!(", up to {text}"));
+    let title = format!(
+        "Undo the changes {subject} after {}{}.",
+        to.1,
+        end.unwrap_or_default()
+    );
+    let request = UndoRequest {
+        prefix,
+        to: to.0,
+        until: until.map_or(0, |(until, _)| until.min(revision)),
+        revision,
+        is_key: args.exact,
+        ..Default::default()
+    };
+    (request, title)
+}
+
+impl Undo<'_> {
+    /// Whether a key of this kind in the plan gets written.
+    fn reverts(&self, kind: Kind) -> bool {
+        kind.is_revert() || (self.args.force && kind.is_conflict())
+    }
+
+    /// Prints a line, unless the output is JSON.
+    fn say(&mut self, line: &str) -> Result<(), Failure> {
+        if !self.args.client.json() {
+            self.out.line(line.as_bytes())?;
+        }
+        self.out.flush()
+    }
+
+    /// Goes through all keys. After a failure, `tally` has the pages before it.
+    async fn pass(&mut self, pass: Pass, tally: &mut Tally, mut progress: Steps) -> Result<(), Failure> {
+        if self.args.all && self.out.is_terminal() && pass == Pass::Plan {
+            progress.hide_bar();
+        }
+        let mut request = UndoRequest {
+            // The plan is made without force, so that it names the conflicts that will be overwritten.
+            force: self.args.force && pass == Pass::Write,
+            value_bytes_max: if pass == Pass::Plan { PLAN_VALUE_BYTES } else { 0 },
+            ..self.request.clone()
+        };
+        loop {
+            let page = match (&self.backed, pass) {
+                (None, Pass::Plan) => self.inspect.plan_undo(request.clone()).await?,
+                (None, Pass::Write) => self.inspect.undo(request.clone()).await?,
+                (Some(backed), Pass::Plan) => backed.plan(&request).await?,
+                (Some(backed), Pass::Write) => backed.undo(&request).await?,
+            };
+            self.is_restricted |= page.is_restricted;
+            for mut step in page.steps {
+                let keys = step.difference.take().unwrap_or_default();
+                let kind = Kind::of(&step, &keys);
+                if self.args.all && (pass == Pass::Plan || !kind.is_revert()) {
+                    self.list(pass, kind, &keys)?;
+                }
+                tally.add(kind, keys);
+            }
+            if page.next.is_empty() {
+                return self.out.flush();
+            }
+            request.start = page.next;
+            progress.report(tally.keys(|kind| pass == Pass::Plan || kind.is_revert()));
+        }
+    }
+
+    /// Prints a line of `--all`.
+    fn list(&mut self, pass: Pass, kind: Kind, keys: &Difference) -> Result<(), Failure> {
+        let pass = if pass == Pass::Plan { "plan" } else { "skipped" };
+        if self.args.client.json() {
+            let mut line = difference(keys);
+            line[pass] = kind.name().into();
+            return self.out.json(&line);
+        }
+        let key = self.out.escaped_key(&keys.key);
+        Ok(writeln!(self.out, "{pass}\t{}\t{key}", kind.name())?)
+    }
+
+    fn show(&mut self, plan: &Tally) -> Result<(), Failure> {
+        let will_ask = !self.args.yes && !self.args.dry_run && guard::can_ask();
+        if !self.args.client.json() || will_ask {
+            plan.print_plan(&mut self.out, self.args.force)?;
+        }
+        if self.is_restricted {
+            self.say(&format!("Note: {RESTRICTED}."))?;
+        }
+        match plan.keys(|_| true) {
+            0 => self.say("Nothing to revert."),
+            _ => self.out.flush(),
+        }
+    }
+
+    async fn is_confirmed(&mut self, planned: u64) -> Result<bool, Failure> {
+        Ok(self.args.yes
+            || (guard::can_ask() && guard::ask(&format!("Revert {}?", count(planned, "key"))).await?))
+    }
+
+    async fn write(mut self, plan: &Tally, planned: u64) -> Result<(), Failure> {
+        // Not before the question: there, Ctrl-C ends the program at once.
+        let mut signals = Signals::new()?;
+        let mut result = Tally::default();
+        let outcome = tokio::select! {
+            outcome = self.pass(Pass::Write, &mut result, Steps::new("keys reverted", Some(planned))) => outcome,
+            () = signals.next() => Err(Failure::error("interrupted")),
+        };
+        let reverted = result.keys(Kind::is_revert);
+        if let Err(failure) = outcome {
+            eprintln!("to finish the undo, run:\n  {}", self.command());
+            self.report(plan, Some((&result, false)))?;
+            // Code 5 would say that nothing changed.
+            let failure = match failure.is_timeout() && !failure.is_unknown() && reverted > 0 {
+                true => failure.with_code(Code::Error),
+                false => failure,
+            };
+            let progress = format!("at least {} of {}", number(reverted), count(planned, "key"));
+            return Err(failure.context(&format!("undo stopped, {progress} reverted")));
+        }
+        self.report(plan, Some((&result, true)))?;
+        let is_skipped = |kind: Kind| !kind.is_revert();
+        // An attempt whose answer was lost, or somebody else, has reverted these.
+        let already = plan.keys(|_| true).saturating_sub(result.keys(|_| true));
+        if !self.args.client.json() && result.keys(is_skipped) != plan.keys(|kind| !self.reverts(kind)) {
+            result.print_skipped(&mut self.out)?;
+        }
+        self.say(&format!("Reverted {}.", count(reverted + already, "key")))?;
+        let verdict = self.verdict(&result);
+        self.out.end().and(verdict)
+    }
+
+    /// Fails if keys were skipped.
+    fn verdict(&self, tally: &Tally) -> Result<(), Failure> {
+        let skipped = tally.keys(|kind| !kind.is_revert());
+        if skipped == 0 {
+            return Ok(());
+        }
+        let leased = match tally.keys(|kind| kind == Kind::Leased) {
+            0 => String::new(),
+            keys => format!(
+                " ({} with a live lease, which only --include-leased reverts)",
+                number(keys)
+            ),
+        };
+        let failure = Failure::error(format!("{} not reverted{leased}", count(skipped, "key")));
+        Err(match (tally.keys(Kind::is_conflict), self.args.until) {
+            (0, _) => failure,
+            (_, Some(_)) => failure.advise("`kvorum history KEY` shows a conflict, and --force overwrites it"),
+            (_, None) => failure.advise(
+                "`kvorum history KEY` shows a conflict; give the end of the mistake with --until, or overwrite with \
+                 --force",
+            ),
+        })
+    }
+
+    /// Prints the JSON object. `result` has the keys of the second pass, and whether it is complete.
+    fn report(&mut self, plan: &Tally, result: Option<(&Tally, bool)>) -> Result<(), Failure> {
+        if self.args.client.json() {
+            let report = json!({
+                "to": self.request.to,
+                "until": Some(self.request.until).filter(|until| *until > 0),
+                "plan_rev": self.request.revision,
+                "force": self.args.force,
+                "include_leased": self.args.include_leased,
+                "is_restricted": self.is_restricted,
+                "plan": plan.to_json(),
+                "result": result.map(|(tally, _)| tally.to_json()),
+                "stopped": result.is_some_and(|(_, is_complete)| !is_complete),
+                "command": self.command(),
+            });
+            self.out
+                .json(&with_bytes(report, "prefix", &self.request.prefix))?;
+        }
+        self.out.flush()
+    }
+
+    /// The command that carries out this plan, whenever it is run.
+    fn command(&self) -> String {
+        let key_file = self
+            .args
+            .from
+            .as_ref()
+            .and(self.args.key.backup_key_file.as_ref());
+        CommandLine::new("undo", &[&self.request.prefix])
+            .flag("--exact", self.args.exact)
+            .option("--from", self.args.from.as_ref())
+            .option("--backup-key-file", key_file.map(|path| path.display()))
+            .option("--to", Some(self.request.to))
+            .option("--until", Some(self.request.until).filter(|until| *until > 0))
+            .option("--plan-rev", Some(self.request.revision))
+            .flag("--force", self.args.force)
+            .flag("--include-leased", self.args.include_leased)
+            .flag("--yes", true)
+            .flag("-o json", self.args.client.json())
+            .for_client(&self.args.client)
+    }
+}

@@ -1,0 +1,155 @@
+//! `watch`: prints changes as they happen until it is interrupted. It reconnects if a connection is lost.
+
+use std::ffi::OsString;
+use std::io::Write;
+
+use clap::Args;
+use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::failure::Failure;
+use kvorum_cli::help::example;
+use kvorum_client::proto::mvcc;
+use kvorum_client::{WatchItem, WatchOptions};
+use serde::Serialize;
+
+use crate::range::RangeArgs;
+use crate::record::{ExportLine, Record};
+use crate::{ClientArgs, Output, TIMEOUT, run_client};
+
+/// Print changes of keys as they happen
+#[derive(Args)]
+#[command(before_help = example(&["kvorum watch --prefix app/"]))]
+pub struct WatchArgs {
+    /// Key
+    key: OsString,
+    #[command(flatten)]
+    range: RangeArgs,
+    #[command(flatten)]
+    syntax: KeySyntax,
+    /// Revision to start at [default: now]
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    rev: Option<i64>,
+    /// Print the previous record of each change, too
+    #[arg(long)]
+    prev_kv: bool,
+    /// Exit after N changes
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+enum Line<'a> {
+    Put {
+        #[serde(flatten)]
+        record: Record<'a>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        prev_kv: Option<Record<'a>>,
+    },
+    Delete {
+        #[serde(flatten)]
+        key: KeyOnly<'a>,
+        mod_revision: i64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        prev_kv: Option<Record<'a>>,
+    },
+}
+
+#[derive(Serialize)]
+struct KeyOnly<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_b64: Option<String>,
+}
+
+/// Prints changes.
+pub fn run(args: WatchArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), execute(args))
+}
+
+pub(crate) async fn execute(args: WatchArgs) -> Result<(), Failure> {
+    let client = args.client.client(TIMEOUT)?;
+    let (key, range_end) = args.range.resolve_in(args.syntax, args.key)?;
+    let mut watcher = client.watch(WatchOptions {
+        key,
+        range_end,
+        start_revision: args.rev.unwrap_or(0),
+        prev_kv: args.prev_kv,
+        progress_notify: true,
+    });
+    let mut out = Output::start();
+    let mut left = args.count.unwrap_or(u64::MAX);
+    let mut interrupted = false;
+    loop {
+        match watcher.next().await? {
+            WatchItem::Created { revision } if interrupted => {
+                eprintln!("reconnected, continuing after revision {revision}");
+                interrupted = false;
+            }
+            WatchItem::Created { .. } | WatchItem::Progress { .. } => {}
+            WatchItem::Interrupted { reason } => {
+                eprintln!("connection lost, retrying: {reason}");
+                interrupted = true;
+            }
+            WatchItem::Events(events) => {
+                for event in &events {
+                    print(&mut out, event, args.client.json())?;
+                    left -= 1;
+                    if left == 0 {
+                        return out.end();
+                    }
+                }
+                out.flush()?;
+            }
+        }
+    }
+}
+
+fn record_of(event: &mvcc::Event) -> Result<(&mvcc::KeyValue, bool), Failure> {
+    let kv = event
+        .kv
+        .as_ref()
+        .ok_or_else(|| Failure::error("unexpected answer: an event without a record"))?;
+    Ok((kv, event.r#type() == mvcc::event::EventType::Delete))
+}
+
+/// An event as JSON.
+pub(super) fn to_json(event: &mvcc::Event) -> Result<impl Serialize, Failure> {
+    let (kv, deleted) = record_of(event)?;
+    let prev_kv = event.prev_kv.as_ref().map(Record::from);
+    Ok(match deleted {
+        false => Line::Put {
+            record: Record::from(kv),
+            prev_kv,
+        },
+        true => {
+            let ExportLine { key, key_b64, .. } = ExportLine::new(&kv.key, b"");
+            Line::Delete {
+                key: KeyOnly { key, key_b64 },
+                mod_revision: kv.mod_revision,
+                prev_kv,
+            }
+        }
+    })
+}
+
+fn print(out: &mut Output, event: &mvcc::Event, json: bool) -> Result<(), Failure> {
+    if json {
+        return out.json(&to_json(event)?);
+    }
+    let (kv, deleted) = record_of(event)?;
+    if deleted {
+        out.write_all(b"DELETE\t")?;
+        out.key_line(&kv.key)?;
+    } else {
+        out.write_all(b"PUT\t")?;
+        out.pair(&kv.key, &kv.value)?;
+    }
+    if let Some(prev) = &event.prev_kv {
+        out.write_all(b"PREV\t")?;
+        out.pair(&prev.key, &prev.value)?;
+    }
+    Ok(())
+}

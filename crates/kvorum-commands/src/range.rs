@@ -1,0 +1,186 @@
+//! Ranges of keys: the flags that select one, and reading it page by page.
+
+use std::ffi::OsString;
+use std::io::Write;
+
+use bytes::Bytes;
+use clap::Args;
+use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::failure::Failure;
+use kvorum_client::proto::etcd;
+use kvorum_client::proto::mvcc::KeyValue;
+use kvorum_client::{Client, prefix_range};
+
+use crate::record::{Record, revision};
+use crate::{Output, bytes, key, revision_failure};
+
+/// Number of records per request when a range is printed.
+const PAGE_RECORDS: i64 = 1000;
+
+/// Flags that select a range of keys.
+#[derive(Clone, Debug, Args)]
+pub struct RangeArgs {
+    /// All keys that start with KEY
+    #[arg(long, conflicts_with_all = ["from_key", "range_end"])]
+    pub(crate) prefix: bool,
+    /// All keys that are greater than or equal to KEY, compared byte by byte
+    #[arg(long, conflicts_with = "range_end")]
+    from_key: bool,
+    /// End of a range that starts at KEY; excluded from the range
+    #[arg(long, value_name = "KEY")]
+    range_end: Option<OsString>,
+}
+
+impl RangeArgs {
+    /// True if a range is selected, not a single key.
+    pub fn is_range(&self) -> bool {
+        self.prefix || self.from_key || self.range_end.is_some()
+    }
+
+    /// Returns `key` and `range_end` for a request. `argument` is the KEY from the command line. An empty KEY requires
+    /// `--prefix` or `--from-key`.
+    pub fn resolve(&self, argument: OsString) -> Result<(Bytes, Bytes), Failure> {
+        const ZERO: Bytes = Bytes::from_static(&[0]);
+        if self.prefix {
+            return Ok(prefix_range(&bytes(argument)));
+        }
+        if self.from_key {
+            let from = bytes(argument);
+            return Ok((if from.is_empty() { ZERO } else { from }, ZERO));
+        }
+        let start = key(argument)?;
+        let end = self.range_end.clone().map_or(Bytes::new(), bytes);
+        if self.range_end.is_some() && end <= start {
+            return Err(Failure::usage("--range-end must sort after the key"));
+        }
+        Ok((start, end))
+    }
+
+    /// [`RangeArgs::resolve`] for keys that are written in `syntax`.
+    pub(crate) fn resolve_in(
+        &self,
+        syntax: KeySyntax,
+        argument: OsString,
+    ) -> Result<(Bytes, Bytes), Failure> {
+        let range_end = self.range_end.clone().map(|end| syntax.read(end)).transpose()?;
+        RangeArgs { range_end, ..*self }.resolve(syntax.read(argument)?)
+    }
+}
+
+/// A page of a range.
+pub(crate) struct Page<'a> {
+    /// The revision of the read and the total record count of the range. Set on the first page only.
+    pub(crate) first_of: Option<(i64, i64)>,
+    pub(crate) kvs: &'a [KeyValue],
+}
+
+/// Reads a range page by page at one revision, so that a large range needs little memory.
+pub(crate) async fn pages(
+    client: &Client,
+    mut request: etcd::RangeRequest,
+    limit: Option<i64>,
+    mut take: impl FnMut(Page<'_>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut left = limit.unwrap_or(i64::MAX);
+    let mut is_first = true;
+    loop {
+        request.limit = left.min(PAGE_RECORDS);
+        let asked = request.revision;
+        let answer = match client.range(request.clone()).await {
+            Ok(answer) => answer,
+            Err(error) => return Err(revision_failure(client, asked, error).await),
+        };
+        let revision = revision(answer.header.as_ref());
+        if request.revision == 0 {
+            request.revision = revision;
+        }
+        take(Page {
+            first_of: is_first.then_some((revision, answer.count)),
+            kvs: &answer.kvs,
+        })?;
+        is_first = false;
+        left -= answer.kvs.len() as i64;
+        match answer.kvs.last() {
+            Some(last) if answer.more && left > 0 => {
+                request.key = [last.key.as_ref(), &[0]].concat().into();
+            }
+            _ => return Ok(()),
+        }
+    }
+}
+
+/// Prints a range page by page. The JSON output is one object.
+pub(crate) async fn print_pages(
+    client: &Client,
+    request: etcd::RangeRequest,
+    limit: Option<i64>,
+    json: bool,
+    out: &mut Output,
+    print: impl Fn(&mut Output, &KeyValue) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let keys_only = request.keys_only;
+    let mut is_first = true;
+    pages(client, request, limit, |page| {
+        if let (true, Some((revision, count))) = (json, page.first_of) {
+            write!(out, "{{\"revision\":{revision},\"count\":{count},\"kvs\":[")?;
+        }
+        for kv in page.kvs {
+            if json {
+                out.write_all(if is_first { b"\n" } else { b",\n" })?;
+                let record = if keys_only {
+                    Record::without_value(kv)
+                } else {
+                    Record::from(kv)
+                };
+                record.print(out)?;
+            } else {
+                print(out, kv)?;
+            }
+            is_first = false;
+        }
+        Ok(())
+    })
+    .await?;
+    if json {
+        out.line(b"]}")?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn range(prefix: bool, from_key: bool, end: Option<&str>) -> RangeArgs {
+        RangeArgs {
+            prefix,
+            from_key,
+            range_end: end.map(OsString::from),
+        }
+    }
+
+    #[test]
+    fn ranges_resolve_to_etcds_convention() {
+        let check = |args: RangeArgs, key: &str, expected: (&[u8], &[u8])| {
+            let (k, e) = args.resolve(key.into()).unwrap();
+            assert_eq!((k.as_ref(), e.as_ref()), expected);
+        };
+        check(range(false, false, None), "k", (b"k", b""));
+        check(range(true, false, None), "k", (b"k", b"l"));
+        check(range(true, false, None), "", (&[0], &[0]));
+        check(range(false, true, None), "k", (b"k", &[0]));
+        check(range(false, true, None), "", (&[0], &[0]));
+        check(range(false, false, Some("m")), "k", (b"k", b"m"));
+        assert!(range(false, false, None).resolve("".into()).is_err());
+        assert!(range(false, false, Some("a")).resolve("k".into()).is_err());
+        assert_eq!(
+            prefix_range(b"a\xff"),
+            (Bytes::from_static(b"a\xff"), Bytes::from_static(b"b"))
+        );
+        assert_eq!(
+            prefix_range(b"\xff"),
+            (Bytes::from_static(b"\xff"), Bytes::from_static(&[0]))
+        );
+    }
+}

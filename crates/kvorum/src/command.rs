@@ -1,0 +1,132 @@
+//! The table of all commands. A command's own file has its arguments, help and example: see [`kvorum_commands::commands`].
+
+use clap::Subcommand;
+use kvorum_cli::failure::Failure;
+use kvorum_cli::help::example;
+use kvorum_commands::commands::*;
+
+use crate::{cli, demo, etcd, serve};
+
+/// Defines [`Command`], its `run` and [`GROUPS`] from one row for each command, so that none of them can lack one.
+macro_rules! commands {
+    ($($heading:literal { $($(#[$help:meta])* $variant:ident($args:ty) => $run:expr,)+ })+) => {
+        #[derive(Subcommand)]
+        pub enum Command {
+            $($($(#[$help])* $variant($args),)+)+
+            /// Print the version
+            // In no group, because the help lists `--version`.
+            Version,
+        }
+
+        impl Command {
+            pub fn run(self) -> Result<(), Failure> {
+                match self {
+                    $($(Command::$variant(args) => ($run)(args),)+)+
+                    Command::Version => {
+                        println!("kvorum {}", cli::version());
+                        Ok(())
+                    }
+                }
+            }
+        }
+
+        /// The commands grouped by purpose, in the order of the help.
+        pub const GROUPS: &[Group] = &[$(Group {
+            heading: $heading,
+            variants: &[$(stringify!($variant)),+],
+        }),+];
+    };
+}
+
+commands! {
+    "Start a cluster" {
+        Demo(demo::DemoArgs) => demo::run,
+        /// Run a member
+        #[command(before_help = example(&[
+            "kvorum serve --name a --data-dir /var/lib/kvorum --listen-client 127.0.0.1:2379",
+        ]))]
+        Serve(serve::ServeArgs) => serve::run,
+        /// Print the effective configuration of `serve` and the origin of each value
+        #[command(before_help = example(&["kvorum config --config kvorum.toml"]))]
+        Config(serve::ConfigArgs) => |args| serve::print_config(&args),
+        Ui(ui::UiArgs) => ui::run,
+    }
+    "Read and write keys" {
+        Put(put::PutArgs) => put::run,
+        Get(get::GetArgs) => get::run,
+        Del(del::DelArgs) => del::run,
+        Ls(ls::LsArgs) => ls::run,
+        Tree(tree::TreeArgs) => tree::run,
+        Watch(watch::WatchArgs) => watch::run,
+        Txn(txn::TxnArgs) => txn::run,
+        History(history::HistoryArgs) => history::run,
+        Import(import::ImportArgs) => import::run,
+        Export(export::ExportArgs) => export::run,
+    }
+    "Find a problem, and undo a mistake" {
+        Doctor(doctor::DoctorArgs) => doctor::run,
+        Top(top::TopArgs) => top::run,
+        Du(du::DuArgs) => du::run,
+        Search(search::SearchArgs) => search::run,
+        Diff(diff::DiffArgs) => diff::run,
+        Undo(undo::UndoArgs) => undo::run,
+    }
+    "Coordinate processes" {
+        Lease(lease::LeaseArgs) => lease::run,
+        Lock(lock::LockArgs) => lock::run,
+        Elect(elect::ElectArgs) => elect::run,
+    }
+    "Operate a cluster" {
+        Status(status::StatusArgs) => status::run,
+        Member(member::MemberArgs) => member::run,
+        Cluster(cluster::ClusterArgs) => cluster::run,
+        Upgrade(upgrade::UpgradeArgs) => upgrade::run,
+        Backup(backup::BackupArgs) => backup::run,
+        Snapshot(snapshot::SnapshotArgs) => snapshot::run,
+        Restore(restore::RestoreArgs) => restore::run,
+        Compact(compact::CompactArgs) => compact::run,
+        Defrag(defrag::DefragArgs) => defrag::run,
+        Alarm(alarm::AlarmArgs) => alarm::run,
+        Auth(auth::AuthArgs) => auth::run,
+        User(user::UserArgs) => user::run,
+        Role(role::RoleArgs) => role::run,
+        Cert(cert::CertArgs) => |args| cert::run(&args),
+        /// Measure the throughput and latency of a cluster
+        #[command(before_help = example(&["kvorum bench put --seconds 5"]))]
+        Bench(kvorum_bench::BenchArgs) => kvorum_bench::run,
+        Send(send::SendArgs) => send::run,
+    }
+    "Replace etcd" {
+        /// Run a member with etcd's flags, variables and configuration file
+        Etcd(etcd::EtcdArgs) => |args| etcd::run(&args),
+        Etcdctl(etcdctl::EtcdctlArgs) => etcdctl::run,
+        Etcdutl(etcdutl::EtcdutlArgs) => etcdutl::run,
+        Promote(promote::PromoteArgs) => promote::run,
+        Choose(choose::ChooseArgs) => choose::run,
+        Unswap(unswap::UnswapArgs) => unswap::run,
+    }
+    "Set up the shell" {
+        Context(context::ContextArgs) => context::run,
+        Completion(completion::CompletionArgs) => |args| completion::run(&args, cli::definition()),
+    }
+}
+
+/// The commands below one heading of the help.
+pub struct Group {
+    pub heading: &'static str,
+    variants: &'static [&'static str],
+}
+
+impl Group {
+    /// The definitions of these commands in `program`.
+    pub fn commands<'a>(&self, program: &'a clap::Command) -> Vec<&'a clap::Command> {
+        let is_in_group = |command: &&clap::Command| {
+            // clap would call a variant `MoveLeader` `move-leader`.
+            let name = command.get_name().replace('-', "");
+            self.variants
+                .iter()
+                .any(|variant| variant.eq_ignore_ascii_case(&name))
+        };
+        program.get_subcommands().filter(is_in_group).collect()
+    }
+}
