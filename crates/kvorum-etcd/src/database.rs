@@ -279,6 +279,15 @@ impl Database {
         version.map_or(String::new(), |text| String::from_utf8_lossy(text).into_owned())
     }
 
+    /// The oldest version of etcd among the members, such as `3.4.0`; empty if none is stored.
+    pub(crate) fn cluster_version(&self) -> Result<Bytes, Error> {
+        let found = self
+            .records(schema::CLUSTER)?
+            .into_iter()
+            .find(|(key, _)| key == "clusterVersion");
+        Ok(found.map(|(_, version)| version).unwrap_or_default())
+    }
+
     /// All records of a small bucket; none if it is missing.
     pub(crate) fn records(&self, name: &[u8]) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let mut records = Vec::new();

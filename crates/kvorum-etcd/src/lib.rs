@@ -54,6 +54,12 @@ pub enum Error {
     /// The caller cancelled the step.
     #[error("cancelled")]
     Cancelled,
+    /// A data directory has no database.
+    #[error("its database member/snap/db is missing")]
+    NoDatabase {
+        /// Whether etcd can build the database again from the log.
+        is_log_complete: bool,
+    },
 }
 
 impl From<LoadError> for Error {

@@ -248,9 +248,8 @@ impl Members {
 
 /// The limit on learners that etcd applied, given its `--max-learners`. Versions without that flag allow one.
 pub(super) fn learners_max(database: &Database, flag: usize) -> Result<usize, Error> {
-    let lacks_flag = database.records(schema::CLUSTER)?.iter().any(|(key, version)| {
-        key == "clusterVersion" && (version.starts_with(b"3.4.") || version.starts_with(b"3.5."))
-    });
+    let version = database.cluster_version()?;
+    let lacks_flag = version.starts_with(b"3.4.") || version.starts_with(b"3.5.");
     Ok(if lacks_flag { 1 } else { flag })
 }
 

@@ -3,6 +3,7 @@
 //! Its database lags behind its log, and so does the commit index in the log. Acknowledged writes may lie beyond both. A
 //! conversion therefore applies the whole log, as this member would if it were elected.
 
+mod accounts;
 pub(crate) mod keys;
 mod log;
 mod members;
@@ -18,6 +19,7 @@ use kvorum_mvcc::{ApplyEntry, MemoryLimit, Payload, Store};
 use kvorum_proto::etcdserverpb::AlarmType;
 use kvorum_proto::etcdserverpb::alarm_request::AlarmAction;
 
+use self::accounts::AccountReplay;
 pub use self::keys::KeyScan;
 use self::log::{Log, Stored};
 pub use self::members::Member;
@@ -94,6 +96,13 @@ impl Directory {
             let path = snap.join(name);
             File::open(&path).map_err(|error| damaged(format!("cannot open {}: {error}", path.display())))
         };
+        // Not even a complete log stands in for the database. Without one, no lock keeps etcd away, and the member would agree with
+        // any keys, also with those of a damaged member.
+        if matches!(snap.join("db").try_exists(), Ok(false)) {
+            let is_log_complete =
+                Log::read(wal).is_ok_and(|log| log.snapshot.index == 0 && log.after(0).is_some());
+            return Err(Error::NoDatabase { is_log_complete });
+        }
         let lock = open("db")?;
         let locked = match lock.try_lock() {
             // NFS grants an exclusive lock only to writers.
@@ -233,12 +242,18 @@ impl Directory {
         converted
             .machine
             .limit_memory(MemoryLimit::new(1, 1, PIECE_BYTES));
+        let mut accounts = AccountReplay::new(&self.database, replay.bcrypt_cost).map_err(in_database)?;
         for entry in self.unapplied.iter().filter(|entry| !entry.is_configuration) {
-            let Some(envelope) = requests::translate(entry.position.index, self.log.data(entry)?, &replay)?
-            else {
-                continue;
-            };
             let machine = &mut converted.machine;
+            let data = self.log.data(entry)?;
+            let envelope = requests::translate(
+                entry.position.index,
+                data,
+                &replay,
+                &mut accounts,
+                machine.reader().view().auth(),
+            )?;
+            let Some(envelope) = envelope else { continue };
             // Unlike the state machine, etcd keeps leases and their keys during this alarm.
             if matches!(envelope.command, Command::LeaseRevoke { .. })
                 && machine.cluster().has_alarm(Alarm::Corrupt)

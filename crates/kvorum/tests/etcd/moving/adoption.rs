@@ -1,5 +1,6 @@
 //! kvorum starts on the directories of etcd's members.
 
+mod accounts;
 mod comparing;
 mod directories;
 mod members;
