@@ -1,4 +1,5 @@
-//! Follows a running etcd, the *source*, as a client of its public API. `docs/design/following.md` explains the protocol.
+//! A *standby* copies a running etcd, its *source*, as a client of its public API.
+//! `docs/design/standby.md` explains the protocol.
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 //!
@@ -9,11 +10,15 @@
 #![allow(clippy::disallowed_methods)]
 
 mod continuity;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod log;
 mod notes;
 mod pause;
 mod promotion;
 mod quota;
+mod released;
 mod session;
 mod source;
 
@@ -27,9 +32,11 @@ use kvorum_mvcc::follow::Phase;
 
 use self::log::Log;
 use self::notes::SourceNotes;
+#[allow(deprecated)]
+pub use self::released::FollowOptions;
 use self::session::Session;
 use self::source::Etcd;
-pub use self::source::FollowOptions;
+pub use self::source::SourceOptions;
 
 /// How often a member looks whether it leads.
 const LEADER_POLL: Duration = Duration::from_millis(50);
@@ -58,12 +65,12 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Lets a member follow. Returns `Ok` once the cluster is promoted. Temporary files, and one that saves a hash after a restart, go
+/// Does a member's work in a standby. Returns `Ok` once the cluster is promoted. Temporary files, and one that saves a hash after a restart, go
 /// to `scratch`.
 ///
 /// # Errors
-/// The options are invalid, or the cluster has never followed.
-pub async fn run(handle: ReplicaHandle, options: &FollowOptions, scratch: &Path) -> Result<(), String> {
+/// The options are invalid, or the cluster has never been a standby.
+pub async fn run(handle: ReplicaHandle, options: &SourceOptions, scratch: &Path) -> Result<(), String> {
     let etcd = Etcd::new(options, &options.endpoints)?;
     serve_reads(&handle, etcd.clone());
     while handle.read_barrier(handle.deadline(None)).await.is_err() {
@@ -118,7 +125,7 @@ async fn note_positions(handle: &ReplicaHandle, etcd: &Etcd, notes: &SourceNotes
 
 async fn run_sessions(
     handle: &ReplicaHandle,
-    options: &FollowOptions,
+    options: &SourceOptions,
     notes: &SourceNotes,
     scratch: &Path,
 ) -> Result<(), String> {
@@ -126,15 +133,15 @@ async fn run_sessions(
     let (mut sessions, mut told) = (0, Told::default());
     loop {
         let following = handle.state().following().ok_or(
-            "its cluster has data of its own, so it cannot follow etcd; remove --follow, or choose an empty --data-dir",
+            "its cluster has data of its own, so it cannot be a standby; remove --standby-of, or choose an empty --data-dir",
         )?;
         if following.phase == Phase::Promoted {
-            tracing::info!("this cluster is promoted and takes writes; stop etcd, and remove --follow");
+            tracing::info!("this cluster is promoted and takes writes; stop etcd, and remove --standby-of");
             return Ok(());
         }
         if following.phase == Phase::Stopped {
             told.tell(format!(
-                "stopped following etcd: {}; keep this data directory, and follow anew with another one",
+                "the standby has stopped copying etcd: {}; keep this data directory, and begin a new standby with another one",
                 following.why
             ));
         }
@@ -167,7 +174,7 @@ async fn run_sessions(
             };
             if let Err(failure) = ended {
                 if let Failure::Trouble(why) = &failure {
-                    told.tell(format!("cannot follow {} at the moment: {why}", endpoint[0]));
+                    told.tell(format!("cannot copy {} at the moment: {why}", endpoint[0]));
                 }
                 // If this is lost, the next session meets the same failure.
                 let _ = promotion::record(&log, failure).await;

@@ -8,12 +8,12 @@ use kvorum_mvcc::follow::{Following, Step};
 use tokio::sync::Mutex;
 
 use crate::Failure;
-use crate::promotion::Follower;
+use crate::promotion::Standby;
 
 /// The largest entry. Votes and heartbeats never wait long behind one.
 pub(crate) const PART_BYTES: usize = 1 << 20;
 
-/// See [`Follower::id`].
+/// See [`Standby::id`].
 pub(crate) fn standby_id(state: &dyn LocalState) -> u32 {
     state.cluster().uuid as u32
 }
@@ -36,12 +36,12 @@ impl Log {
     }
 }
 
-impl Follower for Log {
+impl Standby for Log {
     fn state(&self) -> Arc<Following> {
         self.handle
             .state()
             .following()
-            .expect("a cluster stays one that has followed")
+            .expect("a cluster never loses its record as a standby")
     }
 
     fn id(&self) -> u32 {

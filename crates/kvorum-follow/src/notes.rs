@@ -49,7 +49,7 @@ impl SourceNotes {
     }
 }
 
-fn encode(position: Position) -> Vec<u8> {
+pub(crate) fn encode(position: Position) -> Vec<u8> {
     let mut bytes = vec![POSITION_FORMAT];
     bytes.extend(position.term.to_le_bytes());
     bytes.extend(position.index.to_le_bytes());
@@ -57,7 +57,7 @@ fn encode(position: Position) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<Position> {
+pub(crate) fn decode(bytes: &[u8]) -> Option<Position> {
     let number = |at: usize| Some(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
     let position = Position {
         term: number(1)?,

@@ -1,10 +1,10 @@
-//! The promotion of a follower. There are never two writable stores, whichever call is lost or late, and whoever dies.
+//! The promotion of a standby. There are never two writable stores, whichever call is lost or late, and whoever dies.
 //!
-//! A *fence* is an alarm CORRUPT in the source, which stops its writes. In place of a member, the alarm names the follower and
+//! A *fence* is an alarm CORRUPT in the source, which stops its writes. In place of a member, the alarm names the standby and
 //! the attempt. The rules:
 //!
-//! - The follower takes writes only after it has seen its fence as the only one, and then the same data in the source.
-//! - A fence is removed only after the follower has committed that its attempt is cancelled. A late removal cannot hit the
+//! - The standby takes writes only after it has seen its fence as the only one, and then the same data in the source.
+//! - A fence is removed only after the standby has committed that its attempt is cancelled. A late removal cannot hit the
 //!   fence of a later attempt.
 //! - A source with any other fence may have been replaced. Its revision then says nothing about the newest write.
 //!
@@ -20,11 +20,11 @@ use kvorum_mvcc::follow::{Following, Phase, Step};
 
 use crate::Failure;
 
-/// The replicated state of the follower.
-pub(crate) trait Follower {
+/// The replicated state of the standby.
+pub(crate) trait Standby {
     /// The state as this member has applied it.
     fn state(&self) -> Arc<Following>;
-    /// Differs from that of any other follower of the source.
+    /// Differs from that of any other standby of the source.
     fn id(&self) -> u32;
     /// Commits a step, unless another session has committed one since this one began.
     async fn apply(&self, step: Step) -> Result<(), Failure>;
@@ -40,8 +40,8 @@ pub(crate) trait Source {
     async fn equalize(&self) -> Result<Revision, Failure>;
 }
 
-fn fence(follower: &impl Follower, attempt: u32) -> u64 {
-    u64::from(follower.id()) << 32 | u64::from(attempt)
+fn fence(standby: &impl Standby, attempt: u32) -> u64 {
+    u64::from(standby.id()) << 32 | u64::from(attempt)
 }
 
 /// Fails if a fence is not from one of the first `attempts` of the standby `id`. A later attempt of the same standby shows that this
@@ -57,36 +57,36 @@ pub(crate) fn check_fences(id: u32, attempts: u32, fences: &[u64]) -> Result<(),
     }
 }
 
-/// Fails unless a majority of the source's members that were compared has the hash of the `followed` one.
-pub(crate) fn check_majority(followed: u32, others: &[u32]) -> Result<(), Failure> {
-    let differing = others.iter().filter(|hash| **hash != followed).count();
+/// Fails unless a majority of the source's members that were compared has the hash of the `copied` one.
+pub(crate) fn check_majority(copied: u32, others: &[u32]) -> Result<(), Failure> {
+    let differing = others.iter().filter(|hash| **hash != copied).count();
     let compared = others.len() + 1;
     if 2 * differing < compared {
         return Ok(());
     }
     Err(Failure::Trouble(format!(
-        "{differing} of {compared} members of etcd have another HashKV than the followed one; find the damaged member with \
-         `etcdctl endpoint hashkv --cluster`, and leave it out of --follow"
+        "{differing} of {compared} members of etcd have another HashKV than the copied one; find the damaged member with \
+         `etcdctl endpoint hashkv --cluster`, and leave it out of --standby-of"
     )))
 }
 
 /// Begins a session. Cancels a promotion that an earlier one has left, because nobody knows for how long.
-pub(crate) async fn recover(follower: &impl Follower, source: &impl Source) -> Result<(), Failure> {
-    if follower.state().phase == Phase::Promoting {
+pub(crate) async fn recover(standby: &impl Standby, source: &impl Source) -> Result<(), Failure> {
+    if standby.state().phase == Phase::Promoting {
         let why = "the promotion was interrupted by a restart or a change of leader";
-        follower.apply(Step::Trouble(why.to_owned())).await?;
+        standby.apply(Step::Trouble(why.to_owned())).await?;
     }
-    release(follower, source).await
+    release(standby, source).await
 }
 
 /// Removes the fences of cancelled attempts. Call it again and again: a fence may arrive after its attempt was cancelled.
-pub(crate) async fn release(follower: &impl Follower, source: &impl Source) -> Result<(), Failure> {
-    if follower.state().attempts == 0 {
+pub(crate) async fn release(standby: &impl Standby, source: &impl Source) -> Result<(), Failure> {
+    if standby.state().attempts == 0 {
         return Ok(());
     }
     for found in source.fences().await? {
         let attempt = found as u32;
-        if found == fence(follower, attempt) && follower.state().has_cancelled(attempt) {
+        if found == fence(standby, attempt) && standby.state().has_cancelled(attempt) {
             source.set_fence(found, false).await?;
             tracing::info!("disarmed the alarm of a cancelled promotion in etcd");
         }
@@ -95,19 +95,19 @@ pub(crate) async fn release(follower: &impl Follower, source: &impl Source) -> R
 }
 
 /// Carries out the promotion that has begun. After a failure, call [`record`].
-pub(crate) async fn promote(follower: &impl Follower, source: &impl Source) -> Result<(), Failure> {
-    let attempt = follower.state().attempts;
-    let own = fence(follower, attempt);
-    prepare_replay(follower, source, own).await?;
+pub(crate) async fn promote(standby: &impl Standby, source: &impl Source) -> Result<(), Failure> {
+    let attempt = standby.state().attempts;
+    let own = fence(standby, attempt);
+    prepare_replay(standby, source, own).await?;
     source.set_fence(own, true).await?;
-    check_fences(follower.id(), attempt, &source.fences().await?)?;
+    check_fences(standby.id(), attempt, &source.fences().await?)?;
     let revision = source.equalize().await?;
     if !source.fences().await?.contains(&own) {
         return Err(Failure::Trouble(
             "somebody has disarmed the alarm that stops etcd's writes".to_owned(),
         ));
     }
-    follower.apply(Step::Promote(attempt, revision)).await
+    standby.apply(Step::Promote(attempt, revision)).await
 }
 
 /// Disarms the fence before it is raised. A restarted etcd 3.4 replays the alarms since its last write: a disarmed NOSPACE then lifts
@@ -115,11 +115,11 @@ pub(crate) async fn promote(follower: &impl Follower, source: &impl Source) -> R
 ///
 /// This cannot lift the fence of a successful promotion. After the empty step, no other session can carry out this attempt, and this
 /// one goes on only when the source has answered.
-async fn prepare_replay(follower: &impl Follower, source: &impl Source, own: u64) -> Result<(), Failure> {
+async fn prepare_replay(standby: &impl Standby, source: &impl Source, own: u64) -> Result<(), Failure> {
     if source.fences().await?.contains(&own) {
         return Ok(());
     }
-    follower
+    standby
         .apply(Step::Leases {
             granted: Vec::new(),
             ended: Vec::new(),
@@ -129,13 +129,13 @@ async fn prepare_replay(follower: &impl Follower, source: &impl Source, own: u64
 }
 
 /// Commits the end of a session, which cancels its promotion.
-pub(crate) async fn record(follower: &impl Follower, failure: Failure) -> Result<(), Failure> {
-    let state = follower.state();
+pub(crate) async fn record(standby: &impl Standby, failure: Failure) -> Result<(), Failure> {
+    let state = standby.state();
     match failure {
         _ if state.phase == Phase::Stopped => Ok(()),
         Failure::Trouble(why) if state.phase == Phase::Following && why == state.contact.trouble => Ok(()),
-        Failure::Trouble(why) => follower.apply(Step::Trouble(why)).await,
-        Failure::Lost(why) => follower.apply(Step::Stop(why)).await,
+        Failure::Trouble(why) => standby.apply(Step::Trouble(why)).await,
+        Failure::Lost(why) => standby.apply(Step::Stop(why)).await,
         Failure::Outdated => Ok(()),
     }
 }

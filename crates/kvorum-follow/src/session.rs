@@ -1,6 +1,6 @@
 //! One leader's work as long as nothing fails: it copies changes, measures the lag, and keeps the rest equal.
 
-mod comparing;
+pub(crate) mod comparing;
 mod promoting;
 
 use std::cell::{Cell, RefCell};
@@ -24,9 +24,9 @@ use crate::continuity::Position;
 use crate::log::{Log, PART_BYTES};
 use crate::notes::SourceNotes;
 use crate::pause::Pause;
-use crate::promotion::{self, Follower};
+use crate::promotion::{self, Standby};
 use crate::source::{Etcd, REFUSED, Sighting};
-use crate::{Failure, FollowOptions};
+use crate::{Failure, SourceOptions};
 
 /// How often the lag is measured.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ type Never = Result<Infallible, Failure>;
 pub(crate) struct Session<'a> {
     log: &'a Log,
     etcd: Etcd,
-    options: &'a FollowOptions,
+    options: &'a SourceOptions,
     notes: &'a SourceNotes,
     scratch: &'a Path,
     /// The TTLs of the leases that events have named.
@@ -62,7 +62,7 @@ impl<'a> Session<'a> {
     pub fn new(
         log: &'a Log,
         etcd: Etcd,
-        options: &'a FollowOptions,
+        options: &'a SourceOptions,
         notes: &'a SourceNotes,
         scratch: &'a Path,
     ) -> Session<'a> {
@@ -80,7 +80,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Returns `Ok` if there is nothing left to follow.
+    /// Returns `Ok` if there is nothing left to copy.
     pub async fn run(self) -> Result<(), Failure> {
         let ended = self.work().await;
         if matches!(&ended, Err(Failure::Trouble(why)) if why == REFUSED) && !self.local().auth().is_enabled()
@@ -108,17 +108,17 @@ impl<'a> Session<'a> {
         self.source_revision().await?;
         tokio::select! {
             Err(failure) = self.copy_changes() => Err(failure),
-            ended = self.follow(is_verified, found) => ended,
+            ended = self.keep_up(is_verified, found) => ended,
         }
     }
 
-    async fn follow(&self, is_verified: bool, position: Position) -> Result<(), Failure> {
+    async fn keep_up(&self, is_verified: bool, position: Position) -> Result<(), Failure> {
         match is_verified {
             true => self.copy_compaction().await?,
             false => self.prove_newest().await?,
         }
         self.notes.set_position(position);
-        tracing::info!(revision = self.revision(), "following etcd");
+        tracing::info!(revision = self.revision(), "copying etcd as its standby");
         tokio::select! {
             Err(failure) = self.measure_lag() => Err(failure),
             ended = self.keep_up_and_promote() => ended,
@@ -136,7 +136,7 @@ impl<'a> Session<'a> {
                 callers.answer(&Err(failure.to_string()));
                 return Err(failure);
             }
-            // What prevents a promotion does not prevent following.
+            // What prevents a promotion does not prevent copying.
             let checked = self.check_source().await;
             callers.answer(&checked.map(drop).map_err(|failure| failure.to_string()));
         }

@@ -31,7 +31,7 @@ const ANY_KEY: &str = "kvorum-follow";
 /// How to reach the source.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct FollowOptions {
+pub struct SourceOptions {
     /// The client URLs of its members.
     pub endpoints: Vec<String>,
     /// The certificates for them.
@@ -42,7 +42,7 @@ pub struct FollowOptions {
     pub quota_bytes: Option<u64>,
 }
 
-impl FollowOptions {
+impl SourceOptions {
     /// Checks the form of the endpoints, and reads the certificates.
     pub fn validate(&self) -> Result<(), String> {
         Etcd::new(self, &self.endpoints).map(drop)
@@ -98,12 +98,12 @@ pub(crate) struct Hash {
 #[derive(Clone)]
 pub(crate) struct Etcd {
     client: Client,
-    options: Arc<FollowOptions>,
+    options: Arc<SourceOptions>,
 }
 
-/// The trouble with a source that refuses the follower.
-pub(crate) const REFUSED: &str = "etcd has authentication on, and refuses this follower; give a user with the role root and its \
-                                  password in --follow-user, or its certificate in --follow-cert";
+/// The trouble with a source that refuses the standby.
+pub(crate) const REFUSED: &str = "etcd has authentication on, and refuses this standby; give a user with the role root and its \
+                                  password in --standby-user, or its certificate in --standby-cert";
 
 fn describe(error: &Error) -> String {
     let (text, refusals) = (
@@ -146,15 +146,15 @@ fn position(status: &etcd::StatusResponse) -> Position {
 }
 
 /// The member in an error of a status, if that is like `memberID:7 alarm:CORRUPT`. etcd omits the ID 0.
-fn fence_in(error: &str) -> Option<u64> {
+pub(crate) fn fence_in(error: &str) -> Option<u64> {
     let member = error.split([':', ' ']).find_map(|word| word.parse().ok());
     error.contains("CORRUPT").then_some(member.unwrap_or(0))
 }
 
 impl Etcd {
     /// A client for some of the endpoints in `options`.
-    pub fn new(options: &FollowOptions, endpoints: &[String]) -> Result<Etcd, String> {
-        let options = FollowOptions {
+    pub fn new(options: &SourceOptions, endpoints: &[String]) -> Result<Etcd, String> {
+        let options = SourceOptions {
             endpoints: endpoints.to_vec(),
             ..options.clone()
         };
@@ -196,8 +196,8 @@ impl Etcd {
         let header = self.header().await?;
         if header.cluster_id != cluster {
             return Err(Failure::Trouble(format!(
-                "--follow names etcd's cluster {:x}, but the data is from {cluster:x}; if etcd was restored, keep this data \
-                 directory, and follow anew with another one",
+                "--standby-of names etcd's cluster {:x}, but the data is from {cluster:x}; if etcd was restored, keep this data \
+                 directory, and begin a new standby with another one",
                 header.cluster_id
             )));
         }

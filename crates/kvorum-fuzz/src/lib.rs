@@ -16,8 +16,8 @@ mod backup;
 mod certificates;
 mod connections;
 mod etcd_files;
-mod follow;
 mod requests;
+mod standby;
 mod stored;
 mod text;
 
@@ -72,7 +72,7 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
         stored::TARGETS,
         backup::TARGETS,
         etcd_files::TARGETS,
-        follow::TARGETS,
+        standby::TARGETS,
         text::TARGETS,
     ]
     .into_iter()

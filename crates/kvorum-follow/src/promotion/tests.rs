@@ -1,4 +1,4 @@
-//! Two followers with real state machines race for one source. Calls are late, lost or unanswered, sessions die at any point,
+//! Two standbys with real state machines race for one source. Calls are late, lost or unanswered, sessions die at any point,
 //! and several of them think that they lead. The seed decides everything.
 
 #![allow(clippy::unwrap_used)]
@@ -19,9 +19,9 @@ use super::*;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bug {
     None,
-    /// All attempts of a follower share a fence.
+    /// All attempts of a standby share a fence.
     OneFence,
-    /// A follower does not see the fences of others.
+    /// A standby does not see the fences of others.
     Blind,
     /// A fence is removed before the cancellation is committed.
     EarlyRelease,
@@ -35,17 +35,17 @@ struct World {
     has_faults: bool,
     fences: BTreeSet<u64>,
     revision: Revision,
-    followers: [StateMachine<MemStore>; 2],
+    standbys: [StateMachine<MemStore>; 2],
     under_way: Vec<Effect>,
 }
 
 impl World {
-    fn state(&self, follower: usize) -> Arc<Following> {
-        self.followers[follower].reader().view().following().unwrap()
+    fn state(&self, standby: usize) -> Arc<Following> {
+        self.standbys[standby].reader().view().following().unwrap()
     }
 
-    fn commit(&mut self, follower: usize, step: &Step, sequence: u64) -> bool {
-        let machine = &mut self.followers[follower];
+    fn commit(&mut self, standby: usize, step: &Step, sequence: u64) -> bool {
+        let machine = &mut self.standbys[standby];
         let part = step.parts(sequence, usize::MAX).remove(0);
         let entry = ApplyEntry {
             index: machine.applied().1 + 1,
@@ -61,14 +61,14 @@ impl World {
 
     fn is_safe(&self) -> bool {
         let promoted = self.promoted();
-        let has_all = |at: &usize| self.followers[*at].revision() == self.revision;
+        let has_all = |at: &usize| self.standbys[*at].revision() == self.revision;
         promoted.len() + usize::from(self.fences.is_empty()) <= 1 && promoted.iter().all(has_all)
     }
 }
 
 struct Session {
     world: Rc<RefCell<World>>,
-    follower: usize,
+    standby: usize,
     bug: Bug,
     sequence: Cell<Option<u64>>,
     /// What its member has applied.
@@ -112,25 +112,25 @@ impl Session {
     }
 }
 
-impl Follower for Session {
+impl Standby for Session {
     fn state(&self) -> Arc<Following> {
         let mut world = self.world.borrow_mut();
         if world.random.one_in(2) {
-            self.seen.replace(world.state(self.follower));
+            self.seen.replace(world.state(self.standby));
         }
         self.seen.borrow().clone()
     }
 
     fn id(&self) -> u32 {
-        self.follower as u32 + 1
+        self.standby as u32 + 1
     }
 
     async fn apply(&self, step: Step) -> Result<(), Failure> {
-        let (follower, sequence) = (self.follower, self.sequence.take().ok_or(Failure::Outdated)?);
+        let (standby, sequence) = (self.standby, self.sequence.take().ok_or(Failure::Outdated)?);
         let commit = move |world: &mut World| {
             world
-                .commit(follower, &step, sequence)
-                .then(|| world.state(follower))
+                .commit(standby, &step, sequence)
+                .then(|| world.state(standby))
         };
         let state = self.call(commit).await.ok().flatten().ok_or(Failure::Outdated)?;
         self.seen.replace(state);
@@ -168,7 +168,7 @@ impl Source for Session {
             },
             prev_kv: None,
         };
-        let own = self.world.borrow().followers[self.follower].revision();
+        let own = self.world.borrow().standbys[self.standby].revision();
         let (leases, events) = (Vec::new(), (own + 1..=revision).map(put).collect());
         self.apply(Step::Changes { leases, events }).await?;
         self.apply(Step::Proof { revision, hash: 0 }).await?;
@@ -176,9 +176,9 @@ impl Source for Session {
     }
 }
 
-/// Returns whether a follower was promoted, or the broken rule.
+/// Returns whether a standby was promoted, or the broken rule.
 fn simulate(seed: u64, bug: Bug) -> Result<bool, &'static str> {
-    let follower = || {
+    let standby = || {
         let (mut machine, mut founding) = (
             StateMachine::open(MemStore::new(), Options::default()).unwrap(),
             Founding::default(),
@@ -192,7 +192,7 @@ fn simulate(seed: u64, bug: Bug) -> Result<bool, &'static str> {
         has_faults: true,
         fences: BTreeSet::new(),
         revision: 1,
-        followers: [follower(), follower()],
+        standbys: [standby(), standby()],
         under_way: Vec::new(),
     }));
     let (mut random, mut tasks) = (Random::new(!seed), [const { None::<Task> }; 4]);
@@ -200,13 +200,13 @@ fn simulate(seed: u64, bug: Bug) -> Result<bool, &'static str> {
     for round in 0..faulty_rounds + 500 {
         let has_faults = round < faulty_rounds;
         world.borrow_mut().has_faults = has_faults;
-        // Without faults, each follower has one leader.
+        // Without faults, each standby has one leader.
         let at = random.below(if has_faults { 4 } else { 2 }) as usize;
-        let (follower, state) = (at % 2, world.borrow().state(at % 2));
+        let (standby, state) = (at % 2, world.borrow().state(at % 2));
         if tasks[at].is_none() || has_faults && random.one_in(100) {
             let session = Session {
                 world: world.clone(),
-                follower,
+                standby,
                 bug,
                 sequence: Cell::new(Some(state.sequence)),
                 seen: RefCell::new(state.clone()),
@@ -223,7 +223,7 @@ fn simulate(seed: u64, bug: Bug) -> Result<bool, &'static str> {
             let begin = Step::Begin(state.attempts + 1);
             world
                 .under_way
-                .push(Box::new(move |world| _ = world.commit(follower, &begin, 0)));
+                .push(Box::new(move |world| _ = world.commit(standby, &begin, 0)));
         }
         if world.fences.is_empty() && random.one_in(5) {
             world.revision += 1;
@@ -292,7 +292,7 @@ fn only_fences_of_known_attempts_are_own() {
 }
 
 #[test]
-fn followed_member_needs_a_majority() {
+fn copied_member_needs_a_majority() {
     assert!(check_majority(1, &[]).is_ok());
     assert!(check_majority(1, &[1, 2]).is_ok());
     assert!(check_majority(1, &[2]).is_err());

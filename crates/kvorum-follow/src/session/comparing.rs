@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::{Session, record};
 use crate::Failure;
 use crate::continuity::{self, Continuity, Evidence, LastChanges, Position};
-use crate::promotion::{self, Follower};
+use crate::promotion::{self, Standby};
 use crate::source::{Etcd, Hash};
 
 /// The hashes must differ so many times in a row. During a compaction, etcd's hash of an empty keyspace changes.
@@ -220,7 +220,7 @@ impl Session<'_> {
 }
 
 /// Whether a watch of this version of etcd omits the deletions at the revision of a compaction, if it is behind.
-pub(super) fn omits_deletions(version: &str) -> bool {
+pub(crate) fn omits_deletions(version: &str) -> bool {
     let patch = |minor: &str| version.strip_prefix(minor)?.parse::<u32>().ok();
     patch("3.4.").is_some_and(|patch| patch < 34) || patch("3.5.").is_some_and(|patch| patch < 16)
 }

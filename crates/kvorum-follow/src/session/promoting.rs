@@ -8,7 +8,7 @@ use kvorum_model::Revision;
 
 use super::Session;
 use crate::Failure;
-use crate::promotion::{self, Follower, Source};
+use crate::promotion::{self, Source, Standby};
 use crate::quota::{Space, has_weak_fence};
 use crate::source::{Etcd, metrics};
 
@@ -20,7 +20,7 @@ const HASH_BYTES_PER_S_MIN: u64 = 10 << 20;
 /// The members of the source that answered before the fence. Behind it, writers must not wait for members that are down.
 #[derive(Default)]
 pub(super) struct Reachable {
-    /// The members in `--follow`, without that of the session.
+    /// The members in `--standby-of`, without that of the session.
     others: Vec<Etcd>,
     /// The URLs of the members whose quota matters.
     quota_urls: BTreeSet<String>,
@@ -117,7 +117,7 @@ impl Session<'_> {
         } else if checked.is_empty() {
             return Err(Failure::Trouble(format!(
                 "cannot read the quota of etcd {}, because none of its client URLs serves /metrics; start this cluster's members with \
-                 --follow-quota-bytes",
+                 --standby-quota-bytes",
                 status.version
             )));
         }

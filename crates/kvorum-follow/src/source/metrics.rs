@@ -16,18 +16,45 @@ pub(crate) async fn fetch(url: &str, tls: &TlsOptions) -> io::Result<String> {
     tokio::time::timeout(TIMEOUT, connect_and_get(url, tls)).await?
 }
 
-async fn connect_and_get(url: &str, tls: &TlsOptions) -> io::Result<String> {
-    if let Some(path) = url.strip_prefix("unix://").or(url.strip_prefix("unix:")) {
-        return get(UnixStream::connect(path).await?, "localhost").await;
+/// Where a client URL leads. The source's list of members supplies these URLs.
+pub(crate) enum ClientPort<'a> {
+    Unix(&'a str),
+    Tcp(&'a str),
+    Tls {
+        address: &'a str,
+        host: &'a str,
+        port: u16,
+    },
+}
+
+impl<'a> ClientPort<'a> {
+    pub(crate) fn parse(url: &'a str, tls: &TlsOptions) -> Option<ClientPort<'a>> {
+        if let Some(path) = url.strip_prefix("unix://").or(url.strip_prefix("unix:")) {
+            return Some(ClientPort::Unix(path));
+        }
+        match tls.endpoint(url)? {
+            (false, address) => Some(ClientPort::Tcp(address)),
+            (true, address) => {
+                let (host, port) = address.rsplit_once(':')?;
+                Some(ClientPort::Tls {
+                    address,
+                    host: host.trim_matches(['[', ']']),
+                    port: port.parse().ok()?,
+                })
+            }
+        }
     }
-    match tls.endpoint(url).ok_or(io::ErrorKind::InvalidInput)? {
-        (false, address) => get(TcpStream::connect(address).await?, address).await,
-        (true, address) => {
-            let (host, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+}
+
+async fn connect_and_get(url: &str, tls: &TlsOptions) -> io::Result<String> {
+    match ClientPort::parse(url, tls).ok_or(io::ErrorKind::InvalidInput)? {
+        ClientPort::Unix(path) => get(UnixStream::connect(path).await?, "localhost").await,
+        ClientPort::Tcp(address) => get(TcpStream::connect(address).await?, address).await,
+        ClientPort::Tls { address, host, port } => {
             let connector = Connector {
                 config: tls.config(kvorum_tls::HTTP_1).map_err(io::Error::other)?,
-                host: host.trim_matches(['[', ']']).to_owned(),
-                port: port.parse().map_err(io::Error::other)?,
+                host: host.to_owned(),
+                port,
             };
             get(connector.stream().await?, address).await
         }

@@ -1,10 +1,10 @@
-//! Data moves from etcd to kvorum and back: as a snapshot, by starting kvorum on etcd's directories, and by following.
+//! Data moves from etcd to kvorum and back: as a snapshot, by starting kvorum on etcd's directories, and through a standby.
 //!
 //! `KVORUM_MOVE_ROUNDS` repeats the random tests with other seeds. `tools/etcd-move/run` does that, also with other versions of etcd.
 
 mod adoption;
-mod following;
 mod snapshots;
+mod standby;
 
 use std::path::Path;
 

@@ -1,19 +1,54 @@
-//! The steps of a cluster that follows etcd, as the state machine reads and applies them.
+//! What a standby reads about its source, and its steps as the state machine reads and applies them.
 
+use kvorum_follow::fuzzing;
 use kvorum_model::{Envelope, Event, EventKind, KeyValue, Origin, Secret};
 use kvorum_mvcc::exchange::{Account, Accounts};
 use kvorum_mvcc::follow::{Following, Step};
 use kvorum_mvcc::{Founding, MemStore, Options, StateMachine, Store};
 
-use crate::Target;
 use crate::stored::apply;
+use crate::{Target, texts};
 
-pub(crate) const TARGETS: &[Target] = &[Target {
-    name: "follow-step",
-    examples,
-    check,
-    rounds: 3000,
-}];
+pub(crate) const TARGETS: &[Target] = &[
+    Target {
+        name: "standby-step",
+        examples,
+        check,
+        rounds: 3000,
+    },
+    Target {
+        name: "source-position",
+        examples: || vec![[&[1][..], &3u64.to_le_bytes(), &70u64.to_le_bytes()].concat()],
+        check: fuzzing::position,
+        rounds: 1000,
+    },
+    Target {
+        name: "source-metrics",
+        examples: || texts(&[METRICS]),
+        check: |input| str::from_utf8(input).is_ok_and(fuzzing::metrics),
+        rounds: 3000,
+    },
+    Target {
+        name: "source-status",
+        examples: || texts(&["memberID:7 alarm:CORRUPT ", "alarm:CORRUPT", "3.4.23", "3.5.15"]),
+        check: |input| str::from_utf8(input).is_ok_and(fuzzing::status),
+        rounds: 1000,
+    },
+    Target {
+        name: "source-url",
+        examples: || texts(&["http://127.0.0.1:2379", "https://[::1]:2379", "unix://etcd:2379"]),
+        check: |input| str::from_utf8(input).is_ok_and(fuzzing::url),
+        rounds: 1000,
+    },
+];
+
+const METRICS: &str = r#"HTTP/1.0 200 OK
+
+etcd_mvcc_db_total_size_in_bytes 2.048e+09
+etcd_server_id{server_id="8e9e05c52164694d"} 1
+etcd_server_quota_backend_bytes 2.147483648e+09
+etcd_server_version{server_version="3.5.21"} 1
+"#;
 
 fn event(kind: EventKind, mod_revision: i64) -> Event {
     let kv = KeyValue {

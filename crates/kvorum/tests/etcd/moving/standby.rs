@@ -1,4 +1,4 @@
-//! kvorum follows a running etcd, and takes over from it.
+//! A standby copies a running etcd, and takes over from it.
 
 mod safety;
 
@@ -27,11 +27,11 @@ async fn source(count: usize) -> Cluster {
     cluster
 }
 
-/// Starts a member that follows `source`.
-fn follower(name: &str, source: &Cluster, more: &[&str]) -> Member {
+/// Starts a member of a standby of `source`.
+fn start_standby(name: &str, source: &Cluster, more: &[&str]) -> Member {
     let urls = source.endpoints(0).join(",");
     let settings = [
-        "--follow",
+        "--standby-of",
         &urls,
         "--election-timeout=500ms",
         "--heartbeat-interval=100ms",
@@ -103,7 +103,7 @@ async fn promote(endpoints: &str, more: &[&str]) {
 
 #[tokio::test]
 #[ignore = "needs the reference: tools/etcd-diff/run"]
-async fn a_follower_copies_a_random_history_and_takes_over_under_writes() {
+async fn a_standby_copies_a_random_history_and_takes_over_under_writes() {
     for seed in 0..rounds() {
         let (etcd, mut draw) = (source(1).await, Draw::new(seed));
         let (old, server) = (
@@ -111,9 +111,9 @@ async fn a_follower_copies_a_random_history_and_takes_over_under_writes() {
             Arc::new(Server::connect("etcd", &etcd.endpoints(0)).await),
         );
         write_history(old, &mut draw, &server, None, true).await;
-        let new = follower("new", &etcd, &["--follow-user=root:root"]);
+        let new = start_standby("new", &etcd, &["--standby-user=root:root"]);
         in_contact(&client_as(&new, None).await).await;
-        // The random requests compact to the newest revision, which no follower is sure to survive.
+        // The random requests compact to the newest revision, which no standby is sure to survive.
         write_history(old, &mut draw, &server, None, false).await;
         add_users(old).await;
         let (theirs, ours) = (
@@ -254,13 +254,13 @@ fn deleting() -> kvorum_client::proto::etcd::TxnRequest {
 
 #[tokio::test]
 #[ignore = "needs the reference: tools/etcd-diff/run"]
-async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
+async fn a_standby_of_three_outlives_leaders_and_a_cancelled_promotion() {
     let mut etcd = source(3).await;
     let theirs = client(&etcd.endpoints(0));
-    let mut members = vec![follower("a", &etcd, &["--open-join"])];
+    let mut members = vec![start_standby("a", &etcd, &["--open-join"])];
     client_as(&members[0], None).await;
     for name in ["b", "c"] {
-        members.push(follower(
+        members.push(start_standby(
             name,
             &etcd,
             &["--join-through", &members[0].client.clone(), "--serve-when-voter"],
@@ -365,7 +365,7 @@ async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
     running
         .iter()
         .for_each(|at| etcd.members[*at].signal(Signal::STOP));
-    // On a busy machine, the follower may notice the pause first, and refuse.
+    // On a busy machine, the standby may notice the pause first, and refuse.
     drop(ours.follow_promote().await);
     let status = ours.status().await.unwrap();
     let leader = status
@@ -386,7 +386,7 @@ async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
         state.phase() == FollowPhase::Following
     })
     .await;
-    write("without the follower's leader").await;
+    write("without the standby's leader").await;
     assert_eq!(
         ours.follow_status().await.unwrap().proof_revision,
         proof,
@@ -409,7 +409,7 @@ async fn three_followers_outlive_leaders_and_a_cancelled_promotion() {
 
 #[tokio::test]
 #[ignore = "needs the reference: tools/etcd-diff/run"]
-async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
+async fn a_source_that_is_compacted_or_restored_stops_the_standby_unchanged() {
     let mut etcd = source(1).await;
     let (theirs, file) = (etcd.members[0].client(), etcd.dir.path().join("snapshot"));
     let put = async |value: &'static str| theirs.put("key", value).await.unwrap().header.unwrap().revision;
@@ -419,7 +419,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
         .await
         .unwrap();
     put("followed").await;
-    let mut members = ["compacted", "restored"].map(|name| follower(name, &etcd, &[]));
+    let mut members = ["compacted", "restored"].map(|name| start_standby(name, &etcd, &[]));
     for member in &mut members {
         in_contact(&client_as(member, None).await).await;
         member.kill().await;
@@ -454,7 +454,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
     theirs.compact(put("newest").await, true).await.unwrap();
     stops(&mut members[0], "compacted its history").await;
 
-    // The same flags give the same cluster ID, and one write gives the follower's revision.
+    // The same flags give the same cluster ID, and one write gives the standby's revision.
     etcd.members[0].kill().await;
     std::fs::remove_dir_all(&etcd.members[0].data_dir).unwrap();
     restore(&etcd, 0, Etcd, &file).await;
@@ -463,7 +463,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
     put("another history").await;
     stops(&mut members[1], "was restored").await;
 
-    let mut open = follower("open", &etcd, &[]);
+    let mut open = start_standby("open", &etcd, &[]);
     in_contact(&client_as(&open, None).await).await;
     add_users(&etcd.members[0]).await;
     let (anonymous, local) = (
@@ -481,7 +481,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
             .err()
             .filter(|error| error.to_string().contains("user name is empty"))
     };
-    eventually("a follower that etcd refuses refuses others", PATIENCE, is_closed).await;
+    eventually("a standby that etcd refuses refuses others", PATIENCE, is_closed).await;
     client_as(&etcd.members[0], Some("root"))
         .await
         .auth_disable(Default::default())
@@ -490,7 +490,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
     client_as(&open, None).await;
     open.kill().await;
     open.settings.clear();
-    open.refused(&[]).await.failed(1, &["start it with --follow"]);
+    open.refused(&[]).await.failed(1, &["start it with --standby-of"]);
 
     let mut own = Member::new("own", etcd.dir.path(), &[]);
     own.start();
@@ -499,7 +499,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
         .await
         .failed(1, &["does not follow"]);
     own.kill().await;
-    own.refused(&["--follow", &etcd.members[0].client])
+    own.refused(&["--standby-of", &etcd.members[0].client])
         .await
         .failed(1, &["data of its own"]);
 
@@ -520,7 +520,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_follower_unchanged() {
         etcdutl(Etcd, &Vec::from_iter(line.chain(known.map(String::as_str)))).await;
         start(&mut etcd, 0, Etcd, &[]);
         client_as(&etcd.members[0], None).await;
-        let new = follower("bumped", &etcd, &[]);
+        let new = start_standby("bumped", &etcd, &[]);
         in_contact(&client_as(&new, None).await).await;
         theirs.put("other", "v").await.unwrap();
         let revision = put("after the bump").await;

@@ -6,7 +6,7 @@ use kvorum_client::{Op, Txn, WatchItem, WatchOptions};
 
 use super::super::Program::Etcd;
 use super::super::{add_users, client_as, planned, restore, start, text};
-use super::{check, follower, hashes, in_contact, promote, source, state};
+use super::{check, hashes, in_contact, promote, source, start_standby, state};
 use crate::cluster::{Cluster, PATIENCE};
 use crate::program::{eventually, try_run};
 
@@ -32,7 +32,7 @@ async fn restarts_cost_no_hash_and_a_request_costs_one() {
     let mut etcd = source(1).await;
     let theirs = etcd.members[0].client();
     theirs.put("key", "v").await.unwrap();
-    let mut standby = follower("standby", &etcd, &[]);
+    let mut standby = start_standby("standby", &etcd, &[]);
     let ours = client_as(&standby, None).await;
     let at_start = hashes(&etcd.members[0]).await;
     assert_ne!(at_start, 0);
@@ -76,7 +76,7 @@ async fn restored_source_with_the_same_last_changes_is_found_by_its_term() {
     };
     etcd.members[0].kill().await;
     start_and_write(&mut etcd, "followed").await;
-    let mut standby = follower("standby", &etcd, &[]);
+    let mut standby = start_standby("standby", &etcd, &[]);
     let ours = client_as(&standby, None).await;
     standby.kill().await;
 
@@ -98,7 +98,7 @@ async fn source_that_was_compacted_at_zero_or_at_its_newest_revision_is_promoted
         theirs.put("key", "old").await.unwrap();
         theirs.put("key", "new").await.unwrap();
         theirs.compact(compacted, true).await.unwrap();
-        let standby = follower("standby", &etcd, &[]);
+        let standby = start_standby("standby", &etcd, &[]);
         client_as(&standby, None).await;
         promote(&standby.client, &[]).await;
     }
@@ -110,7 +110,7 @@ async fn deletion_that_a_compaction_hides_from_the_watch_is_not_missed() {
     let etcd = source(1).await;
     let theirs = etcd.members[0].client();
     theirs.put("deleted", "v").await.unwrap();
-    let mut standby = follower("standby", &etcd, &[]);
+    let mut standby = start_standby("standby", &etcd, &[]);
     let ours = client_as(&standby, None).await;
     standby.kill().await;
     theirs
@@ -136,7 +136,7 @@ async fn deletion_that_a_compaction_hides_from_the_watch_is_not_missed() {
 async fn source_near_its_quota_is_refused_or_stays_fenced() {
     let etcd = source_with(&["--quota-backend-bytes=1000000"]).await;
     let theirs = etcd.members[0].client();
-    let standby = follower("standby", &etcd, &[]);
+    let standby = start_standby("standby", &etcd, &[]);
     client_as(&standby, None).await;
     let version = theirs.etcd_status().await.unwrap().version;
     if version.starts_with("3.4.") || version.starts_with("3.5.") {
@@ -158,7 +158,7 @@ async fn standby_above_its_quota_is_not_promoted() {
     let etcd = source(1).await;
     let theirs = etcd.members[0].client();
     theirs.put("key", "v").await.unwrap();
-    let standby = follower("standby", &etcd, &["--quota-bytes=300B"]);
+    let standby = start_standby("standby", &etcd, &["--quota-bytes=300B"]);
     is_refused(&standby.client, "this cluster has reached its quota").await;
     theirs.put("unfenced", "v").await.unwrap();
 }
@@ -168,8 +168,8 @@ async fn standby_above_its_quota_is_not_promoted() {
 async fn promotion_ends_the_linearizable_reads_of_other_standbys_and_old_copies() {
     let etcd = source(1).await;
     etcd.members[0].client().put("key", "old").await.unwrap();
-    let mut first = follower("first", &etcd, &[]);
-    let second = follower("second", &etcd, &[]);
+    let mut first = start_standby("first", &etcd, &[]);
+    let second = start_standby("second", &etcd, &[]);
     let other = client_as(&second, None).await;
     client_as(&first, None).await;
     first.kill().await;
@@ -205,9 +205,9 @@ async fn promotion_ends_the_linearizable_reads_of_other_standbys_and_old_copies(
 #[ignore = "needs the reference: tools/etcd-diff/run"]
 async fn first_member_without_its_disk_founds_no_second_standby() {
     let etcd = source(1).await;
-    let mut first = follower("first", &etcd, &["--open-join"]);
+    let mut first = start_standby("first", &etcd, &["--open-join"]);
     client_as(&first, None).await;
-    let second = follower(
+    let second = start_standby(
         "second",
         &etcd,
         &["--join-through", &first.client, "--serve-when-voter"],
@@ -236,7 +236,7 @@ async fn expired_tokens_are_renewed_for_a_hash() {
     let etcd = source_with(&[&tokens]).await;
     let server = crate::call::Server::connect("etcd", &etcd.endpoints(0)).await;
     add_users(&etcd.members[0]).await;
-    let standby = follower("standby", &etcd, &["--follow-user=root:root"]);
+    let standby = start_standby("standby", &etcd, &["--standby-user=root:root"]);
     client_as(&standby, Some("root")).await;
     let idle = client_as(&etcd.members[0], Some("root")).await;
 
@@ -258,7 +258,7 @@ async fn backlog_arrives_in_fragments_of_whole_revisions() {
     const REVISIONS: usize = 8;
     let etcd = source(1).await;
     let theirs = etcd.members[0].client();
-    let mut standby = follower("standby", &etcd, &[]);
+    let mut standby = start_standby("standby", &etcd, &[]);
     client_as(&standby, None).await;
     standby.kill().await;
     // A fragment holds five or seven of these values, so it ends within a revision.
@@ -300,7 +300,7 @@ async fn fence_outlasts_a_restart_of_a_source_that_replays_a_disarmed_nospace() 
     };
     theirs.raise_alarm(full).await.unwrap();
     theirs.disarm(full).await.unwrap();
-    let standby = follower("standby", &etcd, &[]);
+    let standby = start_standby("standby", &etcd, &[]);
     promote(&standby.client, &[]).await;
     etcd.members[0].terminate();
     etcd.members[0].end(PATIENCE).await;
