@@ -5,6 +5,7 @@ pub mod context;
 pub mod methods;
 pub mod received;
 pub mod routes;
+pub mod rpc;
 pub mod service;
 pub mod streamed;
 pub mod unary;

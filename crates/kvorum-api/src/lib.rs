@@ -7,32 +7,16 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod activity;
-mod admin;
+pub mod admin;
 pub mod audit;
-mod auth;
+pub mod auth;
 mod blocking;
-mod grpc;
+pub mod core;
+pub mod grpc;
 pub mod memory;
 pub mod metrics;
-mod released;
-mod replica;
-pub mod shared;
+pub mod released;
+pub mod replica;
 pub mod time;
 
-pub use admin::{etcd_ids, member_list, names};
-use auth::tokens;
-pub use auth::{jwt, passwords};
-pub use grpc::{answering, context, methods, received, routes, service, streamed, unary};
-pub use join_token::JoinToken;
-pub use kvorum_options as options;
-pub use kvorum_options::join_token;
-pub use memory::{budget, write_budget};
-pub use options::backup as backup_options;
-pub use options::etcd as etcd_options;
-pub use options::formation as formation_options;
-pub use options::{Address, CompatOptions, InitialMember, OptionsError};
-#[allow(deprecated)]
-pub use options::{Founder, ServeOptions, SurfaceOptions};
-pub use replica::{errors, handle, local, mailbox, pending, watching};
-pub use shared::access::{list, reads};
-pub use shared::{Core, access, delegation, joining, operations};
+pub use released::paths::*;

@@ -7,7 +7,7 @@
 //! | long answers of JSON streams, each of which is one HTTP chunk | half of that | streams wait |
 //! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
 //! | requests in progress, beyond the first few of a connection | three quarters of that | requests are refused |
-//! | request bodies and writes; the callers' copies of them | `write-bytes-max` ([`crate::write_budget`]), each | writes are refused |
+//! | request bodies and writes; the callers' copies of them | `write-bytes-max` ([`crate::memory::write_budget`]), each | writes are refused |
 //! | connections | `connections-max` | idle connections are closed |
 //!
 //! The defaults of the three settings follow `memory-budget`. While memory is short, a response that holds some of it
@@ -26,7 +26,7 @@ use tonic::body::Body;
 
 pub(crate) use self::sending::Holders;
 pub use self::sending::{PIECE_BYTES, WholeFrames};
-use crate::budget::{Budget, Reserved};
+use crate::memory::budget::{Budget, Reserved};
 
 /// Memory of a request in progress: its task, its state in the HTTP library, and one piece of its response.
 const CALL_BYTES: usize = 8 * 1024;
@@ -97,7 +97,7 @@ impl ClientMemory {
         Some(admitted)
     }
 
-    /// Counts the body of a response until it is sent. [`crate::routes`] does this for all responses; call it only for
+    /// Counts the body of a response until it is sent. [`crate::grpc::routes`] does this for all responses; call it only for
     /// data that leaves in another way, such as through a websocket.
     pub fn send(&self, response: Response<Body>) -> Response<Body> {
         sending::counted(self, response, None)

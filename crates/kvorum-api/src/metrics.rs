@@ -27,10 +27,10 @@ pub use self::clients::ClientRequests;
 pub use self::peers::{PeerMetrics, Peers, Transfers};
 pub use self::watch_sends::{WatchSend, WatchSends};
 use crate::activity::Activity;
-use crate::handle::ReplicaHandle;
-use crate::methods::{METHODS, Shape};
+use crate::grpc::rpc::{Rpc, RpcLabels};
 #[allow(deprecated)]
-pub use crate::released::PeerFigures;
+pub use crate::released::{PeerFigures, method::Method};
+use crate::replica::handle::ReplicaHandle;
 
 /// A histogram of lease TTLs. As in etcd, the upper bounds of the buckets are powers of two, from 1 s to 2²³ s (97
 /// days).
@@ -54,96 +54,6 @@ impl LeaseTtls {
         self.buckets.each_ref().map(Counter::get)
     }
 }
-
-/// The gRPC methods that are counted separately.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum Method {
-    Range,
-    RangeStream,
-    Put,
-    DeleteRange,
-    Txn,
-    Compact,
-    Watch,
-    LeaseGrant,
-    LeaseRevoke,
-    LeaseKeepAlive,
-    LeaseTimeToLive,
-    LeaseLeases,
-    Status,
-    Alarm,
-    Defragment,
-    Hash,
-    HashKv,
-    Snapshot,
-    MoveLeader,
-    Downgrade,
-    MemberList,
-    MemberAdd,
-    MemberRemove,
-    MemberUpdate,
-    MemberPromote,
-    Lock,
-    Unlock,
-    Campaign,
-    Proclaim,
-    Leader,
-    Observe,
-    Resign,
-    AuthEnable,
-    AuthDisable,
-    AuthStatus,
-    Authenticate,
-    UserAdd,
-    UserGet,
-    UserList,
-    UserDelete,
-    UserChangePassword,
-    UserGrantRole,
-    UserRevokeRole,
-    RoleAdd,
-    RoleGet,
-    RoleList,
-    RoleDelete,
-    RoleGrantPermission,
-    RoleRevokePermission,
-    KvPut,
-    KvGet,
-    KvDelete,
-    KvStatus,
-    RaftKvGet,
-    RaftKvSet,
-    RaftKvDel,
-    RaftKvInfo,
-    Kvorum,
-    KvorumExport,
-    HealthCheck,
-    HealthWatch,
-}
-
-impl Method {
-    const COUNT: usize = Method::HealthWatch as usize + 1;
-
-    /// The service, the name and the type of each method, in the order of the variants.
-    fn labels() -> &'static [Labels; Method::COUNT] {
-        static LABELS: LazyLock<[Labels; Method::COUNT]> = LazyLock::new(|| {
-            std::array::from_fn(|number| {
-                let mut rows = METHODS.iter().filter(|row| row.metric as usize == number);
-                let row = rows.next().expect("each metric has a method");
-                let kind = match row.shape {
-                    Shape::Unary => "unary",
-                    Shape::ServerStream => "server_stream",
-                    Shape::Bidirectional => "bidi_stream",
-                };
-                (row.service, rows.next().map_or(row.name, |_| "*"), kind)
-            })
-        });
-        &LABELS
-    }
-}
-
-type Labels = (&'static str, &'static str, &'static str);
 
 const CODES: [&str; 17] = [
     "OK",
@@ -180,9 +90,9 @@ struct MethodMetrics {
     durations: [Histogram; 2],
 }
 
-/// The metrics of each method, in the order of the variants of [`Method`].
+/// The metrics of each method, by [`Rpc::index`].
 #[derive(Debug)]
-struct PerMethod([MethodMetrics; Method::COUNT]);
+struct PerMethod([MethodMetrics; Rpc::COUNT]);
 
 impl Default for PerMethod {
     fn default() -> Self {
@@ -199,7 +109,7 @@ pub const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
 /// happens, for example, when the client disconnects.
 pub struct Call<'a> {
     metrics: &'a Metrics,
-    method: Method,
+    method: Rpc,
     started: Instant,
     is_over: bool,
 }
@@ -211,7 +121,7 @@ impl Call<'_> {
         result
     }
 
-    pub(crate) fn method(&self) -> Method {
+    pub(crate) fn method(&self) -> Rpc {
         self.method
     }
 
@@ -345,8 +255,9 @@ impl Metrics {
 
     /// Counts a call that starts now.
     #[allow(clippy::disallowed_methods)] // metrics may read the clock: no replicated state depends on them
-    pub fn begin(&self, method: Method) -> Call<'_> {
-        self.methods.0[method as usize].started.add_one();
+    pub fn begin(&self, method: impl Into<Rpc>) -> Call<'_> {
+        let method = method.into();
+        self.methods.0[method.index()].started.add_one();
         Call {
             metrics: self,
             method,
@@ -356,8 +267,8 @@ impl Metrics {
     }
 
     /// Counts a call that ends now with this code.
-    pub(crate) fn finish(&self, method: Method, started: Instant, code: Code) {
-        let metrics = &self.methods.0[method as usize];
+    pub(crate) fn finish(&self, method: Rpc, started: Instant, code: Code) {
+        let metrics = &self.methods.0[method.index()];
         metrics.handled[code as usize].add_one();
         let took = started.elapsed();
         metrics.durations[usize::from(code == Code::Ok)].observe(took);
@@ -375,13 +286,13 @@ impl Metrics {
     }
 
     /// Counts a message received on a stream.
-    pub fn message_in(&self, method: Method) {
-        self.methods.0[method as usize].received.add_one();
+    pub fn message_in(&self, method: impl Into<Rpc>) {
+        self.methods.0[method.into().index()].received.add_one();
     }
 
     /// Counts a message sent on a stream.
-    pub fn message_out(&self, method: Method) {
-        self.methods.0[method as usize].sent.add_one();
+    pub fn message_out(&self, method: impl Into<Rpc>) {
+        self.methods.0[method.into().index()].sent.add_one();
     }
 
     /// The histograms of watch responses. `None` unless durations of RPCs are reported ([`Detail::rpc_durations`]).
@@ -455,8 +366,12 @@ impl Metrics {
     }
 
     fn render_calls(&self, page: &mut Exposition) {
-        let rows = || Method::labels().iter().zip(&self.methods.0);
-        let labels = |&(service, method, kind): &Labels| {
+        let rows = || Rpc::all_labels().zip(&self.methods.0);
+        let labels = |&RpcLabels {
+                          service,
+                          method,
+                          kind,
+                      }: &RpcLabels| {
             [
                 ("grpc_method", method),
                 ("grpc_service", service),
@@ -465,7 +380,7 @@ impl Metrics {
         };
         let mut family = page.counter("grpc_server_started_total", "RPCs started on the server.");
         for (name, metrics) in rows() {
-            family.sample(&labels(name), metrics.started.get());
+            family.sample(&labels(&name), metrics.started.get());
         }
         let mut family = page.counter(
             "grpc_server_handled_total",
@@ -477,7 +392,7 @@ impl Metrics {
                 .zip(&metrics.handled)
                 .filter(|(_, count)| count.get() > 0)
             {
-                let [method, service, kind] = labels(name);
+                let [method, service, kind] = labels(&name);
                 family.sample(&[("grpc_code", code), method, service, kind], count.get());
             }
         }
@@ -487,27 +402,27 @@ impl Metrics {
         );
         for (name, metrics) in rows() {
             // `received` counts only streamed requests. If a method takes a single request, count one per call.
-            let calls = if name.2 == "bidi_stream" {
+            let calls = if name.kind == "bidi_stream" {
                 0
             } else {
                 metrics.started.get()
             };
-            family.sample(&labels(name), calls + metrics.received.get());
+            family.sample(&labels(&name), calls + metrics.received.get());
         }
         let mut family = page.counter("grpc_server_msg_sent_total", "RPC messages sent by the server.");
         for (name, metrics) in rows() {
-            let answers = if name.2 == "unary" {
+            let answers = if name.kind == "unary" {
                 metrics.handled[0].get()
             } else {
                 0
             };
-            family.sample(&labels(name), answers + metrics.sent.get());
+            family.sample(&labels(&name), answers + metrics.sent.get());
         }
         if self.detail.rpc_durations {
             let mut family =
                 page.histogram("grpc_server_handling_seconds", "Duration of RPCs on the server.");
             for (name, metrics) in rows().filter(|(_, metrics)| metrics.started.get() > 0) {
-                family.histograms(&labels(name), Bounds::Calls, &metrics.durations);
+                family.histograms(&labels(&name), Bounds::Calls, &metrics.durations);
             }
         }
         let mut family = page.histogram("kvorum_rest_handling_seconds", "Duration of REST requests.");

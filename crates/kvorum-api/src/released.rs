@@ -1,23 +1,35 @@
 //! Released names that the program no longer uses. Each keeps working at its old path.
 
+#![allow(deprecated)]
+
+mod core;
+mod core_methods;
+pub mod joining;
+pub(crate) mod method;
+pub mod operations;
+pub(crate) mod paths;
+pub(crate) mod slots;
+
+pub use self::core::Lent;
+
 use std::time::Instant;
 
 use kvorum_model::{Caller, Command, CommandLimits, KeyRange, RangeRequest, Revision, Secret, SessionRef};
 use kvorum_mvcc::Applied;
 use tonic::Status;
 
-use crate::budget::Held;
-use crate::context::Context;
-use crate::handle::{ReplicaHandle, ReplicaPort, StoreMetrics, WriteError};
-use crate::local::{AtRevision, StateSummary};
+use crate::auth::passwords::Passwords;
+use crate::core::Core;
+use crate::core::access::reads::{self, Answered, Reads};
+use crate::grpc::context::Context;
+use crate::memory::budget::Held;
 use crate::metrics::PeerMetrics;
-use crate::passwords::Passwords;
-use crate::reads::{self, Answered, Reads};
-use crate::shared::Core;
+use crate::replica::handle::{ReplicaHandle, ReplicaPort, StoreMetrics, WriteError};
+use crate::replica::local::{AtRevision, StateSummary};
 
 /// The former name of `HttpCall`.
 #[deprecated = "use `HttpCall`"]
-pub use crate::routes::HttpCall as Asked;
+pub use crate::grpc::routes::HttpCall as Asked;
 
 /// The former name of [`PeerMetrics`].
 #[deprecated = "use `PeerMetrics`"]
@@ -43,35 +55,6 @@ impl Passwords {
     }
 }
 
-impl Core {
-    /// Like [`Core::range`].
-    #[deprecated = "use `read`"]
-    pub async fn list(
-        &self,
-        context: &Context,
-        request: RangeRequest,
-        _measure: kvorum_mvcc::Measure,
-    ) -> Result<Answered<reads::Listed>, Status> {
-        let Answered { seen, held } = self.range(context, request).await?;
-        Ok(Answered {
-            seen: seen.map(reads::Listed::Read),
-            held,
-        })
-    }
-
-    /// Counts the keys of a range at a revision.
-    #[deprecated = "use `read`"]
-    pub async fn count(&self, context: &Context, range: KeyRange, at: Revision) -> Result<i64, Status> {
-        let request = RangeRequest {
-            range,
-            revision: at,
-            count_only: true,
-            ..RangeRequest::default()
-        };
-        Ok(self.range(context, request).await?.seen.answer.count)
-    }
-}
-
 impl Reads {
     /// Reserves memory for reading ahead of a client; `None` if other answers may need it.
     #[deprecated = "`Core::read` reads ahead by itself"]
@@ -90,6 +73,12 @@ impl ReplicaPort {
 }
 
 impl ReplicaHandle {
+    /// The former name of [`Self::refuse_as_standby`].
+    #[deprecated = "use `refuse_as_standby`"]
+    pub async fn refuse_as_follower(&self, deadline: Instant) -> Result<(), Status> {
+        self.refuse_as_standby(deadline).await
+    }
+
     /// The former name of [`Self::store_metrics`].
     #[deprecated = "use `store_metrics`"]
     pub fn figures(&self) -> StoreMetrics {

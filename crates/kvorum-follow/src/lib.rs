@@ -27,13 +27,14 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use kvorum_api::handle::ReplicaHandle;
+use kvorum_api::core::standby::AskSource;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::follow::Phase;
 
 use self::log::Log;
 use self::notes::SourceNotes;
 #[allow(deprecated)]
-pub use self::released::FollowOptions;
+pub use self::released::{FollowOptions, run};
 use self::session::Session;
 use self::source::Etcd;
 pub use self::source::SourceOptions;
@@ -65,42 +66,64 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Does a member's work in a standby. Returns `Ok` once the cluster is promoted. Temporary files, and one that saves a hash after a restart, go
-/// to `scratch`.
-///
-/// # Errors
-/// The options are invalid, or the cluster has never been a standby.
-pub async fn run(handle: ReplicaHandle, options: &SourceOptions, scratch: &Path) -> Result<(), String> {
-    let etcd = Etcd::new(options, &options.endpoints)?;
-    serve_reads(&handle, etcd.clone());
-    while handle.read_barrier(handle.deadline(None)).await.is_err() {
-        tokio::time::sleep(PAUSE).await;
-    }
-    let notes = SourceNotes::open(scratch);
-    tokio::select! {
-        ended = run_sessions(&handle, options, &notes, scratch) => ended,
-        never = note_positions(&handle, &etcd, &notes) => match never {},
-    }
+/// A member's part in a standby.
+pub struct Standby {
+    handle: ReplicaHandle,
+    options: SourceOptions,
+    etcd: Etcd,
 }
 
-/// Lets linearizable reads ask the source for its revision.
-fn serve_reads(handle: &ReplicaHandle, etcd: Etcd) {
-    let state = handle.state().clone();
-    handle.set_source(Box::new(move |following, revision| {
-        let etcd = etcd.clone();
-        let cluster = following.source;
-        let id = log::standby_id(&*state);
-        // The next promotion may begin during the read.
-        let attempts = following.attempts.saturating_add(1);
-        Box::pin(async move {
-            let sighting = etcd
-                .look(cluster, revision)
-                .await
-                .map_err(|failure| failure.to_string())?;
-            promotion::check_fences(id, attempts, &sighting.fences).map_err(|failure| failure.to_string())?;
-            Ok(sighting.revision)
+impl Standby {
+    /// Does not call the source yet.
+    ///
+    /// # Errors
+    /// The options are invalid.
+    pub fn new(handle: ReplicaHandle, options: SourceOptions) -> Result<Standby, String> {
+        let etcd = Etcd::new(&options, &options.endpoints)?;
+        Ok(Standby {
+            handle,
+            options,
+            etcd,
         })
-    }));
+    }
+
+    /// Returns `Ok` once the cluster is promoted. Temporary files, and one that saves a hash after a restart, go to `scratch`.
+    ///
+    /// # Errors
+    /// The cluster has never been a standby.
+    pub async fn run(&self, scratch: &Path) -> Result<(), String> {
+        let handle = &self.handle;
+        while handle.read_barrier(handle.deadline(None)).await.is_err() {
+            tokio::time::sleep(PAUSE).await;
+        }
+        let notes = SourceNotes::open(scratch);
+        tokio::select! {
+                ended = run_sessions(handle, &self.options, &notes, scratch) => ended,
+                never = note_positions(handle, &self.etcd, &notes) => match never {},
+        }
+    }
+
+    /// The way on which linearizable reads ask the source for its revision.
+    pub fn source(&self) -> AskSource {
+        let state = self.handle.state().clone();
+        let etcd = self.etcd.clone();
+        Box::new(move |following, revision| {
+            let etcd = etcd.clone();
+            let cluster = following.source;
+            let id = log::standby_id(&*state);
+            // The next promotion may begin during the read.
+            let attempts = following.attempts.saturating_add(1);
+            Box::pin(async move {
+                let sighting = etcd
+                    .look(cluster, revision)
+                    .await
+                    .map_err(|failure| failure.to_string())?;
+                promotion::check_fences(id, attempts, &sighting.fences)
+                    .map_err(|failure| failure.to_string())?;
+                Ok(sighting.revision)
+            })
+        })
+    }
 }
 
 /// Notes the source's position while a leader vouches for its history, so that this member needs no hash when it is elected.

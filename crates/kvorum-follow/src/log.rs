@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kvorum_api::handle::ReplicaHandle;
-use kvorum_api::local::LocalState;
+use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_api::replica::local::LocalState;
 use kvorum_mvcc::follow::{Following, Step};
 use tokio::sync::Mutex;
 

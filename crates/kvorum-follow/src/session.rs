@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use kvorum_api::local::{LocalState, StateError};
+use kvorum_api::replica::local::{LocalState, StateError};
 use kvorum_client::WatchItem;
 use kvorum_client::proto::mvcc;
 use kvorum_model::{Event, EventKind, KeyValue, Revision};

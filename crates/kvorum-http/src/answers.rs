@@ -3,8 +3,8 @@
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
-use kvorum_api::handle::{ReadError, WriteError};
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::replica::handle::{ReadError, WriteError};
 use kvorum_proto::{OUTCOME, Outcome, status_of};
 use serde::Serialize;
 use tonic::body::Body;

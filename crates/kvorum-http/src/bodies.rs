@@ -5,9 +5,9 @@ use std::time::Duration;
 use http::Request;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use kvorum_api::context::Context;
-use kvorum_api::shared::{Core, WIRE_OVERHEAD_BYTES};
-use kvorum_api::write_budget::Arriving;
+use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
+use kvorum_api::grpc::context::Context;
+use kvorum_api::memory::write_budget::Arriving;
 use kvorum_proto::Outcome;
 use tonic::Status;
 

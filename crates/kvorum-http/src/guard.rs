@@ -8,7 +8,7 @@
 use http::Request;
 use http::header::HOST;
 use hyper::body::Incoming;
-use kvorum_api::routes::{Answering, HttpCall, Rest};
+use kvorum_api::grpc::routes::{Answering, HttpCall, Rest};
 use kvorum_port::Secured;
 use kvorum_port::plain;
 

@@ -12,4 +12,5 @@ pub mod console;
 pub mod gateway;
 pub mod guard;
 mod hosts;
+mod released;
 pub mod rest;

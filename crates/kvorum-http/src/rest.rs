@@ -14,11 +14,11 @@ use std::sync::Arc;
 use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE, HOST};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use kvorum_api::access::reads::blocking;
-use kvorum_api::context::timeout_of;
-use kvorum_api::names::storage_version;
-use kvorum_api::routes::{Answering, HttpCall, Rest, Services};
-use kvorum_api::shared::Core;
+use kvorum_api::admin::names::storage_version;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::reads::blocking;
+use kvorum_api::grpc::context::timeout_of;
+use kvorum_api::grpc::routes::{Answering, HttpCall, Rest, Services};
 use kvorum_node::Readiness;
 use kvorum_port::plain;
 use kvorum_proto::Outcome;
@@ -49,8 +49,8 @@ struct Inner {
 
 impl RestApi {
     /// Creates the API. The JSON gateway calls `services`.
-    pub fn new(core: Core, services: Services) -> Self {
-        let gateway = Gateway::new(core.clone(), services);
+    pub fn of(core: Core, services: Services) -> Self {
+        let gateway = Gateway::of(core.clone(), services);
         RestApi(Arc::new(Inner { core, gateway }))
     }
 }
@@ -82,7 +82,10 @@ pub(crate) const OPENAPI: &str = include_str!("rest/openapi.json");
 async fn route(inner: &Inner, request: Request<Incoming>) -> Response<Body> {
     let core = &inner.core;
     let path = request.uri().path().to_owned();
-    if core.surfaces.health_as_etcd && request.method() == Method::OPTIONS && !cors::is_preflight(&request) {
+    if core.options.surfaces.health_as_etcd
+        && request.method() == Method::OPTIONS
+        && !cors::is_preflight(&request)
+    {
         // As in etcd, OPTIONS succeeds for any path, so that HAProxy's default health check (`OPTIONS /`) passes.
         return plain(200, "");
     }
@@ -103,7 +106,12 @@ async fn route(inner: &Inner, request: Request<Incoming>) -> Response<Body> {
         let status = core.handle.status();
         let members = status.cluster.members.values();
         let urls = members.flat_map(|record| record.client_urls.iter().map(String::as_str));
-        cors::caller(request.headers(), host(&request), &core.surfaces.cors, urls)
+        cors::caller(
+            request.headers(),
+            host(&request),
+            &core.options.surfaces.cors,
+            urls,
+        )
     };
     // Treat a websocket handshake as a write: it is a GET request, but the websocket can then carry writes.
     let is_safe = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS)
@@ -131,7 +139,8 @@ async fn route(inner: &Inner, request: Request<Incoming>) -> Response<Body> {
         _ if endpoint == Endpoint::Gateway => inner.gateway.answer(&path, request).await,
         Some(parameter) => answer(core, endpoint, parameter, request).await,
         None => {
-            let in_text = core.surfaces.errors_as_text || endpoint.answers_in_text() || endpoint.is_of_etcd();
+            let in_text =
+                core.options.surfaces.errors_as_text || endpoint.answers_in_text() || endpoint.is_of_etcd();
             discard_body(request).await;
             not_allowed(&table::methods(&path), in_text)
         }
@@ -157,7 +166,7 @@ fn host(request: &Request<Incoming>) -> Option<&str> {
 /// Handles a path outside the API: serves the console, or returns "not found".
 fn page(core: &Core, request: &Request<Incoming>, path: &str) -> Response<Body> {
     console::answer(&core.handle, request.method(), path, host(request)).unwrap_or_else(|| {
-        match core.surfaces.errors_as_text {
+        match core.options.surfaces.errors_as_text {
             true => dist_kv::no_such_page(),
             false => error_response(Status::not_found("Not Found").into()),
         }
@@ -210,9 +219,9 @@ async fn answer(
 }
 
 fn version(core: &Core) -> serde_json::Value {
-    let storage = storage_version(core.etcd_version);
+    let storage = storage_version(&core.options.etcd.version);
     json!({
-        "etcdserver": core.etcd_version,
+        "etcdserver": &core.options.etcd.version,
         "etcdcluster": storage,
         "storage": storage,
         "kvorum": env!("CARGO_PKG_VERSION"),
@@ -249,7 +258,10 @@ async fn metrics(core: &Core) -> Response<Body> {
     let render = move || {
         let mut memory = kvorum_api::metrics::Exposition::default();
         shared.reads.memory().render(&mut memory);
-        shared.metrics.render(&shared.handle, shared.etcd_version) + &memory.into_text()
+        shared
+            .metrics
+            .render(&shared.handle, &shared.options.etcd.version)
+            + &memory.into_text()
     };
     let page = match blocking(render).await {
         Ok(page) => page,

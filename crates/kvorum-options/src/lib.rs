@@ -1,6 +1,6 @@
 //! The options of a member, as one tree of plain data. This crate does not read the command line, the environment or files.
 //!
-//! What version 0.3.0 exported as `kvorum_api::options` keeps working. Newer items are internal to kvorum, and may change,
+//! What version 0.3.0 exported as `kvorum_options` keeps working. Newer items are internal to kvorum, and may change,
 //! unless `kvorum-server` offers them.
 //!
 //! `kvorum-settings` merges defaults, a file, the environment and flags into one [`MemberOptions`], and reports the source of

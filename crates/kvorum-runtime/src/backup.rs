@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kvorum_api::activity::{BackupReport, now_ms};
-use kvorum_api::handle::ReplicaHandle;
 use kvorum_api::metrics::Metrics;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_backup::{Frames, Key, Location, Member, Options, Point, Standing, Writer};
 use kvorum_mvcc::{LsmStore, ReadView, Reader, StoreError};
 use kvorum_node::LogReader;
@@ -46,9 +46,19 @@ pub(crate) struct Backed {
     pub(crate) runtime: Handle,
 }
 
+/// The backup runs for as long as this lives.
+pub(crate) struct RunningBackup(BackupReport);
+
+impl RunningBackup {
+    /// The report does not keep the backup running: a connection that holds it may outlive the member.
+    pub(crate) fn report(&self) -> BackupReport {
+        let running = Arc::downgrade(&self.0);
+        Arc::new(move || running.upgrade().map(|report| report()).unwrap_or_default())
+    }
+}
+
 impl Backed {
-    /// The backup runs for as long as the result lives.
-    pub(crate) fn start(self, options: Options, metrics: &Metrics) -> Result<BackupReport, StartError> {
+    pub(crate) fn start(self, options: Options, metrics: &Metrics) -> Result<RunningBackup, StartError> {
         // Until the head is read, all entries may be needed.
         self.keep_log(0);
         let (location, is_encrypted) = (options.location.to_string(), options.key.is_some());
@@ -81,7 +91,7 @@ impl Backed {
             page.gauge("kvorum_backup_failing", "Whether this member cannot read or write the backup.")
                 .sample(&[], u64::from(!status.error.is_empty()));
         });
-        Ok(report)
+        Ok(RunningBackup(report))
     }
 }
 

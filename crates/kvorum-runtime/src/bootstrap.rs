@@ -161,9 +161,9 @@ impl Bootstrap<'_> {
             calls: context.calls.clone(),
             sockets: context.take_peer_sockets(),
             adoption: adoption::outcome(self.options),
+            wanted: self.discovery.map(|discovery| discovery.wanted().into()),
         };
-        let wanted = self.discovery.map(Discovery::wanted);
-        let member = Member::start(self.options, context.runtime, directory, peers, wanted)?;
+        let member = Member::start(self.options, context.runtime, directory, peers)?;
         // A new member has the directory of its log only now.
         fence(self.options);
         Ok(member)

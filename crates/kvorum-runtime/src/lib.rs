@@ -36,13 +36,13 @@ pub use ending::{End, ServeError, StartError};
 #[allow(deprecated)]
 pub use kvorum_follow::FollowOptions;
 pub use kvorum_options::etcd::ETCD_VERSION;
-pub use member::MakeRoutes;
+pub use member::BuildRoutes;
 pub use member::availability::Availability;
 #[allow(deprecated)]
 pub use released::{
-    BackupSource, Extensions, Past, Rescued, RestoreError, choose_data_dir, force_new_cluster, inspect,
-    inspect_from, open_backup, restore, restore_from, restore_member, run, run_and_report, run_extended,
-    save_directory,
+    BackupSource, Extensions, MakeRoutes, Past, Rescued, RestoreError, choose_data_dir, force_new_cluster,
+    inspect, inspect_from, open_backup, restore, restore_from, restore_member, run, run_and_report,
+    run_extended, save_directory,
 };
 pub use serve::{Observer, run_member};
 pub use threads::standby::check_standby;

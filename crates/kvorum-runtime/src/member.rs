@@ -12,18 +12,20 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use kvorum_api::access::reads::Reads;
+use kvorum_api::activity::Reporter;
 use kvorum_api::audit::Audit;
-use kvorum_api::budget::Budget;
-use kvorum_api::handle::{ReplicaHandle, ReplicaPort};
-use kvorum_api::jwt::Jwt;
+use kvorum_api::auth::jwt::Jwt;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::reads::Reads;
+use kvorum_api::grpc::routes::{Routes, RoutesBuilder};
+use kvorum_api::memory::budget::Budget;
+use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::Metrics;
-use kvorum_api::operations::{MemberIds, Operations};
-use kvorum_api::routes::{Routes, RoutesBuilder};
-use kvorum_api::shared::Core;
-use kvorum_api::watching::WatchHandle;
-use kvorum_api::write_budget::WriteBudget;
+use kvorum_api::replica::handle::{ReplicaHandle, ReplicaPort};
+use kvorum_api::replica::watching::WatchHandle;
+use kvorum_follow::Standby;
 use kvorum_mvcc::StoreError;
+use kvorum_node::discovery::Wanted;
 use kvorum_node::{AdminError, AdminRequest, Input};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
@@ -32,11 +34,13 @@ use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
 pub(crate) use self::start::PeerSetup;
+use crate::backup::RunningBackup;
 use crate::directory::identity::initial_members_by_id;
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::listeners::ClientListener;
 use crate::peers::PeerNet;
+use crate::peers::requests::PeerRequests;
 use crate::peers::service::{self as peer_service, PeerService};
 use crate::threads::apply::ApplyWork;
 use crate::threads::inbox::InputSender;
@@ -48,7 +52,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(10);
 
 /// Builds the routes of a client socket. [`Serves`] selects which services are added to the builder.
-pub type MakeRoutes = fn(RoutesBuilder, &Core, &WatchHandle, Serves) -> Routes;
+pub type BuildRoutes<'a> = &'a dyn Fn(RoutesBuilder, &Core, Serves) -> Routes;
 
 /// A running member. [`Self::open_client_port`] opens its client ports.
 pub(super) struct Member {
@@ -56,6 +60,10 @@ pub(super) struct Member {
     pub(super) port: ReplicaPort,
     net: PeerNet,
     watch: WatchHandle,
+    wanted: Option<Arc<Wanted>>,
+    pub(super) standby: Option<Arc<Standby>>,
+    backup: Option<RunningBackup>,
+    reporter: Arc<Reporter>,
     metrics: Arc<Metrics>,
     writes: WriteBudget,
     ended: watch::Receiver<Option<End>>,
@@ -83,40 +91,39 @@ impl Member {
             let audit = audit.clone();
             move |page| audit.render(page)
         });
+        let apply_work = self.apply_work.clone();
         Core {
+            options: Arc::new(options.clone()),
             handle: self.handle.clone(),
             reads: Reads::new(self.handle.clone(), Budget::new(options.range_bytes_max)),
             writes: self.writes.clone(),
+            watch: self.watch.clone(),
+            peers: Arc::new(PeerRequests::new(self.net.clone())),
+            peers_speak_tls: options.peer_tls.is_on(),
+            initial_members: Arc::new(initial_members_by_id(options)),
+            wanted: self.wanted.clone(),
+            backup: self.reporter.backup.clone(),
+            source: self.standby.as_ref().map(|standby| Arc::new(standby.source())),
+            defragment: Arc::new(move || Box::pin(defragmented(apply_work.clone()))),
+            jwt,
+            reporter: self.reporter.clone(),
             metrics: self.metrics.clone(),
-            phase: self.phase.subscribe(),
-            // Leaked on purpose: it is one short string per process.
-            etcd_version: options.etcd.version.clone().leak(),
-            started: Instant::now(),
-            surfaces: Arc::new(options.surfaces.clone()),
-            forward_join: {
-                let net = self.net.clone();
-                Arc::new(move |leader, request| {
-                    let net = net.clone();
-                    Box::pin(async move { net.forward_join(leader, request).await })
-                })
-            },
-            operations: self.operations(options, jwt),
             audit,
+            phase: self.phase.subscribe(),
         }
     }
 
     pub(super) fn open_client_port(
         &self,
         core: &Core,
-        options: &MemberOptions,
         listeners: Vec<ClientListener>,
         workers: usize,
-        make_routes: MakeRoutes,
+        make_routes: BuildRoutes<'_>,
     ) -> Result<HttpServer, ServeError> {
+        let options = &core.options;
         let with_peers = peer_service::routes(&self.peer_service);
-        let shared = make_routes(with_peers, core, &self.watch, Serves::All);
-        let tables =
-            Serves::ALL.map(|serves| make_routes(RoutesBuilder::default(), core, &self.watch, serves));
+        let shared = make_routes(with_peers, core, Serves::All);
+        let tables = Serves::ALL.map(|serves| make_routes(RoutesBuilder::default(), core, serves));
         let listeners = listeners.into_iter().map(|listener| {
             let routes = match listener.is_shared {
                 true => &shared,
@@ -220,41 +227,6 @@ impl Member {
         }
     }
 
-    fn operations(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>) -> Operations {
-        let (net, work) = (self.net.clone(), Mutex::new(self.apply_work.clone()));
-        let peers = self.net.clone();
-        Operations {
-            forward_write: {
-                let net = self.net.clone();
-                Arc::new(move |leader, request| {
-                    let net = net.clone();
-                    Box::pin(async move { net.forward_write(leader, request).await })
-                })
-            },
-            describe_peers: Arc::new(move || peers.describe_peers()),
-            forward_change: Arc::new(move |leader, request| {
-                let net = net.clone();
-                Box::pin(async move { net.forward_change(leader, request).await })
-            }),
-            defragment: Arc::new(move || {
-                let work = work.lock().expect("no panic while held").clone();
-                Box::pin(defragmented(work))
-            }),
-            quota: options.quota,
-            learners_max: options.etcd.learners_max,
-            strict_reconfiguration: options.etcd.strict_reconfiguration,
-            ids: match options.etcd.identity {
-                Some(_) => MemberIds::Etcd,
-                None => MemberIds::Counted,
-            },
-            founders: initial_members_by_id(options),
-            hosts: options.etcd.hosts.clone(),
-            gateway: options.etcd.gateway,
-            peers_speak_tls: options.peer_tls.is_on(),
-            jwt,
-        }
-    }
-
     /// Waits until the member cannot continue, for example after its removal or a fatal error. Returns the reason.
     pub(super) async fn ended(&self) -> End {
         let mut ended = self.ended.clone();
@@ -290,7 +262,7 @@ impl Member {
 
     /// Stops the threads, and waits up to [`STOP_TIMEOUT`] for them.
     pub(super) fn stop(mut self) {
-        self.metrics.activity().set_surroundings(Default::default());
+        drop(self.backup);
         self.port.pending().close();
         self.stop.store(true, Ordering::Release);
         (self.inbox)(Input::Tick);

@@ -21,7 +21,7 @@ pub(crate) mod lanes;
 pub(crate) mod membership_check;
 pub(crate) mod outage_log;
 pub(crate) mod refusals;
-pub(crate) mod reports;
+pub(crate) mod requests;
 pub(crate) mod roster;
 pub(crate) mod service;
 pub(crate) mod snapshots;
@@ -30,8 +30,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
-use kvorum_api::handle::ReplicaHandle;
 use kvorum_api::metrics::{Metrics, PeerMetrics};
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::ClusterState;
 use kvorum_node::peers::{Dialer, Hello, Links, REMOVED_PEER_GRACE, Rejection, are_same_addresses};
 use kvorum_node::{Input, Lane, PeerBody, PeerMessage};

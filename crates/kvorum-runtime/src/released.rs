@@ -2,15 +2,20 @@
 
 #![allow(deprecated)]
 
+use std::cell::OnceCell;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
+use kvorum_api::grpc::routes::{Routes, RoutesBuilder};
+use kvorum_api::released::Lent;
+use kvorum_api::replica::watching::WatchHandle;
 use kvorum_backup::{Archive, Point};
 use kvorum_follow::FollowOptions;
 use kvorum_model::{KeyRange, KeyValue, Revision};
 use kvorum_mvcc::{Page, SnapshotError, StoreError};
 use kvorum_options::backup::{BackupMoment, BackupOptions};
+use kvorum_options::etcd::Serves;
 use kvorum_options::formation::FormationOptions;
 use kvorum_options::standby::SourceUser;
 use kvorum_options::{MemberOptions, ServeOptions};
@@ -26,7 +31,7 @@ use crate::directory::identity::IdentityError;
 use crate::ending::{ServeError, StartError};
 use crate::listeners::Listeners;
 use crate::serve::replica_runtime;
-use crate::{Availability, MakeRoutes, Observer, find_data_dir, run_member};
+use crate::{Availability, Observer, find_data_dir, run_member};
 
 /// Fields of [`MemberOptions`] that `ServeOptions` lacks.
 #[derive(Clone, Debug, Default)]
@@ -62,6 +67,29 @@ impl Extensions {
     }
 }
 
+/// Builds the routes of a client socket. [`Serves`] selects which services are added to the builder.
+#[deprecated = "use `kvorum_server::serve`"]
+pub type MakeRoutes = fn(RoutesBuilder, &kvorum_api::Core, &WatchHandle, Serves) -> Routes;
+
+/// Like [`run_member`], and gives `make_routes` the released form of `Core`.
+fn run_lending(
+    options: MemberOptions,
+    make_routes: MakeRoutes,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    observer: Observer<'_>,
+) -> Result<(), ServeError> {
+    let lent = OnceCell::new();
+    let build = |builder, core: &kvorum_api::core::Core, serves| {
+        make_routes(
+            builder,
+            &lent.get_or_init(|| Lent::new(core)).0,
+            &core.watch,
+            serves,
+        )
+    };
+    run_member(options, &build, stop, observer)
+}
+
 /// See [`run_member`] and [`Observer::on_listening`].
 #[deprecated = "use `kvorum_server::serve`"]
 pub fn run(
@@ -71,7 +99,7 @@ pub fn run(
     served: Box<dyn FnOnce() + '_>,
 ) -> Result<(), ServeError> {
     let observer = Observer::default().on_listening(served);
-    run_member(options.into(), make_routes, stop, observer)
+    run_lending(options.into(), make_routes, stop, observer)
 }
 
 /// See [`run_member`] and [`Observer::on_availability`].
@@ -98,7 +126,7 @@ pub fn run_extended(
     if let Some(report) = report {
         observer = observer.on_availability(report);
     }
-    run_member(extensions.added_to(options)?, make_routes, stop, observer)
+    run_lending(extensions.added_to(options)?, make_routes, stop, observer)
 }
 
 /// See [`find_data_dir`].

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Audit;
-use kvorum_api::jwt::Jwt;
+use kvorum_api::auth::jwt::Jwt;
 use kvorum_options::{AuthToken, MemberOptions};
 use kvorum_port::http::HttpServer;
 use tokio::runtime::Runtime;
@@ -20,7 +20,7 @@ use crate::listeners::Listeners;
 use crate::member::availability::{self, Availability};
 use crate::member::drain;
 use crate::member::node_options::drawn;
-use crate::member::{MakeRoutes, Member};
+use crate::member::{BuildRoutes, Member};
 use crate::threads::{compactor, standby};
 
 /// How long a stopping leader waits for another member to take over leadership.
@@ -61,7 +61,7 @@ type Report<'a> = Box<dyn FnMut(&Availability) + 'a>;
 /// The member cannot start, or fails while running. The error's message gives the cause and the remedy.
 pub fn run_member(
     mut options: MemberOptions,
-    make_routes: MakeRoutes,
+    make_routes: BuildRoutes<'_>,
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
     mut observer: Observer<'_>,
 ) -> Result<(), ServeError> {
@@ -98,7 +98,7 @@ pub fn run_member(
     };
     let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
     let core = member.core(&options, jwt, audit.clone());
-    let server = member.open_client_port(&core, &options, clients, workers, make_routes)?;
+    let server = member.open_client_port(&core, clients, workers, make_routes)?;
     if let Some(policy) = options.etcd.compaction {
         runtime.spawn(compactor::run(core, policy));
     }
@@ -130,7 +130,7 @@ pub fn run_member(
             _ = stopped.wait_for(|stopped| *stopped) => End::Stopped,
             end = member.ended() => end,
             () = removal => End::Removed,
-            why = standby::run(&options, member.handle.clone()) => End::Stranger(why),
+            why = standby::run(&options, member.standby.clone(), &member.handle) => End::Stranger(why),
         }
     });
     if end == End::Removed && discovery.is_some() {

@@ -3,6 +3,10 @@
 //! its own; answers are checked.
 //!
 //! `cargo run --release -p kvorum-server --example rpc_cost [in-flight] [connections] [seconds] [workers]`
+#![allow(
+    deprecated,
+    reason = "a scripted replica gets its services as a program of release 0.3.0 does"
+)]
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! A member with all of its services. This crate defines which services each socket offers. `kvorum-runtime` runs the
 //! member.
 
-pub mod api;
+mod offers;
 mod released;
 pub mod runtime;
 
@@ -17,6 +17,7 @@ pub use kvorum_options::MemberOptions;
 pub use kvorum_port::{http, sockets};
 pub use kvorum_runtime::Observer;
 pub use kvorum_services as services;
+pub use released::api;
 
 /// Runs a member until `stop` resolves or the member ends by itself. Blocks, and starts its own threads.
 ///
@@ -39,5 +40,5 @@ pub fn serve(
     stop: impl Future<Output = ()> + Send + 'static,
     observer: Observer<'_>,
 ) -> Result<(), runtime::ServeError> {
-    kvorum_runtime::run_member(options, api::routes_of, Box::pin(stop), observer)
+    kvorum_runtime::run_member(options, &offers::routes_of, Box::pin(stop), observer)
 }

@@ -4,8 +4,39 @@
 
 use kvorum_options::ServeOptions;
 
-use crate::api::routes_of;
+use self::api::routes_of;
 use crate::runtime::{Availability, Extensions, ServeError};
+
+/// The services on a `Core` of the caller's own.
+pub mod api {
+    use kvorum_api::grpc::routes::{Routes, RoutesBuilder};
+    use kvorum_api::replica::watching::WatchHandle;
+    pub use kvorum_api::shared::{Core, WIRE_OVERHEAD_BYTES};
+    use kvorum_options::etcd::Serves;
+
+    use crate::offers;
+
+    /// The routes of a client port that offers all services.
+    #[deprecated = "use `kvorum_server::serve`"]
+    pub fn routes(core: &Core, watch: WatchHandle) -> Routes {
+        routes_of(RoutesBuilder::default(), core, &watch, Serves::All)
+    }
+
+    /// Adds all gRPC services for clients to `builder`.
+    #[deprecated = "use `kvorum_server::serve`"]
+    pub fn add_services(builder: RoutesBuilder, core: &Core, watch: WatchHandle) -> RoutesBuilder {
+        offers::add_services(builder, &core.with_hub(watch))
+    }
+
+    pub(super) fn routes_of(
+        builder: RoutesBuilder,
+        core: &Core,
+        watch: &WatchHandle,
+        serves: Serves,
+    ) -> Routes {
+        offers::routes_of(builder, &core.with_hub(watch.clone()), serves)
+    }
+}
 
 /// See [`crate::serve`].
 #[deprecated = "use `kvorum_server::serve`"]

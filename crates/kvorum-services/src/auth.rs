@@ -18,11 +18,11 @@ use kvorum_proto::{Outcome, refused, status_of};
 use tonic::{Request, Response, Status};
 
 use crate::Context;
-use kvorum_api::access::reads::blocking;
 use kvorum_api::audit::Subject;
-use kvorum_api::jwt::Jwt;
-use kvorum_api::metrics::Method;
-use kvorum_api::shared::Core;
+use kvorum_api::auth::jwt::Jwt;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::reads::blocking;
+use kvorum_api::rpc;
 
 /// Number of random letters at the beginning of a token, as in etcd. They have about 91 bits of randomness.
 const TOKEN_LETTERS: usize = 16;
@@ -67,7 +67,7 @@ pub struct AuthService(Core);
 
 impl AuthService {
     /// Creates the service.
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn of(core: Core) -> Self {
         AuthService(core)
     }
 
@@ -150,7 +150,7 @@ impl AuthService {
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         self.0.barrier(&context).await?;
         loop {
-            let jwt = self.0.operations.jwt.as_ref();
+            let jwt = self.0.jwt.as_ref();
             if jwt.is_some_and(|jwt| !jwt.issues()) {
                 return Err(Outcome::NotApplied.mark(Status::failed_precondition(VERIFIES_ONLY)));
             }
@@ -369,7 +369,7 @@ impl Auth for AuthService {
             let header = self.change(&request, AuthCommand::Enable).await?;
             Ok(pb::AuthEnableResponse { header })
         };
-        self.0.counted(Method::AuthEnable, call).await
+        self.0.counted(rpc!("Auth/AuthEnable"), call).await
     }
 
     async fn auth_disable(
@@ -380,7 +380,7 @@ impl Auth for AuthService {
             let header = self.change(&request, AuthCommand::Disable).await?;
             Ok(pb::AuthDisableResponse { header })
         };
-        self.0.counted(Method::AuthDisable, call).await
+        self.0.counted(rpc!("Auth/AuthDisable"), call).await
     }
 
     /// Open to every caller, as in etcd 3.7, because a client must be able to find out whether it has to log in.
@@ -396,28 +396,30 @@ impl Auth for AuthService {
                 auth_revision: auth.revision(),
             })
         };
-        self.0.counted(Method::AuthStatus, call).await
+        self.0.counted(rpc!("Auth/AuthStatus"), call).await
     }
 
     async fn authenticate(
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-        self.0.counted(Method::Authenticate, self.log_in(request)).await
+        self.0
+            .counted(rpc!("Auth/Authenticate"), self.log_in(request))
+            .await
     }
 
     async fn user_add(
         &self,
         request: Request<pb::AuthUserAddRequest>,
     ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
-        self.0.counted(Method::UserAdd, self.add_user(request)).await
+        self.0.counted(rpc!("Auth/UserAdd"), self.add_user(request)).await
     }
 
     async fn user_get(
         &self,
         request: Request<pb::AuthUserGetRequest>,
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
-        self.0.counted(Method::UserGet, self.get_user(request)).await
+        self.0.counted(rpc!("Auth/UserGet"), self.get_user(request)).await
     }
 
     async fn user_list(
@@ -429,7 +431,7 @@ impl Auth for AuthService {
             let users = auth.users().map(str::to_owned).collect();
             Ok(pb::AuthUserListResponse { header, users })
         };
-        self.0.counted(Method::UserList, call).await
+        self.0.counted(rpc!("Auth/UserList"), call).await
     }
 
     async fn user_delete(
@@ -441,7 +443,7 @@ impl Auth for AuthService {
             let header = self.change(&request, AuthCommand::UserDelete { name }).await?;
             Ok(pb::AuthUserDeleteResponse { header })
         };
-        self.0.counted(Method::UserDelete, call).await
+        self.0.counted(rpc!("Auth/UserDelete"), call).await
     }
 
     async fn user_change_password(
@@ -449,7 +451,7 @@ impl Auth for AuthService {
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
         self.0
-            .counted(Method::UserChangePassword, self.change_password(request))
+            .counted(rpc!("Auth/UserChangePassword"), self.change_password(request))
             .await
     }
 
@@ -463,7 +465,7 @@ impl Auth for AuthService {
             let header = self.change(&request, command).await?;
             Ok(pb::AuthUserGrantRoleResponse { header })
         };
-        self.0.counted(Method::UserGrantRole, call).await
+        self.0.counted(rpc!("Auth/UserGrantRole"), call).await
     }
 
     async fn user_revoke_role(
@@ -476,7 +478,7 @@ impl Auth for AuthService {
             let header = self.change(&request, command).await?;
             Ok(pb::AuthUserRevokeRoleResponse { header })
         };
-        self.0.counted(Method::UserRevokeRole, call).await
+        self.0.counted(rpc!("Auth/UserRevokeRole"), call).await
     }
 
     async fn role_add(
@@ -488,14 +490,14 @@ impl Auth for AuthService {
             let header = self.change(&request, AuthCommand::RoleAdd { name }).await?;
             Ok(pb::AuthRoleAddResponse { header })
         };
-        self.0.counted(Method::RoleAdd, call).await
+        self.0.counted(rpc!("Auth/RoleAdd"), call).await
     }
 
     async fn role_get(
         &self,
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
-        self.0.counted(Method::RoleGet, self.get_role(request)).await
+        self.0.counted(rpc!("Auth/RoleGet"), self.get_role(request)).await
     }
 
     async fn role_list(
@@ -507,7 +509,7 @@ impl Auth for AuthService {
             let roles = auth.roles().map(str::to_owned).collect();
             Ok(pb::AuthRoleListResponse { header, roles })
         };
-        self.0.counted(Method::RoleList, call).await
+        self.0.counted(rpc!("Auth/RoleList"), call).await
     }
 
     async fn role_delete(
@@ -519,7 +521,7 @@ impl Auth for AuthService {
             let header = self.change(&request, AuthCommand::RoleDelete { name }).await?;
             Ok(pb::AuthRoleDeleteResponse { header })
         };
-        self.0.counted(Method::RoleDelete, call).await
+        self.0.counted(rpc!("Auth/RoleDelete"), call).await
     }
 
     async fn role_grant_permission(
@@ -527,7 +529,7 @@ impl Auth for AuthService {
         request: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
         self.0
-            .counted(Method::RoleGrantPermission, self.grant_permission(request))
+            .counted(rpc!("Auth/RoleGrantPermission"), self.grant_permission(request))
             .await
     }
 
@@ -546,6 +548,6 @@ impl Auth for AuthService {
             let header = self.change(&request, command).await?;
             Ok(pb::AuthRoleRevokePermissionResponse { header })
         };
-        self.0.counted(Method::RoleRevokePermission, call).await
+        self.0.counted(rpc!("Auth/RoleRevokePermission"), call).await
     }
 }

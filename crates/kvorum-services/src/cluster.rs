@@ -17,11 +17,11 @@ use kvorum_raft::Configuration;
 use tonic::{Request, Response, Status};
 
 use crate::Context;
+use kvorum_api::admin::operations;
 use kvorum_api::audit::Subject;
-use kvorum_api::metrics::Method;
-use kvorum_api::operations;
-use kvorum_api::options::Address;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::rpc;
+use kvorum_options::Address;
 
 /// Interval at which this member checks whether it has applied a membership change.
 const PUBLISH_POLL: Duration = Duration::from_millis(5);
@@ -34,7 +34,7 @@ pub struct ClusterService(Core);
 
 impl ClusterService {
     /// Creates the service.
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn of(core: Core) -> Self {
         ClusterService(core)
     }
 
@@ -49,7 +49,7 @@ impl ClusterService {
     }
 
     fn member(&self, id: u64, record: &MemberRecord, is_learner: bool) -> pb::Member {
-        let scheme = match self.0.operations.peers_speak_tls {
+        let scheme = match self.0.peers_speak_tls {
             true => "https",
             false => "http",
         };
@@ -66,10 +66,10 @@ impl ClusterService {
     async fn change(&self, context: &Context, request: AdminRequest) -> Result<Option<u64>, Status> {
         let permitted = self.0.require_admin(context, Subject::Change(&request)).await;
         permitted.map_err(|status| Outcome::NotApplied.mark(status))?;
-        let request = match self.0.operations.strict_reconfiguration {
+        let request = match self.0.options.etcd.strict_reconfiguration {
             true => AdminRequest::Checked {
                 request: Box::new(request),
-                learners_max: self.0.operations.learners_max,
+                learners_max: self.0.options.etcd.learners_max,
             },
             false => request,
         };
@@ -120,7 +120,7 @@ impl ClusterService {
             .map(|url| url.trim().to_owned())
             .collect();
         let record = MemberRecord {
-            id: self.0.operations.ids.choose(&urls),
+            id: self.0.member_ids().choose(&urls),
             peer_addresses,
             promote_when_ready: !request.is_learner,
             ..MemberRecord::default()
@@ -218,14 +218,16 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        self.0.counted(Method::MemberList, self.list(request)).await
+        self.0
+            .counted(rpc!("Cluster/MemberList"), self.list(request))
+            .await
     }
 
     async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        self.0.counted(Method::MemberAdd, self.add(request)).await
+        self.0.counted(rpc!("Cluster/MemberAdd"), self.add(request)).await
     }
 
     async fn member_remove(
@@ -235,7 +237,7 @@ impl Cluster for ClusterService {
         let context = Context::of(&request, &self.0.handle)?;
         let id = request.into_inner().id;
         self.0
-            .counted(Method::MemberRemove, self.remove(id, &context))
+            .counted(rpc!("Cluster/MemberRemove"), self.remove(id, &context))
             .await
     }
 
@@ -243,7 +245,9 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        self.0.counted(Method::MemberUpdate, self.update(request)).await
+        self.0
+            .counted(rpc!("Cluster/MemberUpdate"), self.update(request))
+            .await
     }
 
     async fn member_promote(
@@ -253,7 +257,7 @@ impl Cluster for ClusterService {
         let context = Context::of(&request, &self.0.handle)?;
         let id = request.into_inner().id;
         self.0
-            .counted(Method::MemberPromote, self.promote(id, &context))
+            .counted(rpc!("Cluster/MemberPromote"), self.promote(id, &context))
             .await
     }
 }

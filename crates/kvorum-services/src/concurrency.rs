@@ -38,10 +38,10 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Request, Status};
 
 use crate::{Context, EtcdKv, EtcdLease};
-use kvorum_api::context::{requires_leader, timeout_of};
-use kvorum_api::shared::Core;
-use kvorum_api::streamed::leaderless;
-use kvorum_api::watching::{StreamAnswers, StreamRequests, WatchHandle};
+use kvorum_api::core::Core;
+use kvorum_api::grpc::context::{requires_leader, timeout_of};
+use kvorum_api::grpc::streamed::leaderless;
+use kvorum_api::replica::watching::{StreamAnswers, StreamRequests, WatchHandle};
 
 /// TTL of the lease that is created if a request has no lease, in seconds.
 const LEASE_TTL_S: i64 = 60;
@@ -220,16 +220,14 @@ pub(crate) struct Queues {
     pub(crate) core: Core,
     kv: EtcdKv,
     lease: EtcdLease,
-    hub: WatchHandle,
 }
 
 impl Queues {
-    pub(crate) fn new(core: Core, hub: WatchHandle) -> Self {
+    pub(crate) fn new(core: Core) -> Self {
         Queues {
-            kv: EtcdKv::new(core.clone()),
-            lease: EtcdLease::new(core.clone()),
+            kv: EtcdKv::of(core.clone()),
+            lease: EtcdLease::of(core.clone()),
             core,
-            hub,
         }
     }
 
@@ -237,7 +235,7 @@ impl Queues {
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<pb::DeleteRangeResponse, Status> {
-        self.kv.delete(request).await
+        self.kv.whole_deletion(request).await
     }
 
     pub(crate) async fn get(
@@ -245,7 +243,7 @@ impl Queues {
         caller: &Caller,
         range: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
-        Ok(self.kv.read(caller.request(range)).await?.into_inner())
+        Ok(self.kv.whole_range(caller.request(range)).await?.into_inner())
     }
 
     /// Reads the oldest key below a prefix.
@@ -254,7 +252,7 @@ impl Queues {
     }
 
     async fn txn(&self, caller: &Caller, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        Ok(self.kv.transact(caller.request(txn)).await?.into_inner())
+        Ok(self.kv.whole_txn(caller.request(txn)).await?.into_inner())
     }
 
     /// Returns `lease`, or grants a new lease if `lease` is 0.
@@ -318,7 +316,7 @@ impl Queues {
             failure: Vec::new(),
         };
         let request = Request::from_parts(metadata, extensions, txn);
-        Ok(self.kv.transact(request).await?.into_inner())
+        Ok(self.kv.whole_txn(request).await?.into_inner())
     }
 
     /// `request` holds a key and a create revision. Deletes the key if it still has that create revision.
@@ -326,7 +324,7 @@ impl Queues {
         let (metadata, extensions, (key, revision)) = request.into_parts();
         let txn = delete_if(created_at(&key, revision));
         let request = Request::from_parts(metadata, extensions, txn);
-        Ok(self.kv.transact(request).await?.into_inner())
+        Ok(self.kv.whole_txn(request).await?.into_inner())
     }
 
     /// Watches a key, or all keys below a prefix, from `start_revision` on.
@@ -339,7 +337,7 @@ impl Queues {
         let context = Context::of(&caller.request(()), &self.core.handle)?;
         let passed = self.core.may_watch(&context, &range).await;
         let passed = passed.map_err(|error| step_failed(status_of(&error)))?;
-        let (requests, answers) = self.hub.open();
+        let (requests, answers) = self.core.watch.open();
         let request = WatchRequest {
             range,
             start_revision,

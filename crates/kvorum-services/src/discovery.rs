@@ -1,9 +1,9 @@
 //! The service `kvorum.v1.Discovery` on a member that serves clients: the size of a cluster that looks after itself.
 
 use kvorum_api::audit::Subject;
-use kvorum_api::metrics::Method;
-use kvorum_api::service::Service;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::grpc::service::Service;
+use kvorum_api::rpc;
 use kvorum_node::discovery::{Size, Wanted};
 use kvorum_proto::kvorum::v1::{FoundRequest, FoundResponse, ResizeRequest, ResizeResponse};
 use kvorum_proto::{Outcome, refused};
@@ -13,11 +13,11 @@ use crate::Context;
 
 pub(crate) fn service(core: Core) -> Service<Core> {
     Service::new("kvorum.v1.Discovery", core)
-        .unary("Found", |_, _: Request<FoundRequest>| {
-            Box::pin(async { Ok(Response::new(FoundResponse::default())) })
+        .unary("Found", |core, _: Request<FoundRequest>| {
+            Box::pin(core.counted(rpc!("Discovery/Found"), async { Ok(FoundResponse::default()) }))
         })
         .unary("Resize", |core, request| {
-            Box::pin(core.counted(Method::Kvorum, resize(core, request)))
+            Box::pin(core.counted(rpc!("Discovery/Resize"), resize(core, request)))
         })
 }
 
@@ -51,7 +51,7 @@ async fn resize(core: &Core, request: Request<ResizeRequest>) -> Result<ResizeRe
 async fn check<'a>(core: &'a Core, context: &Context, size: usize) -> Result<&'a Wanted, Status> {
     core.require_token(context, Subject::Nothing)?;
     core.require_admin(context, Subject::Nothing).await?;
-    let wanted = core.handle.wanted().ok_or_else(|| {
+    let wanted = core.wanted.as_deref().ok_or_else(|| {
         Status::failed_precondition(
             "kvorum: this member was not started with --discover; change its cluster with `kvorum member add` and `remove`",
         )

@@ -15,9 +15,9 @@ use tonic::{Request, Response, Status};
 
 use crate::Streamed;
 use crate::concurrency::{Caller, Queues, below, is_delete, prefix_of, step_failed};
-use kvorum_api::metrics::Method;
-use kvorum_api::shared::Core;
-use kvorum_api::watching::WatchHandle;
+use kvorum_api::core::Core;
+use kvorum_api::replica::watching::WatchHandle;
+use kvorum_api::rpc;
 
 /// Buffer size of one `Observe` stream, in responses.
 const PROCLAMATIONS_WAITING_MAX: usize = 16;
@@ -28,8 +28,8 @@ pub struct ElectionService(Queues);
 
 impl ElectionService {
     /// Creates the service.
-    pub fn new(core: Core, hub: WatchHandle) -> Self {
-        ElectionService(Queues::new(core, hub))
+    pub(crate) fn of(core: Core) -> Self {
+        ElectionService(Queues::new(core))
     }
 
     async fn handle_campaign(&self, request: Request<CampaignRequest>) -> Result<CampaignResponse, Status> {
@@ -179,7 +179,7 @@ impl Election for ElectionService {
     ) -> Result<Response<CampaignResponse>, Status> {
         self.0
             .core
-            .counted(Method::Campaign, self.handle_campaign(request))
+            .counted(rpc!("Election/Campaign"), self.handle_campaign(request))
             .await
     }
 
@@ -189,14 +189,14 @@ impl Election for ElectionService {
     ) -> Result<Response<ProclaimResponse>, Status> {
         self.0
             .core
-            .counted(Method::Proclaim, self.handle_proclaim(request))
+            .counted(rpc!("Election/Proclaim"), self.handle_proclaim(request))
             .await
     }
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
         self.0
             .core
-            .counted(Method::Leader, self.handle_leader(request))
+            .counted(rpc!("Election/Leader"), self.handle_leader(request))
             .await
     }
 
@@ -221,13 +221,13 @@ impl Election for ElectionService {
         });
         let open = async { Ok(ReceiverStream::new(receiver)) };
         // `requires_leader` is `false`, because the task above already handles a missing Raft leader in `within`.
-        self.0.core.streamed(Method::Observe, false, open).await
+        self.0.core.streamed(rpc!("Election/Observe"), false, open).await
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
         self.0
             .core
-            .counted(Method::Resign, self.handle_resign(request))
+            .counted(rpc!("Election/Resign"), self.handle_resign(request))
             .await
     }
 }

@@ -1,10 +1,12 @@
 //! etcd's KV service.
 
+mod whole;
+
 use std::time::Duration;
 
 use kvorum_model::{self as model, Command, Reply};
 use kvorum_proto::convert::{delete_response, put_response, range_response, txn_response};
-use kvorum_proto::etcdserverpb::{self as pb, kv_server::Kv};
+use kvorum_proto::etcdserverpb::{self as pb};
 use kvorum_proto::{Outcome, Rejected, refused, status_of};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -13,52 +15,46 @@ use crate::answer_encoding::Segments;
 use crate::range_stream::{self, RangeStream, is_streamable};
 use crate::relay::relayed;
 use crate::{Context, Streamed, range_encoding, requires_leader};
-use kvorum_api::access::answers::Answer;
-use kvorum_api::access::reads::Answered;
-use kvorum_api::budget::Held;
-use kvorum_api::handle::WriteError;
-use kvorum_api::metrics::{Call, Method};
-use kvorum_api::shared::Core;
-use kvorum_api::unary::Encoded;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::answers::Answer;
+use kvorum_api::core::access::reads::Answered;
+use kvorum_api::grpc::unary::Encoded;
+use kvorum_api::memory::budget::Held;
+use kvorum_api::metrics::Call;
+use kvorum_api::replica::handle::WriteError;
+use kvorum_api::rpc;
 
 /// Interval at which a `physical` compaction checks whether the old revisions are removed from the store.
 const REMOVAL_POLL: Duration = Duration::from_millis(10);
 
 /// The gRPC service `etcdserverpb.KV`.
 #[derive(Clone, Debug)]
-pub struct EtcdKv(Core);
+pub struct EtcdKv(pub(crate) Core);
 
 impl EtcdKv {
     /// Creates the service.
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn of(core: Core) -> Self {
         EtcdKv(core)
     }
 
-    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        let context = Context::of(&request, &self.0.handle)?;
-        let command = Command::Put(request.into_inner().into());
-        let Answer { applied, held, .. } = self.0.write_and_answer(&context, command, false).await?;
-        let header = self.0.header_of(&applied);
-        match applied.result {
-            Ok(Reply::Put(answer)) => Ok(holding(put_response(answer, header), held)),
-            other => Err(unexpected(other)),
-        }
-    }
-
-    pub(crate) async fn delete(
+    /// Serves the method `Put`.
+    pub(crate) async fn put(
         &self,
-        request: Request<pb::DeleteRangeRequest>,
-    ) -> Result<pb::DeleteRangeResponse, Status> {
-        let context = Context::of(&request, &self.0.handle)?;
-        let applied = self
-            .0
-            .write(&context, Command::DeleteRange(request.into_inner().into()))
-            .await?;
-        let header = self.0.header_of(&applied);
-        match applied.result {
-            Ok(Reply::DeleteRange(answer)) => Ok(delete_response(answer, header)),
-            other => Err(unexpected(other)),
-        }
+        request: Request<pb::PutRequest>,
+    ) -> Result<Response<pb::PutResponse>, Status> {
+        // `Core::counted` would double the size of this future, which is copied on every put.
+        let call = self.0.metrics.begin(rpc!("KV/Put"));
+        let put = async {
+            let context = Context::of(&request, &self.0.handle)?;
+            let command = Command::Put(request.into_inner().into());
+            let Answer { applied, held, .. } = self.0.write_and_answer(&context, command, false).await?;
+            let header = self.0.header_of(&applied);
+            match applied.result {
+                Ok(Reply::Put(answer)) => Ok(holding(put_response(answer, header), held)),
+                other => Err(unexpected(other)),
+            }
+        };
+        call.end(put.await)
     }
 
     /// Validates a range request. For a linearizable request, also waits for the read barrier.
@@ -85,11 +81,11 @@ impl EtcdKv {
     }
 
     /// Serves the method `Range`. A long answer is sent while it is read.
-    pub(crate) async fn encoded_range(
+    pub(crate) async fn range(
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Encoded>, Status> {
-        let call = self.0.metrics.begin(Method::Range);
+        let call = self.0.metrics.begin(rpc!("KV/Range"));
         let list = async {
             let (context, request) = self.prepare(request).await?;
             self.0.read(&context, request).await
@@ -102,18 +98,6 @@ impl EtcdKv {
         }
     }
 
-    pub(crate) async fn read(
-        &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<Response<pb::RangeResponse>, Status> {
-        let (context, request) = self.prepare(request).await?;
-        let Answered { seen, held } = self.0.range(&context, request).await?;
-        Ok(holding(
-            range_response(seen.answer, self.0.header(seen.revision)),
-            held,
-        ))
-    }
-
     /// With `in_parts`, a large answer has placeholders.
     async fn answer_txn(&self, request: Request<pb::TxnRequest>, in_parts: bool) -> Result<Answer, Status> {
         let context = Context::of(&request, &self.0.handle)?;
@@ -123,7 +107,7 @@ impl EtcdKv {
         let txn = model::TxnRequest::try_from(request).map_err(not_applied)?;
         if !txn.is_read_only() {
             if self.0.handle.state().is_following() {
-                Box::pin(self.0.handle.refuse_as_follower(context.deadline)).await?;
+                Box::pin(self.0.handle.refuse_as_standby(context.deadline)).await?;
             }
             return self
                 .0
@@ -143,41 +127,32 @@ impl EtcdKv {
         }
     }
 
-    pub(crate) async fn transact(
-        &self,
-        request: Request<pb::TxnRequest>,
-    ) -> Result<Response<pb::TxnResponse>, Status> {
-        let Answer { applied, held, .. } = self.answer_txn(request, false).await?;
-        let header = self.0.header_of(&applied);
-        match applied.result {
-            Ok(Reply::Txn(answer)) => Ok(holding(txn_response(answer, header), held)),
-            other => Err(unexpected(other)),
-        }
-    }
-
     /// Serves the method `Txn`. A large answer is sent while it is read.
-    pub(crate) async fn encoded_txn(
-        &self,
-        request: Request<pb::TxnRequest>,
-    ) -> Result<Response<Encoded>, Status> {
-        let call = self.0.metrics.begin(Method::Txn);
+    pub(crate) async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<Encoded>, Status> {
+        let call = self.0.metrics.begin(rpc!("KV/Txn"));
         let answer = self.answer_txn(request, true).await;
         self.encode(call, answer)
     }
 
     /// Serves the method `DeleteRange`. A large answer is sent while it is read.
-    pub(crate) async fn encoded_deletion(
+    pub(crate) async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<Encoded>, Status> {
-        let call = self.0.metrics.begin(Method::DeleteRange);
-        let delete = async {
-            let context = Context::of(&request, &self.0.handle)?;
-            let command = Command::DeleteRange(request.into_inner().into());
-            self.0.write_and_answer(&context, command, true).await
-        };
-        let answer = delete.await;
+        let call = self.0.metrics.begin(rpc!("KV/DeleteRange"));
+        let answer = self.answer_deletion(request, true).await;
         self.encode(call, answer)
+    }
+
+    /// With `in_parts`, a large answer has placeholders.
+    async fn answer_deletion(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+        in_parts: bool,
+    ) -> Result<Answer, Status> {
+        let context = Context::of(&request, &self.0.handle)?;
+        let command = Command::DeleteRange(request.into_inner().into());
+        self.0.write_and_answer(&context, command, in_parts).await
     }
 
     /// The response to a transaction or a deletion. `call` ends with its last piece.
@@ -213,6 +188,14 @@ impl EtcdKv {
         ))
     }
 
+    /// Serves the method `Compact`.
+    pub(crate) async fn compact(
+        &self,
+        request: Request<pb::CompactionRequest>,
+    ) -> Result<Response<pb::CompactionResponse>, Status> {
+        self.0.counted(rpc!("KV/Compact"), self.compaction(request)).await
+    }
+
     async fn compaction(
         &self,
         request: Request<pb::CompactionRequest>,
@@ -244,7 +227,7 @@ impl EtcdKv {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let chunks = self
             .0
-            .streamed(Method::RangeStream, requires_leader, async {
+            .streamed(rpc!("KV/RangeStream"), requires_leader, async {
                 self.stream(request).await.map(wrap)
             })
             .await?;
@@ -298,47 +281,4 @@ pub(crate) fn holding<T>(message: T, held: Option<Held>) -> Response<T> {
         response.extensions_mut().insert(held);
     }
     response
-}
-
-#[tonic::async_trait]
-impl Kv for EtcdKv {
-    type RangeStreamStream = Streamed<ReceiverStream<Result<pb::RangeStreamResponse, Status>>>;
-
-    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        let call = self.0.metrics.begin(Method::Range);
-        call.end(self.read(request).await)
-    }
-
-    async fn range_stream(
-        &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        self.range_stream_as(request, relayed).await
-    }
-
-    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        // Record the metrics directly. Using `Core::counted` would double the size of this future, and the future is
-        // copied on every put.
-        let call = self.0.metrics.begin(Method::Put);
-        call.end(self.put(request).await)
-    }
-
-    async fn delete_range(
-        &self,
-        request: Request<pb::DeleteRangeRequest>,
-    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        self.0.counted(Method::DeleteRange, self.delete(request)).await
-    }
-
-    async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        let call = self.0.metrics.begin(Method::Txn);
-        call.end(self.transact(request).await)
-    }
-
-    async fn compact(
-        &self,
-        request: Request<pb::CompactionRequest>,
-    ) -> Result<Response<pb::CompactionResponse>, Status> {
-        self.0.counted(Method::Compact, self.compaction(request)).await
-    }
 }

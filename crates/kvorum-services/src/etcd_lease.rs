@@ -14,8 +14,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{Context, Streamed, requires_leader};
-use kvorum_api::metrics::Method;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::rpc;
 
 /// Buffer size of one renewal stream, in responses.
 const ANSWERS_WAITING_MAX: usize = 64;
@@ -35,7 +35,7 @@ pub struct EtcdLease {
 
 impl EtcdLease {
     /// Creates the service.
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn of(core: Core) -> Self {
         EtcdLease { core }
     }
 
@@ -132,7 +132,7 @@ impl EtcdLease {
         context: &Context,
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        self.core.metrics.message_in(Method::LeaseKeepAlive);
+        self.core.metrics.message_in(rpc!("Lease/LeaseKeepAlive"));
         self.keep_alive(context, id).await
     }
 
@@ -252,14 +252,18 @@ impl Lease for EtcdLease {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        self.core.counted(Method::LeaseGrant, self.grant(request)).await
+        self.core
+            .counted(rpc!("Lease/LeaseGrant"), self.grant(request))
+            .await
     }
 
     async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        self.core.counted(Method::LeaseRevoke, self.revoke(request)).await
+        self.core
+            .counted(rpc!("Lease/LeaseRevoke"), self.revoke(request))
+            .await
     }
 
     async fn lease_keep_alive(
@@ -274,7 +278,7 @@ impl Lease for EtcdLease {
             Ok(ReceiverStream::new(receiver))
         };
         self.core
-            .streamed(Method::LeaseKeepAlive, requires_leader, open)
+            .streamed(rpc!("Lease/LeaseKeepAlive"), requires_leader, open)
             .await
     }
 
@@ -283,7 +287,7 @@ impl Lease for EtcdLease {
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         self.core
-            .counted(Method::LeaseTimeToLive, self.time_to_live(request))
+            .counted(rpc!("Lease/LeaseTimeToLive"), self.time_to_live(request))
             .await
     }
 
@@ -291,6 +295,8 @@ impl Lease for EtcdLease {
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        self.core.counted(Method::LeaseLeases, self.list(request)).await
+        self.core
+            .counted(rpc!("Lease/LeaseLeases"), self.list(request))
+            .await
     }
 }

@@ -20,25 +20,25 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::etcd_kv::holding;
 use crate::{Context, Streamed, requires_leader, watch_encoding, watch_large};
-use kvorum_api::budget::Held;
-use kvorum_api::handle::ReadError;
-use kvorum_api::metrics::{Method, WatchSend};
-use kvorum_api::operations::MemberIds;
-use kvorum_api::shared::Core;
-use kvorum_api::unary::Encoded;
-use kvorum_api::watching::{StreamAnswers, StreamRequests, WatchHandle};
+use kvorum_api::admin::operations::MemberIds;
+use kvorum_api::core::Core;
+use kvorum_api::grpc::unary::Encoded;
+use kvorum_api::memory::budget::Held;
+use kvorum_api::metrics::WatchSend;
+use kvorum_api::replica::handle::ReadError;
+use kvorum_api::replica::watching::{StreamAnswers, StreamRequests, WatchHandle};
+use kvorum_api::rpc;
 
 /// The gRPC service `etcdserverpb.Watch`.
 #[derive(Clone, Debug)]
 pub struct EtcdWatch {
     core: Core,
-    hub: WatchHandle,
 }
 
 impl EtcdWatch {
     /// Creates the service.
-    pub fn new(core: Core, hub: WatchHandle) -> Self {
-        EtcdWatch { core, hub }
+    pub(crate) fn of(core: Core) -> Self {
+        EtcdWatch { core }
     }
 }
 
@@ -79,7 +79,7 @@ impl EtcdWatch {
         let budget = self.core.reads.memory().events();
         let open = async {
             let context = Context::of(&request, &self.core.handle)?;
-            let (requests, answers) = self.hub.open_within(budget);
+            let (requests, answers) = self.core.watch.open_within(budget);
             let (end, ended) = oneshot::channel();
             let responses = wrap(WatchStream {
                 core: self.core.clone(),
@@ -97,7 +97,10 @@ impl EtcdWatch {
             ));
             Ok(responses)
         };
-        let responses = self.core.streamed(Method::Watch, requires_leader, open).await?;
+        let responses = self
+            .core
+            .streamed(rpc!("Watch/Watch"), requires_leader, open)
+            .await?;
         Ok(holding(responses.into_inner(), Some(Held::within(budget))))
     }
 }
@@ -114,7 +117,7 @@ async fn listen(
     {
         let asked = async {
             while let Ok(Some(request)) = client.message().await {
-                core.metrics.message_in(Method::Watch);
+                core.metrics.message_in(rpc!("Watch/Watch"));
                 forward(&core, &context, request, &requests).await;
             }
             // The client has closed its sending side. Its watches stay active.
@@ -230,7 +233,7 @@ impl Stream for EncodedStream {
 impl WatchStream {
     fn poll_output(&mut self, context: &mut TaskContext<'_>) -> Poll<Option<Result<WatchOutput, Status>>> {
         // Two reads of the clock for each response are spent only with etcd's `--metrics=extensive`.
-        let is_etcd = self.core.operations.ids == MemberIds::Etcd;
+        let is_etcd = self.core.member_ids() == MemberIds::Etcd;
         let sends = self.core.metrics.watch_sends().filter(|_| is_etcd);
         if let Some((sends, send)) = sends.zip(self.sending.take()) {
             sends.end(send);

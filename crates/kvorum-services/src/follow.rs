@@ -1,10 +1,10 @@
-//! The service `kvorum.v1.Follow`: shows the state of a follower of etcd, and begins its promotion.
+//! The service `kvorum.v1.Follow`: shows the state of a standby, and begins its promotion.
 
 use std::time::Duration;
 
 use kvorum_api::audit::Subject;
-use kvorum_api::metrics::Method;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::rpc;
 use kvorum_mvcc::follow::{Phase, Step};
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{FollowPhase, FollowRequest, FollowResponse};
@@ -39,7 +39,7 @@ impl FollowService {
             }
             Ok(self.response())
         };
-        self.0.counted(Method::Kvorum, call).await
+        self.0.counted(rpc!("Follow/Status"), call).await
     }
 
     pub async fn promote(&self, request: Request<FollowRequest>) -> Result<Response<FollowResponse>, Status> {
@@ -54,7 +54,7 @@ impl FollowService {
             }
             Ok(self.response())
         };
-        self.0.counted(Method::Kvorum, call).await
+        self.0.counted(rpc!("Follow/Promote"), call).await
     }
 
     /// Waits until this member, as the leader, has compared the hashes and checked the source.

@@ -1,5 +1,5 @@
 //! gRPC's health service. The status is "serving" until the member begins to shut down. As in etcd, a learner rejects
-//! health requests (see `kvorum_api::routes`).
+//! health requests (see `kvorum_api::grpc::routes`).
 
 use kvorum_port::http::Phase;
 use kvorum_proto::grpc_health::v1::health_check_response::ServingStatus;
@@ -9,8 +9,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::{Streamed, requires_leader};
-use kvorum_api::metrics::Method;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::rpc;
 
 /// The services whose health can be queried. The empty name means the whole server.
 const SERVICES: [&str; 10] = [
@@ -32,7 +32,7 @@ pub struct HealthService(Core);
 
 impl HealthService {
     /// Creates the service.
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn of(core: Core) -> Self {
         HealthService(core)
     }
 }
@@ -65,7 +65,7 @@ impl Health for HealthService {
                 false => Err(Status::not_found("unknown service")),
             }
         };
-        self.0.counted(Method::HealthCheck, check).await
+        self.0.counted(rpc!("Health/Check"), check).await
     }
 
     async fn watch(
@@ -102,6 +102,6 @@ impl Health for HealthService {
         });
         let requires_leader = requires_leader(request.metadata().as_ref());
         let open = async { Ok(ReceiverStream::new(receiver)) };
-        self.0.streamed(Method::HealthWatch, requires_leader, open).await
+        self.0.streamed(rpc!("Health/Watch"), requires_leader, open).await
     }
 }

@@ -14,16 +14,15 @@ use tonic::{Request, Response, Status};
 use crate::etcd_kv::holding;
 use crate::relay::relayed;
 use crate::{Context, Streamed, requires_leader};
-use kvorum_api::activity::status_of_member;
+use kvorum_api::admin::member_list::{joined, members};
+use kvorum_api::admin::operations;
 use kvorum_api::audit::Subject;
-use kvorum_api::budget::Held;
-use kvorum_api::context::session_id;
-use kvorum_api::list::List;
-use kvorum_api::member_list::{joined, members};
-use kvorum_api::metrics::Method;
-use kvorum_api::operations;
-use kvorum_api::options::InitialMember;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::list::List;
+use kvorum_api::grpc::context::session_id;
+use kvorum_api::memory::budget::Held;
+use kvorum_api::rpc;
+use kvorum_options::InitialMember;
 
 /// Maximum number of records in one message of an export.
 const EXPORT_RECORDS: usize = 1000;
@@ -41,7 +40,7 @@ pub struct KvorumService(Core);
 
 impl KvorumService {
     /// Creates the service.
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn of(core: Core) -> Self {
         KvorumService(core)
     }
 
@@ -59,7 +58,7 @@ impl KvorumService {
     }
 
     fn status_of_member(&self) -> pb::StatusResponse {
-        status_of_member(&self.0.handle, &self.0.metrics, self.0.started)
+        self.0.reporter.status(&self.0.metrics)
     }
 
     /// Resolves `selector` to a member ID. Waits for a read barrier first, because the local member list can be
@@ -124,7 +123,7 @@ impl KvorumService {
             let record = status.cluster.members.get(id);
             status.configuration.contains(*id) && record.is_none_or(|record| record.name.is_empty())
         };
-        let mut initial_members = self.0.operations.founders.iter();
+        let mut initial_members = self.0.initial_members.iter();
         let found = initial_members.find(|(id, initial_member)| initial_member.name == name && is_silent(id));
         found.map(|(id, _)| *id)
     }
@@ -145,7 +144,7 @@ impl KvorumService {
         if !needs_others || Outcome::of(&status) != Some(Outcome::NotApplied) {
             return status;
         }
-        let peers = (self.0.operations.describe_peers)();
+        let peers = self.0.peers.describe();
         Outcome::NotApplied.mark(Status::failed_precondition(format!(
             "kvorum: too few members answer for this change; {peers}"
         )))
@@ -178,14 +177,14 @@ impl KvorumService {
     /// Checks the name and the addresses of a new member, and returns its record.
     fn new_member_record(name: String, peer_addresses: Vec<String>) -> Result<MemberRecord, Status> {
         let invalid = |text: String| Err(Outcome::NotApplied.mark(Status::invalid_argument(text)));
-        if name.is_empty() || name.len() > kvorum_api::options::NAME_BYTES_MAX {
+        if name.is_empty() || name.len() > kvorum_options::NAME_BYTES_MAX {
             return invalid(format!(
                 "kvorum: a member name must have 1 to {} bytes",
-                kvorum_api::options::NAME_BYTES_MAX
+                kvorum_options::NAME_BYTES_MAX
             ));
         }
         for address in &peer_addresses {
-            if let Err(error) = address.parse::<kvorum_api::options::Address>() {
+            if let Err(error) = address.parse::<kvorum_options::Address>() {
                 return invalid(format!("kvorum: {error}"));
             }
         }
@@ -246,7 +245,7 @@ impl KvorumService {
             .get(&old)
             .filter(|record| !record.name.is_empty())
             .cloned()
-            .or_else(|| self.0.operations.founders.get(&old).map(configured_record))
+            .or_else(|| self.0.initial_members.get(&old).map(configured_record))
             .unwrap_or_default();
         let name = if request.name.is_empty() {
             known.name
@@ -358,7 +357,7 @@ impl KvorumService {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let messages = self
             .0
-            .streamed(Method::KvorumExport, requires_leader, async {
+            .streamed(rpc!("Kvorum/Export"), requires_leader, async {
                 self.start_export(request).await.map(wrap)
             })
             .await?;
@@ -418,13 +417,6 @@ fn export(list: List, revision: i64) -> ExportStream {
 
 type ExportStream = BoxStream<'static, Result<pb::ExportResponse, Status>>;
 
-impl KvorumService {
-    /// Counts a call in the metrics, and converts its result to a response.
-    async fn counted<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<Response<T>, Status> {
-        self.0.counted(Method::Kvorum, call).await
-    }
-}
-
 /// The member that a request selects, for the audit log.
 fn subject(selector: Option<&MemberSelector>) -> Subject<'_> {
     selector.map_or(Subject::Nothing, |selector| {
@@ -455,7 +447,7 @@ impl Kvorum for KvorumService {
                 session_id: self.register(request).await?,
             })
         };
-        self.counted(call).await
+        self.0.counted(rpc!("Kvorum/RegisterSession"), call).await
     }
 
     async fn status(
@@ -466,7 +458,7 @@ impl Kvorum for KvorumService {
             self.require_user(&request).await?;
             Ok(self.status_of_member())
         };
-        self.counted(call).await
+        self.0.counted(rpc!("Kvorum/Status"), call).await
     }
 
     async fn members(
@@ -488,71 +480,82 @@ impl Kvorum for KvorumService {
                 leader_id: status.leader,
             })
         };
-        self.counted(call).await
+        self.0.counted(rpc!("Kvorum/Members"), call).await
     }
 
     async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        self.counted(self.add(request, true)).await
+        self.0
+            .counted(rpc!("Kvorum/MemberAdd"), self.add(request, true))
+            .await
     }
 
     async fn member_add_learner(
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        self.counted(self.add(request, false)).await
+        self.0
+            .counted(rpc!("Kvorum/MemberAddLearner"), self.add(request, false))
+            .await
     }
 
     async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        self.counted(async {
-            Ok(pb::MemberPromoteResponse {
-                members: self.promote(request).await?,
+        self.0
+            .counted(rpc!("Kvorum/MemberPromote"), async {
+                Ok(pb::MemberPromoteResponse {
+                    members: self.promote(request).await?,
+                })
             })
-        })
-        .await
+            .await
     }
 
     async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        self.counted(async {
-            Ok(pb::MemberRemoveResponse {
-                members: self.remove(request).await?,
+        self.0
+            .counted(rpc!("Kvorum/MemberRemove"), async {
+                Ok(pb::MemberRemoveResponse {
+                    members: self.remove(request).await?,
+                })
             })
-        })
-        .await
+            .await
     }
 
     async fn member_replace(
         &self,
         request: Request<pb::MemberReplaceRequest>,
     ) -> Result<Response<pb::MemberReplaceResponse>, Status> {
-        self.counted(self.replace(request, false)).await
+        self.0
+            .counted(rpc!("Kvorum/MemberReplace"), self.replace(request, false))
+            .await
     }
 
     async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        self.counted(async {
-            Ok(pb::MemberUpdateResponse {
-                members: self.update(request).await?,
+        self.0
+            .counted(rpc!("Kvorum/MemberUpdate"), async {
+                Ok(pb::MemberUpdateResponse {
+                    members: self.update(request).await?,
+                })
             })
-        })
-        .await
+            .await
     }
 
     async fn member_replace_forced(
         &self,
         request: Request<pb::MemberReplaceRequest>,
     ) -> Result<Response<pb::MemberReplaceResponse>, Status> {
-        self.counted(self.replace(request, true)).await
+        self.0
+            .counted(rpc!("Kvorum/MemberReplaceForced"), self.replace(request, true))
+            .await
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
@@ -560,9 +563,9 @@ impl Kvorum for KvorumService {
             let context = Context::of(&request, &self.0.handle)?;
             self.require_admin(&context, Subject::Member(0, &request.get_ref().name))
                 .await?;
-            kvorum_api::joining::join(&self.0, &context, request.into_inner()).await
+            kvorum_api::admin::joining::join(&self.0, &context, request.into_inner()).await
         };
-        self.counted(call).await
+        self.0.counted(rpc!("Kvorum/Join"), call).await
     }
 
     async fn join_with_token(
@@ -571,9 +574,9 @@ impl Kvorum for KvorumService {
     ) -> Result<Response<pb::JoinResponse>, Status> {
         let call = async {
             let context = Context::of(&request, &self.0.handle)?;
-            kvorum_api::joining::join_with_token(&self.0, &context, request.into_inner()).await
+            kvorum_api::admin::joining::join_with_token(&self.0, &context, request.into_inner()).await
         };
-        self.counted(call).await
+        self.0.counted(rpc!("Kvorum/JoinWithToken"), call).await
     }
 
     async fn join_token_create(
@@ -590,7 +593,7 @@ impl Kvorum for KvorumService {
                 id: token.id,
             })
         };
-        self.counted(call).await
+        self.0.counted(rpc!("Kvorum/JoinTokenCreate"), call).await
     }
 
     async fn join_token_list(
@@ -603,7 +606,7 @@ impl Kvorum for KvorumService {
             let tokens = self.0.join_tokens(&context).await?;
             Ok(pb::JoinTokenListResponse { tokens })
         };
-        self.counted(call).await
+        self.0.counted(rpc!("Kvorum/JoinTokenList"), call).await
     }
 
     async fn join_token_delete(
@@ -616,19 +619,20 @@ impl Kvorum for KvorumService {
             self.0.delete_join_token(&context, request.get_ref().id).await?;
             Ok(pb::JoinTokenDeleteResponse {})
         };
-        self.counted(call).await
+        self.0.counted(rpc!("Kvorum/JoinTokenDelete"), call).await
     }
 
     async fn transfer_leadership(
         &self,
         request: Request<pb::TransferLeadershipRequest>,
     ) -> Result<Response<pb::TransferLeadershipResponse>, Status> {
-        self.counted(async {
-            Ok(pb::TransferLeadershipResponse {
-                leader_id: self.transfer(request).await?,
+        self.0
+            .counted(rpc!("Kvorum/TransferLeadership"), async {
+                Ok(pb::TransferLeadershipResponse {
+                    leader_id: self.transfer(request).await?,
+                })
             })
-        })
-        .await
+            .await
     }
 
     async fn export(

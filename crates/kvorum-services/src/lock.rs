@@ -8,9 +8,9 @@ use kvorum_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockRes
 use tonic::{Request, Response, Status};
 
 use crate::concurrency::{Caller, Queues, step_failed};
-use kvorum_api::metrics::Method;
-use kvorum_api::shared::Core;
-use kvorum_api::watching::WatchHandle;
+use kvorum_api::core::Core;
+use kvorum_api::replica::watching::WatchHandle;
+use kvorum_api::rpc;
 
 /// The gRPC service `v3lockpb.Lock`.
 #[derive(Clone, Debug)]
@@ -18,8 +18,8 @@ pub struct LockService(Queues);
 
 impl LockService {
     /// Creates the service.
-    pub fn new(core: Core, hub: WatchHandle) -> Self {
-        LockService(Queues::new(core, hub))
+    pub(crate) fn of(core: Core) -> Self {
+        LockService(Queues::new(core))
     }
 
     async fn acquire(&self, request: Request<LockRequest>) -> Result<LockResponse, Status> {
@@ -50,10 +50,16 @@ impl LockService {
 #[tonic::async_trait]
 impl Lock for LockService {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
-        self.0.core.counted(Method::Lock, self.acquire(request)).await
+        self.0
+            .core
+            .counted(rpc!("Lock/Lock"), self.acquire(request))
+            .await
     }
 
     async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
-        self.0.core.counted(Method::Unlock, self.release(request)).await
+        self.0
+            .core
+            .counted(rpc!("Lock/Unlock"), self.release(request))
+            .await
     }
 }

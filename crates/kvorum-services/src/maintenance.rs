@@ -10,11 +10,11 @@ use tonic::{Request, Response, Status};
 
 use crate::snapshot::{SnapshotStream, stream};
 use crate::{Context, Streamed, requires_leader};
-use kvorum_api::access::reads::{blocking, state_status};
+use kvorum_api::admin::names::{alarm_type, minor_version, storage_version};
 use kvorum_api::audit::Subject;
-use kvorum_api::metrics::Method;
-use kvorum_api::names::{alarm_type, minor_version, storage_version};
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::reads::{blocking, state_status};
+use kvorum_api::rpc;
 
 /// Interval at which `MoveLeader` checks whether the target has become the leader.
 const LEADER_POLL: std::time::Duration = std::time::Duration::from_millis(5);
@@ -28,7 +28,7 @@ pub struct MaintenanceService(Core);
 
 impl MaintenanceService {
     /// Creates the service.
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn of(core: Core) -> Self {
         MaintenanceService(core)
     }
 
@@ -52,7 +52,7 @@ impl MaintenanceService {
         );
         pb::StatusResponse {
             header: Some(core.header(facts.revision)),
-            version: core.etcd_version.to_owned(),
+            version: core.options.etcd.version.clone(),
             db_size: db_bytes,
             leader: status.leader,
             raft_index: status.commit,
@@ -61,8 +61,8 @@ impl MaintenanceService {
             errors,
             db_size_in_use: db_bytes,
             is_learner: status.is_learner(),
-            storage_version: storage_version(core.etcd_version),
-            db_size_quota: core.operations.quota.bytes as i64,
+            storage_version: storage_version(&core.options.etcd.version),
+            db_size_quota: core.options.quota.bytes as i64,
             downgrade_info: Some(pb::DowngradeInfo::default()),
         }
     }
@@ -201,7 +201,7 @@ impl MaintenanceService {
         match action {
             DowngradeAction::Cancel => Ok(pb::DowngradeResponse {
                 header: Some(self.header()),
-                version: minor_version(self.0.etcd_version).to_owned(),
+                version: minor_version(&self.0.options.etcd.version).to_owned(),
             }),
             _ => Err(Status::invalid_argument(
                 "etcdserver: invalid downgrade target version",
@@ -234,7 +234,7 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
         self.0
-            .counted(Method::Status, async {
+            .counted(rpc!("Maintenance/Status"), async {
                 let context = Context::of(&request, &self.0.handle)?;
                 self.0.require_user(&context).await?;
                 Ok(self.status_of_member())
@@ -243,14 +243,18 @@ impl Maintenance for MaintenanceService {
     }
 
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
-        self.0.counted(Method::Alarm, self.answer_alarm(request)).await
+        self.0
+            .counted(rpc!("Maintenance/Alarm"), self.answer_alarm(request))
+            .await
     }
 
     async fn move_leader(
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        self.0.counted(Method::MoveLeader, self.move_to(request)).await
+        self.0
+            .counted(rpc!("Maintenance/MoveLeader"), self.move_to(request))
+            .await
     }
 
     async fn defragment(
@@ -259,22 +263,26 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         let defragment = async {
             self.require_admin(&request).await?;
-            (self.0.operations.defragment)().await?;
+            (self.0.defragment)().await?;
             // As in etcd, the response has no header.
             Ok(pb::DefragmentResponse::default())
         };
-        self.0.counted(Method::Defragment, defragment).await
+        self.0.counted(rpc!("Maintenance/Defragment"), defragment).await
     }
 
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        self.0.counted(Method::Hash, self.hash_everything(request)).await
+        self.0
+            .counted(rpc!("Maintenance/Hash"), self.hash_everything(request))
+            .await
     }
 
     async fn hash_kv(
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
-        self.0.counted(Method::HashKv, self.hash_keyspace(request)).await
+        self.0
+            .counted(rpc!("Maintenance/HashKV"), self.hash_keyspace(request))
+            .await
     }
 
     async fn snapshot(
@@ -284,10 +292,12 @@ impl Maintenance for MaintenanceService {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let open = async {
             self.require_admin(&request).await?;
-            let version = storage_version(self.0.etcd_version);
+            let version = storage_version(&self.0.options.etcd.version);
             stream(&**self.0.handle.state(), request.metadata(), version)
         };
-        self.0.streamed(Method::Snapshot, requires_leader, open).await
+        self.0
+            .streamed(rpc!("Maintenance/Snapshot"), requires_leader, open)
+            .await
     }
 
     async fn downgrade(
@@ -295,7 +305,7 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
         self.0
-            .counted(Method::Downgrade, self.no_downgrade(request))
+            .counted(rpc!("Maintenance/Downgrade"), self.no_downgrade(request))
             .await
     }
 }

@@ -1,11 +1,11 @@
 //! Encodes a large `RangeResponse` in pieces, so that its records are never in memory twice.
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use kvorum_api::budget::Held;
-use kvorum_api::list::{List, Part};
+use kvorum_api::core::Core;
+use kvorum_api::core::access::list::{List, Part};
+use kvorum_api::grpc::unary::Encoded;
+use kvorum_api::memory::budget::Held;
 use kvorum_api::metrics::Call;
-use kvorum_api::shared::Core;
-use kvorum_api::unary::Encoded;
 use kvorum_mvcc::Metadata;
 use kvorum_proto::convert::range_response;
 use kvorum_proto::etcdserverpb::RangeResponse;

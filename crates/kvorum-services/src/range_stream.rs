@@ -1,8 +1,8 @@
 //! Serves `RangeStream`: sends a list in chunks. Chunks have etcd's sizes and begin very small.
 
 use futures_util::stream::{self, BoxStream};
-use kvorum_api::list::List;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::list::List;
 use kvorum_model as model;
 use kvorum_proto::convert::range_response;
 use kvorum_proto::etcdserverpb as pb;

@@ -8,7 +8,7 @@
 use std::io::{self, Write};
 
 use bytes::{Bytes, BytesMut};
-use kvorum_api::local::{LocalState, SnapshotFrames};
+use kvorum_api::replica::local::{LocalState, SnapshotFrames};
 use kvorum_etcd::{Error, Export};
 use kvorum_mvcc::exchange::Contents;
 use kvorum_proto::{SNAPSHOT_FORMAT, etcdserverpb as pb};

@@ -1,10 +1,9 @@
-//! The handler of each gRPC method. [`kvorum_api::methods`] describes the methods.
+//! The handler of each gRPC method. [`kvorum_api::grpc::methods`] describes the methods.
 
 use std::convert::identity;
 
 use kvorum_proto::etcdserverpb::auth_server::Auth;
 use kvorum_proto::etcdserverpb::cluster_server::Cluster;
-use kvorum_proto::etcdserverpb::kv_server::Kv;
 use kvorum_proto::etcdserverpb::lease_server::Lease;
 use kvorum_proto::etcdserverpb::maintenance_server::Maintenance;
 use kvorum_proto::grpc_health::v1::health_server::Health;
@@ -13,55 +12,53 @@ use kvorum_proto::v3electionpb::election_server::Election;
 use kvorum_proto::v3lockpb::lock_server::Lock;
 
 use crate::follow::FollowService;
+#[allow(deprecated)]
+pub use crate::released::add;
 use crate::upgrade::UpgradeService;
 use crate::{
     AuthService, ClusterService, ElectionService, EtcdKv, EtcdLease, EtcdWatch, HealthService, KvorumService,
     LockService, MaintenanceService,
 };
-use kvorum_api::routes::RoutesBuilder;
-use kvorum_api::service::Service;
-use kvorum_api::shared::Core;
-use kvorum_api::watching::WatchHandle;
+use kvorum_api::core::Core;
+use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::grpc::service::Service;
+use kvorum_api::replica::watching::WatchHandle;
 
 /// Adds this crate's gRPC services to `builder`. Routing searches them in order, so the most used come first.
-pub fn add(builder: RoutesBuilder, core: &Core, watch: &WatchHandle) -> RoutesBuilder {
-    let (core, watch) = (|| core.clone(), || watch.clone());
+pub fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
+    let core = || core.clone();
     let bytes_max = core().wire_bytes_max();
     builder
-        .service(kv(EtcdKv::new(core())).message_bytes_max(bytes_max))
-        .service(self::watch(EtcdWatch::new(core(), watch())).message_bytes_max(bytes_max))
-        .service(lease(EtcdLease::new(core())).message_bytes_max(bytes_max))
-        .service(lock(LockService::new(core(), watch())).message_bytes_max(bytes_max))
-        .service(election(ElectionService::new(core(), watch())).message_bytes_max(bytes_max))
-        .service(kvorum(KvorumService::new(core())).message_bytes_max(bytes_max))
-        .service(maintenance(MaintenanceService::new(core())).message_bytes_max(bytes_max))
-        .service(cluster(ClusterService::new(core())).message_bytes_max(bytes_max))
-        .service(auth(AuthService::new(core())).message_bytes_max(bytes_max))
+        .service(kv(EtcdKv::of(core())).message_bytes_max(bytes_max))
+        .service(watch(EtcdWatch::of(core())).message_bytes_max(bytes_max))
+        .service(lease(EtcdLease::of(core())).message_bytes_max(bytes_max))
+        .service(lock(LockService::of(core())).message_bytes_max(bytes_max))
+        .service(election(ElectionService::of(core())).message_bytes_max(bytes_max))
+        .service(kvorum(KvorumService::of(core())).message_bytes_max(bytes_max))
+        .service(maintenance(MaintenanceService::of(core())).message_bytes_max(bytes_max))
+        .service(cluster(ClusterService::of(core())).message_bytes_max(bytes_max))
+        .service(auth(AuthService::of(core())).message_bytes_max(bytes_max))
         .service(upgrade(UpgradeService(core())).message_bytes_max(bytes_max))
         .service(follow(FollowService(core())).message_bytes_max(bytes_max))
         .service(crate::discovery::service(core()).message_bytes_max(bytes_max))
         .service(crate::inspect::service(core()).message_bytes_max(bytes_max))
-        .service(health(HealthService::new(core())).message_bytes_max(bytes_max))
+        .service(health(HealthService::of(core())).message_bytes_max(bytes_max))
 }
 
 fn kv(kv: EtcdKv) -> Service<EtcdKv> {
     Service::new("etcdserverpb.KV", kv)
-        .unary_encoded(
-            "Range",
-            |kv, request| Box::pin(kv.encoded_range(request)),
-            identity,
-        )
+        .unary_encoded("Range", |kv, request| Box::pin(kv.range(request)), identity)
         .stream_encoded("RangeStream", |kv, request| {
             Box::pin(kv.range_stream_as(request, crate::range_encoding::of_stream))
         })
-        .unary("Put", |kv, request| kv.put(request))
+        .unary("Put", |kv, request| Box::pin(kv.put(request)))
         .unary_encoded(
             "DeleteRange",
-            |kv, request| Box::pin(kv.encoded_deletion(request)),
+            |kv, request| Box::pin(kv.delete_range(request)),
             identity,
         )
-        .unary_encoded("Txn", |kv, request| Box::pin(kv.encoded_txn(request)), identity)
-        .unary("Compact", |kv, request| kv.compact(request))
+        .unary_encoded("Txn", |kv, request| Box::pin(kv.txn(request)), identity)
+        .unary("Compact", |kv, request| Box::pin(kv.compact(request)))
 }
 
 fn watch(watch: EtcdWatch) -> Service<EtcdWatch> {

@@ -1,10 +1,10 @@
 //! The service `kvorum.v1.Upgrade`: shows, holds and finishes the upgrade to a newer feature level.
 
+use kvorum_api::admin::member_list::members;
+use kvorum_api::admin::names::member_label;
 use kvorum_api::audit::Subject;
-use kvorum_api::member_list::members;
-use kvorum_api::metrics::Method;
-use kvorum_api::names::member_label;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::rpc;
 use kvorum_model::Command;
 use kvorum_node::{NodeStatus, Upgrade};
 use kvorum_proto::kvorum::v1::{UpgradeRequest, UpgradeResponse};
@@ -28,7 +28,7 @@ impl UpgradeService {
             self.0.barrier(&context).await?;
             Ok(response(&self.applied()))
         };
-        self.0.counted(Method::Kvorum, call).await
+        self.0.counted(rpc!("Upgrade/Status"), call).await
     }
 
     pub async fn hold(&self, request: Request<UpgradeRequest>) -> Result<Response<UpgradeResponse>, Status> {
@@ -47,7 +47,7 @@ impl UpgradeService {
                 ))),
             }
         };
-        self.0.counted(Method::Kvorum, call).await
+        self.0.counted(rpc!("Upgrade/Hold"), call).await
     }
 
     pub async fn finish(
@@ -71,7 +71,7 @@ impl UpgradeService {
             }
             Ok(response(&self.applied()))
         };
-        self.0.counted(Method::Kvorum, call).await
+        self.0.counted(rpc!("Upgrade/Finish"), call).await
     }
 
     /// Checks that the caller is an administrator, and waits until this member has applied all earlier changes.

@@ -2,8 +2,8 @@
 //! client does not read must not hold a copy of them.
 
 use bytes::{Buf, Bytes};
+use kvorum_api::grpc::unary::Encoded;
 use kvorum_api::memory::PIECE_BYTES;
-use kvorum_api::unary::Encoded;
 use kvorum_proto::etcdserverpb::WatchResponse;
 use kvorum_proto::mvccpb::Event;
 use prost::Message;

@@ -3,9 +3,9 @@
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use kvorum_api::budget::Reserved;
-use kvorum_api::shared::Core;
-use kvorum_api::unary::Encoded;
+use kvorum_api::core::Core;
+use kvorum_api::grpc::unary::Encoded;
+use kvorum_api::memory::budget::Reserved;
 use kvorum_mvcc::ReadError;
 use kvorum_mvcc::watch::LargeRevision;
 use kvorum_proto::etcdserverpb::WatchResponse;

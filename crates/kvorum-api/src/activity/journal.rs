@@ -11,7 +11,7 @@ use kvorum_raft::{EntryKind, Persist};
 
 use super::durations::Durations;
 use super::now_ms;
-use crate::names::alarm_name;
+use crate::admin::names::alarm_name;
 
 const SAMPLES_MAX: usize = 360;
 const EVENTS_MAX: usize = 200;

@@ -20,13 +20,17 @@ use kvorum_proto::kvorum::v1 as pb;
 use kvorum_raft::Persist;
 
 use self::journal::Journal;
-pub use self::report::{answer_peer, status_of_member, unequal_members};
+pub(crate) use self::report::replica_status;
+pub use self::report::{Reporter, unequal_members};
 use self::slow::{Slow, Stall};
 use self::top::Top;
 pub use self::top::merge_top;
-use crate::handle::ReplicaHandle;
-use crate::operations::Answer;
-use crate::watching::WatchHandle;
+use crate::admin::operations::Answer;
+use crate::released::slots::ActivitySlots;
+#[allow(deprecated)]
+pub use crate::released::slots::{AskPeer, Surroundings, answer_peer, status_of_member};
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::watching::WatchHandle;
 
 /// The time that one sample covers.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -37,8 +41,6 @@ pub fn now_ms() -> u64 {
     now.map_or(0, |since| since.as_millis() as u64)
 }
 
-/// Asks the member with this ID for its part of a report.
-pub type AskPeer = Arc<dyn Fn(u64, pb::PeerReportRequest) -> Answer<pb::PeerReportResponse> + Send + Sync>;
 /// Lists the certificates of a member. It may read files.
 pub type Certificates = Arc<dyn Fn() -> Vec<pb::Certificate> + Send + Sync>;
 /// Tells how the backup stands; cheap.
@@ -52,35 +54,12 @@ pub const OTHER_HISTORY: &str = "another history";
 /// How the error in a member's report begins that names a directory with data that was set aside.
 pub const SET_ASIDE: &str = "data was set aside in ";
 
-/// What a report needs from the rest of the member. The default is for a member without peers and files.
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct Surroundings {
-    /// The way to other members.
-    pub ask_peer: Option<AskPeer>,
-    /// The member's certificates.
-    pub certificates: Option<Certificates>,
-    /// The continuous backup.
-    pub backup: Option<BackupReport>,
-    /// The peers with another history; cheap.
-    pub rivals: Option<Lines>,
-    /// The directories with data that was set aside. It reads the disk.
-    pub set_aside: Option<Lines>,
-    /// The watch hub.
-    pub watch: Option<WatchHandle>,
-    /// Whether other hosts can reach a client port that does not require certificates.
-    pub is_exposed: bool,
-    /// Whether the member's own options compact the history; `None` if the cluster's setting decides.
-    pub compacts: Option<bool>,
-}
-
 /// The recent activity of one member.
 pub struct Activity {
-    started: Instant,
     top: Mutex<Top>,
     slow: Mutex<Slow>,
     journal: Mutex<Journal>,
-    surroundings: Mutex<Surroundings>,
+    pub(crate) released: ActivitySlots,
     /// When the log last named the largest prefixes.
     quota_logged: Mutex<Option<Instant>>,
     /// The free space of the log's disk, in bytes; 0 if it is not known.
@@ -89,44 +68,22 @@ pub struct Activity {
 
 impl Default for Activity {
     fn default() -> Self {
-        let started = Instant::now();
         Activity {
-            started,
-            top: Mutex::new(Top::new(started)),
+            top: Mutex::new(Top::new(Instant::now())),
             slow: Mutex::default(),
             journal: Mutex::new(Journal::new(now_ms())),
-            surroundings: Mutex::default(),
+            released: ActivitySlots::default(),
             quota_logged: Mutex::default(),
             disk_free_bytes: AtomicU64::new(0),
         }
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Activity {
-    /// Sets the surroundings. They refer to the member, so a member that stops must reset them.
-    pub fn set_surroundings(&self, surroundings: Surroundings) {
-        *lock(&self.surroundings) = surroundings;
-    }
-
-    /// The way to other members, if there is one.
-    pub fn ask_peer(&self) -> Option<AskPeer> {
-        lock(&self.surroundings).ask_peer.clone()
-    }
-
-    fn rivals(&self) -> Vec<String> {
-        let list = lock(&self.surroundings).rivals.clone();
-        list.map(|list| list()).unwrap_or_default()
-    }
-
-    /// How the backup stands, if there is one.
-    pub fn backup(&self) -> Option<pb::BackupStatus> {
-        lock(&self.surroundings).backup.as_ref().map(|report| report())
-    }
-
     /// Notes the replica's status, each time that it is published.
     pub fn note_status(&self, status: &NodeStatus) {
         lock(&self.slow).note_leader(status.leader != 0, Instant::now());

@@ -9,18 +9,125 @@ use kvorum_proto::kvorum::v1 as pb;
 use kvorum_raft::Role;
 use tonic::Status;
 
-use super::{OTHER_HISTORY, SET_ASIDE, lock, now_ms};
+use super::{BackupReport, Certificates, Lines, OTHER_HISTORY, SET_ASIDE, lock, now_ms};
+use crate::admin::member_list::{members, suffrage};
+use crate::admin::names::member_label;
 use crate::blocking::blocking;
-use crate::handle::ReplicaHandle;
-use crate::member_list::{members, suffrage};
 use crate::metrics::Metrics;
-use crate::names::member_label;
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::watching::WatchHandle;
 
 const SLOW_WATCHERS_MAX: usize = 100;
 
-/// How this member is, without asking the others.
-pub fn status_of_member(handle: &ReplicaHandle, metrics: &Metrics, started: Instant) -> pb::StatusResponse {
-    let (status, facts, store_metrics) = (handle.status(), handle.state().facts(), handle.store_metrics());
+/// Gathers the reports from the parts of a member. The caller checks permissions.
+#[derive(Clone)]
+pub struct Reporter {
+    /// When the member started.
+    pub started: Instant,
+    /// The replica.
+    pub handle: ReplicaHandle,
+    /// The watch hub.
+    pub watch: WatchHandle,
+    /// The continuous backup.
+    pub backup: Option<BackupReport>,
+    /// The member's certificates.
+    pub certificates: Option<Certificates>,
+    /// The peers with another history; cheap.
+    pub rivals: Lines,
+    /// The directories with data that was set aside. It reads the disk.
+    pub set_aside: Lines,
+    /// Whether other hosts can reach a client port that does not require certificates.
+    pub is_exposed: bool,
+    /// Whether the member's own options compact the history; `None` if the cluster's setting decides.
+    pub compacts: Option<bool>,
+}
+
+impl Reporter {
+    /// How this member is, without asking the others.
+    pub fn status(&self, metrics: &Metrics) -> pb::StatusResponse {
+        let mut status = replica_status(&self.handle, metrics, self.started);
+        status.errors.extend((self.rivals)());
+        status
+    }
+
+    /// This member's part of `Inspect.Checkup` and `Inspect.Top`. A request for neither only reads the clock.
+    pub async fn answer(
+        &self,
+        metrics: &Metrics,
+        request: pb::PeerReportRequest,
+    ) -> Result<pb::PeerReportResponse, Status> {
+        let mut response = pb::PeerReportResponse {
+            now_ms: now_ms(),
+            ..pb::PeerReportResponse::default()
+        };
+        if let Some(checkup) = &request.checkup {
+            response.report = Some(self.checkup(metrics, checkup).await?);
+        }
+        if request.top.is_some() {
+            response.top = Some(self.top(metrics).await);
+        }
+        Ok(response)
+    }
+
+    async fn checkup(
+        &self,
+        metrics: &Metrics,
+        request: &pb::CheckupRequest,
+    ) -> Result<pb::MemberReport, Status> {
+        let slow_watchers = self.watch.slow_streams().await;
+        let certificates = match self.certificates.clone() {
+            Some(read) => blocking(move || read()).await?,
+            None => Vec::new(),
+        };
+        let mut status = self.status(metrics);
+        let set_aside = self.set_aside.clone();
+        for dir in blocking(move || set_aside()).await? {
+            status.errors.push(format!("{SET_ASIDE}{dir}"));
+        }
+        let activity = metrics.activity();
+        let journal = lock(&activity.journal).report(request);
+        let history_ms = self.handle.state().cluster().settings.history_ms;
+        Ok(pb::MemberReport {
+            status: Some(status),
+            disk_free_bytes: activity.disk_free_bytes.load(Ordering::Relaxed),
+            quota_bytes: metrics.detail().quota_bytes,
+            slow_watchers: slow_watchers.len() as u64,
+            certificates,
+            backup: self.backup.as_ref().map(|report| report()),
+            is_exposed: self.is_exposed,
+            compacts: self.compacts.unwrap_or(history_ms > 0),
+            ..journal
+        })
+    }
+
+    async fn top(&self, metrics: &Metrics) -> pb::TopResponse {
+        let name = &self.handle.identity().name;
+        let mut slow_watchers = self.watch.slow_streams().await;
+        slow_watchers.truncate(SLOW_WATCHERS_MAX);
+        for slow in &mut slow_watchers {
+            slow.member.clone_from(name);
+        }
+        let activity = metrics.activity();
+        let mut slow_requests = Vec::from(lock(&activity.slow).requests.clone());
+        for slow in &mut slow_requests {
+            slow.member.clone_from(name);
+        }
+        pb::TopResponse {
+            slow_watchers,
+            slow_requests,
+            ..lock(&activity.top).report(Instant::now())
+        }
+    }
+}
+
+pub(crate) fn replica_status(
+    handle: &ReplicaHandle,
+    metrics: &Metrics,
+    started: Instant,
+) -> pb::StatusResponse {
+    let status = handle.status();
+    let facts = handle.state().facts();
+    let store_metrics = handle.store_metrics();
     let uuid = status.cluster.uuid;
     pb::StatusResponse {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -69,7 +176,7 @@ pub fn status_of_member(handle: &ReplicaHandle, metrics: &Metrics, started: Inst
             .get(&status.id)
             .map_or(0, |record| record.feature_level),
         cluster_feature_level: status.cluster.feature_level,
-        errors: [errors(&status), handle.problems(), metrics.activity().rivals()].concat(),
+        errors: [errors(&status), handle.problems()].concat(),
         members: members(&status),
     }
 }
@@ -109,68 +216,6 @@ fn errors(status: &NodeStatus) -> Vec<String> {
         ));
     }
     errors
-}
-
-/// This member's part of `Inspect.Checkup` and `Inspect.Top`. The caller has checked permissions.
-pub async fn answer_peer(
-    handle: &ReplicaHandle,
-    metrics: &Metrics,
-    request: pb::PeerReportRequest,
-) -> Result<pb::PeerReportResponse, Status> {
-    let (activity, name) = (metrics.activity(), &handle.identity().name);
-    let mut response = pb::PeerReportResponse {
-        now_ms: now_ms(),
-        ..pb::PeerReportResponse::default()
-    };
-    if request.checkup.is_none() && request.top.is_none() {
-        return Ok(response);
-    }
-    let surroundings = lock(&activity.surroundings).clone();
-    let mut slow_watchers = match &surroundings.watch {
-        Some(watch) => watch.slow_streams().await,
-        None => Vec::new(),
-    };
-    if let Some(checkup) = &request.checkup {
-        let certificates = match surroundings.certificates {
-            Some(read) => blocking(move || read()).await?,
-            None => Vec::new(),
-        };
-        let mut status = status_of_member(handle, metrics, activity.started);
-        if let Some(list) = surroundings.set_aside {
-            let dirs = blocking(move || list()).await?;
-            status
-                .errors
-                .extend(dirs.iter().map(|dir| format!("{SET_ASIDE}{dir}")));
-        }
-        let journal = lock(&activity.journal).report(checkup);
-        response.report = Some(pb::MemberReport {
-            status: Some(status),
-            disk_free_bytes: activity.disk_free_bytes.load(Ordering::Relaxed),
-            quota_bytes: metrics.detail().quota_bytes,
-            slow_watchers: slow_watchers.len() as u64,
-            certificates,
-            backup: activity.backup(),
-            is_exposed: surroundings.is_exposed,
-            compacts: (surroundings.compacts).unwrap_or(handle.state().cluster().settings.history_ms > 0),
-            ..journal
-        });
-    }
-    if request.top.is_some() {
-        let mut slow_requests = Vec::from(lock(&activity.slow).requests.clone());
-        slow_requests
-            .iter_mut()
-            .for_each(|slow| slow.member.clone_from(name));
-        slow_watchers.truncate(SLOW_WATCHERS_MAX);
-        slow_watchers
-            .iter_mut()
-            .for_each(|slow| slow.member.clone_from(name));
-        response.top = Some(pb::TopResponse {
-            slow_watchers,
-            slow_requests,
-            ..lock(&activity.top).report(Instant::now())
-        });
-    }
-    Ok(response)
 }
 
 #[cfg(test)]

@@ -22,8 +22,8 @@ use tonic::body::Body;
 use super::sampling::Recent;
 use super::top::{Counts, NAME_BYTES_MAX, Names};
 use super::{lock, now_ms, slow};
-use crate::answering::HttpCall;
-use crate::methods::Traced;
+use crate::grpc::answering::HttpCall;
+use crate::grpc::methods::Traced;
 use crate::metrics::Metrics;
 
 /// More of a user agent is not kept, in bytes.

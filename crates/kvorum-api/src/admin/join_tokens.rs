@@ -7,9 +7,9 @@ use kvorum_proto::{Outcome, refused};
 use tonic::Status;
 
 use crate::audit::Subject;
-use crate::context::Context;
-use crate::join_token::{JoinToken, hash_of};
-use crate::shared::Core;
+use crate::core::Core;
+use crate::grpc::context::Context;
+use kvorum_options::join_token::{JoinToken, hash_of};
 
 /// Callers must check [`Core::require_admin`] first.
 impl Core {

@@ -20,13 +20,13 @@ use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse};
 use tonic::{Code, Status};
 
+use crate::admin::member_list::{joined, members};
 use crate::audit::Subject;
-use crate::context::Context;
-use crate::handle::ReplicaHandle;
-use crate::join_token::JoinToken;
-use crate::member_list::{joined, members};
-use crate::options::{Address, check_name};
-use crate::shared::Core;
+use crate::core::Core;
+use crate::grpc::context::Context;
+use crate::replica::handle::ReplicaHandle;
+use kvorum_options::join_token::JoinToken;
+use kvorum_options::{Address, check_name};
 
 /// Pause before a join request is retried.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -37,22 +37,11 @@ const PUBLISH_POLL: Duration = Duration::from_millis(5);
 /// Maximum number of peer addresses of one member.
 const ADDRESSES_MAX: usize = 8;
 
-/// The future of the answer to a forwarded join request.
-pub type Forwarding = Pin<Box<dyn Future<Output = Result<JoinResponse, Status>> + Send>>;
-
-/// Forwards a join request to the leader. The first argument is the ID of the leader.
-pub type ForwardJoin = Arc<dyn Fn(u64, JoinRequest) -> Forwarding + Send + Sync>;
-
-/// The [`ForwardJoin`] of a member without peers. There is no member to forward to, so it returns `no leader`.
-pub fn no_peers() -> ForwardJoin {
-    Arc::new(|_, _| Box::pin(async { Err(Status::unavailable("etcdserver: no leader")) }))
-}
-
 /// Handles a client's join request that has no token. A follower forwards the request to the leader.
 pub async fn join(core: &Core, context: &Context, request: JoinRequest) -> Result<JoinResponse, Status> {
     let deadline = context.deadline;
     context.audit.administers(Subject::Member(0, &request.name));
-    if !core.surfaces.open_join {
+    if !core.options.surfaces.open_join {
         return Err(not_applied(Status::permission_denied(format!(
             "kvorum: members cannot join by themselves here; add the new member with `{}`, or start this server \
              with --open-join",
@@ -109,7 +98,7 @@ async fn forward(
     deadline: Instant,
 ) -> Result<JoinResponse, Status> {
     let timeout = FORWARD_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-    match tokio::time::timeout(timeout, (core.forward_join)(leader, request)).await {
+    match tokio::time::timeout(timeout, core.peers.forward_join(leader, request)).await {
         Ok(result) => result.map_err(super::operations::of_forwarded),
         Err(_) => Err(Outcome::Unknown.mark(Status::unavailable("etcdserver: request timed out"))),
     }

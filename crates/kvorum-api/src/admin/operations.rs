@@ -24,14 +24,14 @@ use kvorum_proto::kvorum::v1::{
 use kvorum_raft::Configuration;
 use tonic::{Code, Status};
 
-use crate::context::Context;
-use crate::etcd_ids::etcd_member_id;
-use crate::handle::ReplicaHandle;
-use crate::jwt::Jwt;
-use crate::names::member_name;
-use crate::options::InitialMember;
-pub use crate::options::Quota;
-use crate::shared::Core;
+use crate::admin::etcd_ids::etcd_member_id;
+use crate::admin::names::member_name;
+use crate::auth::jwt::Jwt;
+use crate::core::Core;
+use crate::grpc::context::Context;
+use crate::replica::handle::ReplicaHandle;
+use kvorum_options::InitialMember;
+pub use kvorum_options::Quota;
 
 /// How long a membership change waits for a leader. Also the timeout of the read barrier before the change.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,48 +40,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Prefix of the error that a non-leader returns for a membership change.
 const NOT_LEADER: &str = "etcdserver: not leader";
 
-/// The future that an async callback in [`Operations`] returns.
+/// The future that an async callback returns.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send>>;
-/// Forwards a membership change to the leader. The first argument is the ID of the leader.
-pub type ForwardChange = Arc<dyn Fn(u64, PeerChangeRequest) -> Answer<PeerChangeResponse> + Send + Sync>;
-/// Forwards a write to the leader. The first argument is the ID of the leader.
-pub type ForwardWrite = Arc<dyn Fn(u64, PeerWriteRequest) -> Answer<PeerWriteResponse> + Send + Sync>;
 /// Removes compacted data and frees its space.
 pub type Defragment = Arc<dyn Fn() -> Answer<()> + Send + Sync>;
-
-/// Options for the services, and callbacks into other components. The default is for a one-member cluster: forwarding
-/// to a leader fails, and `defragment` does nothing.
-#[derive(Clone)]
-pub struct Operations {
-    /// Forwards a membership change to the leader.
-    pub forward_change: ForwardChange,
-    /// Forwards a write to the leader. Used while the disk of this member is full.
-    pub forward_write: ForwardWrite,
-    /// Defragments the store.
-    pub defragment: Defragment,
-    /// Describes each peer with its address and last error, for log and error messages.
-    pub describe_peers: Arc<dyn Fn() -> String + Send + Sync>,
-    /// The limit on the store's size.
-    pub quota: Quota,
-    /// etcd's `--max-learners`: the maximum number of learners. Automatically promoted learners do not count.
-    pub learners_max: usize,
-    /// Whether etcd's API refuses membership changes that would leave too few running members for a quorum. Set by
-    /// `--strict-reconfig-check`.
-    pub strict_reconfiguration: bool,
-    /// The source of IDs for added members.
-    pub ids: MemberIds,
-    /// The configured initial members, by ID. Used to look up a member whose name and address are not in the replicated
-    /// member list yet.
-    pub founders: BTreeMap<u64, InitialMember>,
-    /// Accepted host names in HTTP requests; empty accepts all.
-    pub hosts: Vec<String>,
-    /// Whether etcd's JSON gateway is served.
-    pub gateway: bool,
-    /// Whether the URLs of peers are `https://`.
-    pub peers_speak_tls: bool,
-    /// Issues and verifies JSON Web Tokens; `None` if the members use simple tokens.
-    pub jwt: Option<Arc<Jwt>>,
-}
 
 /// The source of the ID of an added member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,39 +69,15 @@ impl MemberIds {
     }
 }
 
-impl Default for Operations {
-    fn default() -> Self {
-        Operations {
-            forward_change: Arc::new(|_, _| {
-                Box::pin(async { Err(Status::unavailable("etcdserver: no leader")) })
-            }),
-            forward_write: Arc::new(|_, _| {
-                Box::pin(async { Err(Status::unavailable("etcdserver: no leader")) })
-            }),
-            defragment: Arc::new(|| Box::pin(async { Ok(()) })),
-            describe_peers: Arc::new(String::new),
-            quota: Quota::default(),
-            learners_max: 1,
-            strict_reconfiguration: true,
-            ids: MemberIds::default(),
-            founders: BTreeMap::new(),
-            hosts: Vec::new(),
-            gateway: true,
-            peers_speak_tls: false,
-            jwt: None,
+impl Core {
+    /// The source of IDs for added members.
+    pub fn member_ids(&self) -> MemberIds {
+        match self.options.etcd.identity {
+            Some(_) => MemberIds::Etcd,
+            None => MemberIds::Counted,
         }
     }
-}
 
-impl fmt::Debug for Operations {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Operations")
-            .field("quota", &self.quota)
-            .finish_non_exhaustive()
-    }
-}
-
-impl Core {
     /// The Raft configuration and the replicated member list, both as of the last entry that this member applied.
     pub fn membership(&self) -> (Configuration, Arc<ClusterState>) {
         let (configuration, cluster) = self.handle.state().membership();
@@ -193,7 +131,7 @@ impl Core {
 
     /// Whether the store would still be below its quota after growing by `bytes`.
     pub(crate) fn is_within_quota(&self, bytes: usize) -> bool {
-        let quota = self.operations.quota.bytes;
+        let quota = self.options.quota.bytes;
         quota == 0 || self.handle.store_metrics().disk_bytes + (bytes as u64) < quota as u64
     }
 
@@ -202,7 +140,7 @@ impl Core {
     pub fn alarms(&self) -> Vec<(Alarm, u64)> {
         let status = self.handle.status();
         let mut alarms = self.handle.state().cluster().alarms.clone();
-        let over_quota = !self.operations.quota.alarm_stays && !self.is_within_quota(0);
+        let over_quota = !self.options.quota.alarm_stays && !self.is_within_quota(0);
         if status.space_exhausted || over_quota {
             alarms.insert((Alarm::NoSpace, status.id));
         }
@@ -226,7 +164,7 @@ pub async fn change(core: &Core, request: AdminRequest, deadline: Instant) -> Re
                 .map_err(|error| refusal(&core.handle.status(), &error));
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        let forwarded = (core.operations.forward_change)(leader, encode(&request, left)?);
+        let forwarded = core.peers.forward_change(leader, encode(&request, left)?);
         match tokio::time::timeout(left, forwarded).await {
             Ok(Ok(answer)) => return Ok((answer.added != 0).then_some(answer.added)),
             // Leadership has moved. Retry after a pause, when the new leader should be known.

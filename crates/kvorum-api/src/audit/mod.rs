@@ -15,8 +15,8 @@ pub(crate) use self::methods::Method;
 pub use self::record::{Proof, Subject};
 pub use self::request::RequestAudit;
 use self::writer::Writer;
-pub use crate::options::{AuditOptions, OnAuditFailure};
 use kvorum_metrics::Exposition;
+pub use kvorum_options::{AuditOptions, OnAuditFailure};
 
 /// The audit log of a member; off by default. Cheap to clone.
 #[derive(Clone, Debug, Default)]

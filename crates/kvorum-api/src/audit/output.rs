@@ -13,7 +13,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
 
 use super::AuditOptions;
-use crate::options::LogOutput;
+use kvorum_options::LogOutput;
 
 /// A destination for the lines of the audit log.
 pub(super) trait Output: Send + 'static {

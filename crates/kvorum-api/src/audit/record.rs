@@ -129,7 +129,7 @@ pub(super) fn text(bytes: &[u8]) -> String {
     text
 }
 
-/// The keys, users or other objects that a request reads or changes, as reported by [`crate::shared::access`].
+/// The keys, users or other objects that a request reads or changes, as reported by [`crate::core::access`].
 #[derive(Clone, Copy, Debug)]
 pub enum Subject<'a> {
     /// No particular object.

@@ -1,7 +1,7 @@
 //! The audit record of one request, from its arrival to its answer.
 //!
-//! [`Routes`](crate::routes::Routes) creates a [`RequestAudit`] for each request, and completes the record when the
-//! response is ready. In between, [`crate::shared::access`] and [`Core::write`](crate::shared::Core) add the user, the
+//! [`Routes`](crate::grpc::routes::Routes) creates a [`RequestAudit`] for each request, and completes the record when the
+//! response is ready. In between, [`crate::core::access`] and [`Core::write`](crate::core::Core) add the user, the
 //! accessed objects and any error. The individual APIs therefore need no audit code.
 //!
 //! A request normally produces one line, written when the response is ready. There are three exceptions:
@@ -26,8 +26,8 @@ use super::Log;
 use super::methods::{Kind, Method};
 use super::record::{self, Outcome, Proof, Record, Subject, Target};
 use super::writer::Written;
-use crate::answering::{Answering, Routed};
-use crate::errors::WriteError;
+use crate::grpc::answering::{Answering, Routed};
+use crate::replica::errors::WriteError;
 
 /// Maximum time that a response waits for its audit line to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -206,7 +206,7 @@ impl RequestAudit {
     }
 }
 
-/// Methods that [`Routes`](crate::routes::Routes) calls at the start and end of a request.
+/// Methods that [`Routes`](crate::grpc::routes::Routes) calls at the start and end of a request.
 impl RequestAudit {
     pub(super) fn begin(log: Arc<Log>, method: Method, client: Arc<str>) -> RequestAudit {
         let notes = Mutex::new(Notes {

@@ -30,7 +30,7 @@ use rustls::sign::Signer;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::options::{JwtOptions, SignMethod};
+use kvorum_options::{JwtOptions, SignMethod};
 
 /// Maximum number of cached tokens. The cache saves a signature check per request. That check takes 0.04 ms (RSA) to
 /// 1.5 ms (P-384), longer than most requests.

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 
 use crate::blocking::blocking;
-pub use crate::options::{BCRYPT_COST, BCRYPT_COST_MAX, BCRYPT_COST_MIN};
+pub use kvorum_options::{BCRYPT_COST, BCRYPT_COST_MAX, BCRYPT_COST_MIN};
 
 /// Maximum length of a new password in bytes. bcrypt ignores all further bytes. A login may have more, because older
 /// versions of etcd let users set such passwords.

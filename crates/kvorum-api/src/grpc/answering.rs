@@ -10,8 +10,8 @@ use kvorum_proto::{OUTCOME, Outcome};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::budget::hold;
-use crate::unary::too_large;
+use crate::grpc::unary::too_large;
+use crate::memory::budget::hold;
 
 /// A future that resolves to an HTTP response.
 pub type Answering = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
@@ -37,7 +37,7 @@ pub enum Routed {
         /// Whether the method writes.
         is_write: bool,
     },
-    /// A REST handler ([`Rest`](crate::routes::Rest)) answers the request.
+    /// A REST handler ([`Rest`](crate::grpc::routes::Rest)) answers the request.
     Rest(Answering),
     /// The router's own response, for example an error. `None` once the future has completed.
     Done(Option<Response<Body>>),

@@ -8,7 +8,6 @@ use self::Permission::{Admin, Anyone, Keys, User};
 use self::Shape::{Bidirectional, ServerStream};
 use self::Start::{Always, AtOnce, Confirmed};
 use self::Traced::Untimed;
-use crate::metrics::Method as M;
 
 /// The description of one gRPC method.
 #[derive(Clone, Copy, Debug)]
@@ -26,8 +25,6 @@ pub struct MethodInfo {
     pub permission: Permission,
     /// The paths of the JSON gateway below `/v3/`, as in etcd's `.proto` files.
     pub gateway: &'static [&'static str],
-    /// Several methods may share their metrics, which then have the name `*`.
-    pub(crate) metric: M,
     pub(crate) audited: Audited,
     pub(crate) start: Start,
     pub(crate) traced: Traced,
@@ -35,8 +32,8 @@ pub struct MethodInfo {
     pub(crate) is_etcd: bool,
     /// Whether a learner accepts the method. The handlers of ranges also require a serializable request.
     pub(crate) on_learners: bool,
-    /// Whether a cluster that follows etcd accepts the method. The handler of `Txn` also requires that it only reads.
-    pub(crate) on_followers: bool,
+    /// Whether a standby accepts the method. The handler of `Txn` also requires that it only reads.
+    pub(crate) on_standby: bool,
 }
 
 /// Whether the requests and responses of a method are streams.
@@ -51,7 +48,7 @@ pub enum Shape {
     Bidirectional,
 }
 
-/// The least that a caller needs. The functions in [`crate::access`] enforce it, because the check depends on the
+/// The least that a caller needs. The functions in [`crate::core::access`] enforce it, because the check depends on the
 /// content of the request and has a fixed place among etcd's other errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -123,127 +120,127 @@ const HEALTH: &str = "grpc.health.v1.Health";
 /// All methods that clients can call.
 #[rustfmt::skip]
 pub static METHODS: &[MethodInfo] = &[
-    read(KV, "Range", Keys, M::Range).on_learners().gateway(&["kv/range"]),
-    read(KV, "RangeStream", Keys, M::RangeStream).shape(ServerStream).on_learners(),
-    write(KV, "Put", Keys, M::Put).gateway(&["kv/put"]),
-    write(KV, "DeleteRange", Keys, M::DeleteRange).gateway(&["kv/deleterange"]),
-    write(KV, "Txn", Keys, M::Txn).audited(ByContent).on_followers(true).gateway(&["kv/txn"]),
-    write(KV, "Compact", Admin, M::Compact).gateway(&["kv/compaction"]),
+    read(KV, "Range", Keys).on_learners().gateway(&["kv/range"]),
+    read(KV, "RangeStream", Keys).shape(ServerStream).on_learners(),
+    write(KV, "Put", Keys).gateway(&["kv/put"]),
+    write(KV, "DeleteRange", Keys).gateway(&["kv/deleterange"]),
+    write(KV, "Txn", Keys).audited(ByContent).on_standby(true).gateway(&["kv/txn"]),
+    write(KV, "Compact", Admin).gateway(&["kv/compaction"]),
 
-    read(WATCH, "Watch", Keys, M::Watch).shape(Bidirectional).start(Confirmed).gateway(&["watch"]),
+    read(WATCH, "Watch", Keys).shape(Bidirectional).start(Confirmed).gateway(&["watch"]),
 
-    write(LEASE, "LeaseGrant", User, M::LeaseGrant).gateway(&["lease/grant"]),
-    write(LEASE, "LeaseRevoke", User, M::LeaseRevoke).gateway(&["lease/revoke", "kv/lease/revoke"]),
-    read(LEASE, "LeaseKeepAlive", Keys, M::LeaseKeepAlive).shape(Bidirectional).on_followers(false).gateway(&["lease/keepalive"]),
-    read(LEASE, "LeaseTimeToLive", User, M::LeaseTimeToLive).on_followers(false).gateway(&["lease/timetolive", "kv/lease/timetolive"]),
-    read(LEASE, "LeaseLeases", User, M::LeaseLeases).gateway(&["lease/leases", "kv/lease/leases"]),
+    write(LEASE, "LeaseGrant", User).gateway(&["lease/grant"]),
+    write(LEASE, "LeaseRevoke", User).gateway(&["lease/revoke", "kv/lease/revoke"]),
+    read(LEASE, "LeaseKeepAlive", Keys).shape(Bidirectional).on_standby(false).gateway(&["lease/keepalive"]),
+    read(LEASE, "LeaseTimeToLive", User).on_standby(false).gateway(&["lease/timetolive", "kv/lease/timetolive"]),
+    read(LEASE, "LeaseLeases", User).gateway(&["lease/leases", "kv/lease/leases"]),
 
-    operate(CLUSTER, "MemberAdd", Admin, M::MemberAdd).gateway(&["cluster/member/add"]),
-    operate(CLUSTER, "MemberRemove", Admin, M::MemberRemove).gateway(&["cluster/member/remove"]),
-    operate(CLUSTER, "MemberUpdate", Admin, M::MemberUpdate).gateway(&["cluster/member/update"]),
-    read(CLUSTER, "MemberList", User, M::MemberList).gateway(&["cluster/member/list"]),
-    operate(CLUSTER, "MemberPromote", Admin, M::MemberPromote).gateway(&["cluster/member/promote"]),
+    operate(CLUSTER, "MemberAdd", Admin).gateway(&["cluster/member/add"]),
+    operate(CLUSTER, "MemberRemove", Admin).gateway(&["cluster/member/remove"]),
+    operate(CLUSTER, "MemberUpdate", Admin).gateway(&["cluster/member/update"]),
+    read(CLUSTER, "MemberList", User).gateway(&["cluster/member/list"]),
+    operate(CLUSTER, "MemberPromote", Admin).gateway(&["cluster/member/promote"]),
 
-    operate(MAINTENANCE, "Alarm", User, M::Alarm).audited(ByContent).gateway(&["maintenance/alarm"]),
-    read(MAINTENANCE, "Status", User, M::Status).start(AtOnce).on_learners().gateway(&["maintenance/status"]),
-    operate(MAINTENANCE, "Defragment", Admin, M::Defragment).gateway(&["maintenance/defragment"]),
-    operate(MAINTENANCE, "Hash", Admin, M::Hash).gateway(&["maintenance/hash"]),
-    operate(MAINTENANCE, "HashKV", Admin, M::HashKv).gateway(&["maintenance/hashkv"]),
-    operate(MAINTENANCE, "Snapshot", Admin, M::Snapshot).shape(ServerStream).on_learners().gateway(&["maintenance/snapshot"]),
-    operate(MAINTENANCE, "MoveLeader", Admin, M::MoveLeader).gateway(&["maintenance/transfer-leadership"]),
-    operate(MAINTENANCE, "Downgrade", Admin, M::Downgrade).gateway(&["maintenance/downgrade"]),
+    operate(MAINTENANCE, "Alarm", User).audited(ByContent).gateway(&["maintenance/alarm"]),
+    read(MAINTENANCE, "Status", User).start(AtOnce).on_learners().gateway(&["maintenance/status"]),
+    operate(MAINTENANCE, "Defragment", Admin).gateway(&["maintenance/defragment"]),
+    operate(MAINTENANCE, "Hash", Admin).gateway(&["maintenance/hash"]),
+    operate(MAINTENANCE, "HashKV", Admin).gateway(&["maintenance/hashkv"]),
+    operate(MAINTENANCE, "Snapshot", Admin).shape(ServerStream).on_learners().gateway(&["maintenance/snapshot"]),
+    operate(MAINTENANCE, "MoveLeader", Admin).gateway(&["maintenance/transfer-leadership"]),
+    operate(MAINTENANCE, "Downgrade", Admin).gateway(&["maintenance/downgrade"]),
 
-    write(AUTH, "AuthEnable", Admin, M::AuthEnable).gateway(&["auth/enable"]),
-    write(AUTH, "AuthDisable", Admin, M::AuthDisable).gateway(&["auth/disable"]),
-    operate(AUTH, "AuthStatus", Anyone, M::AuthStatus).gateway(&["auth/status"]),
-    write(AUTH, "Authenticate", Anyone, M::Authenticate).on_followers(true).gateway(&["auth/authenticate"]),
-    write(AUTH, "UserAdd", Admin, M::UserAdd).gateway(&["auth/user/add"]),
-    operate(AUTH, "UserGet", Admin, M::UserGet).gateway(&["auth/user/get"]),
-    operate(AUTH, "UserList", Admin, M::UserList).gateway(&["auth/user/list"]),
-    write(AUTH, "UserDelete", Admin, M::UserDelete).gateway(&["auth/user/delete"]),
-    write(AUTH, "UserChangePassword", Admin, M::UserChangePassword).gateway(&["auth/user/changepw"]),
-    write(AUTH, "UserGrantRole", Admin, M::UserGrantRole).gateway(&["auth/user/grant"]),
-    write(AUTH, "UserRevokeRole", Admin, M::UserRevokeRole).gateway(&["auth/user/revoke"]),
-    write(AUTH, "RoleAdd", Admin, M::RoleAdd).gateway(&["auth/role/add"]),
-    operate(AUTH, "RoleGet", Admin, M::RoleGet).gateway(&["auth/role/get"]),
-    operate(AUTH, "RoleList", Admin, M::RoleList).gateway(&["auth/role/list"]),
-    write(AUTH, "RoleDelete", Admin, M::RoleDelete).gateway(&["auth/role/delete"]),
-    write(AUTH, "RoleGrantPermission", Admin, M::RoleGrantPermission).gateway(&["auth/role/grant"]),
-    write(AUTH, "RoleRevokePermission", Admin, M::RoleRevokePermission).gateway(&["auth/role/revoke"]),
+    write(AUTH, "AuthEnable", Admin).gateway(&["auth/enable"]),
+    write(AUTH, "AuthDisable", Admin).gateway(&["auth/disable"]),
+    operate(AUTH, "AuthStatus", Anyone).gateway(&["auth/status"]),
+    write(AUTH, "Authenticate", Anyone).on_standby(true).gateway(&["auth/authenticate"]),
+    write(AUTH, "UserAdd", Admin).gateway(&["auth/user/add"]),
+    operate(AUTH, "UserGet", Admin).gateway(&["auth/user/get"]),
+    operate(AUTH, "UserList", Admin).gateway(&["auth/user/list"]),
+    write(AUTH, "UserDelete", Admin).gateway(&["auth/user/delete"]),
+    write(AUTH, "UserChangePassword", Admin).gateway(&["auth/user/changepw"]),
+    write(AUTH, "UserGrantRole", Admin).gateway(&["auth/user/grant"]),
+    write(AUTH, "UserRevokeRole", Admin).gateway(&["auth/user/revoke"]),
+    write(AUTH, "RoleAdd", Admin).gateway(&["auth/role/add"]),
+    operate(AUTH, "RoleGet", Admin).gateway(&["auth/role/get"]),
+    operate(AUTH, "RoleList", Admin).gateway(&["auth/role/list"]),
+    write(AUTH, "RoleDelete", Admin).gateway(&["auth/role/delete"]),
+    write(AUTH, "RoleGrantPermission", Admin).gateway(&["auth/role/grant"]),
+    write(AUTH, "RoleRevokePermission", Admin).gateway(&["auth/role/revoke"]),
 
-    write(LOCK, "Lock", Keys, M::Lock).traced(Untimed).gateway(&["lock/lock"]),
-    write(LOCK, "Unlock", Keys, M::Unlock).gateway(&["lock/unlock"]),
+    write(LOCK, "Lock", Keys).traced(Untimed).gateway(&["lock/lock"]),
+    write(LOCK, "Unlock", Keys).gateway(&["lock/unlock"]),
 
-    write(ELECTION, "Campaign", Keys, M::Campaign).traced(Untimed).gateway(&["election/campaign"]),
-    write(ELECTION, "Proclaim", Keys, M::Proclaim).gateway(&["election/proclaim"]),
-    read(ELECTION, "Leader", Keys, M::Leader).gateway(&["election/leader"]),
-    read(ELECTION, "Observe", Keys, M::Observe).shape(ServerStream).start(Confirmed).gateway(&["election/observe"]),
-    write(ELECTION, "Resign", Keys, M::Resign).gateway(&["election/resign"]),
+    write(ELECTION, "Campaign", Keys).traced(Untimed).gateway(&["election/campaign"]),
+    write(ELECTION, "Proclaim", Keys).gateway(&["election/proclaim"]),
+    read(ELECTION, "Leader", Keys).gateway(&["election/leader"]),
+    read(ELECTION, "Observe", Keys).shape(ServerStream).start(Confirmed).gateway(&["election/observe"]),
+    write(ELECTION, "Resign", Keys).gateway(&["election/resign"]),
 
-    write(KVORUM, "RegisterSession", User, M::Kvorum),
-    read(KVORUM, "Status", User, M::Kvorum).start(AtOnce),
-    read(KVORUM, "Members", User, M::Kvorum),
-    write(KVORUM, "MemberAdd", Admin, M::Kvorum),
-    write(KVORUM, "MemberAddLearner", Admin, M::Kvorum),
-    write(KVORUM, "MemberPromote", Admin, M::Kvorum),
-    write(KVORUM, "MemberRemove", Admin, M::Kvorum),
-    write(KVORUM, "MemberReplace", Admin, M::Kvorum),
-    write(KVORUM, "MemberReplaceForced", Admin, M::Kvorum),
-    write(KVORUM, "MemberUpdate", Admin, M::Kvorum),
-    write(KVORUM, "Join", Admin, M::Kvorum),
-    write(KVORUM, "JoinWithToken", Anyone, M::Kvorum),
-    write(KVORUM, "JoinTokenCreate", Admin, M::Kvorum),
-    read(KVORUM, "JoinTokenList", Admin, M::Kvorum),
-    write(KVORUM, "JoinTokenDelete", Admin, M::Kvorum),
-    operate(KVORUM, "TransferLeadership", Admin, M::Kvorum),
-    operate(KVORUM, "Export", Keys, M::KvorumExport).shape(ServerStream),
+    write(KVORUM, "RegisterSession", User),
+    read(KVORUM, "Status", User).start(AtOnce),
+    read(KVORUM, "Members", User),
+    write(KVORUM, "MemberAdd", Admin),
+    write(KVORUM, "MemberAddLearner", Admin),
+    write(KVORUM, "MemberPromote", Admin),
+    write(KVORUM, "MemberRemove", Admin),
+    write(KVORUM, "MemberReplace", Admin),
+    write(KVORUM, "MemberReplaceForced", Admin),
+    write(KVORUM, "MemberUpdate", Admin),
+    write(KVORUM, "Join", Admin),
+    write(KVORUM, "JoinWithToken", Anyone),
+    write(KVORUM, "JoinTokenCreate", Admin),
+    read(KVORUM, "JoinTokenList", Admin),
+    write(KVORUM, "JoinTokenDelete", Admin),
+    operate(KVORUM, "TransferLeadership", Admin),
+    operate(KVORUM, "Export", Keys).shape(ServerStream),
 
-    read(UPGRADE, "Status", User, M::Kvorum),
-    write(UPGRADE, "Hold", Admin, M::Kvorum),
-    write(UPGRADE, "Finish", Admin, M::Kvorum),
+    read(UPGRADE, "Status", User),
+    write(UPGRADE, "Hold", Admin),
+    write(UPGRADE, "Finish", Admin),
 
-    read(FOLLOW, "Status", User, M::Kvorum),
-    write(FOLLOW, "Promote", Admin, M::Kvorum),
+    read(FOLLOW, "Status", User),
+    write(FOLLOW, "Promote", Admin),
 
-    read(DISCOVERY, "Found", Anyone, M::Kvorum).audited(Never).start(Always),
-    write(DISCOVERY, "Resize", Admin, M::Kvorum),
+    read(DISCOVERY, "Found", Anyone).audited(Never).start(Always),
+    write(DISCOVERY, "Resize", Admin),
 
-    read(INSPECT, "List", Keys, M::Kvorum).gateway(&["kvorum/list"]),
-    read(INSPECT, "Search", Keys, M::Kvorum).gateway(&["kvorum/search"]),
-    read(INSPECT, "Usage", Keys, M::Kvorum).gateway(&["kvorum/usage"]),
-    read(INSPECT, "Moment", User, M::Kvorum).gateway(&["kvorum/moment"]),
-    read(INSPECT, "Versions", Keys, M::Kvorum).gateway(&["kvorum/versions"]),
-    read(INSPECT, "Changes", Keys, M::Kvorum).gateway(&["kvorum/changes"]),
-    read(INSPECT, "Diff", Keys, M::Kvorum).gateway(&["kvorum/diff"]),
-    read(INSPECT, "PlanUndo", Keys, M::Kvorum).gateway(&["kvorum/plan-undo"]),
-    write(INSPECT, "Undo", Keys, M::Kvorum).on_followers(false).gateway(&["kvorum/undo"]),
-    read(INSPECT, "Permits", User, M::Kvorum).gateway(&["kvorum/permits"]),
-    read(INSPECT, "Top", Admin, M::Kvorum).start(AtOnce).traced(Traced::No).gateway(&["kvorum/top"]),
-    read(INSPECT, "Checkup", User, M::Kvorum).start(AtOnce).traced(Traced::No).gateway(&["kvorum/checkup"]),
-    read(INSPECT, "Backup", User, M::Kvorum).start(AtOnce).traced(Traced::No).gateway(&["kvorum/backup"]),
+    read(INSPECT, "List", Keys).gateway(&["kvorum/list"]),
+    read(INSPECT, "Search", Keys).gateway(&["kvorum/search"]),
+    read(INSPECT, "Usage", Keys).gateway(&["kvorum/usage"]),
+    read(INSPECT, "Moment", User).gateway(&["kvorum/moment"]),
+    read(INSPECT, "Versions", Keys).gateway(&["kvorum/versions"]),
+    read(INSPECT, "Changes", Keys).gateway(&["kvorum/changes"]),
+    read(INSPECT, "Diff", Keys).gateway(&["kvorum/diff"]),
+    read(INSPECT, "PlanUndo", Keys).gateway(&["kvorum/plan-undo"]),
+    write(INSPECT, "Undo", Keys).on_standby(false).gateway(&["kvorum/undo"]),
+    read(INSPECT, "Permits", User).gateway(&["kvorum/permits"]),
+    read(INSPECT, "Top", Admin).start(AtOnce).traced(Traced::No).gateway(&["kvorum/top"]),
+    read(INSPECT, "Checkup", User).start(AtOnce).traced(Traced::No).gateway(&["kvorum/checkup"]),
+    read(INSPECT, "Backup", User).start(AtOnce).traced(Traced::No).gateway(&["kvorum/backup"]),
 
-    write(KV_STORE, "Put", Keys, M::KvPut),
-    read(KV_STORE, "Get", Keys, M::KvGet),
-    write(KV_STORE, "Delete", Keys, M::KvDelete),
-    read(KV_STORE, "GetClusterStatus", User, M::KvStatus),
+    write(KV_STORE, "Put", Keys),
+    read(KV_STORE, "Get", Keys),
+    write(KV_STORE, "Delete", Keys),
+    read(KV_STORE, "GetClusterStatus", User),
 
-    write(RAFT_KV, "Set", Keys, M::RaftKvSet),
-    read(RAFT_KV, "Get", Keys, M::RaftKvGet),
-    write(RAFT_KV, "Del", Keys, M::RaftKvDel),
+    write(RAFT_KV, "Set", Keys),
+    read(RAFT_KV, "Get", Keys),
+    write(RAFT_KV, "Del", Keys),
 
-    read(RAFT_INFO, "Info", User, M::RaftKvInfo),
+    read(RAFT_INFO, "Info", User),
 
-    read(HEALTH, "Check", Anyone, M::HealthCheck).audited(Never).start(Always),
-    read(HEALTH, "Watch", Anyone, M::HealthWatch).shape(ServerStream).audited(Never).start(Always),
+    read(HEALTH, "Check", Anyone).audited(Never).start(Always),
+    read(HEALTH, "Watch", Anyone).shape(ServerStream).audited(Never).start(Always),
 ];
 
 /// All methods that members call among themselves.
-static OF_PEERS: MethodInfo = operate("kvorum.v1.Peer", "*", Anyone, M::Kvorum)
+static OF_PEERS: MethodInfo = operate("kvorum.v1.Peer", "*", Anyone)
     .audited(Never)
     .start(Always);
 /// Methods without a row, such as those of a program that embeds kvorum.
-static UNLISTED: MethodInfo = operate("", "*", Anyone, M::Kvorum);
-static UNLISTED_WRITE: MethodInfo = write("", "*", Anyone, M::Kvorum);
+static UNLISTED: MethodInfo = operate("", "*", Anyone);
+static UNLISTED_WRITE: MethodInfo = write("", "*", Anyone);
 
 /// The row of a method. `is_write` applies only to a method without a row.
 pub(crate) fn describe(service: &str, name: &str, is_write: bool) -> &'static MethodInfo {
@@ -257,22 +254,22 @@ pub(crate) fn describe(service: &str, name: &str, is_write: bool) -> &'static Me
 }
 
 /// A method that only reads.
-const fn read(service: &'static str, name: &'static str, permission: Permission, metric: M) -> MethodInfo {
-    operate(service, name, permission, metric).audited(Audited::Read)
+const fn read(service: &'static str, name: &'static str, permission: Permission) -> MethodInfo {
+    operate(service, name, permission).audited(Audited::Read)
 }
 
 /// A method that writes through the log.
-const fn write(service: &'static str, name: &'static str, permission: Permission, metric: M) -> MethodInfo {
+const fn write(service: &'static str, name: &'static str, permission: Permission) -> MethodInfo {
     MethodInfo {
         is_write: true,
         // The writes of the package kvorum change no keys, leases or users.
-        on_followers: matches!(service.as_bytes(), [b'k', b'v', b'o', b'r', b'u', b'm', ..]),
-        ..operate(service, name, permission, metric)
+        on_standby: matches!(service.as_bytes(), [b'k', b'v', b'o', b'r', b'u', b'm', ..]),
+        ..operate(service, name, permission)
     }
 }
 
 /// A method for operators. It is audited like a write.
-const fn operate(service: &'static str, name: &'static str, permission: Permission, metric: M) -> MethodInfo {
+const fn operate(service: &'static str, name: &'static str, permission: Permission) -> MethodInfo {
     // The packages etcdserverpb, v3lockpb, v3electionpb and grpc.health.
     let is_etcd = matches!(
         service.as_bytes(),
@@ -285,13 +282,12 @@ const fn operate(service: &'static str, name: &'static str, permission: Permissi
         is_write: false,
         permission,
         gateway: &[],
-        metric,
         audited: Audited::Change,
         start: Start::Local,
         traced: Traced::Timed,
         is_etcd,
         on_learners: !is_etcd,
-        on_followers: true,
+        on_standby: true,
     }
 }
 
@@ -327,8 +323,8 @@ impl MethodInfo {
         self
     }
 
-    const fn on_followers(self, on_followers: bool) -> Self {
-        MethodInfo { on_followers, ..self }
+    const fn on_standby(self, on_standby: bool) -> Self {
+        MethodInfo { on_standby, ..self }
     }
 
     const fn gateway(self, gateway: &'static [&'static str]) -> Self {

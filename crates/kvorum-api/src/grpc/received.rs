@@ -8,7 +8,7 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
 use tonic::body::Body;
 
-use crate::write_budget::Arriving;
+use crate::memory::write_budget::Arriving;
 
 /// The body of a gRPC request, by its source.
 pub enum Received {

@@ -21,20 +21,20 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 
 use crate::activity::trace::{self, Client, Trace};
-use crate::answering::normalize_error;
-pub use crate::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::audit::{self, Audit, RequestAudit};
-use crate::context::{header, requires_leader, timeout_of};
-use crate::errors::{ReadError, WriteError, not_by_learner};
-use crate::handle::ReplicaHandle;
+use crate::grpc::answering::normalize_error;
+pub use crate::grpc::answering::{Answering, GrpcAnswering, HttpCall, Routed};
+use crate::grpc::context::{header, requires_leader, timeout_of};
+use crate::grpc::methods::{MethodInfo, Shape, Start, Traced, describe};
+use crate::grpc::received::Received;
+use crate::grpc::service::{Service, Table};
 use crate::memory::ClientMemory;
-use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
+use crate::memory::write_budget::{Arriving, WriteBudget};
 use crate::metrics::Metrics;
-use crate::received::Received;
 #[allow(deprecated)]
 pub use crate::released::Asked;
-use crate::service::{Service, Table};
-use crate::write_budget::{Arriving, WriteBudget};
+use crate::replica::errors::{ReadError, WriteError, not_by_learner};
+use crate::replica::handle::ReplicaHandle;
 
 /// A gRPC service of any type.
 trait Grpc: Send + Sync {
@@ -207,8 +207,8 @@ impl Services {
             Start::Confirmed => Readiness::Ready,
         };
         let replica = self.0.replica.as_ref();
-        let on_followers = method.on_followers;
-        let may_refuse = move |replica: &ReplicaHandle| !on_followers && replica.state().is_following();
+        let on_standby = method.on_standby;
+        let may_refuse = move |replica: &ReplicaHandle| !on_standby && replica.state().is_following();
         let behind = replica.filter(|replica| !replica.is_ready_for(wanted) || may_refuse(replica));
         let Some(replica) = behind.cloned() else {
             return entry.service.call(request);
@@ -223,7 +223,7 @@ impl Services {
                 return Ok(refused.into_http());
             }
             if may_refuse(&replica)
-                && let Err(refused) = replica.refuse_as_follower(deadline).await
+                && let Err(refused) = replica.refuse_as_standby(deadline).await
             {
                 return Ok(refused.into_http());
             }
@@ -233,7 +233,7 @@ impl Services {
     }
 
     /// Handles an in-process gRPC request from the JSON gateway. The response's extensions may contain a memory
-    /// reservation ([`Held`](crate::budget::Held)). The caller must keep that reservation while it uses the response
+    /// reservation ([`Held`](crate::memory::budget::Held)). The caller must keep that reservation while it uses the response
     /// data.
     pub fn call_within(&self, request: Request<Body>) -> GrpcAnswering {
         let (service, method) = method_of(request.uri().path());

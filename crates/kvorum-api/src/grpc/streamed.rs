@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use tokio_stream::Stream;
 use tonic::{Code, Response, Status};
 
-use crate::errors::ReadError;
-use crate::metrics::{Call, Method, Metrics};
-use crate::shared::Core;
+use crate::core::Core;
+use crate::grpc::rpc::Rpc;
+use crate::metrics::{Call, Metrics};
+use crate::replica::errors::ReadError;
 
 /// A stream that requires a leader ends after this many election timeouts without one (etcd's `maxNoLeaderCnt`).
 const LEADERLESS_ELECTION_TIMEOUTS: u32 = 3;
@@ -20,7 +21,7 @@ const LEADERLESS_ELECTION_TIMEOUTS: u32 = 3;
 pub struct Streamed<S> {
     answers: S,
     metrics: Arc<Metrics>,
-    method: Method,
+    method: Rpc,
     started: Instant,
     /// Completes when no leader has been known for three election timeouts. `None` if the caller does not require a
     /// leader.
@@ -34,7 +35,7 @@ impl Core {
     /// Opens a stream of answers, and counts the call and its messages in the metrics.
     pub async fn streamed<S>(
         &self,
-        method: Method,
+        method: Rpc,
         requires_leader: bool,
         open: impl Future<Output = Result<S, Status>>,
     ) -> Result<Response<Streamed<S>>, Status> {

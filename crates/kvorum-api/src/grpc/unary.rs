@@ -18,9 +18,9 @@ use tonic::body::Body;
 use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
-use crate::context::header;
+use crate::grpc::context::header;
+use crate::grpc::received::Received;
 use crate::memory::PIECE_BYTES;
-use crate::received::Received;
 
 /// Size of gRPC's message prefix: a one-byte compression flag and a four-byte length.
 const PREFIX_BYTES: usize = 5;

@@ -20,7 +20,7 @@ use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::{Admitted, ClientMemory};
-use crate::budget::{HeldIn, Reserved};
+use crate::memory::budget::{HeldIn, Reserved};
 
 /// The data that each response may have in the HTTP library without a reservation, in bytes.
 pub const PIECE_BYTES: usize = 8 * 1024;
@@ -345,7 +345,7 @@ mod tests {
     use http_body_util::{BodyExt, Full};
 
     use super::*;
-    use crate::budget::Budget;
+    use crate::memory::budget::Budget;
 
     fn response(memory: &ClientMemory) -> (Body, Bytes) {
         let data: Bytes = (0..1 << 20).map(|n| (n % 251) as u8).collect();

@@ -23,8 +23,8 @@ use kvorum_proto::Outcome;
 use tokio::time::Sleep;
 use tonic::Status;
 
-use crate::budget::{Budget, Reserved};
-use crate::errors::WriteError;
+use crate::memory::budget::{Budget, Reserved};
+use crate::replica::errors::WriteError;
 use kvorum_metrics::{Counter, Exposition};
 
 /// Bytes added to each command's reservation, to cover queue entries and the caller's state.
@@ -168,7 +168,7 @@ impl<B: Body> Arriving<B> {
     /// The size of the whole body, if its header or its `first` data states it.
     fn announced(&self, first: &[u8]) -> Option<usize> {
         match self.is_message {
-            true => crate::unary::announced_bytes(first),
+            true => crate::grpc::unary::announced_bytes(first),
             false => usize::try_from(self.body.size_hint().exact()?)
                 .ok()?
                 .checked_add(first.len()),

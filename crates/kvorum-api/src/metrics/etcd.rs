@@ -2,9 +2,11 @@
 
 use kvorum_metrics::Bounds;
 
-use super::{Exposition, Histogram, Method, Metrics};
-use crate::handle::ReplicaHandle;
-use crate::names::alarm_name;
+use super::{Exposition, Histogram, Metrics};
+use crate::admin::names::alarm_name;
+use crate::grpc::rpc::{Rpc, RpcLabels};
+use crate::replica::handle::ReplicaHandle;
+use crate::rpc;
 
 impl Metrics {
     /// Adds the etcd-compatible metrics that `metrics.rs` does not cover.
@@ -79,8 +81,16 @@ impl Metrics {
             "etcd_server_request_duration_seconds",
             "Duration of unary requests to etcd's services, by method and success.",
         );
-        for ((service, method, kind), metrics) in Method::labels().iter().zip(&self.methods.0) {
-            if *kind != "unary" || !service.starts_with("etcdserverpb.") {
+        for (
+            RpcLabels {
+                service,
+                method,
+                kind,
+            },
+            metrics,
+        ) in Rpc::all_labels().zip(&self.methods.0)
+        {
+            if kind != "unary" || !service.starts_with("etcdserverpb.") {
                 continue;
             }
             for (success, duration) in ["false", "true"].into_iter().zip(&metrics.durations) {
@@ -94,26 +104,26 @@ impl Metrics {
             "etcd_server_range_duration_seconds",
             "Duration of range requests, by success or failure.",
         );
-        let ranges = self.durations(Method::Range);
+        let ranges = self.durations(rpc!("KV/Range"));
         for (success, duration) in ["false", "true"].into_iter().zip(ranges) {
             family.histogram(&[("success", success)], Bounds::Requests, duration);
         }
     }
 
     /// A method's call durations: `[failed, successful]`.
-    fn durations(&self, method: Method) -> &[Histogram; 2] {
-        &self.methods.0[method as usize].durations
+    fn durations(&self, method: Rpc) -> &[Histogram; 2] {
+        &self.methods.0[method.index()].durations
     }
 
     /// Adds metrics of promotions, defragmentations and hashes.
     fn render_upkeep(&self, page: &mut Exposition) {
-        let count = |method: Method| {
-            let metrics = &self.methods.0[method as usize];
+        let count = |method: Rpc| {
+            let metrics = &self.methods.0[method.index()];
             let ok = metrics.handled[0].get();
             let all: u64 = metrics.handled.iter().map(super::Counter::get).sum();
             (metrics.started.get(), ok, all - ok)
         };
-        let (_, promoted, not_promoted) = count(Method::MemberPromote);
+        let (_, promoted, not_promoted) = count(rpc!("Cluster/MemberPromote"));
         page.counter(
             "etcd_server_learner_promote_successes",
             "Successful learner promotion requests handled by this member.",
@@ -124,7 +134,7 @@ impl Metrics {
             "Failed learner promotion requests handled by this member.",
         )
         .sample(&[], not_promoted);
-        let (started, ok, failed) = count(Method::Defragment);
+        let (started, ok, failed) = count(rpc!("Maintenance/Defragment"));
         page.gauge("etcd_disk_defrag_inflight", "Defragmentations in progress.")
             .sample(&[], started.saturating_sub(ok + failed));
         for (name, help, bounds, method) in [
@@ -132,19 +142,19 @@ impl Metrics {
                 "etcd_disk_backend_defrag_duration_seconds",
                 "Duration of defragmentations.",
                 Bounds::Defragmentation,
-                Method::Defragment,
+                rpc!("Maintenance/Defragment"),
             ),
             (
                 "etcd_mvcc_hash_duration_seconds",
                 "Time to hash the store.",
                 Bounds::Hashes,
-                Method::Hash,
+                rpc!("Maintenance/Hash"),
             ),
             (
                 "etcd_mvcc_hash_rev_duration_seconds",
                 "Time to hash the history up to a revision.",
                 Bounds::Hashes,
-                Method::HashKv,
+                rpc!("Maintenance/HashKV"),
             ),
         ] {
             page.histogram(name, help)

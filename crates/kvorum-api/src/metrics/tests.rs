@@ -1,6 +1,7 @@
 use kvorum_metrics::Bounds;
 
 use super::*;
+use crate::rpc;
 
 #[test]
 fn the_text_format() {
@@ -23,7 +24,7 @@ fn the_text_format() {
 fn durations_of_requests_tell_failures_apart() {
     let metrics = Metrics::default();
     for result in [Ok(()), Err(Status::unavailable("no leader")), Ok(())] {
-        let _ = metrics.begin(Method::Put).end(result);
+        let _ = metrics.begin(rpc!("KV/Put")).end(result);
     }
     let mut page = Exposition::default();
     metrics.render_requests(&mut page);
@@ -52,7 +53,7 @@ fn durations_of_requests_tell_failures_apart() {
 #[test]
 fn etcds_metrics_have_etcds_buckets() {
     let metrics = Metrics::default();
-    let _ = metrics.begin(Method::Range).end(Ok(()));
+    let _ = metrics.begin(rpc!("KV/Range")).end(Ok(()));
     let mut page = Exposition::default();
     metrics.render_requests(&mut page);
     metrics.render_calls(&mut page);

@@ -18,16 +18,17 @@ use kvorum_raft::LogId;
 use tokio::sync::watch;
 use tonic::Status;
 
-pub use crate::errors::{ReadError, WriteError};
-use crate::local::LocalState;
-use crate::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
-use crate::options::AuthOptions;
-use crate::passwords::Passwords;
-use crate::pending::{Answer, Kind, Pending};
+use crate::auth::passwords::Passwords;
+use crate::auth::tokens::Tokens;
+use crate::core::standby::{AskSource, StandbyChecks};
 #[allow(deprecated)]
 pub use crate::released::StoreFigures;
-use crate::shared::following::{AskSource, StandbyChecks};
-use crate::tokens::Tokens;
+use crate::released::slots::HandleSlots;
+pub use crate::replica::errors::{ReadError, WriteError};
+use crate::replica::local::LocalState;
+use crate::replica::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
+use crate::replica::pending::{Answer, Kind, Pending};
+use kvorum_options::AuthOptions;
 
 /// Limit for the records in the answer to [`ReplicaHandle::write`], in bytes. Writes of clients have a budget instead.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -91,9 +92,8 @@ struct Shared {
     state: Arc<dyn LocalState>,
     tokens: Tokens,
     passwords: Passwords,
-    source: OnceLock<AskSource>,
     standby_checks: StandbyChecks,
-    wanted: OnceLock<Wanted>,
+    released: HandleSlots,
     // Copies of the fields of `node` that every request needs, readable without a lock.
     term: AtomicU64,
     leader: AtomicU64,
@@ -141,9 +141,8 @@ pub fn replica_handle<X: Send + 'static>(
         damage: RwLock::default(),
         tokens: Tokens::new(options.auth.token_ttl),
         passwords: Passwords::new(options.auth.bcrypt_cost),
-        source: OnceLock::new(),
         standby_checks: StandbyChecks::default(),
-        wanted: OnceLock::new(),
+        released: HandleSlots::default(),
         state,
         answered: <(AtomicU64, AtomicU64)>::default(),
     });
@@ -472,7 +471,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// Proposes a part of a follower's step ([`kvorum_mvcc::follow::Step::parts`]), and waits until this member has applied it.
+    /// Proposes a part of a standby's step ([`kvorum_mvcc::follow::Step::parts`]), and waits until this member has applied it.
     ///
     /// # Errors
     /// As [`Self::write`].
@@ -524,28 +523,13 @@ impl ReplicaHandle {
         }
     }
 
-    /// Lets linearizable reads ask the source of a follower. Only the first call counts.
-    pub fn set_source(&self, ask: AskSource) {
-        self.0.source.get_or_init(|| ask);
-    }
-
     /// The checks of a standby that wait for this member.
     pub fn standby_checks(&self) -> &StandbyChecks {
         &self.0.standby_checks
     }
 
-    /// Notes that the cluster looks after itself. Only the first call counts.
-    pub fn set_wanted(&self, wanted: Wanted) {
-        self.0.wanted.get_or_init(|| wanted);
-    }
-
-    /// The members that the cluster may have, if it looks after itself.
-    pub fn wanted(&self) -> Option<&Wanted> {
-        self.0.wanted.get()
-    }
-
-    pub(crate) fn source(&self) -> Option<&AskSource> {
-        self.0.source.get()
+    pub(crate) fn released(&self) -> &HandleSlots {
+        &self.0.released
     }
 
     /// Waits until [`Self::state`] contains every write that any member acknowledged before this call.

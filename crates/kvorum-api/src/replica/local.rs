@@ -205,12 +205,12 @@ pub trait LocalState: Send + Sync {
         None
     }
 
-    /// Whether the cluster follows etcd, and is not promoted; cheap.
+    /// Whether the cluster is a standby, and is not promoted; cheap.
     fn is_following(&self) -> bool {
         false
     }
 
-    /// The state of a cluster that follows etcd, or has done so; cheap.
+    /// The state of a standby, or of a cluster that was one; cheap.
     fn following(&self) -> Option<Arc<Following>> {
         None
     }

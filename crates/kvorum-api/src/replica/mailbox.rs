@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use kvorum_node::{AdminRequest, LeaseCall, Proposal, ReadRequest};
 
-use crate::write_budget::WriteBudget;
+use crate::memory::write_budget::WriteBudget;
 
 /// A write on its way to the replica.
 pub type Write = Proposal<Instant>;

@@ -21,7 +21,7 @@ use kvorum_node::{AdminError, AdminReply, LeaseAnswer, ReadFailure};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
-use crate::errors::{ReadError, WriteError};
+use crate::replica::errors::{ReadError, WriteError};
 
 /// How often deadlines are checked while callers wait.
 const TICK: Duration = Duration::from_millis(20);

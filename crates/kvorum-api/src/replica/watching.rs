@@ -22,10 +22,10 @@ use kvorum_mvcc::{ReadError, Reader, RevisionEvents, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::activity::trace;
-use crate::budget::{Budget, Held};
+use crate::core::access::MayWatch;
 use crate::memory::PIECE_BYTES;
+use crate::memory::budget::{Budget, Held};
 use crate::metrics::Metrics;
-use crate::shared::access::MayWatch;
 use kvorum_proto::kvorum::v1::SlowWatcher;
 use tokio::sync::oneshot;
 
@@ -199,10 +199,20 @@ impl WatchHandle {
 
     /// The streams whose clients have not kept up for [`SLOW_AFTER`]. Empty if the hub does not answer in time.
     pub(crate) async fn slow_streams(&self) -> Vec<SlowWatcher> {
+        if self.0.lock().stopped {
+            return Vec::new();
+        }
         let (answer, answered) = oneshot::channel();
         self.0.request(u64::MAX, Request::SlowStreams(answer));
         let answered = tokio::time::timeout(Duration::from_millis(500), answered).await;
         answered.ok().and_then(Result::ok).unwrap_or_default()
+    }
+
+    /// A hub that does not run.
+    pub(crate) fn stopped() -> WatchHandle {
+        let hub = WatchHandle(Arc::default());
+        hub.stop();
+        hub
     }
 
     /// Ends [`WatchDriver::run`], and with it all streams.

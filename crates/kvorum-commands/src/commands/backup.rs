@@ -4,7 +4,6 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use kvorum_api::backup_options::BackupMoment;
 use kvorum_backup::{Archive, Point};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
@@ -12,6 +11,7 @@ use kvorum_cli::moment::{self, Moment, format_time};
 use kvorum_cli::progress;
 use kvorum_client::proto::v1::BackupStatus;
 use kvorum_etcdctl::restoring::print_notes;
+use kvorum_options::backup::BackupMoment;
 use kvorum_runtime::restore::{Backup, RestoreOptions, SnapshotFormat, Source, open_backup, restore_from};
 use serde_json::{Value, json};
 

@@ -3,10 +3,10 @@
 pub(crate) mod token;
 
 use clap::{Args, Subcommand};
-use kvorum_api::Address;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_client::proto::v1::{self, Suffrage};
+use kvorum_options::Address;
 use serde_json::{Value, json};
 
 use self::token::TokenCommand;

@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use futures_util::future::join_all;
-use kvorum_api::local::{LocalState, StateError};
+use kvorum_api::replica::local::{LocalState, StateError};
 use kvorum_client::Bytes;
 use kvorum_model::{KeyRange, KeyValue, RangeRequest, Revision};
 use kvorum_mvcc::KeyspaceHash;

@@ -11,9 +11,9 @@ use http::header::X_CONTENT_TYPE_OPTIONS;
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
-use kvorum_api::context::Context;
-use kvorum_api::handle::WriteError;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::grpc::context::Context;
+use kvorum_api::replica::handle::WriteError;
 use kvorum_model::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, PutRequest,
     RangeRequest, Reply, RequestOp, ResponseOp, TxnRequest, TxnResponse,
@@ -136,7 +136,7 @@ pub(crate) async fn create(core: &Core, request: Request<Incoming>) -> Answer {
     let (context, put) = create_request(core, request)
         .await
         .map_err(Failure::not_applied)?;
-    let keys_max = i64::try_from(core.surfaces.keys_max).unwrap_or(i64::MAX);
+    let keys_max = i64::try_from(core.options.surfaces.keys_max).unwrap_or(i64::MAX);
     let txn = create_txn(put, keys_max);
     match written(core, &context, Command::Txn(txn)).await? {
         Reply::Txn(reply) => match created(&reply) {
@@ -159,10 +159,10 @@ async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Cont
     if key.is_empty() {
         return Err(failure(400, "empty key"));
     }
-    if key.len() > core.surfaces.key_bytes_max {
+    if key.len() > core.options.surfaces.key_bytes_max {
         return Err(failure(400, KEY_TOO_LONG));
     }
-    if value.len() > core.surfaces.value_bytes_max {
+    if value.len() > core.options.surfaces.value_bytes_max {
         return Err(failure(400, VALUE_TOO_LONG));
     }
     let put = PutRequest {
@@ -219,7 +219,7 @@ pub(crate) async fn get(core: &Core, request: &Request<Incoming>, id: &str) -> A
     let key = decode_key(id);
     core.require_token(&context, Subject::Key(key.as_deref().unwrap_or(id)))?;
     let key = key?;
-    if key.len() > core.surfaces.key_bytes_max {
+    if key.len() > core.options.surfaces.key_bytes_max {
         return Err(failure(400, KEY_TOO_LONG));
     }
     if key.is_empty() {
@@ -299,7 +299,7 @@ pub(crate) async fn register(core: &Core, request: Request<Incoming>) -> Answer 
         Ok((context, request))
     };
     let (context, request) = announced.await.map_err(Failure::not_applied)?;
-    kvorum_api::joining::join(core, &context, request).await?;
+    kvorum_api::admin::joining::join(core, &context, request).await?;
     Ok(plain(200, "registered"))
 }
 

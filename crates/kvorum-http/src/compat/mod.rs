@@ -5,9 +5,9 @@ pub(crate) mod dist_kv;
 pub(crate) mod raft_kv;
 pub(crate) mod raft_kv_store;
 
-use kvorum_api::routes::RoutesBuilder;
-use kvorum_api::service::Service;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::grpc::service::Service;
 use kvorum_model::Error;
 use kvorum_proto::kv::kv_store_server::KvStore;
 use kvorum_proto::kv_pb::kv_service_server::KvService;
@@ -15,6 +15,8 @@ use kvorum_proto::raft_pb::raft_service_server::RaftService;
 use kvorum_proto::status_of;
 use tonic::Status;
 
+#[allow(deprecated)]
+pub use crate::released::add;
 pub use raft_kv::RaftKv;
 pub use raft_kv_store::RaftKvStore;
 
@@ -22,20 +24,20 @@ pub use raft_kv_store::RaftKvStore;
 const NOT_UTF8: &str = "the value is not UTF-8; read it through kv.KVStore or etcd's API";
 
 /// Adds the gRPC services of the replaced systems to the services of a listener.
-pub fn add(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
+pub fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
     let bytes_max = core.wire_bytes_max();
-    let store = Service::new("kv.KVStore", RaftKvStore::new(core.clone()))
+    let store = Service::new("kv.KVStore", RaftKvStore::of(core.clone()))
         .unary("Put", |store, request| store.put(request))
         .unary("Get", |store, request| store.get(request))
         .unary("Delete", |store, request| store.delete(request))
         .unary("GetClusterStatus", |store, request| {
             store.get_cluster_status(request)
         });
-    let kv = Service::new("kv_pb.KVService", RaftKv::new(core.clone()))
+    let kv = Service::new("kv_pb.KVService", RaftKv::of(core.clone()))
         .unary("Get", |kv, request| kv.get(request))
         .unary("Set", |kv, request| kv.set(request))
         .unary("Del", |kv, request| kv.del(request));
-    let info = Service::new("raft_pb.RaftService", RaftKv::new(core.clone()))
+    let info = Service::new("raft_pb.RaftService", RaftKv::of(core.clone()))
         .unary("Info", |kv, request| kv.info(request));
     builder
         .service(store.message_bytes_max(bytes_max))

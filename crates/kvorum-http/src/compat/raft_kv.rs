@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 
 use http::{Request as HttpRequest, Response as HttpResponse, StatusCode};
 use hyper::body::Incoming;
+use kvorum_api::admin::names::state_name;
 use kvorum_api::audit::Subject;
-use kvorum_api::context::Context;
-use kvorum_api::metrics::Method;
-use kvorum_api::names::state_name;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::grpc::context::Context;
+use kvorum_api::rpc;
 use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest};
 use kvorum_proto::kv_pb::{self as pb, kv_service_server::KvService};
 use kvorum_proto::raft_pb::{InfoRequest, InfoResponse, raft_service_server::RaftService};
@@ -113,7 +113,7 @@ pub struct RaftKv(Core);
 
 impl RaftKv {
     /// Creates the services.
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn of(core: Core) -> Self {
         RaftKv(core)
     }
 }
@@ -127,7 +127,7 @@ impl KvService for RaftKv {
             let value = get(core, &context, request.into_inner().key).await?;
             Ok(pb::GetResponse { value })
         };
-        core.counted(Method::RaftKvGet, call).await
+        core.counted(rpc!("KVService/Get"), call).await
     }
 
     async fn set(&self, request: Request<pb::SetRequest>) -> Result<Response<pb::SetResponse>, Status> {
@@ -138,7 +138,7 @@ impl KvService for RaftKv {
             set(core, &context, key, value).await?;
             Ok(pb::SetResponse {})
         };
-        core.counted(Method::RaftKvSet, call).await
+        core.counted(rpc!("KVService/Set"), call).await
     }
 
     async fn del(&self, request: Request<pb::DelRequest>) -> Result<Response<pb::DelResponse>, Status> {
@@ -148,7 +148,7 @@ impl KvService for RaftKv {
             delete(core, &context, request.into_inner().key).await?;
             Ok(pb::DelResponse {})
         };
-        core.counted(Method::RaftKvDel, call).await
+        core.counted(rpc!("KVService/Del"), call).await
     }
 }
 
@@ -157,7 +157,7 @@ impl RaftService for RaftKv {
     async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let context = Context::of(&request, &self.0.handle);
         self.0
-            .counted(Method::RaftKvInfo, info_for(&self.0, context))
+            .counted(rpc!("RaftService/Info"), info_for(&self.0, context))
             .await
     }
 }

@@ -10,12 +10,12 @@ use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use hyper::body::Incoming;
+use kvorum_api::admin::names::{leader_name, other_names, state_name};
 use kvorum_api::audit::Subject;
-use kvorum_api::context::Context;
-use kvorum_api::handle::WriteError;
-use kvorum_api::metrics::Method;
-use kvorum_api::names::{leader_name, other_names, state_name};
-use kvorum_api::shared::{Core, WIRE_OVERHEAD_BYTES};
+use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
+use kvorum_api::grpc::context::Context;
+use kvorum_api::replica::handle::WriteError;
+use kvorum_api::rpc;
 use kvorum_model::{
     Command, DeleteRangeRequest, Error, ErrorKind, KeyRange, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
@@ -40,7 +40,7 @@ type Written = Result<u64, Error>;
 
 impl RaftKvStore {
     /// Creates the service.
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn of(core: Core) -> Self {
         RaftKvStore(core)
     }
 
@@ -286,7 +286,7 @@ pub(crate) async fn rest_batch(
 #[tonic::async_trait]
 impl KvStore for RaftKvStore {
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        let call = self.0.metrics.begin(Method::KvPut);
+        let call = self.0.metrics.begin(rpc!("KVStore/Put"));
         let message = request.get_ref();
         let command = Command::Put(PutRequest {
             key: message.key.clone().into(),
@@ -309,14 +309,14 @@ impl KvStore for RaftKvStore {
     }
 
     async fn get(&self, request: Request<pb::GetRequest>) -> Result<Response<pb::GetResponse>, Status> {
-        self.0.counted(Method::KvGet, self.read(&request)).await
+        self.0.counted(rpc!("KVStore/Get"), self.read(&request)).await
     }
 
     async fn delete(
         &self,
         request: Request<pb::DeleteRequest>,
     ) -> Result<Response<pb::DeleteResponse>, Status> {
-        let call = self.0.metrics.begin(Method::KvDelete);
+        let call = self.0.metrics.begin(rpc!("KVStore/Delete"));
         let range = KeyRange::point(request.get_ref().key.clone());
         let command = Command::DeleteRange(DeleteRangeRequest {
             range,
@@ -343,7 +343,7 @@ impl KvStore for RaftKvStore {
     ) -> Result<Response<pb::ClusterStatusResponse>, Status> {
         let context = Context::of(&request, &self.0.handle);
         self.0
-            .counted(Method::KvStatus, status_for(&self.0, context))
+            .counted(rpc!("KVStore/GetClusterStatus"), status_for(&self.0, context))
             .await
     }
 }

@@ -14,8 +14,8 @@ use http::header::{
 };
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use http_body_util::Full;
-use kvorum_api::handle::ReplicaHandle;
-use kvorum_api::names::member_name;
+use kvorum_api::admin::names::member_name;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::NodeStatus;
 use kvorum_port::plain;
 use serde::{Deserialize, Serialize};

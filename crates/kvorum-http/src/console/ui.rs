@@ -15,7 +15,7 @@ use http::header::{CONTENT_TYPE, HOST, ORIGIN};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use kvorum_api::routes::{Answering, Rest, RoutesBuilder};
+use kvorum_api::grpc::routes::{Answering, Rest, RoutesBuilder};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::plain;
 use kvorum_proto::{OUTCOME, Outcome};

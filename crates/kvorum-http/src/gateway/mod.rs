@@ -26,12 +26,12 @@ use http_body::Frame;
 use http_body_util::{Full, StreamBody};
 use hyper::body::Incoming;
 use kvorum_api::audit::RequestAudit;
-use kvorum_api::budget::{Held, hold};
-use kvorum_api::context::Context;
+use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
+use kvorum_api::grpc::context::Context;
+use kvorum_api::grpc::methods::{METHODS, MethodInfo};
+use kvorum_api::grpc::routes::Services;
 use kvorum_api::memory::WholeFrames;
-use kvorum_api::methods::{METHODS, MethodInfo};
-use kvorum_api::routes::Services;
-use kvorum_api::shared::{Core, WIRE_OVERHEAD_BYTES};
+use kvorum_api::memory::budget::{Held, hold};
 use kvorum_proto::{OUTCOME, Outcome};
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use serde_json::json;
@@ -101,7 +101,7 @@ impl std::fmt::Debug for Gateway {
 
 impl Gateway {
     /// Creates a gateway to `services`.
-    pub fn new(core: Core, services: Services) -> Self {
+    pub fn of(core: Core, services: Services) -> Self {
         let pool =
             DescriptorPool::decode(kvorum_proto::DESCRIPTORS).expect("the build generates valid descriptors");
         let method = |row: &MethodInfo| Method {
@@ -340,7 +340,7 @@ mod tests {
 
     #[test]
     fn the_table_has_the_shapes_of_the_proto_files_and_no_path_twice() {
-        use kvorum_api::methods::Shape;
+        use kvorum_api::grpc::methods::Shape;
         let pool = DescriptorPool::decode(kvorum_proto::DESCRIPTORS).unwrap();
         for row in METHODS.iter().filter(|row| !row.gateway.is_empty()) {
             let service = pool.get_service_by_name(row.service).unwrap();

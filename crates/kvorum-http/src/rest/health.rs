@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::{Response, StatusCode};
-use kvorum_api::local::StateError;
-use kvorum_api::names::{alarm_name, leader_name, member_label, state_name};
-use kvorum_api::shared::Core;
+use kvorum_api::admin::names::{alarm_name, leader_name, member_label, state_name};
+use kvorum_api::core::Core;
+use kvorum_api::replica::local::StateError;
 use kvorum_api::time::rfc_3339;
 use kvorum_model::{Alarm, Error, KeyRange, RangeRequest};
 use kvorum_mvcc::follow;
@@ -47,7 +47,7 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
         .or_else(|| alarm.map(|name| format!("ALARM {name}")))
         .or_else(|| (status.leader == 0 && !is_local).then(|| "RAFT NO LEADER".to_owned()))
         .or_else(|| local.err().map(|why| format!("RANGE ERROR:{why}")));
-    if core.surfaces.health_as_etcd {
+    if core.options.surfaces.health_as_etcd {
         if failure.is_none() && !is_local {
             let confirmed = linearizable_read(core).await;
             failure = confirmed.err().map(|why| format!("RANGE ERROR:{why}"));

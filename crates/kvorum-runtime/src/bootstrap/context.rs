@@ -1,6 +1,6 @@
 //! What all steps of a start share: the ports, the one server for peers, and the signal to stop.
 
-use kvorum_api::routes::RoutesBuilder;
+use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_options::MemberOptions;
 use kvorum_port::http::HttpServer;
 use kvorum_port::sockets::Socket;

@@ -8,7 +8,7 @@ mod volume;
 use std::cell::Cell;
 use std::time::Duration;
 
-use kvorum_api::handle::ReplicaHandle;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{Holding, Obstacle, Standing, Step, Wanted, is_formed, next};
 use kvorum_options::MemberOptions;

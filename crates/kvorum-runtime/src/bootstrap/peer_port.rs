@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_api::routes::RoutesBuilder;
+use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_proto::kvorum::v1::peer_server::Peer;
 use kvorum_proto::kvorum::v1::{

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
 
-use kvorum_api::etcd_ids::{etcd_cluster_id, etcd_member_id, first_8};
+use kvorum_api::admin::etcd_ids::{etcd_cluster_id, etcd_member_id, first_8};
 use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_wal::disk::{Disk, read_file, replace_file_durably};
 use sha2::{Digest, Sha256};

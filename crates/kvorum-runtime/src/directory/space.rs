@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kvorum_api::handle::ReplicaHandle;
 use kvorum_api::metrics::Metrics;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::Input;
 
 use crate::threads::inbox::{InputSender, Notice, NoticeSender};

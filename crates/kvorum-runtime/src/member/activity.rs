@@ -1,38 +1,19 @@
-//! Connects the record of a member's activity with the rest of the member, and takes its samples.
+//! What a member's reports need from its options and its disk, and the samples of its activity.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_api::activity::{Certificates, SAMPLE_INTERVAL, Surroundings, now_ms};
-use kvorum_api::handle::ReplicaHandle;
+use kvorum_api::activity::{Certificates, SAMPLE_INTERVAL, now_ms};
 use kvorum_api::metrics::Metrics;
-use kvorum_api::watching::WatchHandle;
+use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_api::replica::watching::WatchHandle;
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::{Compaction, Endpoint, Listener, Serves};
 
 use crate::directory::aside;
-use crate::peers::{PeerNet, reports};
-
-pub(super) fn surroundings(
-    options: &MemberOptions,
-    net: PeerNet,
-    watch: WatchHandle,
-    certificates: Option<Certificates>,
-) -> Surroundings {
-    let mut surroundings = Surroundings::default();
-    surroundings.ask_peer = Some(reports::asker(net.clone()));
-    surroundings.rivals = Some(Arc::new(move || net.describe_rivals()));
-    let dirs = options.clone();
-    surroundings.set_aside = Some(Arc::new(move || set_aside(&dirs)));
-    surroundings.certificates = certificates;
-    surroundings.watch = Some(watch);
-    surroundings.is_exposed = is_exposed(options);
-    surroundings.compacts = options.etcd.compaction.map(|policy| policy != Compaction::Off);
-    surroundings
-}
 
 /// The directories with data that was set aside.
-fn set_aside(options: &MemberOptions) -> Vec<String> {
+pub(super) fn set_aside(options: &MemberOptions) -> Vec<String> {
     let dirs = [&options.data_dir]
         .into_iter()
         .chain(&options.log_dir)
@@ -43,7 +24,7 @@ fn set_aside(options: &MemberOptions) -> Vec<String> {
 }
 
 /// Whether a client on another host is served without a certificate.
-fn is_exposed(options: &MemberOptions) -> bool {
+pub(super) fn is_exposed(options: &MemberOptions) -> bool {
     let is_tls_open = options.tls.trusted_ca_file.is_none() || options.takes_plaintext();
     let is_open = |listener: &Listener| match &listener.at {
         _ if listener.serves == Serves::Metrics => false,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_api::handle::ReplicaHandle;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::Readiness;
 
 /// Interval of the checks until the member is ready.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvorum_api::pending::Pending;
+use kvorum_api::replica::pending::Pending;
 use kvorum_node::Input;
 
 use crate::threads::inbox::InputSender;

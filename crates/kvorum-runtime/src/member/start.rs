@@ -4,24 +4,26 @@ mod workers;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use kvorum_api::handle::{
+use kvorum_api::activity::Reporter;
+use kvorum_api::memory::write_budget::WriteBudget;
+use kvorum_api::metrics::{Detail, Metrics};
+use kvorum_api::replica::handle::{
     HandleOptions, Identity as Shown, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
 };
-use kvorum_api::mailbox::Mailbox;
-use kvorum_api::metrics::{Detail, Metrics};
-use kvorum_api::watching::{WatchHandle, watch_hub};
-use kvorum_api::write_budget::WriteBudget;
+use kvorum_api::replica::mailbox::Mailbox;
+use kvorum_api::replica::watching::{WatchDriver, WatchHandle, watch_hub};
+use kvorum_follow::Standby;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::watch::HubOptions;
-use kvorum_mvcc::{LsmStore, lsm};
+use kvorum_mvcc::{LsmStore, Reader, lsm};
 use kvorum_node::discovery::Wanted;
 use kvorum_node::peers::Links;
 use kvorum_node::recovery::Replica;
 use kvorum_node::{Health, NodeStatus};
 use kvorum_options::MemberOptions;
-use kvorum_options::etcd::WATCH_PROGRESS_MIN;
+use kvorum_options::etcd::{Compaction, WATCH_PROGRESS_MIN};
 use kvorum_port::Share;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::sockets::Socket;
@@ -32,7 +34,7 @@ use tokio::sync::{Semaphore, watch};
 use super::Member;
 
 use super::activity;
-use crate::backup::{self, Backed};
+use crate::backup::{self, Backed, RunningBackup};
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::recovery::recover;
@@ -50,12 +52,12 @@ use crate::peers::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::peers::service::{self as peer_service, DrainSignal, PeerService};
 use crate::peers::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
 use crate::peers::{PeerNet, WINDOW_BYTES};
-use crate::threads::clock;
 use crate::threads::condition::Condition;
 use crate::threads::inbox::{InputSender, Notice, NoticeSender};
 use crate::threads::leadership::Leadership;
 use crate::threads::rebuild::Rebuilder;
 use crate::threads::replica::{OnCluster, Outlets};
+use crate::threads::{clock, standby};
 
 /// What a member needs for its connections to peers.
 pub(crate) struct PeerSetup {
@@ -64,6 +66,8 @@ pub(crate) struct PeerSetup {
     pub(crate) sockets: Vec<Socket>,
     /// What members that still have a directory of etcd learn from this one.
     pub(crate) adoption: Option<Adoption>,
+    /// The members that the cluster may have; `None` without `--discover`.
+    pub(crate) wanted: Option<Arc<Wanted>>,
 }
 
 impl Member {
@@ -72,28 +76,28 @@ impl Member {
         runtime: &tokio::runtime::Runtime,
         directory: Directory,
         peers: PeerSetup,
-        wanted: Option<Wanted>,
     ) -> Result<Member, ServeError> {
         if let Some(why) = yielded::objection(&directory.path, &directory.identity) {
             let dir = directory.path;
             return Err(StartError::Directory { dir, why }.into());
         }
         let mut recovered = Recovered::open(options, directory)?;
-        let wiring = Wiring::new(options, &recovered, runtime.handle());
+        let (wiring, watch_driver) = Wiring::new(options, &recovered, runtime.handle());
+        let standby = standby::open(options, &wiring.handle)?;
         let node = &mut recovered.replica.node;
         node.prefer_leaders(
             options.formation.preferred_leaders.clone(),
             options.formation.last_resort_leaders.clone(),
         );
-        if let Some(wanted) = wanted {
+        if let Some(wanted) = peers.wanted.as_deref() {
             node.keep_size(wanted.clone());
-            wiring.handle.set_wanted(wanted);
         }
         let anchors = recovered.directory.claim.anchors.clone();
         let ending = wiring.ending.clone();
         runtime.spawn(async move { ending.report(End::Stranger(anchors.replaced().await.to_string())) });
-        let network = Network::open(options, &recovered, &wiring, peers)?;
-        run_threads(options, recovered, wiring, network)
+        let backup = start_backup(options, &recovered.replica, &wiring)?;
+        let network = Network::open(options, &recovered, &wiring, peers, backup.as_ref())?;
+        run_threads(options, recovered, wiring, watch_driver, network, backup, standby)
     }
 }
 
@@ -178,10 +182,15 @@ struct Wiring {
     ending: Ending,
     ended: watch::Receiver<Option<End>>,
     metrics: Arc<Metrics>,
+    watch: WatchHandle,
 }
 
 impl Wiring {
-    fn new(options: &MemberOptions, recovered: &Recovered, runtime: &Handle) -> Wiring {
+    fn new(
+        options: &MemberOptions,
+        recovered: &Recovered,
+        runtime: &Handle,
+    ) -> (Wiring, WatchDriver<LsmStore>) {
         let Recovered {
             directory,
             replica,
@@ -238,8 +247,15 @@ impl Wiring {
         metrics
             .committed_before
             .store(handle.status().commit, Ordering::Relaxed);
+        show_key_index(&metrics, apply.machine().reader());
+        let (watch, watch_driver) = watch_hub(
+            replica.apply.machine().reader(),
+            hub_options(options),
+            options.etcd.watch_progress.max(WATCH_PROGRESS_MIN),
+            metrics.clone(),
+        );
         let runtime = runtime.clone();
-        Wiring {
+        let wiring = Wiring {
             runtime,
             mailbox,
             writes,
@@ -250,7 +266,9 @@ impl Wiring {
             ending,
             ended,
             metrics,
-        }
+            watch,
+        };
+        (wiring, watch_driver)
     }
 }
 
@@ -273,6 +291,7 @@ impl Network {
         recovered: &Recovered,
         wiring: &Wiring,
         peers: PeerSetup,
+        backup: Option<&RunningBackup>,
     ) -> Result<Network, ServeError> {
         let Recovered {
             directory,
@@ -354,19 +373,21 @@ impl Network {
             phase: phases,
             pending: port.pending().clone(),
         });
-        let peer_service = PeerService::new(
-            inbox.clone(),
-            net.clone(),
-            receiver,
-            sender.clone(),
-            metrics.clone(),
-            handle.clone(),
-            identity.clone(),
-        )
-        .with_drain(drain)
-        .open_to_joiners(options.surfaces.open_join)
-        .with_write_budget(writes.clone())
-        .with_adoption(peers.adoption);
+        let peer_service = PeerService {
+            inbox: inbox.clone(),
+            net: net.clone(),
+            snapshots: receiver,
+            sender: sender.clone(),
+            metrics: metrics.clone(),
+            reporter: Arc::new(start_reports(options, wiring, net.clone(), backup)),
+            handle: handle.clone(),
+            drain,
+            open_join: options.surfaces.open_join,
+            writes: writes.clone(),
+            adoption: peers.adoption,
+            identity: identity.clone(),
+            wanted: peers.wanted,
+        };
         let peer_port = (!peers.sockets.is_empty())
             .then(|| open_peer_port(runtime.clone(), peers.sockets, peer_service.clone()))
             .transpose()?;
@@ -399,7 +420,10 @@ fn run_threads(
     options: &MemberOptions,
     recovered: Recovered,
     wiring: Wiring,
+    watch_driver: WatchDriver<LsmStore>,
     network: Network,
+    backup: Option<RunningBackup>,
+    standby: Option<Arc<Standby>>,
 ) -> Result<Member, ServeError> {
     let Recovered {
         directory,
@@ -407,19 +431,12 @@ fn run_threads(
         piece_bytes,
         ..
     } = recovered;
-    let (watch, watch_driver) = watch_hub(
-        replica.apply.machine().reader(),
-        hub_options(options),
-        options.etcd.watch_progress.max(WATCH_PROGRESS_MIN),
-        wiring.metrics.clone(),
-    );
-    start_reports(options, &replica, &wiring, &network.net, &watch)?;
     let Replica { node, log, apply } = replica;
     let space = workers::watch_space(options, &directory, &wiring);
     let files = log.reader().wal();
     let reader = workers::log_reader(log.reader(), &wiring)?;
     let writer = workers::log_writer(log, space.clone(), &wiring)?;
-    let applier = workers::applier(apply, piece_bytes, watch.clone(), space, &wiring, &network)?;
+    let applier = workers::applier(apply, piece_bytes, space, &wiring, &network)?;
     let hub = workers::watch_hub(watch_driver, &wiring)?;
     let scrub = workers::scrub(&options.backup, files, &writer, &applier, &wiring)?;
     let outlets = Outlets {
@@ -437,7 +454,11 @@ fn run_threads(
         handle: wiring.handle,
         port: wiring.port,
         net: network.net,
-        watch,
+        watch: wiring.watch,
+        wanted: network.peer_service.wanted.clone(),
+        standby,
+        backup,
+        reporter: network.peer_service.reporter.clone(),
         metrics: wiring.metrics,
         writes: wiring.writes,
         ended: wiring.ended,
@@ -462,44 +483,57 @@ fn hub_options(options: &MemberOptions) -> HubOptions {
     }
 }
 
-/// Starts the backup, and connects it and the other parts to metrics, `status` and `doctor`.
-fn start_reports(
+fn show_key_index(metrics: &Metrics, reader: Reader<LsmStore>) {
+    metrics.source(move |page| {
+        page.gauge(
+            "kvorum_key_index_bytes",
+            "Memory used by the index of live keys, in bytes. 0 while there is no index; ranges are then read from the store.",
+        )
+        .sample(&[], reader.key_index_bytes().unwrap_or(0) as u64);
+    });
+}
+
+fn start_backup(
     options: &MemberOptions,
     replica: &Replica<LogDisk, LsmStore>,
     wiring: &Wiring,
-    net: &PeerNet,
-    watch: &WatchHandle,
-) -> Result<(), ServeError> {
-    let Wiring {
-        runtime,
-        handle,
-        metrics,
-        ..
-    } = wiring;
-    let reader = replica.apply.machine().reader();
-    metrics.source(move |page| {
-            page.gauge(
-                "kvorum_key_index_bytes",
-                "Memory used by the index of live keys, in bytes. 0 while there is no index; ranges are then read from the store.",
-            )
-            .sample(&[], reader.key_index_bytes().unwrap_or(0) as u64);
-        });
-    let certificates = expiry::watch(options, metrics, runtime);
-    let mut surroundings = activity::surroundings(options, net.clone(), watch.clone(), certificates);
+) -> Result<Option<RunningBackup>, StartError> {
+    let Some(backup) = backup::configure(&options.backup, &options.data_dir)? else {
+        return Ok(None);
+    };
     let backed = Backed {
-        handle: handle.clone(),
+        handle: wiring.handle.clone(),
         state: replica.apply.machine().reader(),
         log: replica.log.reader(),
         notices: wiring.notices.clone(),
-        runtime: runtime.clone(),
+        runtime: wiring.runtime.clone(),
     };
-    let backing = backup::configure(&options.backup, &options.data_dir)?;
-    surroundings.backup = backing
-        .map(|backing| backed.start(backing, metrics))
-        .transpose()?;
-    metrics.activity().set_surroundings(surroundings);
-    runtime.spawn(activity::take_samples(metrics.clone(), handle.clone()));
-    Ok(())
+    backed.start(backup, &wiring.metrics).map(Some)
+}
+
+/// Begins to observe what `status`, `doctor` and `top` show.
+fn start_reports(
+    options: &MemberOptions,
+    wiring: &Wiring,
+    net: PeerNet,
+    backup: Option<&RunningBackup>,
+) -> Reporter {
+    wiring.runtime.spawn(activity::take_samples(
+        wiring.metrics.clone(),
+        wiring.handle.clone(),
+    ));
+    let dirs = options.clone();
+    Reporter {
+        started: Instant::now(),
+        handle: wiring.handle.clone(),
+        watch: wiring.watch.clone(),
+        backup: backup.map(RunningBackup::report),
+        certificates: expiry::watch(options, &wiring.metrics, &wiring.runtime),
+        rivals: Arc::new(move || net.describe_rivals()),
+        set_aside: Arc::new(move || activity::set_aside(&dirs)),
+        is_exposed: activity::is_exposed(options),
+        compacts: options.etcd.compaction.map(|policy| policy != Compaction::Off),
+    }
 }
 
 /// Passes each status of the replica to the log and to the services.

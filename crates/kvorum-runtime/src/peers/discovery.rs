@@ -2,11 +2,12 @@
 
 pub(crate) mod message;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_api::handle::ReplicaHandle;
-use kvorum_api::joining;
-use kvorum_api::service::Service;
+use kvorum_api::admin::joining;
+use kvorum_api::grpc::service::Service;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::discovery::{Standing, Wanted};
 use kvorum_proto::kvorum::v1::{AdmitRequest, AdmitResponse, JoinRequest, SurveyRequest, SurveyResponse};
 use tonic::{Request, Response, Status};
@@ -21,21 +22,33 @@ pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Answers {
     handle: ReplicaHandle,
     identity: Identity,
+    wanted: Option<Arc<Wanted>>,
 }
 
 /// Members that were not started with `discover` refuse both methods.
-pub(crate) fn service(handle: ReplicaHandle, identity: Identity) -> Service<Answers> {
-    Service::new("kvorum.v1.PeerDiscovery", Answers { handle, identity })
-        .unary("Survey", |own, request| Box::pin(async { own.survey(request) }))
-        .unary("Admit", |own, request| {
-            Box::pin(async { own.admit(request).await.map(Response::new) })
-        })
+pub(crate) fn service(
+    handle: ReplicaHandle,
+    identity: Identity,
+    wanted: Option<Arc<Wanted>>,
+) -> Service<Answers> {
+    Service::new(
+        "kvorum.v1.PeerDiscovery",
+        Answers {
+            handle,
+            identity,
+            wanted,
+        },
+    )
+    .unary("Survey", |own, request| Box::pin(async { own.survey(request) }))
+    .unary("Admit", |own, request| {
+        Box::pin(async { own.admit(request).await.map(Response::new) })
+    })
 }
 
 impl Answers {
     fn wanted(&self) -> Result<&Wanted, Status> {
         let refusal = || Status::failed_precondition("it was not started with --discover");
-        self.handle.wanted().ok_or_else(refusal)
+        self.wanted.as_deref().ok_or_else(refusal)
     }
 
     /// What this member tells the member `caller`.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::{Duration, Instant};
 
 use kvorum_api::activity::OTHER_HISTORY;
-use kvorum_api::service::Service;
+use kvorum_api::grpc::service::Service;
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::NodeStatus;
 use kvorum_node::history::{Difference, History, Membership, Rival, Witness};

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_api::activity::answer_peer;
-use kvorum_api::delegation;
-use kvorum_api::handle::ReplicaHandle;
-use kvorum_api::joining;
+use kvorum_api::activity::Reporter;
+use kvorum_api::admin::joining;
+use kvorum_api::admin::operations;
+use kvorum_api::core::delegation;
+use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::grpc::service::Service;
+use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::Metrics;
-use kvorum_api::operations;
-use kvorum_api::pending::Pending;
-use kvorum_api::routes::RoutesBuilder;
-use kvorum_api::service::Service;
-use kvorum_api::write_budget::WriteBudget;
+use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_api::replica::pending::Pending;
+use kvorum_node::discovery::Wanted;
 use kvorum_node::peers::announcing;
 use kvorum_node::{Input, PeerBody, PeerMessage, Refusal};
 use kvorum_port::http::Phase;
@@ -66,24 +67,30 @@ pub(crate) fn routes(service: &PeerService) -> RoutesBuilder {
         .service(discovery::service(
             service.handle.clone(),
             service.identity.clone(),
+            service.wanted.clone(),
         ))
 }
 
 /// Serves the peers of one member.
 #[derive(Clone)]
 pub struct PeerService {
-    inbox: InputSender,
-    net: PeerNet,
-    snapshots: SnapshotReceiver,
-    sender: SnapshotSender,
-    metrics: Arc<Metrics>,
-    handle: ReplicaHandle,
-    drain: Option<DrainSignal>,
-    open_join: bool,
-    writes: WriteBudget,
-    /// How this member has taken over a directory of etcd, if it has.
-    adoption: Option<wire::Adoption>,
-    identity: Identity,
+    pub(crate) inbox: InputSender,
+    pub(crate) net: PeerNet,
+    pub(crate) snapshots: SnapshotReceiver,
+    pub(crate) sender: SnapshotSender,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) reporter: Arc<Reporter>,
+    pub(crate) handle: ReplicaHandle,
+    /// The signal of a port that peers share with clients.
+    pub(crate) drain: Option<DrainSignal>,
+    /// Whether processes that are not members yet may send join requests to this port.
+    pub(crate) open_join: bool,
+    /// The memory limit for forwarded writes.
+    pub(crate) writes: WriteBudget,
+    /// What members that still have a directory of etcd learn from this one.
+    pub(crate) adoption: Option<wire::Adoption>,
+    pub(crate) identity: Identity,
+    pub(crate) wanted: Option<Arc<Wanted>>,
 }
 
 /// Tells a draining member when to close the peer streams on a port that peers share with clients.
@@ -129,54 +136,10 @@ impl PeerService {
     ) -> Result<Response<PeerReportResponse>, Status> {
         let mut request = request.into_inner();
         self.judge_member(request.hello.take())?;
-        answer_peer(&self.handle, &self.metrics, request)
+        self.reporter
+            .answer(&self.metrics, request)
             .await
             .map(Response::new)
-    }
-
-    /// Creates a service that passes messages to `inbox`.
-    pub(crate) fn new(
-        inbox: InputSender,
-        net: PeerNet,
-        snapshots: SnapshotReceiver,
-        sender: SnapshotSender,
-        metrics: Arc<Metrics>,
-        handle: ReplicaHandle,
-        identity: Identity,
-    ) -> Self {
-        PeerService {
-            inbox,
-            net,
-            snapshots,
-            sender,
-            metrics,
-            handle,
-            identity,
-            drain: None,
-            open_join: false,
-            writes: WriteBudget::new(usize::MAX),
-            adoption: None,
-        }
-    }
-
-    /// Sets the signal of a port that peers share with clients.
-    pub(crate) fn with_drain(self, drain: Option<DrainSignal>) -> Self {
-        PeerService { drain, ..self }
-    }
-
-    /// Sets the memory limit for forwarded writes.
-    pub(crate) fn with_write_budget(self, writes: WriteBudget) -> Self {
-        PeerService { writes, ..self }
-    }
-
-    /// Sets what members that still have a directory of etcd learn from this one.
-    pub(crate) fn with_adoption(self, adoption: Option<wire::Adoption>) -> Self {
-        PeerService { adoption, ..self }
-    }
-
-    /// Sets whether processes that are not members yet may send join requests to this port.
-    pub(crate) fn open_to_joiners(self, open_join: bool) -> Self {
-        PeerService { open_join, ..self }
     }
 
     async fn serve(&self, request: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {

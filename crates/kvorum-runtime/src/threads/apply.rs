@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use kvorum_api::handle::{ReplicaPort, StoreMetrics};
 use kvorum_api::metrics::Metrics;
-use kvorum_api::watching::WatchHandle;
+use kvorum_api::replica::handle::{ReplicaPort, StoreMetrics};
+use kvorum_api::replica::watching::WatchHandle;
 use kvorum_model::Error;
 use kvorum_mvcc::lsm::{InstallRecord, Scrub};
 use kvorum_mvcc::watch::Previous;

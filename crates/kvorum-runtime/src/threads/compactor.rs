@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use kvorum_api::handle::WriteError;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::replica::handle::WriteError;
 use kvorum_model::{Command, Error, Revision};
 use kvorum_options::etcd::Compaction;
 

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kvorum_api::handle::ReplicaPort;
+use kvorum_api::admin::names::member_label;
 use kvorum_api::metrics::Metrics;
-use kvorum_api::names::member_label;
+use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_metrics::Exposition;
 use kvorum_node::{Health, NodeStatus, Setback};
 use kvorum_raft::Micros;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kvorum_api::handle::{ReplicaHandle, WriteError};
+use kvorum_api::replica::handle::{ReplicaHandle, WriteError};
 use kvorum_model::{AuthCommand, Caller, Command, Error, ROOT_USER};
 
 /// Such a permission can also arrive later, with a snapshot or from a leader that follows etcd.

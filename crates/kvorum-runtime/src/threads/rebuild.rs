@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use kvorum_api::handle::ReplicaPort;
+use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_mvcc::lsm;
 use kvorum_node::Rebuild;
 use tokio::task::AbortHandle;

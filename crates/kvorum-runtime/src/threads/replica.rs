@@ -11,8 +11,8 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use kvorum_api::activity::now_ms;
-use kvorum_api::mailbox::{Batch, Mailbox};
-use kvorum_api::pending::Pending;
+use kvorum_api::replica::mailbox::{Batch, Mailbox};
+use kvorum_api::replica::pending::Pending;
 use kvorum_mvcc::ClusterState;
 use kvorum_node::{Effect, Health, Input, LeaseCall, Node, NodeStatus, Proposal, ReadRequest};
 use kvorum_raft::{Message, Micros};

@@ -1,19 +1,38 @@
 //! The thread on which a standby copies the changes of its source.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_api::handle::ReplicaHandle;
-use kvorum_follow::FollowOptions;
+use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_follow::{SourceOptions, Standby};
 use kvorum_options::standby::StandbyOptions;
 use kvorum_options::{MemberOptions, OptionsError};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
+use crate::ending::StartError;
+
 const READY_POLL: Duration = Duration::from_millis(100);
 
-/// Copies on a thread of its own until this future is dropped. Returns only if the member cannot copy, with the reason.
-pub(crate) async fn run(options: &MemberOptions, handle: ReplicaHandle) -> String {
+/// `None` without `--standby-of`.
+pub(crate) fn open(
+    options: &MemberOptions,
+    handle: &ReplicaHandle,
+) -> Result<Option<Arc<Standby>>, StartError> {
     if !options.standby.is_on() {
+        return Ok(None);
+    }
+    let standby = Standby::new(handle.clone(), source(&options.standby)).map_err(StartError::Other)?;
+    Ok(Some(Arc::new(standby)))
+}
+
+/// Copies on a thread of its own until this future is dropped. Returns only if the member cannot copy, with the reason.
+pub(crate) async fn run(
+    options: &MemberOptions,
+    standby: Option<Arc<Standby>>,
+    handle: &ReplicaHandle,
+) -> String {
+    let Some(standby) = standby else {
         // As the leader, this member would neither copy nor remove a fence. It knows that only when it has caught up.
         while !handle.is_ready() || handle.state().is_following() {
             let state = handle.state();
@@ -27,15 +46,14 @@ pub(crate) async fn run(options: &MemberOptions, handle: ReplicaHandle) -> Strin
             tokio::time::sleep(READY_POLL).await;
         }
         return std::future::pending().await;
-    }
-    let source = source(&options.standby);
+    };
     let scratch = options.data_dir.clone();
     let (mut failure, failed) = oneshot::channel();
     let copy = move || {
         let ended = Builder::new_current_thread().enable_all().build().map(|runtime| {
             let ended = runtime.block_on(async {
                 tokio::select! {
-                    ended = kvorum_follow::run(handle, &source, &scratch) => ended,
+                    ended = standby.run(&scratch) => ended,
                     () = failure.closed() => Ok(()),
                 }
             });
@@ -63,8 +81,8 @@ pub fn check_standby(options: &StandbyOptions) -> Result<(), OptionsError> {
     source(options).validate().map_err(OptionsError)
 }
 
-pub(crate) fn source(options: &StandbyOptions) -> FollowOptions {
-    let mut source = FollowOptions::default();
+pub(crate) fn source(options: &StandbyOptions) -> SourceOptions {
+    let mut source = SourceOptions::default();
     source.endpoints = options.endpoints.clone();
     source.tls = options.tls.clone();
     source.quota_bytes = options.quota_bytes;

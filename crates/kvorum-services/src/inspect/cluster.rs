@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use kvorum_api::activity::{answer_peer, merge_top, now_ms};
+use kvorum_api::activity::{merge_top, now_ms};
+use kvorum_api::admin::member_list::members;
+use kvorum_api::admin::names::member_name;
 use kvorum_api::audit::Subject;
-use kvorum_api::member_list::members;
-use kvorum_api::names::member_name;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
 use kvorum_model::ROOT_ROLE;
 use kvorum_node::{NodeStatus, Upgrade};
 use kvorum_proto::kvorum::v1 as pb;
@@ -87,7 +87,7 @@ pub(super) async fn checkup(
         upgrade: Some(Upgrade::of(&status))
             .filter(|upgrade| upgrade.target > upgrade.level)
             .map(|upgrade| (upgrade.older, upgrade.is_held)),
-        wanted: core.handle.wanted().map(|wanted| wanted.now(&status.cluster)),
+        wanted: core.wanted.as_deref().map(|wanted| wanted.now(&status.cluster)),
     };
     Ok(pb::CheckupResponse {
         member_id: status.id,
@@ -105,7 +105,7 @@ pub(super) async fn backup(
 ) -> Result<pb::BackupStatus, Status> {
     core.require_token(context, Subject::Nothing)?;
     core.require_user(context).await?;
-    Ok(core.metrics.activity().backup().unwrap_or_default())
+    Ok(core.backup.as_ref().map(|report| report()).unwrap_or_default())
 }
 
 /// Removes what tells about keys that the caller may not read.
@@ -145,12 +145,10 @@ async fn ask(
     deadline: Instant,
 ) -> Result<pb::PeerReportResponse, Status> {
     if id == core.handle.identity().member_id {
-        return answer_peer(&core.handle, &core.metrics, request).await;
+        return core.reporter.answer(&core.metrics, request).await;
     }
-    let unreachable = || Status::unavailable("kvorum: the member does not answer");
-    let ask_peer = core.metrics.activity().ask_peer().ok_or_else(unreachable)?;
-    let answer = tokio::time::timeout_at(deadline.into(), ask_peer(id, request)).await;
-    answer.map_err(|_| unreachable())?
+    let answer = tokio::time::timeout_at(deadline.into(), core.peers.report(id, request)).await;
+    answer.map_err(|_| Status::unavailable("kvorum: the member does not answer"))?
 }
 
 async fn report(

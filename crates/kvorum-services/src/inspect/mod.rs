@@ -7,9 +7,9 @@ mod undo;
 
 use bytes::Bytes;
 use kvorum_api::audit::Subject;
-use kvorum_api::metrics::Method;
-use kvorum_api::service::Service;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::grpc::service::Service;
+use kvorum_api::rpc;
 use kvorum_model::{Access, Error, ROOT_ROLE};
 use kvorum_mvcc::inspect::{Difference, Part, Query, Scope, Size, Span, Version};
 use kvorum_proto::kvorum::v1 as pb;
@@ -34,7 +34,7 @@ pub(crate) fn service(core: Core) -> Service<Core> {
                         let (_metadata, _, message) = request.into_parts();
                         $handler(core, &context, message $(, $option(&_metadata)?)?).await
                     };
-                    core.counted(Method::Kvorum, call).await
+                    core.counted(rpc!(concat!("Inspect/", $name)), call).await
                 })))*
         };
     }

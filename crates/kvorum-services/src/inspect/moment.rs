@@ -1,8 +1,8 @@
 //! Turns times into revisions, and revisions into times.
 
-use kvorum_api::access::inspection::not_kept;
 use kvorum_api::activity::now_ms;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::inspection::not_kept;
 use kvorum_api::time::rfc_3339;
 use kvorum_model::{Error, Revision};
 use kvorum_mvcc::inspect::Inspector;

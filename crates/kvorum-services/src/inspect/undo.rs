@@ -7,8 +7,8 @@
 //! A key gets a lease only by a write, so the comparison also protects a lock that is taken after the plan.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use kvorum_api::access::inspection::Inspection;
-use kvorum_api::shared::Core;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::inspection::Inspection;
 use kvorum_model::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, PutRequest, Reply,
     RequestOp, TxnRequest,

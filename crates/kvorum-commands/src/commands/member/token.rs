@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use kvorum_api::Address;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::units::{format_duration, parse_duration};
 use kvorum_client::proto::v1;
+use kvorum_options::Address;
 use serde_json::{Value, json};
 
 use crate::member_text::{id as hex, is_secure, tls_flags};

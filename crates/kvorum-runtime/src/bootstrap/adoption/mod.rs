@@ -14,7 +14,7 @@ mod message;
 mod survey;
 mod unswap;
 
-use kvorum_api::etcd_ids::first_8;
+use kvorum_api::admin::etcd_ids::first_8;
 use kvorum_mvcc::{LsmStore, lsm};
 use kvorum_node::adoption::Choice;
 use kvorum_options::{Address, MemberOptions};

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use kvorum_api::routes::{Answering, Rest, RoutesBuilder};
-use kvorum_api::service::Service;
+use kvorum_api::grpc::routes::{Answering, Rest, RoutesBuilder};
+use kvorum_api::grpc::service::Service;
 use kvorum_node::discovery::{Content, Holding, Standing};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;

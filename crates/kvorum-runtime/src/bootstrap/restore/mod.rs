@@ -19,7 +19,7 @@ mod tools;
 use std::io::Read;
 use std::path::Path;
 
-use kvorum_api::etcd_ids::first_8;
+use kvorum_api::admin::etcd_ids::first_8;
 use kvorum_backup::Point;
 use kvorum_model::{MemberRecord, Revision};
 use kvorum_mvcc::LsmStore;

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use kvorum_api::watching::{WatchDriver, WatchHandle};
+use kvorum_api::replica::watching::{WatchDriver, WatchHandle};
 use kvorum_mvcc::LsmStore;
 use kvorum_node::{ApplyDriver, LogDriver, LogReader, Node};
 use kvorum_options::MemberOptions;
@@ -81,7 +81,6 @@ pub(super) fn log_reader(log: LogReader<LogDisk>, wiring: &Wiring) -> Result<Wor
 pub(super) fn applier(
     driver: ApplyDriver<LsmStore>,
     piece_bytes: usize,
-    watch: WatchHandle,
     space: Arc<SpaceWatch>,
     wiring: &Wiring,
     network: &Network,
@@ -91,7 +90,7 @@ pub(super) fn applier(
         inbox: wiring.inbox.clone(),
         port: wiring.port.clone(),
         metrics: wiring.metrics.clone(),
-        watch,
+        watch: wiring.watch.clone(),
         built: network.built.clone(),
         stage: network.stage.clone(),
         wanted: Vec::new(),

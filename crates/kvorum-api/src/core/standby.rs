@@ -1,4 +1,4 @@
-//! What is different for requests while the cluster follows etcd: writes are refused, and linearizable reads ask the source.
+//! What is different for requests while the cluster is a standby: writes are refused, and linearizable reads ask the source.
 
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
@@ -10,18 +10,18 @@ use kvorum_proto::Outcome;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use crate::context::Context;
-use crate::handle::ReplicaHandle;
-use crate::shared::Core;
+use crate::core::Core;
+use crate::grpc::context::Context;
+use crate::replica::handle::ReplicaHandle;
 
-/// How often a read looks whether the follower has reached the source's revision.
+/// How often a read looks whether the standby has reached the source's revision.
 const POLL: Duration = Duration::from_millis(1);
 /// The time that an error gets to reach the caller before its deadline.
 const MARGIN: Duration = Duration::from_millis(200);
 
 /// The source's current revision, or why it is unknown.
 pub type SourceRevision = Pin<Box<dyn Future<Output = Result<Revision, String>> + Send>>;
-/// Reads the revision of a follower's source linearizably. It gets the follower's state and revision.
+/// Reads the revision of a standby's source linearizably. It gets the standby's state and revision.
 pub type AskSource = Box<dyn Fn(&Following, Revision) -> SourceRevision + Send + Sync>;
 
 /// The requests of operators to compare a standby with its source. Those that wait together share one hash.
@@ -64,13 +64,13 @@ impl StandbyChecks {
 }
 
 impl ReplicaHandle {
-    /// Fails if the cluster follows etcd. Call this only if [`crate::local::LocalState::is_following`].
-    pub async fn refuse_as_follower(&self, deadline: Instant) -> Result<(), Status> {
+    /// Fails if the cluster is a standby. Call this only if [`crate::replica::local::LocalState::is_following`].
+    pub async fn refuse_as_standby(&self, deadline: Instant) -> Result<(), Status> {
         // The promotion may be committed, and not yet applied here.
         let refusal = match self.read_barrier(deadline).await {
             Ok(()) if !self.state().is_following() => return Ok(()),
             Ok(()) => Status::failed_precondition(
-                "kvorum: this cluster follows etcd and serves only reads and watches; send the request to etcd, or run \
+                "kvorum: this cluster is a standby of etcd and serves only reads and watches; send the request to etcd, or run \
                  `kvorum promote`",
             ),
             Err(error) => error.into(),
@@ -87,7 +87,7 @@ impl Core {
     }
 
     /// Waits until this member has all changes that the source has acknowledged. A linearizable read of keys calls this after
-    /// [`Core::barrier`]. Returns at once unless the cluster follows etcd.
+    /// [`Core::barrier`]. Returns at once unless the cluster is a standby.
     pub async fn source_barrier(&self, context: &Context) -> Result<(), Status> {
         match self.handle.state().is_following() {
             // Boxed, so that the future of a read stays small.
@@ -107,7 +107,7 @@ impl Core {
                 // Equal revisions mean equal data only while the leader knows that the source was not restored.
                 let is_verified =
                     following.contact.trouble.is_empty() && following.contact.term == self.handle.term();
-                match (wanted, self.handle.source()) {
+                match (wanted, &self.source) {
                     (Some(revision), _) if is_verified && state.facts().revision >= revision => break,
                     (None, Some(ask)) => wanted = Some(ask(&following, state.facts().revision).await?),
                     _ => tokio::time::sleep(POLL).await,
@@ -125,7 +125,7 @@ impl Core {
         });
         reached.map_err(|why| {
             Status::unavailable(format!(
-                "kvorum: this cluster follows etcd, and may lack its newest writes: {why}; a serializable read still works"
+                "kvorum: this cluster is a standby of etcd, and may lack its newest writes: {why}; a serializable read still works"
             ))
         })
     }

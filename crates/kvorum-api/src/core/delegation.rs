@@ -9,8 +9,8 @@ use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
 use tonic::{Code, Status};
 
-use crate::handle::{ReplicaHandle, WriteError};
-use crate::shared::Core;
+use crate::core::Core;
+use crate::replica::handle::{ReplicaHandle, WriteError};
 
 /// Delegates a write to the leader because this member's disk is full.
 ///
@@ -39,7 +39,7 @@ pub(crate) async fn by_leader(
         envelope: entry.encode(),
         timeout_ms: left.as_millis().try_into().unwrap_or(u32::MAX),
     };
-    let written = (core.operations.forward_write)(core.handle.leader(), request);
+    let written = core.peers.forward_write(core.handle.leader(), request);
     let answer = match tokio::time::timeout(left, written).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(status)) if is_refusal(&status) => return Err(WriteError::Refused(Error::NoSpace)),

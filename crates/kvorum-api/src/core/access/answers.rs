@@ -9,9 +9,9 @@ use kvorum_proto::Outcome;
 use tonic::Status;
 
 use super::reads::{Answered, Reads};
-use crate::budget::Held;
-use crate::local::{AtRevision, LocalState};
 use crate::memory::PIECE_BYTES;
+use crate::memory::budget::Held;
+use crate::replica::local::{AtRevision, LocalState};
 
 /// An answer with more bytes of records gets placeholders.
 const WHOLE_BYTES_MAX: usize = 4 << 20;

@@ -12,8 +12,8 @@ use tonic::Status;
 use super::reads::state_status;
 use crate::activity::trace;
 use crate::audit::Subject;
-use crate::context::Context;
-use crate::shared::Core;
+use crate::core::Core;
+use crate::grpc::context::Context;
 use crate::time::rfc_3339;
 
 /// One state of the store, and the part of it that a caller may see.
@@ -117,7 +117,7 @@ impl Core {
             };
             let largest: Vec<String> = largest.iter().flatten().map(described).collect();
             tracing::warn!(
-                quota_bytes = core.operations.quota.bytes,
+                quota_bytes = core.options.quota.bytes,
                 largest = largest.join(", "),
                 "refusing writes because the store has reached its quota: see `kvorum du`, delete keys, and run `kvorum \
                  compact` and `kvorum defrag`; or raise the quota"

@@ -22,11 +22,11 @@ use tonic::Status;
 
 use super::reads::{Answered, Reads, range_bytes, state_status};
 use crate::audit::{RequestAudit, Subject};
-use crate::budget::{Budget, Held};
-use crate::context::Context;
-use crate::handle::ReplicaHandle;
-use crate::local::{AtRevision, LocalState, StateError};
-use crate::shared::Core;
+use crate::core::Core;
+use crate::grpc::context::Context;
+use crate::memory::budget::{Budget, Held};
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::local::{AtRevision, LocalState, StateError};
 
 /// Maximum number of records in one part.
 const PART_RECORDS: usize = 8192;

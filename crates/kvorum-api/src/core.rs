@@ -3,12 +3,17 @@
 pub mod access;
 pub mod delegation;
 mod entries;
-pub mod following;
+pub mod peers;
+pub mod standby;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_model::{Alarm, Command, CommandLimits, Error, Revision, SizedCommand};
 use kvorum_mvcc::{Applied, Unread};
+use kvorum_node::discovery::Wanted;
+pub use kvorum_options::WIRE_OVERHEAD_BYTES;
+use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::ResponseHeader;
 use kvorum_proto::refused;
@@ -17,47 +22,60 @@ use tonic::{Response, Status};
 
 use self::access::answers::Answer;
 use self::access::reads::Reads;
-use self::joining::ForwardJoin;
-use self::operations::Operations;
-use crate::activity::trace;
-pub use crate::admin::{joining, operations};
+use self::peers::PeerCalls;
+use self::standby::AskSource;
+use crate::activity::{BackupReport, Reporter, trace};
+use crate::admin::operations::Defragment;
 use crate::audit::Audit;
-use crate::context::Context;
-use crate::errors::{ReadError, WriteError, not_by_learner};
-use crate::handle::ReplicaHandle;
-use crate::metrics::{Method, Metrics, SLOW_READ_INDEX};
-use crate::options::CompatOptions;
-pub use crate::options::WIRE_OVERHEAD_BYTES;
-use crate::write_budget::WriteBudget;
+use crate::auth::jwt::Jwt;
+use crate::grpc::context::Context;
+use crate::grpc::rpc::Rpc;
+use crate::memory::write_budget::WriteBudget;
+use crate::metrics::{Metrics, SLOW_READ_INDEX};
+use crate::replica::errors::{ReadError, WriteError, not_by_learner};
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::watching::WatchHandle;
 
 /// Bytes that etcd's quota counts for each record in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
-/// The data that all services of a member share. Cheap to clone.
+/// The parts of a member that its services use. All of them exist before the first request. Cheap to clone.
 #[derive(Clone)]
 pub struct Core {
+    /// The options of this member.
+    pub options: Arc<MemberOptions>,
     /// The replica.
     pub handle: ReplicaHandle,
     /// Reads the replica's state.
     pub reads: Reads,
     /// Limits the memory used by writes that are not in the log yet.
     pub writes: WriteBudget,
+    /// The watch hub.
+    pub watch: WatchHandle,
+    /// The way to other members.
+    pub peers: Arc<dyn PeerCalls>,
+    /// Whether the URLs of peers are `https://`.
+    pub peers_speak_tls: bool,
+    /// The configured initial members, by ID. Names a member that is not in the replicated member list yet.
+    pub initial_members: Arc<BTreeMap<u64, InitialMember>>,
+    /// The members that the cluster may have; `None` without `--discover`.
+    pub wanted: Option<Arc<Wanted>>,
+    /// The continuous backup.
+    pub backup: Option<BackupReport>,
+    /// The source of a standby.
+    pub source: Option<Arc<AskSource>>,
+    /// Defragments the store.
+    pub defragment: Defragment,
+    /// Issues and verifies JSON Web Tokens; `None` if the members use simple tokens.
+    pub jwt: Option<Arc<Jwt>>,
+    /// Says how this member is, for `status`, `doctor` and `top`.
+    pub reporter: Arc<Reporter>,
     /// The metrics of this member.
     pub metrics: Arc<Metrics>,
-    /// The server's shutdown phase.
-    pub phase: watch::Receiver<Phase>,
-    /// The etcd version that this member reports.
-    pub etcd_version: &'static str,
-    /// When this member started.
-    pub started: std::time::Instant,
-    /// Options for the APIs of other key-value stores that kvorum replaces.
-    pub surfaces: Arc<CompatOptions>,
-    /// Forwards a join request to the leader if another member leads.
-    pub forward_join: ForwardJoin,
-    /// Callbacks and options for administrative requests, such as membership changes.
-    pub operations: Operations,
     /// The audit log.
     pub audit: Audit,
+    /// The server's shutdown phase.
+    pub phase: watch::Receiver<Phase>,
 }
 
 impl std::fmt::Debug for Core {
@@ -112,7 +130,8 @@ impl Core {
         command: Command,
         extra_bytes: usize,
     ) -> Result<Applied, WriteError> {
-        let (mut unread, mut limits) = (None, context.limits(&self.handle));
+        let mut unread = None;
+        let mut limits = context.limits(&self.handle);
         limits.request_bytes_max += extra_bytes.min(48 * 1024);
         context.audit.writes(&command);
         let result = self
@@ -215,7 +234,7 @@ impl Core {
     fn note_full(&self) {
         let member = self.handle.identity().member_id;
         let alarm = (Alarm::NoSpace, member);
-        if !self.operations.quota.alarm_stays || self.handle.state().cluster().alarms.contains(&alarm) {
+        if !self.options.quota.alarm_stays || self.handle.state().cluster().alarms.contains(&alarm) {
             return;
         }
         let handle = self.handle.clone();
@@ -256,7 +275,7 @@ impl Core {
     /// Executes a call and records it in the metrics.
     pub async fn counted<T>(
         &self,
-        method: Method,
+        method: Rpc,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<Response<T>, Status> {
         let counted = self.metrics.begin(method);

@@ -15,10 +15,10 @@ use tonic::Status;
 
 use super::answers::Answer;
 pub use crate::blocking::blocking;
-use crate::budget::{Budget, Held, Reserved};
-use crate::handle::ReplicaHandle;
-use crate::local::{AtRevision, LocalState, StateError};
+use crate::memory::budget::{Budget, Held, Reserved};
 use crate::memory::{ClientMemory, PIECE_BYTES};
+use crate::replica::handle::ReplicaHandle;
+use crate::replica::local::{AtRevision, LocalState, StateError};
 
 /// A range request that may read more keys than this always runs on a blocking thread.
 const SHORT_WALK_KEYS: u64 = 1024;

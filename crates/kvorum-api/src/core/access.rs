@@ -35,10 +35,10 @@ use self::list::List;
 use self::reads::Answered;
 use crate::activity::trace;
 use crate::audit::{Proof, Subject};
-use crate::context::Context;
-use crate::jwt::Jwt;
-use crate::local::AtRevision;
-use crate::shared::Core;
+use crate::auth::jwt::Jwt;
+use crate::core::Core;
+use crate::grpc::context::Context;
+use crate::replica::local::AtRevision;
 
 /// Proof that this caller passed a permission check. After the read, `Core::confirm` refuses the answer if permissions
 /// have changed since the check.
@@ -79,11 +79,11 @@ impl Core {
                 auth_revision: auth.revision(),
             }));
         };
-        if let Some(jwt) = &self.operations.jwt {
+        if let Some(jwt) = &self.jwt {
             return self.caller_by_jwt(context, jwt, token).await;
         }
         let mut user = self.handle.tokens().user(token);
-        if user.is_none() && crate::tokens::index_of(token).is_some() {
+        if user.is_none() && crate::auth::tokens::index_of(token).is_some() {
             // This member may be behind, so wait for a read barrier and look again. The token may have just been issued
             // through another member. Or authentication may have been disabled, which removes all tokens.
             let _ = self.barrier(context).await;

@@ -1,0 +1,87 @@
+//! The requests that services make of other members.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use kvorum_api::core::peers::PeerCalls;
+use kvorum_proto::kvorum::v1::peer_inspect_client::PeerInspectClient;
+use kvorum_proto::kvorum::v1::{
+    JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
+    PeerWriteRequest, PeerWriteResponse,
+};
+use tonic::Status;
+use tonic::transport::Channel;
+
+use crate::peers::PeerNet;
+use crate::peers::handshake::encode;
+
+pub(crate) struct PeerRequests {
+    net: PeerNet,
+    /// An open console asks for reports every few seconds, so these connections stay open. They are apart from those of the replica.
+    channels: Mutex<BTreeMap<u64, Channel>>,
+}
+
+#[tonic::async_trait]
+impl PeerCalls for PeerRequests {
+    async fn forward_join(&self, leader: u64, request: JoinRequest) -> Result<JoinResponse, Status> {
+        self.net.forward_join(leader, request).await
+    }
+
+    async fn forward_change(
+        &self,
+        leader: u64,
+        request: PeerChangeRequest,
+    ) -> Result<PeerChangeResponse, Status> {
+        self.net.forward_change(leader, request).await
+    }
+
+    async fn forward_write(
+        &self,
+        leader: u64,
+        request: PeerWriteRequest,
+    ) -> Result<PeerWriteResponse, Status> {
+        self.net.forward_write(leader, request).await
+    }
+
+    async fn report(&self, peer: u64, mut request: PeerReportRequest) -> Result<PeerReportResponse, Status> {
+        request.hello = Some(encode(self.net.hello(peer)));
+        // A connection is kept only after an answer. So one that hangs, or whose peer has moved, is not used again.
+        let kept = self.channels().remove(&peer);
+        if let Some(channel) = kept
+            && let Ok(response) = self.ask_on(channel, peer, request.clone()).await
+        {
+            return Ok(response);
+        }
+        self.ask_on(self.net.channel(peer).await?, peer, request).await
+    }
+
+    fn describe(&self) -> String {
+        self.net.describe_peers()
+    }
+}
+
+impl PeerRequests {
+    pub(crate) fn new(net: PeerNet) -> Self {
+        PeerRequests {
+            net,
+            channels: Mutex::default(),
+        }
+    }
+
+    fn channels(&self) -> MutexGuard<'_, BTreeMap<u64, Channel>> {
+        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn ask_on(
+        &self,
+        channel: Channel,
+        peer: u64,
+        request: PeerReportRequest,
+    ) -> Result<PeerReportResponse, Status> {
+        let response = PeerInspectClient::new(channel.clone()).report(request).await?;
+        let mut channels = self.channels();
+        channels.insert(peer, channel);
+        channels.retain(|peer, _| self.net.is_member(*peer));
+        Ok(response.into_inner())
+    }
+}

@@ -1,0 +1,48 @@
+//! The answers of the KV service as whole messages, for locks and elections. These calls are not counted as RPCs.
+
+use kvorum_api::core::access::answers::Answer;
+use kvorum_api::core::access::reads::Answered;
+use kvorum_model::Reply;
+use kvorum_proto::convert::{delete_response, range_response, txn_response};
+use kvorum_proto::etcdserverpb as pb;
+use tonic::{Request, Response, Status};
+
+use super::{EtcdKv, holding, unexpected};
+
+impl EtcdKv {
+    pub(crate) async fn whole_range(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<pb::RangeResponse>, Status> {
+        let (context, request) = self.prepare(request).await?;
+        let Answered { seen, held } = self.0.range(&context, request).await?;
+        Ok(holding(
+            range_response(seen.answer, self.0.header(seen.revision)),
+            held,
+        ))
+    }
+
+    pub(crate) async fn whole_txn(
+        &self,
+        request: Request<pb::TxnRequest>,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
+        let Answer { applied, held, .. } = self.answer_txn(request, false).await?;
+        let header = self.0.header_of(&applied);
+        match applied.result {
+            Ok(Reply::Txn(answer)) => Ok(holding(txn_response(answer, header), held)),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    pub(crate) async fn whole_deletion(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<pb::DeleteRangeResponse, Status> {
+        let Answer { applied, .. } = self.answer_deletion(request, false).await?;
+        let header = self.0.header_of(&applied);
+        match applied.result {
+            Ok(Reply::DeleteRange(answer)) => Ok(delete_response(answer, header)),
+            other => Err(unexpected(other)),
+        }
+    }
+}
