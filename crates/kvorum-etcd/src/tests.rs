@@ -7,7 +7,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Access, Alarm, AuthCommand, Command, DeleteRangeRequest, Envelope, Event, EventKind, KeyRange, KeyValue,
+    Access, Alarm, AuthCommand, Command, DeleteRangeRequest, Event, EventKind, KeyRange, KeyValue, LogEntry,
     Origin, Permission, PutRequest, RequestOp, Secret, Setting, TxnRequest,
 };
 use kvorum_mvcc::exchange::Contents;
@@ -22,12 +22,12 @@ use crate::{Converted, Database, Error, Export};
 type Machine = StateMachine<MemStore>;
 
 fn apply(machine: &mut Machine, command: Command) {
-    let envelope = Envelope {
+    let envelope = LogEntry {
         time_ms: 0,
         origin: Origin::default(),
         session: None,
         caller: None,
-        command,
+        content: command.into(),
     };
     let (index, payload) = (machine.applied().1 + 1, Payload::Command(envelope.encode()));
     machine

@@ -1,7 +1,7 @@
 //! What a standby reads about its source, and its steps as the state machine reads and applies them.
 
 use kvorum_follow::fuzzing;
-use kvorum_model::{Envelope, Event, EventKind, KeyValue, Origin, Secret};
+use kvorum_model::{LogEntry, Event, EventKind, KeyValue, Origin, Secret};
 use kvorum_mvcc::exchange::{Account, Accounts};
 use kvorum_mvcc::follow::{Following, Step};
 use kvorum_mvcc::{Founding, MemStore, Options, StateMachine, Store};
@@ -105,7 +105,10 @@ fn check(input: &[u8]) -> bool {
     let mut founding = Founding::default();
     founding.following = Some(Following::new(1, 0));
     machine.found(&founding).unwrap();
-    let results = apply(&mut machine, &Envelope::encode_follow(Origin::default(), input));
+    let results = apply(
+        &mut machine,
+        &LogEntry::new(Origin::default(), Content::StandbyPart(input.to_vec().into())).encode(),
+    );
     machine.store().flush().unwrap();
     let opened = StateMachine::open(machine.store().crash(), Options::default()).unwrap();
     let (view, opened) = (machine.reader().view(), opened.reader().view());

@@ -472,7 +472,7 @@ impl Node {
         self.change(context, vec![change], command, pending);
     }
 
-    /// Proposes commands of this member's own, in order.
+    /// Proposes entries of this member's own, in order.
     pub(crate) fn propose_internal(&mut self, context: &mut Context<'_>, entries: Vec<impl Into<Content>>) {
         let deadline = context.now + self.options.raft.election_timeout;
         let proposals = entries.into_iter().map(|content| crate::interface::Proposal {

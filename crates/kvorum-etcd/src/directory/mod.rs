@@ -246,22 +246,23 @@ impl Directory {
         for entry in self.unapplied.iter().filter(|entry| !entry.is_configuration) {
             let machine = &mut converted.machine;
             let data = self.log.data(entry)?;
-            let envelope = requests::translate(
+            let translated = requests::translate(
                 entry.position.index,
                 data,
                 &replay,
                 &mut accounts,
                 machine.reader().view().auth(),
             )?;
-            let Some(envelope) = envelope else { continue };
+            let Some(translated) = translated else { continue };
             // Unlike the state machine, etcd keeps leases and their keys during this alarm.
-            if matches!(envelope.command, Command::LeaseRevoke { .. })
+            if matches!(translated.content.command(), Some(Command::LeaseRevoke { .. }))
                 && machine.cluster().has_alarm(Alarm::Corrupt)
             {
                 continue;
             }
-            converted.key_bytes = converted.key_bytes.max(requests::key_bytes(&envelope.command));
-            let payload = Payload::Command(envelope.encode());
+            let key_bytes = translated.content.command().map_or(0, requests::key_bytes);
+            converted.key_bytes = converted.key_bytes.max(key_bytes);
+            let payload = Payload::Command(translated.encode());
             let (term, applied) = machine.applied();
             let index = applied + 1;
             let failed = |why| damaged(format!("cannot apply entry {}: {why}", entry.position.index));

@@ -4,7 +4,7 @@
 //! follows etcd's rules for permissions, leases and alarms. A quota does not matter: etcd applies a write that exceeds it.
 
 use bytes::Bytes;
-use kvorum_model::{Caller, Command, CommandLimits, Envelope, Origin, RequestOp, TxnRequest, limits};
+use kvorum_model::{Caller, Command, CommandLimits, LogEntry, Origin, RequestOp, TxnRequest, limits};
 use kvorum_mvcc::AuthState;
 use kvorum_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use prost::{Message, Oneof};
@@ -90,7 +90,7 @@ pub(super) fn translate(
     replay: &Replay,
     accounts: &mut AccountReplay,
     auth: &AuthState,
-) -> Result<Option<Envelope>, Error> {
+) -> Result<Option<LogEntry>, Error> {
     let request = parse(data)?;
     let named = request.header.filter(|header| !header.user.is_empty());
     let named = named.map(|Header { user, auth_revision }| Caller {
@@ -135,12 +135,12 @@ pub(super) fn translate(
         })),
         _ => named,
     };
-    Ok(Some(Envelope {
+    Ok(Some(LogEntry {
         time_ms: 0,
         origin: Origin::default(),
         session: None,
         caller,
-        command,
+        content: command.into(),
     }))
 }
 

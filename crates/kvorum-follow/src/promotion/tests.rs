@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use kvorum_model::{Envelope, Event, EventKind, KeyValue, Origin};
+use kvorum_model::{Content, Event, EventKind, KeyValue, LogEntry, Origin};
 use kvorum_mvcc::{ApplyEntry, Founding, MemStore, Options, Payload, StateMachine};
 use kvorum_testkit::Random;
 
@@ -50,7 +50,9 @@ impl World {
         let entry = ApplyEntry {
             index: machine.applied().1 + 1,
             term: 1,
-            payload: Payload::Command(Envelope::encode_follow(Origin::default(), &part)),
+            payload: Payload::Command(
+                LogEntry::new(Origin::default(), Content::StandbyPart(part.to_vec().into())).encode(),
+            ),
         };
         machine.apply(&[entry]).unwrap().replies[0].result.is_ok()
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::BufReader;
 
 use kvorum_backup::{Archive, BaseReader, Catalog, ChangesReader, Plan, Point, Stop};
-use kvorum_model::Envelope;
+use kvorum_model::{Command, Content, LogEntry};
 use kvorum_mvcc::{LsmStore, MemoryLimit, SnapshotSink, StateMachine};
 use kvorum_node::ApplyDriver;
 use kvorum_options::MemberOptions;
@@ -125,9 +125,9 @@ impl Replay {
             && bytes < BATCH_BYTES
             && let Some(entry) = self.pending.front()
         {
-            let is_compaction =
-                entry.kind == EntryKind::Command && Envelope::peek_kind(&entry.data) == "compaction";
-            let (offset_ms, written_ms) = time_of(entry, self.offset_ms);
+            let content = content_of(entry);
+            let is_compaction = matches!(content, Some(Content::Command(Command::Compact(_))));
+            let (offset_ms, written_ms) = time_of(entry, content.as_ref(), self.offset_ms);
             let is_later =
                 matches!(stop, Stop::Time { after, wall_ms } if entry.index > after && written_ms > wall_ms);
             if is_later || is_compaction && !batch.is_empty() {
@@ -163,16 +163,26 @@ impl Replay {
     }
 }
 
+/// `None` for Raft's own entries, and for a malformed one, which the applier reports.
+fn content_of(entry: &Entry) -> Option<Content> {
+    match entry.kind {
+        EntryKind::Command => Some(LogEntry::decode(entry.data.clone()).ok()?.content),
+        EntryKind::Config | EntryKind::Noop => None,
+    }
+}
+
 /// The offset of the wall clock after an entry, and when the entry was written: 0 if it changes no data, `u64::MAX` if that is not known.
-fn time_of(entry: &Entry, offset_ms: Option<i64>) -> (Option<i64>, u64) {
-    let Some(time_ms) = Envelope::peek_time(&entry.data)
+fn time_of(entry: &Entry, content: Option<&Content>, offset_ms: Option<i64>) -> (Option<i64>, u64) {
+    let Some(time_ms) = LogEntry::peek_time(&entry.data)
         .ok()
         .filter(|_| entry.kind == EntryKind::Command)
     else {
         return (offset_ms, 0);
     };
-    let set = Envelope::peek_clock(&entry.data).map(|wall_ms| wall_ms.wrapping_sub(time_ms) as i64);
-    let offset_ms = set.or(offset_ms);
+    let offset_ms = match content {
+        Some(Content::WallClock { unix_ms }) => Some(unix_ms.wrapping_sub(time_ms) as i64),
+        _ => offset_ms,
+    };
     (
         offset_ms,
         offset_ms.map_or(u64::MAX, |offset| time_ms.wrapping_add_signed(offset)),
