@@ -96,7 +96,7 @@ fn change(input: &mut Vec<u8>, examples: &[Vec<u8>], random: &mut Random) {
     input.splice(replaced, new);
 }
 
-fn run(target: &Target) -> Result<(), String> {
+fn run(target: &Target, percent: u64) -> Result<(), String> {
     let name = target.name;
     let check = |input: &[u8]| {
         let before = PANICS.load(Ordering::SeqCst);
@@ -112,7 +112,8 @@ fn run(target: &Target) -> Result<(), String> {
         .map(|example| check(example))
         .sum::<Result<u64, _>>()?;
     let mut random = Random::new(setting("KVORUM_FUZZ_SEED"));
-    let (rounds, mut accepted) = (target.rounds * setting("KVORUM_FUZZ_TIMES"), 0);
+    let rounds = (target.rounds * setting("KVORUM_FUZZ_TIMES") * percent).div_ceil(100);
+    let mut accepted = 0;
     for _ in 0..rounds {
         let mut input = random.pick(&examples).clone();
         for _ in 0..*random.pick(&[1, 1, 2, 4]) {
@@ -132,6 +133,17 @@ fn run(target: &Target) -> Result<(), String> {
 
 #[test]
 fn no_input_breaks_a_parser() {
+    run_targets(10);
+}
+
+#[test]
+#[ignore = "a long round: .ci/run long"]
+fn ten_times_the_inputs_break_no_parser() {
+    run_targets(100);
+}
+
+/// Runs this part of each target's rounds.
+fn run_targets(percent: u64) {
     let print = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         PANICS.fetch_add(1, Ordering::SeqCst);
@@ -141,7 +153,7 @@ fn no_input_breaks_a_parser() {
         kvorum_fuzz::selected().map_or_else(|| kvorum_fuzz::targets().collect(), |target| vec![target]);
     let failures: Vec<String> = targets
         .into_iter()
-        .filter_map(|target| run(target).err())
+        .filter_map(|target| run(target, percent).err())
         .collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

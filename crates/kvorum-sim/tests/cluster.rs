@@ -62,6 +62,15 @@ fn a_same_seed_same_trace() {
 }
 
 #[test]
+fn b_three_worlds_heal() {
+    require_determinism();
+    for report in run_all(SEEDS.take(3).map(Plan::new).collect(), |_| {}) {
+        assert_eq!(report.failure, None, "seed {}", report.seed);
+    }
+}
+
+#[test]
+#[ignore = "a long round: .ci/run long"]
 fn b_forty_worlds_heal_and_every_mark_is_reached() {
     require_determinism();
     let reports = run_all(SEEDS.map(Plan::new).collect(), |report| {
@@ -102,11 +111,21 @@ fn likely_world(bug: Bug) -> u64 {
     }
 }
 
-/// Each planted bug is found by one of the first worlds.
 #[test]
-fn c_planted_bugs_are_found() {
+fn c_first_planted_bugs_are_found() {
+    find_bugs(&Bug::ALL[..3]);
+}
+
+#[test]
+#[ignore = "a long round: .ci/run long"]
+fn c_other_planted_bugs_are_found() {
+    find_bugs(&Bug::ALL[3..]);
+}
+
+/// Each planted bug is found by one of the first worlds.
+fn find_bugs(bugs: &[Bug]) {
     require_determinism();
-    for bug in Bug::ALL {
+    for &bug in bugs {
         let first = likely_world(bug);
         let found = (first..=BUG_WORLDS).chain(1..first).find_map(|seed| {
             let report = run(&Plan {
@@ -132,8 +151,18 @@ fn c_planted_bugs_are_found() {
 /// agree, no member stops, and the feature level rises after the last member is upgraded, not before.
 #[test]
 fn d_members_are_upgraded_one_at_a_time() {
+    upgrade(1..=1);
+}
+
+#[test]
+#[ignore = "a long round: .ci/run long"]
+fn d_members_are_upgraded_in_more_worlds() {
+    upgrade(2..=8);
+}
+
+fn upgrade(seeds: std::ops::RangeInclusive<u64>) {
     require_determinism();
-    let plans = (1..=8).map(|seed| Plan {
+    let plans = seeds.map(|seed| Plan {
         upgrade: true,
         ..Plan::new(seed)
     });

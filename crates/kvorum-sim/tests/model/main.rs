@@ -237,6 +237,7 @@ fn election_with_pre_vote_closes() {
 }
 
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn replication_closes() {
     let reached = reaches! {
         "a proposal commits": |state| state.ledger.committed.iter().any(|(entry, _)| entry.kind == EntryKind::Command && entry.term > 3),
@@ -257,6 +258,7 @@ fn figure_8_closes() {
 }
 
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn disk_closes() {
     let reached = reaches! {
         "an entry commits": |state| state.ledger.highest_commit() > 1,
@@ -310,6 +312,7 @@ fn reads_close() {
 }
 
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn transfer_closes() {
     let reached = reaches! {
         "leadership is handed over": |state| state.ledger.leaders.len() > 1,
@@ -330,6 +333,7 @@ fn lease_closes() {
 
 /// The larger bounds: every budget of its suite raised.
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn larger_bounds_hold_as_far_as_searched() {
     for suite in [
         election(),
@@ -418,6 +422,7 @@ fn snapshot_finds_an_install_reported_too_early() {
 
 /// A read's name comes twice: the answer to the first life's read reaches the second's.
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn reads_find_a_boot_number_used_twice() {
     let suite = Suite {
         budget: Budget {

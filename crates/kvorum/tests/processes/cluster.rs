@@ -23,7 +23,7 @@ use crate::program::{Ran, command, eventually, free_port};
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Clusters that run at the same time. Tests mostly wait for elections and timeouts.
-static TURNS: Semaphore = Semaphore::const_new(2);
+static TURNS: Semaphore = Semaphore::const_new(6);
 
 /// A test's right to run a cluster.
 pub type Turn = SemaphorePermit<'static>;

@@ -2,8 +2,7 @@
 //! where operating system, sockets and files are not simulated.
 //!
 //! `KVORUM_TEST_BINARY` names another program to test than the one that Cargo built, a release build for
-//! instance; `KVORUM_TEST_SEED` draws other members to kill. The tests take turns: two clusters on one small
-//! machine would only measure each other.
+//! instance; `KVORUM_TEST_SEED` draws other members to kill. At most six clusters run at once.
 
 #![allow(clippy::disallowed_methods, reason = "real processes, files and sockets")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,7 +1,7 @@
 //! Repeats one hot path, so that `bench/instructions` can count what it costs:
 //!
 //! ```text
-//! cargo run -p kvorum-sim --example hot_paths -- PATH TIMES
+//! cargo bench -p kvorum-sim --bench hot_paths -- PATH TIMES
 //! ```
 //!
 //! Nothing here depends on time, threads or random numbers of the system, so the same program executes nearly the same
@@ -23,7 +23,7 @@ const KEYS: u64 = 2_000;
 const BATCH: u64 = 100;
 
 fn main() -> Result<(), Failed> {
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args().filter(|argument| argument != "--bench").skip(1);
     let (path, times) = (arguments.next(), arguments.next());
     let times: u64 = times.ok_or("usage: hot_paths PATH TIMES")?.parse()?;
     match path.as_deref() {

@@ -1,7 +1,7 @@
 //! Measures the store on disk: puts with a second small write each, exact gets, seeks and scans, answers checked.
 //!
 //! ```text
-//! cargo run --release -p kvorum-store --example lsm_bench -- [DIR] [PUTS]
+//! cargo bench -p kvorum-store --bench lsm_bench -- [DIR] [PUTS]
 //! ```
 //! `DIR` must be on a real file system and must not hold a store; without it a temporary directory is used.
 //! The CPU figures are of the whole process: flush and compaction included, and so is making the input.
@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 280;
 const READS: u64 = 200_000;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut args = std::env::args().skip(1);
+    let mut args = std::env::args().filter(|argument| argument != "--bench").skip(1);
     let temporary = tempfile::tempdir()?;
     let dir = args
         .next()

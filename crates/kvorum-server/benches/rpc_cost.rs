@@ -2,7 +2,7 @@
 //! answers at once and stores nothing, so that only the RPC path is measured. The load comes from a process of
 //! its own; answers are checked.
 //!
-//! `cargo run --release -p kvorum-server --example rpc_cost [in-flight] [connections] [seconds] [workers]`
+//! `cargo bench -p kvorum-server --bench rpc_cost -- [in-flight] [connections] [seconds] [workers]`
 #![allow(
     deprecated,
     reason = "a scripted replica gets its services as a program of release 0.3.0 does"
@@ -34,7 +34,10 @@ use kvorum_server::watching::watch_hub;
 use kvorum_server::write_budget::WriteBudget;
 
 fn main() {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<String> = std::env::args()
+        .filter(|argument| argument != "--bench")
+        .skip(1)
+        .collect();
     let number =
         |at: usize, default: usize| arguments.get(at).and_then(|n| n.parse().ok()).unwrap_or(default);
     if arguments.first().is_some_and(|first| first == "load") {

@@ -1,7 +1,7 @@
 //! Measures the state machine: puts applied in batches on the store on disk or in memory, then reads.
 //!
 //! ```text
-//! cargo run --release -p kvorum-mvcc --example apply_bench -- [lsm|mem] [PUTS] [KEYS] [BATCH]
+//! cargo bench -p kvorum-mvcc --bench apply_bench -- [lsm|mem] [PUTS] [KEYS] [BATCH]
 //! ```
 //! The CPU figures are of the whole process, without the encoding of entries: decoding, apply, events, digest, store,
 //! flush, and the compaction that ran until the last flush was done. Answers are checked.
@@ -18,7 +18,7 @@ const VALUE_BYTES: usize = 256;
 const READS: u64 = 200_000;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut args = std::env::args().skip(1);
+    let mut args = std::env::args().filter(|argument| argument != "--bench").skip(1);
     let engine = args.next().unwrap_or_else(|| "lsm".to_string());
     let mut number = |default: u64| args.next().map_or(Ok(default), |text| text.parse());
     let (puts, keys, batch) = (number(1_000_000)?, number(100_000)?, number(100)?);

@@ -1,6 +1,6 @@
 //! Measures the time that the kernel and the disk need for a lone put on three members of one machine.
 //!
-//! `cargo run --release -p kvorum-wal --example put_floor -- DIRECTORY`
+//! `cargo bench -p kvorum-wal --bench put_floor -- DIRECTORY`
 //!
 //! The model sends single bytes over TCP and syncs one page on each member. It has no HTTP/2, no Raft and no store. Each
 //! member has a thread per connection and one for its log; the leader also has an applier.
@@ -64,7 +64,12 @@ fn writer(stream: &TcpStream) -> io::Result<Sender<usize>> {
 }
 
 fn main() -> io::Result<()> {
-    let directory = PathBuf::from(std::env::args_os().nth(1).unwrap_or(".".into()));
+    let directory = PathBuf::from(
+        std::env::args_os()
+            .filter(|argument| argument != "--bench")
+            .nth(1)
+            .unwrap_or(".".into()),
+    );
     let [mut client, port] = connection()?;
     let reply = writer(&port)?;
     let applier = stage(move |member| reply.send(member).map_err(io::Error::other));

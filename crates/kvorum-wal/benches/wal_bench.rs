@@ -1,4 +1,4 @@
-//! Measures the log on a real disk: `cargo run --release -p kvorum-wal --example wal_bench [DIR] [SECONDS]`.
+//! Measures the log on a real disk: `cargo bench -p kvorum-wal --bench wal_bench -- [DIR] [SECONDS]`.
 //!
 //! For each shape of batch: batches and entries a second, the latency of an append (write and sync), its CPU,
 //! and that syncs equal batches. The directory (a fresh one under the given one) is removed at the end.
@@ -14,10 +14,10 @@ use kvorum_wal::{Base, Entry, Options, RealDisk, Wal, WalError, Write};
 const IDENTITY: &[u8] = b"bench";
 
 fn main() -> Result<(), WalError> {
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args().filter(|argument| argument != "--bench").skip(1);
     let parent = arguments
         .next()
-        .map_or_else(|| PathBuf::from("target"), PathBuf::from);
+        .map_or_else(|| PathBuf::from(env!("CARGO_TARGET_TMPDIR")), PathBuf::from);
     let seconds = arguments.next().and_then(|s| s.parse().ok()).unwrap_or(1.0);
     let dir = parent.join(format!("wal-bench-{}", std::process::id()));
     println!(
