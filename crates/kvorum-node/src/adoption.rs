@@ -106,6 +106,8 @@ pub enum Step {
     Compare,
     /// No majority agrees on the data. Wait for more members, or until an operator chooses one.
     WaitForOperator,
+    /// Wait for every voter. An absent one may still have the cluster of an earlier swap, beside which a majority would found a second.
+    WaitForAll,
 }
 
 /// The next step of a member that has no founder yet. `peers` are the answers of other members, and `meets_etcd` says whether one of
@@ -124,6 +126,7 @@ pub fn decide(own: &Evidence, peers: &[Evidence], meets_etcd: bool) -> Step {
     };
     let above = |rank: Rank| support(&|peer| peer.standing.rank > rank);
     let Standing { rank, choice, .. } = own.standing;
+    let has_answered = |id: &MemberId| *id == own.id() || peers.iter().any(|peer| peer.id() == *id);
     match choice {
         Choice::Founder(_) => Step::Choose(choice),
         Choice::Supports(candidate) if candidate == rank => {
@@ -146,6 +149,9 @@ pub fn decide(own: &Evidence, peers: &[Evidence], meets_etcd: bool) -> Step {
             better.unwrap_or(Step::WaitFor(candidate.member))
         }
         Choice::None if meets_etcd => Step::WaitForEtcd,
+        Choice::None if own.is_unswapped && !own.committed.voters.iter().all(has_answered) => {
+            Step::WaitForAll
+        }
         Choice::None => support(&|peer| peer.is_chosen || !rank.is_ahead_of(peer.standing.rank))
             .unwrap_or_else(|| candidates::nominate(own, peers)),
     }

@@ -421,3 +421,14 @@ fn a_database_that_has_skipped_a_write_or_is_unreadable_does_not_found() {
     assert_eq!(decide(&own, &peers, false), Step::WaitFor(2));
     assert_eq!(decide(&own, &peers[1..], false), Step::WaitForOperator);
 }
+
+#[test]
+fn after_an_unswap_a_majority_waits_for_the_last_voter() {
+    let peers = [with_keys(1, 5, &[1]), with_keys(2, 5, &[1])];
+    let mut own = with_keys(3, 5, &[1]);
+    let stands = Step::Choose(Choice::Supports(own.standing.rank));
+    assert_eq!(decide(&own, &peers[..1], false), stands);
+    own.is_unswapped = true;
+    assert_eq!(decide(&own, &peers[..1], false), Step::WaitForAll);
+    assert_eq!(decide(&own, &peers, false), stands);
+}

@@ -109,6 +109,8 @@ pub struct Evidence {
     pub corrupt: BTreeSet<MemberId>,
     /// Whether an operator has chosen its data.
     pub is_chosen: bool,
+    /// Whether it has run as kvorum, and went back to etcd's data on which etcd has not run since. It does not tell the others.
+    pub is_unswapped: bool,
 }
 
 impl Evidence {
@@ -121,6 +123,7 @@ impl Evidence {
             keys: Keys::Unknown,
             corrupt: BTreeSet::new(),
             is_chosen: false,
+            is_unswapped: false,
         }
     }
 

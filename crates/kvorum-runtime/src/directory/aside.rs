@@ -2,23 +2,25 @@
 //!
 //! ```text
 //! set-aside-N/identity     `identity.moving` until all files have moved
-//! set-aside-N/log, store   the directories; or links to `set-aside-*` inside them, if they may be on other disks
+//! set-aside-N/log, store   the directories; or links to `set-aside-*` inside them, if they are on other mounts
 //! ```
 //!
 //! Files are only renamed, and never over others. The identity moves first, so that no member starts on a part of its files. After
-//! a crash, the next start moves the rest.
+//! a crash, the next start moves the rest. `unswap` moves the same parts under a journal of its own.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use kvorum_options::MemberOptions;
-use kvorum_wal::disk::{Disk, RealDisk, sync_parent};
+use kvorum_wal::disk::{RealDisk, sync_parent};
 
-use super::placement::{log_dir, store_dir};
+use super::moves::{create_dir, crosses_mount, entries, entries_named, move_into, remove_if_empty, rename};
+use super::yielded;
 
 const PREFIX: &str = "set-aside-";
 const MOVING: &str = "identity.moving";
+const VOTE_FILES: [&str; 2] = ["vote", "vote.tmp"];
 
 /// Whether this entry of a directory is data that was set aside.
 pub(crate) fn is_aside(entry: &Path) -> bool {
@@ -40,9 +42,10 @@ pub(crate) fn list(dir: &Path) -> Vec<PathBuf> {
 /// Moves identity, log and store out of the way of a new member. Returns where they are. The caller has the lock.
 pub(crate) fn set_aside(options: &MemberOptions) -> io::Result<PathBuf> {
     let dir = &options.data_dir;
-    let aside = unused(dir)?;
+    let aside = unused(dir, PREFIX);
+    create_dir(&aside)?;
     rename(&dir.join("identity"), &aside.join(MOVING))?;
-    move_parts(options, &aside)?;
+    move_parts(&Places::of(options), &aside)?;
     Ok(aside)
 }
 
@@ -50,7 +53,9 @@ pub(crate) fn set_aside(options: &MemberOptions) -> io::Result<PathBuf> {
 pub(super) fn resume(options: &MemberOptions) -> io::Result<bool> {
     let dir = &options.data_dir;
     match list(dir).iter().find(|aside| aside.join(MOVING).exists()) {
-        Some(aside) if !dir.join("identity").exists() => move_parts(options, aside).map(|()| true),
+        Some(aside) if !dir.join("identity").exists() => {
+            move_parts(&Places::of(options), aside).map(|()| true)
+        }
         _ => Ok(false),
     }
 }
@@ -65,76 +70,162 @@ pub(crate) fn delete(aside: &Path) -> io::Result<()> {
     fs::remove_dir_all(aside)
 }
 
-/// Creates the next `set-aside-N` in `dir`.
-fn unused(dir: &Path) -> io::Result<PathBuf> {
-    let taken = list(dir);
-    let mut names = (1..=taken.len() + 1).map(|number| dir.join(format!("{PREFIX}{number}")));
-    let aside = names
-        .find(|name| !taken.contains(name))
-        .expect("there is one more name than entries");
-    RealDisk.create_dir(&aside)?;
-    RealDisk.sync_dir(dir)?;
-    Ok(aside)
-}
-
-fn move_parts(options: &MemberOptions, aside: &Path) -> io::Result<()> {
-    move_part(options, &log_dir(options), &aside.join("log"), |name| {
-        let is_segment = name
-            .strip_suffix(".log")
-            .is_some_and(|number| u64::from_str_radix(number, 16).is_ok());
-        is_segment || name.starts_with("spare-") || ["vote", "vote.tmp"].contains(&name)
-    })?;
-    move_part(options, &store_dir(options), &aside.join("store"), |name| {
-        ["CURRENT", "g-", "damaged-", "placeholder"]
-            .iter()
-            .any(|own| name.starts_with(own))
-    })?;
-    for name in ["vote", "vote.tmp", super::yielded::FILE] {
-        let file = options.data_dir.join(name);
-        if file.exists() {
-            rename(&file, &aside.join(name))?;
-        }
-    }
+fn move_parts(places: &Places, aside: &Path) -> io::Result<()> {
+    places.move_state(aside)?;
     rename(&aside.join(MOVING), &aside.join("identity"))
 }
 
-/// Makes the files of the directory `from` appear at `to`. If the directory has to stay, `is_own` selects them by name.
-fn move_part(options: &MemberOptions, from: &Path, to: &Path, is_own: fn(&str) -> bool) -> io::Result<()> {
-    if !from.exists() {
-        return Ok(());
+/// The first path in `dir`, of `stem` and a number, that does not exist.
+pub(crate) fn unused(dir: &Path, stem: &str) -> PathBuf {
+    let mut paths = (1..=u32::MAX).map(|number| dir.join(format!("{stem}{number}")));
+    paths
+        .find(|path| path.symlink_metadata().is_err())
+        .expect("no directory has that many entries")
+}
+
+/// A part of a member's data that may have a directory of its own.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Part {
+    Log,
+    Store,
+}
+
+impl Part {
+    fn name(self) -> &'static str {
+        match self {
+            Part::Log => "log",
+            Part::Store => "store",
+        }
     }
-    if to.symlink_metadata().is_err() {
-        let mut configured = options.log_dir.iter().chain(&options.store_dir);
-        if !from.is_symlink() && !configured.any(|dir| dir.starts_with(from)) {
-            match rename(from, to) {
-                // It is a mount point.
-                Err(error) if matches!(error.kind(), ErrorKind::ResourceBusy | ErrorKind::CrossesDevices) => {
-                }
+
+    /// Its directory may also have other files, such as etcd's log.
+    fn owns(self, file: &str) -> bool {
+        match self {
+            Part::Log => {
+                let is_segment = file
+                    .strip_suffix(".log")
+                    .is_some_and(|number| u64::from_str_radix(number, 16).is_ok());
+                is_segment || file.starts_with("spare-") || VOTE_FILES.contains(&file)
+            }
+            Part::Store => ["CURRENT", "g-", "damaged-", "placeholder"]
+                .iter()
+                .any(|own| file.starts_with(own)),
+        }
+    }
+}
+
+/// The directories of a member, as they are configured.
+#[derive(Debug)]
+pub(crate) struct Places {
+    pub(crate) data: PathBuf,
+    pub(crate) log: Option<PathBuf>,
+    pub(crate) store: Option<PathBuf>,
+}
+
+impl Places {
+    fn of(options: &MemberOptions) -> Places {
+        Places {
+            data: options.data_dir.clone(),
+            log: options.log_dir.clone(),
+            store: options.store_dir.clone(),
+        }
+    }
+
+    pub(crate) fn dir(&self, part: Part) -> PathBuf {
+        let configured = match part {
+            Part::Log => &self.log,
+            Part::Store => &self.store,
+        };
+        configured.clone().unwrap_or_else(|| self.data.join(part.name()))
+    }
+
+    pub(crate) fn files(&self, part: Part) -> io::Result<Vec<PathBuf>> {
+        entries_named(&self.dir(part), |file| part.owns(file))
+    }
+
+    /// Moves everything but the identity to `aside`. A second call completes an interrupted one.
+    pub(crate) fn move_state(&self, aside: &Path) -> io::Result<()> {
+        self.move_part(Part::Log, aside)?;
+        self.move_part(Part::Store, aside)?;
+        let beside = entries_named(&self.data, |file| {
+            VOTE_FILES.contains(&file) || file == yielded::FILE
+        })?;
+        move_into(&beside, aside)
+    }
+
+    /// Makes the files of `part` appear in `aside`, which is created if there is anything to move.
+    pub(crate) fn move_part(&self, part: Part, aside: &Path) -> io::Result<()> {
+        let from = self.dir(part);
+        let to = aside.join(part.name());
+        let must_stay = from.is_symlink()
+            || self
+                .log
+                .iter()
+                .chain(&self.store)
+                .any(|dir| dir.starts_with(&from));
+        if !must_stay && to.symlink_metadata().is_err() {
+            if entries(&from)?.is_empty() {
+                return remove_if_empty(&from);
+            }
+            create_dir(aside)?;
+            match rename(&from, &to) {
+                Err(error) if crosses_mount(&error) => {}
                 moved => return moved,
             }
         }
-        let inside = unused(from)?;
+        // The files leave a directory that stays, if they can: etcd clears its `--wal-dir` when it begins a new log.
+        let files = self.files(part)?;
+        match move_into(&files, &to) {
+            Err(error) if crosses_mount(&error) => {
+                remove_if_empty(&to)?;
+                self.link_into(&from, &to)?;
+                move_into(&files, &to)
+            }
+            moved => moved,
+        }
+    }
+
+    /// Makes `link` lead to a new directory in `dir`.
+    fn link_into(&self, dir: &Path, link: &Path) -> io::Result<()> {
+        let inside = unused(dir, PREFIX);
+        create_dir(&inside)?;
         // A relative link still works if the volume is mounted elsewhere for a restore.
-        let target = match inside.strip_prefix(&options.data_dir) {
+        let target = match inside.strip_prefix(&self.data) {
             Ok(below) => Path::new("..").join(below),
             Err(_) => std::path::absolute(&inside)?,
         };
-        std::os::unix::fs::symlink(target, to)?;
-        sync_parent(&RealDisk, to)?;
+        std::os::unix::fs::symlink(target, link)?;
+        sync_parent(&RealDisk, link)
     }
-    for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
-        if entry.file_name().to_str().is_some_and(is_own) {
-            rename(&entry.path(), &to.join(entry.file_name()))?;
-        }
-    }
-    Ok(())
 }
 
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    if to.symlink_metadata().is_ok() {
-        return Err(io::Error::other(format!("{} exists already", to.display())));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shared_directory_keeps_other_files_and_a_second_move_changes_nothing() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let data = dir.path();
+        for part in ["wal", "store"] {
+            fs::create_dir(data.join(part))?;
+        }
+        for file in ["wal/0-0.wal", "wal/0000000000000001.log", "store/CURRENT", "vote"] {
+            fs::write(data.join(file), "")?;
+        }
+        let places = Places {
+            data: data.to_owned(),
+            log: Some(data.join("wal")),
+            store: None,
+        };
+        let aside = unused(data, PREFIX);
+        for _ in 0..2 {
+            places.move_state(&aside)?;
+            assert_eq!(entries(&data.join("wal"))?, [data.join("wal/0-0.wal")]);
+            for file in ["log/0000000000000001.log", "store/CURRENT", "vote"] {
+                assert!(aside.join(file).exists(), "{file}");
+            }
+        }
+        Ok(())
     }
-    fs::rename(from, to)?;
-    sync_parent(&RealDisk, to)?;
-    sync_parent(&RealDisk, from)
 }

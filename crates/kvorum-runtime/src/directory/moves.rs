@@ -49,7 +49,7 @@ pub(crate) fn remove_if_empty(dir: &Path) -> io::Result<()> {
 
 /// Never replaces `to`.
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    let moved = match to.exists() {
+    let moved = match to.symlink_metadata().is_ok() {
         true => Err(ErrorKind::AlreadyExists.into()),
         false => fs::rename(from, to),
     };

@@ -6,6 +6,24 @@ use kvorum_options::MemberOptions;
 
 use super::survey::Round;
 
+pub(super) const AFTER_PARTIAL_UNSWAP: &str = "to go back to etcd's data, run `kvorum unswap` on the other members too; to keep \
+    the writes since the swap, replace this member with `kvorum member replace`, or if kvorum has no majority, stop all members and \
+    run `kvorum restore` with the newest of their data directories and set-aside-swap-* directories";
+
+/// What callers are told, among them a new member that wants to join.
+pub(super) const LACKS_MAJORITY: &str = "this member waits for a majority of the members to start as kvorum on their etcd data; a \
+    voter that was added and never started must first run as etcd, together with the others";
+
+/// The way out for a directory without a database.
+pub(super) fn without_database(is_log_complete: bool) -> &'static str {
+    match is_log_complete {
+        true => "start etcd here once more, which builds it from the log, and stop it with SIGTERM",
+        false => {
+            "mount its disk; if it is lost, start the other members and replace this one, or restore a snapshot"
+        }
+    }
+}
+
 pub(super) fn describe(options: &MemberOptions, wait: Step, own: &Evidence, round: &Round) -> String {
     let absent = match round.absent.is_empty() {
         true => String::new(),
@@ -20,6 +38,11 @@ pub(super) fn describe(options: &MemberOptions, wait: Step, own: &Evidence, roun
             "waiting for member {}, whose etcd data the cluster takes over{absent}",
             round.name(id)
         ),
+        Step::WaitForAll => format!(
+            "`kvorum unswap` has run here, and etcd has not run since; waiting for all voters, because one may still have \
+             kvorum's later writes{absent}; {AFTER_PARTIAL_UNSWAP}; to begin again from etcd's data without a lost member, \
+             start the others as etcd first"
+        ),
         Step::Compare => "waiting for the other members to hash their keys".to_owned(),
         Step::WaitForOperator => format!(
             "no majority agrees on etcd's data, and etcd can still start here: {}; start any missing member{absent}, or run \
@@ -28,8 +51,8 @@ pub(super) fn describe(options: &MemberOptions, wait: Step, own: &Evidence, roun
             word(&options.data_dir.to_string_lossy())
         ),
         _ => format!(
-            "waiting for a majority of the members to start as kvorum on their etcd data{absent}; if they are lost \
-             for good, start this member with --force-new-cluster"
+            "waiting for a majority of the members to start as kvorum on their etcd data{absent}; a voter that was added \
+             and never started must first run as etcd, together with the others; if they are lost for good, start this member with --force-new-cluster"
         ),
     }
 }

@@ -21,6 +21,9 @@ const CHOSEN: &str = ".kvorum-chosen";
 /// # Errors
 /// The member has not asked for a choice, or the directory cannot be written.
 pub fn choose_founder(data_dir: &Path) -> Result<(), SwapError> {
+    if !data_dir.try_exists()? {
+        return Err(SwapError::Missing);
+    }
     if data_dir.join(CHOSEN).try_exists()? {
         return Ok(());
     }
@@ -48,11 +51,12 @@ pub(super) fn forget(data_dir: &Path) -> io::Result<()> {
     remove_file(&data_dir.join(CHOSEN))
 }
 
-fn names(file: &Path, rank: Rank) -> bool {
+/// Whether `file` has the [`line()`] of `rank`.
+pub(super) fn names(file: &Path, rank: Rank) -> bool {
     fs::read_to_string(file).is_ok_and(|text| text == line(rank))
 }
 
-fn line(rank: Rank) -> String {
+pub(super) fn line(rank: Rank) -> String {
     format!(
         "member {:016x} term {} index {}\n",
         rank.member, rank.term, rank.index

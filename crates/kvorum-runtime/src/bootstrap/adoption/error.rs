@@ -6,6 +6,12 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SwapError {
+    /// The data directory does not exist.
+    #[error("it does not exist; check --data-dir, and that its disk is mounted")]
+    Missing,
+    /// The directory of etcd's log does not exist.
+    #[error("{} does not exist, and nothing was changed; check --wal-dir, and that its disk is mounted", .0.display())]
+    MissingWalDir(PathBuf),
     /// A process uses the directory.
     #[error("it is in use, and nothing was changed; stop all members first")]
     InUse,

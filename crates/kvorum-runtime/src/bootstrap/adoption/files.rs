@@ -26,6 +26,7 @@ use prost::Message;
 
 use super::message::Heritage;
 use super::{BACKUP, choosing};
+use crate::directory::aside::{self, Part, Places};
 use crate::directory::fence;
 use crate::directory::identity::Identity;
 use crate::directory::moves::{
@@ -46,6 +47,7 @@ pub(super) struct Files {
     /// kvorum's log. With `--wal-dir`, both share a directory.
     pub(super) log: PathBuf,
     pub(super) store: PathBuf,
+    pub(super) places: Places,
 }
 
 impl Files {
@@ -58,14 +60,18 @@ impl Files {
     }
 
     pub(super) fn at(data: &Path, wal_dir: Option<&Path>, store_dir: Option<&Path>) -> Files {
-        let place =
-            |given: Option<&Path>, default: &str| given.map_or_else(|| data.join(default), Path::to_owned);
+        let places = Places {
+            data: data.to_owned(),
+            log: wal_dir.map(Path::to_owned),
+            store: store_dir.map(Path::to_owned),
+        };
         Files {
             data: data.to_owned(),
             snap: data.join("member/snap"),
-            wal: place(wal_dir, "member/wal"),
-            log: place(wal_dir, "log"),
-            store: place(store_dir, "store"),
+            wal: wal_dir.map_or_else(|| data.join("member/wal"), Path::to_owned),
+            log: places.dir(Part::Log),
+            store: places.dir(Part::Store),
+            places,
         }
     }
 
@@ -133,7 +139,7 @@ impl Files {
         if !self.store.join(CONVERTED).exists() {
             return Ok(());
         }
-        for entry in entries_named(&self.store, is_of_store)? {
+        for entry in self.places.files(Part::Store)? {
             match entry.is_dir() {
                 true => fs::remove_dir_all(&entry)?,
                 false => fs::remove_file(&entry)?,
@@ -147,41 +153,16 @@ impl Files {
     /// Makes room for a new store. One of unknown origin may be the only copy of an earlier cluster's data.
     fn clear_store(&self) -> io::Result<()> {
         self.remove_conversion()?;
-        if !entries_named(&self.store, is_of_store)?.is_empty() {
-            let name = self.unused_aside();
-            self.set_aside(&self.store, is_of_store, &name, "store")?;
-            tracing::warn!("moved an earlier store to {}", self.data.join(name).display());
+        if !self.places.files(Part::Store)?.is_empty() {
+            let aside = self.unused_aside();
+            self.places.move_part(Part::Store, &aside)?;
+            tracing::warn!("moved an earlier store to {}", aside.display());
         }
         Ok(())
     }
 
-    /// A name for data that is set aside.
-    pub(super) fn unused_aside(&self) -> String {
-        let is_unused = |name: &String| {
-            [&self.data, &self.log, &self.store]
-                .iter()
-                .all(|dir| !dir.join(name).exists())
-        };
-        let mut names = (1..=u32::MAX).map(|number| format!("set-aside-swap-{number}"));
-        names.find(is_unused).expect("no directory has that many entries")
-    }
-
-    /// Moves files of `dir` to `aside/part` in the data directory. That becomes a link if they have to stay on their mount.
-    pub(super) fn set_aside(
-        &self,
-        dir: &Path,
-        is_wanted: fn(&str) -> bool,
-        aside: &str,
-        part: &str,
-    ) -> io::Result<()> {
-        let place = self.data.join(aside).join(part);
-        let nearby = dir.join(aside);
-        move_into_or(&entries_named(dir, is_wanted)?, &place, &nearby)?;
-        if nearby.exists() && !place.exists() {
-            std::os::unix::fs::symlink(std::path::absolute(nearby)?, &place)?;
-            RealDisk.sync_dir(&self.data.join(aside))?;
-        }
-        Ok(())
+    pub(super) fn unused_aside(&self) -> PathBuf {
+        aside::unused(&self.data, "set-aside-swap-")
     }
 
     /// Moves etcd's files aside, and makes the directory that of a member. Returns where etcd's files are.
@@ -219,16 +200,4 @@ pub(super) fn etcds_log_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     })?;
     found.retain(|entry| entry.is_file());
     Ok(found)
-}
-
-pub(super) fn is_of_store(name: &str) -> bool {
-    ["CURRENT", "g-", "damaged-", "placeholder"]
-        .iter()
-        .any(|own| name.starts_with(own))
-}
-
-/// Whether a file belongs to kvorum's log.
-pub(super) fn is_of_log(name: &str) -> bool {
-    let is_segment = name.strip_suffix(".log").is_some_and(|number| number.len() == 16);
-    is_segment || name.starts_with("spare-") || ["vote", "vote.tmp", "lock"].contains(&name)
 }

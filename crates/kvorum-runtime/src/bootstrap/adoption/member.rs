@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::files::Files;
 use super::message::{self, Heritage};
 use super::survey::{Round, Survey};
-use super::{advice, checks, choosing, unusable};
+use super::{advice, checks, choosing, unswap, unusable};
 use crate::bootstrap::context::StartContext;
 use crate::bootstrap::restore::state::{State, new_store};
 use crate::directory::others;
@@ -46,13 +46,26 @@ impl<'a> Adopter<'a> {
     pub(super) fn open(options: &'a MemberOptions, choice: Choice) -> Result<Adopter<'a>, StartError> {
         let files = Files::of(options);
         let etcd = kvorum_etcd::Directory::open_with(&files.snap, &[&files.wal], options.etcd.learners_max);
-        let etcd = etcd.map_err(|error| refusal(options, error))?;
+        let etcd = etcd.map_err(|error| match error {
+            kvorum_etcd::Error::NoDatabase { is_log_complete } => refusal(
+                options,
+                format!("{error}; {}", advice::without_database(is_log_complete)),
+            ),
+            error => refusal(options, error),
+        })?;
         let configuration = configuration_of(etcd.committed_members());
         let rank = Rank::new(etcd.last().term, etcd.last().index, etcd.member_id());
         let standing = Standing::new(rank, configuration.is_voter(rank.member), choice);
         let mut own = Evidence::new(standing, &configuration);
         own.latest = configuration_of(etcd.members());
         own.keys = Keys::Unread;
+        if let Some(aside) = unswap::later_data(&files.data, rank) {
+            own.is_unswapped = true;
+            tracing::warn!(
+                "etcd's data lacks the writes since an earlier swap; `kvorum unswap` has moved them to {}",
+                aside.display()
+            );
+        }
         // If the alarms are damaged, reading the keys or converting them reports it.
         own.corrupt = etcd.corrupt_members().unwrap_or_default();
         let mut members = etcd.committed_members().clone();
@@ -128,7 +141,12 @@ impl<'a> Adopter<'a> {
             self.own.is_chosen = choosing::is_chosen(&options.data_dir, rank);
             survey.publish(&self.own, self.data_bytes);
             let round = survey.ask(&self.own).map_err(|why| unusable(options, why))?;
-            match adoption::decide(&self.own, &round.peers, round.meets_etcd) {
+            let step = adoption::decide(&self.own, &round.peers, round.meets_etcd);
+            context.peer_port.explain(match step {
+                Step::WaitForMajority => advice::LACKS_MAJORITY,
+                _ => WHY,
+            });
+            match step {
                 // Also after a restart: an interrupted `--force-new-cluster` may have replaced the store.
                 Step::Choose(Choice::Supports(chosen) | Choice::Founder(chosen))
                     if chosen == rank && self.converted_at.is_none() =>

@@ -7,6 +7,7 @@ use kvorum_proto::kvorum::v1::IntroduceResponse;
 use prost::Message;
 use tokio::runtime::Handle;
 
+use super::advice;
 use super::message::{self, Report};
 use crate::bootstrap::peer_port::{Found, PeerPort};
 use crate::peers::dial::Calls;
@@ -92,6 +93,14 @@ impl Survey {
                     };
                     let mut peer = Evidence::new(message::decode(&adoption), &own.committed);
                     self.check_welcome(own, &peer, &answer)?;
+                    // A member that replays its log may not know yet that this one has run in its cluster.
+                    let is_undecided = own.standing.choice == Choice::None;
+                    if own.is_unswapped && is_undecided && adoption.is_founder && !answer.has_leader {
+                        round
+                            .absent
+                            .push(format!("{address} runs as kvorum, without a leader"));
+                        continue;
+                    }
                     if let Some(report) = reply.attachment.and_then(|bytes| Report::decode(bytes).ok()) {
                         report.complete(&mut peer);
                         round.data_bytes = round.data_bytes.max(report.data_bytes);
@@ -126,6 +135,13 @@ impl Survey {
         answer: &IntroduceResponse,
     ) -> Result<(), String> {
         let why = match peer.standing.choice {
+            _ if answer.caller_has_run && own.is_unswapped => {
+                return Err(format!(
+                    "`kvorum unswap` has run here, but not on {}; {}",
+                    answer.name,
+                    advice::AFTER_PARTIAL_UNSWAP
+                ));
+            }
             _ if answer.caller_has_run => {
                 "this member has run in it before, so this directory is an old copy"
             }

@@ -11,28 +11,32 @@ use kvorum_node::adoption::Rank;
 use kvorum_wal::disk::{LockError, RealLock, replace_file_durably};
 use kvorum_wal::{Disk, RealDisk};
 
-use super::files::{Files, etcds_log_files, is_of_log, is_of_store};
+use super::files::{Files, etcds_log_files};
 use super::{BACKUP, SwapError, choosing, message};
-use crate::directory::fence;
 use crate::directory::identity::Identity;
-use crate::directory::moves::{entries_named, move_into, remove_file, remove_if_empty, rename};
-use crate::directory::yielded;
+use crate::directory::moves::{create_dir, entries_named, move_into, remove_file, remove_if_empty, rename};
+use crate::directory::{aside, fence};
 
 /// Exists while files move. It names the directory for kvorum's data.
 pub(super) const JOURNAL: &str = "unswapping";
-/// The files of a member beside its log and its store.
-const MEMBER_FILES: [&str; 5] = [
-    yielded::FILE,
-    "identity",
-    "identity.tmp",
-    "vote",
-    ".force-new-cluster-used",
-];
+/// The files of a member beside its state.
+const MEMBER_FILES: [&str; 3] = ["identity", "identity.tmp", ".force-new-cluster-used"];
+/// Beside the data of a member that has run as kvorum. It names the end of etcd's log, so that it lapses when etcd has run again.
+const UNSWAPPED: &str = ".kvorum-unswapped";
+
+/// Where `unswap` has put kvorum's data, unless etcd's log has grown since. That log now ends at `rank`.
+pub(super) fn later_data(data_dir: &Path, rank: Rank) -> Option<PathBuf> {
+    aside::list(data_dir)
+        .into_iter()
+        .rfind(|aside| choosing::names(&aside.join(UNSWAPPED), rank))
+}
 
 /// A directory that can go back to etcd. It is locked until this value is dropped.
 pub struct Unswap {
     files: Files,
-    aside: String,
+    aside: PathBuf,
+    /// The end of etcd's log.
+    rank: Rank,
     revision: Revision,
     _etcd: kvorum_etcd::Directory,
     _lock: Option<RealLock>,
@@ -48,6 +52,14 @@ impl Unswap {
         wal_dir: Option<&Path>,
         store_dir: Option<&Path>,
     ) -> Result<Option<Unswap>, SwapError> {
+        if !data_dir.try_exists()? {
+            return Err(SwapError::Missing);
+        }
+        if let Some(wal_dir) = wal_dir
+            && !wal_dir.try_exists()?
+        {
+            return Err(SwapError::MissingWalDir(wal_dir.to_owned()));
+        }
         let files = Files::at(data_dir, wal_dir, store_dir);
         let lock = lock(data_dir)?;
         let journal = data_dir.join(JOURNAL);
@@ -78,7 +90,8 @@ impl Unswap {
         let compacted = etcd.compacted().map_err(unusable)?;
         let scan = etcd.scan(compacted, 0, &mut |_, _| true).map_err(unusable)?;
         Ok(Some(Unswap {
-            aside: begun.unwrap_or_else(|| files.unused_aside()),
+            aside: begun.map_or_else(|| files.unused_aside(), |name| data_dir.join(name)),
+            rank: found,
             files,
             revision: scan.revision,
             _etcd: etcd,
@@ -97,14 +110,15 @@ impl Unswap {
     /// A file cannot be moved.
     pub fn run(self) -> Result<Option<PathBuf>, SwapError> {
         let data = &self.files.data;
-        replace_file_durably(&RealDisk, &data.join(JOURNAL), self.aside.as_bytes())?;
+        let name = self.aside.file_name().unwrap_or_default();
+        replace_file_durably(&RealDisk, &data.join(JOURNAL), name.as_encoded_bytes())?;
         self.set_kvorum_aside()?;
         self.put_etcd_back()?;
         fence::remove(&self.files.wal)?;
         fence::remove(&data.join("member/wal"))?;
         remove_file(&data.join("lock"))?;
         remove_file(&data.join(JOURNAL))?;
-        Ok(Some(data.join(&self.aside)).filter(|aside| aside.exists()))
+        Ok(Some(self.aside).filter(|aside| aside.exists()))
     }
 
     fn set_kvorum_aside(&self) -> io::Result<()> {
@@ -114,21 +128,27 @@ impl Unswap {
         if !files.has_member() {
             files.remove_conversion()?;
         }
-        files.set_aside(&files.store, is_of_store, &self.aside, "store")?;
-        files.set_aside(&files.log, is_of_log, &self.aside, "log")?;
+        files.places.move_state(&self.aside)?;
+        // Empty is not data: if the founder was lost before this member had the cluster's state, the swap can simply begin again.
+        if matches!(Identity::load(&RealDisk, &files.data), Ok(Some(own)) if own.cluster_uuid != 0) {
+            create_dir(&self.aside)?;
+            replace_file_durably(
+                &RealDisk,
+                &self.aside.join(UNSWAPPED),
+                choosing::line(self.rank).as_bytes(),
+            )?;
+        }
         let own = entries_named(&files.data, |name| MEMBER_FILES.contains(&name))?;
-        move_into(&own, &files.data.join(&self.aside))?;
-        remove_if_empty(&files.data.join("store"))?;
-        remove_if_empty(&files.data.join("log"))
+        move_into(&own, &self.aside)?;
+        remove_file(&files.log.join("lock"))
     }
 
     fn put_etcd_back(&self) -> io::Result<()> {
         let files = &self.files;
-        let aside = files.data.join(&self.aside);
         if files.snap_backup().exists() {
             // An etcd that was started by mistake has left an empty database.
             if files.snap.exists() {
-                move_into(std::slice::from_ref(&files.snap), &aside)?;
+                move_into(std::slice::from_ref(&files.snap), &self.aside)?;
             }
             rename(&files.snap_backup(), &files.snap)?;
         }
@@ -147,7 +167,7 @@ impl Unswap {
         remove_if_empty(&backup)?;
         // Whatever else was put there would be in the way of the next swap.
         match backup.exists() {
-            true => move_into(&[backup], &aside),
+            true => move_into(&[backup], &self.aside),
             false => Ok(()),
         }
     }

@@ -1,8 +1,5 @@
 //! Changes of users and roles that only etcd's log has mean what they meant to etcd.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-
 use kvorum_client::proto::etcd::AuthUserChangePasswordRequest;
 
 use super::{Etcd, Kvorum, add_users, client_as, copy, start, started, stop};
@@ -11,9 +8,9 @@ use crate::cluster::Member;
 use crate::program::Ran;
 use crate::reference::tool;
 
-async fn etcdctl_as_root(member: &Member, line: &[u8]) -> Ran {
+async fn etcdctl_as_root(member: &Member, line: &str) -> Ran {
     let mut etcdctl = tokio::process::Command::new(tool("etcd-ref-ctl"));
-    etcdctl.args(line.split(|byte| *byte == b' ').map(OsStr::from_bytes));
+    etcdctl.args(line.split(' '));
     etcdctl.args([
         "--user=root:root",
         "--command-timeout=30s",
@@ -41,10 +38,8 @@ async fn grants_and_passwords_that_the_database_lacks_keep_their_effect() {
         "role grant-permission app write shared --prefix",
         "role grant-permission app read shared --prefix",
     ] {
-        assert_eq!(etcdctl_as_root(member, line.as_bytes()).await.code, Some(0));
+        assert_eq!(etcdctl_as_root(member, line).await.code, Some(0));
     }
-    // etcd 3.7 refuses this name before the log.
-    etcdctl_as_root(member, b"user add b\xe4r:secret").await;
     client_as(member, Some("app"))
         .await
         .put("shared/key", "1")

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::{
     Etcd, Kvorum, client_as, files, is_fenced, member_command, planned, restore, start, started, stop, text,
 };
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, PATIENCE};
 use crate::program::{Ran, run, try_run};
 
 async fn assert_etcd_refuses(cluster: &Cluster, flags: &[&str]) {
@@ -142,6 +142,72 @@ async fn unswap_checks_first_and_completes_an_interrupted_run() {
     assert_eq!(unswap(&data, &[]).await.code, Some(0));
     start(&mut cluster, 0, Etcd, &[]);
     assert!(has(&cluster, "key").await);
+}
+
+#[tokio::test]
+async fn unswap_and_choose_name_a_missing_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let missing = dir.path().join("missing");
+    unswap(&missing, &[])
+        .await
+        .failed(1, &["does not exist", "--data-dir"]);
+    unswap(dir.path(), &["--wal-dir", text(&missing)])
+        .await
+        .failed(1, &["does not exist", "--wal-dir"]);
+    try_run(&["choose", "--data-dir", text(&missing)])
+        .await
+        .failed(1, &["does not exist"]);
+}
+
+#[tokio::test]
+#[ignore = "needs the reference: tools/etcd-diff/run"]
+async fn unswap_on_some_members_founds_no_second_cluster() {
+    let mut cluster = started(3).await;
+    for member in &mut cluster.members {
+        member.kill().await;
+    }
+    (0..3).for_each(|at| start(&mut cluster, at, Kvorum, &[]));
+    put(&cluster, "of kvorum").await;
+    cluster.wait_for_setup().await;
+    for member in cluster.members.iter_mut().rev() {
+        stop(member).await;
+    }
+    for at in [0, 1] {
+        assert_eq!(unswap(&cluster.members[at].data_dir, &[]).await.code, Some(0));
+        start(&mut cluster, at, Kvorum, &[]);
+    }
+    cluster.members[0].wait_for_log("waiting for all voters").await;
+    start(&mut cluster, 2, Kvorum, &[]);
+    for member in &mut cluster.members[..2] {
+        assert_eq!(member.ended(PATIENCE).await.code(), Some(1));
+        member.wait_for_log("has run here, but not on m3").await;
+        assert!(!is_fenced(member));
+    }
+
+    cluster.members[2].kill().await;
+    assert_eq!(unswap(&cluster.members[2].data_dir, &[]).await.code, Some(0));
+    (0..3).for_each(|at| start(&mut cluster, at, Kvorum, &[]));
+    assert!(!has(&cluster, "of kvorum").await);
+}
+
+#[tokio::test]
+#[ignore = "needs the reference: tools/etcd-diff/run"]
+async fn missing_database_is_refused_until_etcd_has_built_it_again() {
+    let mut cluster = started(1).await;
+    put(&cluster, "key").await;
+    stop(&mut cluster.members[0]).await;
+    let data = cluster.members[0].data_dir.clone();
+    fs::remove_file(data.join("member/snap/db")).unwrap();
+    let original = files(&data);
+    Ran::of(member_command(&cluster, 0, Kvorum, &[]))
+        .await
+        .failed(1, &["db is missing", "start etcd here once more"]);
+    assert_eq!(files(&data), original);
+    for program in [Etcd, Kvorum] {
+        start(&mut cluster, 0, program, &[]);
+        assert!(has(&cluster, "key").await);
+        stop(&mut cluster.members[0]).await;
+    }
 }
 
 /// Runs the command in a namespace in which the shell commands `mounts` have run in the directory `data`.

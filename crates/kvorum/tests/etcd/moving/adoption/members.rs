@@ -6,9 +6,9 @@ use std::time::Duration;
 use kvorum_client::proto::etcd::{MemberAddRequest, MemberUpdateRequest};
 use kvorum_client::{Client, Error};
 
-use super::{Etcd, Kvorum, client_as, id, leader, planned, start, started, term};
-use crate::cluster::PATIENCE;
-use crate::program::{eventually, free_port};
+use super::{Etcd, Kvorum, client_as, id, is_fenced, leader, member_command, planned, start, started, term};
+use crate::cluster::{Member, PATIENCE};
+use crate::program::{Ran, eventually, free_port};
 
 /// How long to wait for a change that no majority can commit.
 const PENDING: Duration = Duration::from_millis(150);
@@ -205,4 +205,58 @@ async fn neither_a_swap_nor_a_forced_one_lowers_the_term() {
             cluster.members[0].kill().await;
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "needs the reference: tools/etcd-diff/run"]
+async fn voter_that_never_started_and_is_needed_must_first_run_as_etcd() {
+    let mut cluster = started(1).await;
+    let added = Member::new("m2", cluster.dir.path(), &[]);
+    let request = MemberAddRequest {
+        peer_ur_ls: vec![format!("http://{}", added.peer)],
+        is_learner: false,
+    };
+    cluster.members[0]
+        .client()
+        .etcd_member_add(request)
+        .await
+        .unwrap();
+    cluster.members.push(added);
+    cluster.members[0].kill().await;
+
+    let existing = ["--initial-cluster-state=existing"];
+    start(&mut cluster, 0, Kvorum, &[]);
+    cluster.members[0].wait_for_log("must first run as etcd").await;
+    Ran::of(member_command(&cluster, 1, Kvorum, &existing))
+        .await
+        .failed(1, &["must first run as etcd"]);
+    assert!(!cluster.members.iter().any(is_fenced));
+    cluster.members[0].kill().await;
+
+    start(&mut cluster, 0, Etcd, &[]);
+    eventually("etcd lists both members", PATIENCE, async || {
+        let (_, list) = crate::http::request("GET", &cluster.members[0].peer, "/members", b"")
+            .await
+            .ok()?;
+        list.contains(&cluster.members[1].peer).then_some(())
+    })
+    .await;
+    start(&mut cluster, 1, Etcd, &existing);
+    client_as(&cluster.members[1], None)
+        .await
+        .put("key", "1")
+        .await
+        .unwrap();
+    for member in &mut cluster.members {
+        member.kill().await;
+    }
+    (0..2).for_each(|at| start(&mut cluster, at, Kvorum, &existing));
+    assert!(
+        client_as(&cluster.members[1], None)
+            .await
+            .get("key")
+            .await
+            .unwrap()
+            .is_some()
+    );
 }
