@@ -3667,14 +3667,14 @@ pub struct FollowResponse {
     /// This member's revision.
     #[prost(int64, tag = "3")]
     pub revision: i64,
-    /// The source's revision at the last contact, the age of that contact, and how long the follower took to reach that revision.
+    /// The source's revision at the last contact, the age of that contact, and how long the standby took to reach that revision.
     #[prost(int64, tag = "4")]
     pub source_revision: i64,
     #[prost(uint64, tag = "5")]
     pub contact_age_ms: u64,
     #[prost(uint64, tag = "6")]
     pub lag_ms: u64,
-    /// Why the source cannot be followed at the moment.
+    /// Why the source cannot be copied at the moment.
     #[prost(string, tag = "7")]
     pub trouble: ::prost::alloc::string::String,
     /// The last revision at which both sides had the same HashKV; 0 for none.
@@ -3687,19 +3687,19 @@ pub struct FollowResponse {
     /// The number of promotions that were begun.
     #[prost(uint32, tag = "11")]
     pub promotions: u32,
-    /// Why the follower has stopped, or why its last promotion was cancelled.
+    /// Why the standby has stopped, or why its last promotion was cancelled.
     #[prost(string, tag = "12")]
     pub why: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum FollowPhase {
-    /// The cluster has never followed.
+    /// The cluster has never been a standby.
     None = 0,
     Following = 1,
     Promoting = 2,
     Promoted = 3,
-    /// It can neither follow nor be promoted.
+    /// It can neither copy nor be promoted.
     Stopped = 4,
 }
 impl FollowPhase {
@@ -3739,7 +3739,7 @@ pub mod follow_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// A cluster that was started with --follow copies a running etcd, its source, until it is promoted.
+    /// A standby (--standby-of) copies a running etcd, its source, until it is promoted.
     #[derive(Debug, Clone)]
     pub struct FollowClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3809,7 +3809,7 @@ pub mod follow_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The state of the follower, as far as this member has applied it.
+        /// The state of the standby, as far as this member has applied it.
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::FollowRequest>,
@@ -3862,7 +3862,7 @@ pub mod follow_server {
     /// Generated trait containing gRPC methods that should be implemented for use with FollowServer.
     #[async_trait]
     pub trait Follow: std::marker::Send + std::marker::Sync + 'static {
-        /// The state of the follower, as far as this member has applied it.
+        /// The state of the standby, as far as this member has applied it.
         async fn status(
             &self,
             request: tonic::Request<super::FollowRequest>,
@@ -3873,7 +3873,7 @@ pub mod follow_server {
             request: tonic::Request<super::FollowRequest>,
         ) -> std::result::Result<tonic::Response<super::FollowResponse>, tonic::Status>;
     }
-    /// A cluster that was started with --follow copies a running etcd, its source, until it is promoted.
+    /// A standby (--standby-of) copies a running etcd, its source, until it is promoted.
     #[derive(Debug)]
     pub struct FollowServer<T> {
         inner: Arc<T>,
