@@ -65,8 +65,8 @@ impl Acquaintance {
         self.conflicting.insert(id);
     }
 
-    pub(super) fn has_conflict(&self) -> bool {
-        !self.conflicting.is_empty()
+    pub(super) fn conflicting(&self) -> &BTreeSet<MemberId> {
+        &self.conflicting
     }
 
     /// Whether the cluster's records contain this member. (A Hello from others is accepted, too: a member may connect

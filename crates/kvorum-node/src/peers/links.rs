@@ -299,7 +299,12 @@ impl Links {
 
     /// Whether this member and another one have committed different histories, as far as either knows.
     pub fn has_conflict(&self) -> bool {
-        self.acquaintance.has_conflict() || !self.apart.is_empty()
+        self.conflicts().next().is_some()
+    }
+
+    /// The peers with another history according to Raft, here or there. Unlike [`Links::rivals`], they may run version 0.3.0.
+    pub fn conflicts(&self) -> impl Iterator<Item = MemberId> {
+        self.acquaintance.conflicting().union(&self.apart).copied()
     }
 
     // Answers of the others.

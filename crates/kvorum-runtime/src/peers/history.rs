@@ -11,10 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::{Duration, Instant};
 
 use kvorum_api::activity::OTHER_HISTORY;
+use kvorum_api::admin::names::member_name;
 use kvorum_api::grpc::service::Service;
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::NodeStatus;
-use kvorum_node::history::{Difference, History, Membership, Rival, Witness};
+use kvorum_node::history::{Difference, History, Witness};
 use kvorum_node::shell::word;
 use kvorum_proto::kvorum::v1::HistoryWitness;
 use kvorum_proto::kvorum::v1::peer_history_client::PeerHistoryClient;
@@ -136,13 +137,35 @@ impl PeerNet {
     /// A line for each peer with another history, with the command that ends the conflict.
     pub(crate) fn describe_rivals(&self) -> Vec<String> {
         let own = self.shared.history.read().membership;
+        let status = self.shared.replica.status();
+        let identity = self.shared.replica.identity();
+        let side = Side {
+            name: &identity.name,
+            has_majority: status.connected && status.leader != 0,
+        };
         let mut links = self.shared.links();
         links.rivals().expire(clock::now(), &own);
-        let rivals = links.rivals().all().map(|rival| describe(rival, &own));
+        // A peer of version 0.3.0 does not compare, so only Raft finds the difference.
+        let mut uncompared: Vec<_> = links
+            .conflicts()
+            .filter(|id| own.configuration.contains(*id))
+            .collect();
+        let mut lines = Vec::new();
+        for rival in links.rivals().all() {
+            uncompared.retain(|id| *id != rival.witness.member);
+            lines.push(side.describe(
+                &rival.witness.name,
+                &rival.difference.to_string(),
+                rival.is_member_of(&own),
+            ));
+        }
+        for id in uncompared {
+            let name = member_name(&status, &identity.founders, id);
+            lines.push(side.describe(&name, "the committed entries differ", true));
+        }
         let namesakes = self.shared.history.recent_namesakes();
-        rivals
-            .chain(namesakes.keys().map(|name| describe_namesake(name)))
-            .collect()
+        lines.extend(namesakes.keys().map(|name| describe_namesake(name)));
+        lines
     }
 }
 
@@ -283,22 +306,37 @@ async fn await_replica(holds: impl Fn() -> bool) -> Result<(), Status> {
     Ok(())
 }
 
-fn describe(rival: &Rival, own: &Membership) -> String {
-    let name = &rival.witness.name;
-    let remedy = match rival.is_member_of(own) {
-        true => format!(
-            "stop {name}, move its data directory aside, and run `kvorum member replace {}`",
-            word(name)
-        ),
-        // A healthy member may have its name by now.
-        false => "stop that process, which is no member here, unless you have just done so".to_owned(),
-    };
-    format!(
-        "{OTHER_HISTORY} is on {name}: {}; to go on without its writes, {remedy}; if \
-         this side has no majority or the wrong data, stop all members and run `kvorum restore DIR --data-dir NEW_DIR` with the \
-         directory to keep",
-        rival.difference
-    )
+/// The member that reports a conflict.
+struct Side<'a> {
+    name: &'a str,
+    has_majority: bool,
+}
+
+impl Side<'_> {
+    fn describe(&self, peer: &str, difference: &str, is_member: bool) -> String {
+        let replace = |name| {
+            format!(
+                "stop {name}, move its data directory aside, and run `kvorum member replace {}`",
+                word(name)
+            )
+        };
+        let remedy = if !is_member {
+            // A healthy member may have its name by now.
+            "to go on without its writes, stop that process, which is no member here, unless you have just done so".to_owned()
+        } else if self.has_majority {
+            format!("to go on without its writes, {}", replace(peer))
+        } else {
+            // The peer may be part of a healthy majority, which must not lose it.
+            format!(
+                "start any member that is down; if {peer} then has a majority and this member has none, {} there",
+                replace(self.name)
+            )
+        };
+        format!(
+            "{OTHER_HISTORY} is on {peer}: {difference}; {remedy}; if no side has a majority, or it has the wrong data, stop all \
+             members and run `kvorum restore DIR --data-dir NEW_DIR` with the directory to keep"
+        )
+    }
 }
 
 fn describe_namesake(name: &str) -> String {
@@ -306,4 +344,30 @@ fn describe_namesake(name: &str) -> String {
         "{OTHER_HISTORY} is on {name}: this cluster was founded twice, as by a first member on an empty, restored or old disk; stop \
          the side with the wrong data, move its directories aside, and add its members again with `kvorum member replace NAME`"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_sides_advise_to_replace_the_member_without_a_majority() {
+        let healthy = Side {
+            name: "a",
+            has_majority: true,
+        };
+        let cut_off = Side {
+            name: "c",
+            has_majority: false,
+        };
+        for advice in [
+            healthy.describe("c", "why", true),
+            cut_off.describe("a", "why", true),
+        ] {
+            assert!(
+                advice.contains("replace c`") && !advice.contains("replace a`"),
+                "{advice}"
+            );
+        }
+    }
 }

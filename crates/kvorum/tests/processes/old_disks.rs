@@ -11,7 +11,7 @@ use crate::program::{eventually, run, try_run};
 use crate::recovery::{planned, start};
 
 /// Stops the member, and copies its directory.
-async fn keep_copy(member: &mut Member) {
+pub async fn keep_copy(member: &mut Member) {
     member.terminate();
     member.end(PATIENCE).await;
     let mut copy = std::process::Command::new("cp");
@@ -21,7 +21,7 @@ async fn keep_copy(member: &mut Member) {
     assert!(copy.status().unwrap().success());
 }
 
-async fn put_back(member: &mut Member) {
+pub async fn put_back(member: &mut Member) {
     member.kill().await;
     std::fs::remove_dir_all(&member.data_dir).unwrap();
     std::fs::rename(member.data_dir.with_extension("copy"), &member.data_dir).unwrap();

@@ -15,6 +15,7 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use crate::cluster::{Cluster, Member, PATIENCE, client};
+use crate::old_disks::{keep_copy, put_back};
 use crate::program::{Ran, clean, command, eventually, run, try_run};
 
 /// The log is short, so a member that misses a few rounds of large requests needs a snapshot.
@@ -355,4 +356,49 @@ async fn new_cluster_shows_its_version_and_the_newest_level() {
     assert!(ask(&["upgrade", "finish"]).await.contains(&none));
     assert!(ask(&["upgrade", "hold"]).await.contains("the next one is held"));
     assert_eq!(member.status().await.unwrap().members.len(), 1);
+}
+
+#[tokio::test]
+#[ignore = "needs the program of the last release"]
+async fn released_member_with_another_history_is_to_be_replaced_and_not_upgraded() {
+    let mut cluster = Upgrade::of_released_cluster().await.cluster;
+    cluster.wait_for_setup().await;
+    cluster.members[2].kill().await;
+    for member in &mut cluster.members[..2] {
+        keep_copy(member).await;
+    }
+    // The released version sees only a difference of terms, so the lost history needs several.
+    for _ in 0..3 {
+        for member in &mut cluster.members {
+            member.start_as(released(&member.command(&[])));
+        }
+        cluster.members[2].client().put("lost", "1").await.unwrap();
+        cluster.members[2].terminate();
+        cluster.members[2].end(PATIENCE).await;
+        for member in &mut cluster.members[..2] {
+            member.kill().await;
+        }
+    }
+    for member in &mut cluster.members[..2] {
+        put_back(member).await;
+        member.start();
+    }
+    let writer = cluster.members[0].client();
+    for _ in 0..50 {
+        writer.put("other", "1").await.unwrap();
+    }
+    let diverged = &mut cluster.members[2];
+    diverged.start_as(released(&diverged.command(&[])));
+    for words in [&["status"][..], &["upgrade", "finish"]] {
+        eventually("the advice names the replacement", PATIENCE, async || {
+            for member in &cluster.members[..2] {
+                let ran = try_run(&[words, &["--endpoints", &member.client]].concat()).await;
+                if ran.code != Some(0) && (ran.stdout + &ran.stderr).contains("kvorum member replace n3") {
+                    return Some(());
+                }
+            }
+            None
+        })
+        .await;
+    }
 }
