@@ -108,11 +108,11 @@ impl<'a> Session<'a> {
         self.source_revision().await?;
         tokio::select! {
             Err(failure) = self.copy_changes() => Err(failure),
-            ended = self.keep_up(is_verified, found) => ended,
+            ended = self.verify_and_copy(is_verified, found) => ended,
         }
     }
 
-    async fn keep_up(&self, is_verified: bool, position: Position) -> Result<(), Failure> {
+    async fn verify_and_copy(&self, is_verified: bool, position: Position) -> Result<(), Failure> {
         match is_verified {
             true => self.copy_compaction().await?,
             false => self.prove_newest().await?,

@@ -251,7 +251,7 @@ impl Directory {
                 data,
                 &replay,
                 &mut accounts,
-                machine.reader().view().auth(),
+                &machine.reader().view().auth(),
             )?;
             let Some(translated) = translated else { continue };
             // Unlike the state machine, etcd keeps leases and their keys during this alarm.
