@@ -61,10 +61,18 @@ impl UpgradeService {
             if let Some(raise) = upgrade.finish() {
                 self.write(&context, raise).await?;
             } else if upgrade.target > upgrade.level {
+                // A member with another history cannot publish its version, so upgrading it would not help.
+                if let Some(conflict) = (self.0.reporter.rivals)().first() {
+                    return Err(refusal(format!(
+                        "cannot finish the upgrade to feature level {}: {conflict}",
+                        upgrade.target
+                    )));
+                }
                 let label = |id: &u64| member_label(&status, &self.0.handle.identity().founders, *id);
                 let older: Vec<String> = upgrade.older.iter().map(label).collect();
                 return Err(refusal(format!(
-                    "cannot finish the upgrade to feature level {}: upgrade and start {} first",
+                    "cannot finish the upgrade to feature level {}: upgrade and start {} first; if `kvorum status` \
+                     reports another history, replace that member instead",
                     upgrade.target,
                     older.join(", ")
                 )));
