@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use kvorum_cli::help::example;
 use kvorum_cli::args::TlsArgs;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::password::{UserArg, parse_user};
@@ -86,8 +87,9 @@ enum Keys {
     Sequential,
 }
 
-/// Arguments of `bench`.
+/// Measure the throughput and latency of a cluster
 #[derive(Args)]
+#[command(before_help = example(&["kvorum bench put --seconds 5"]))]
 pub struct BenchArgs {
     /// Operation to measure
     #[arg(value_enum)]

@@ -1,4 +1,4 @@
-//! A cluster that follows a running etcd.
+//! A standby of a running etcd.
 
 use crate::call::Call;
 use crate::proto::v1::{FollowRequest, FollowResponse};

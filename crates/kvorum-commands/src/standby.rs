@@ -33,19 +33,19 @@ pub(crate) fn describe(state: &FollowResponse) -> String {
             state.proof_revision
         ),
         FollowPhase::Stopped => format!(
-            "Stopped following {source} at revision {}: {}.\nFollow anew with another data directory. Keep this one: it may \
+            "Stopped copying {source} at revision {}: {}.\nBegin a new standby with another data directory. Keep this one: it may \
              have writes that etcd has lost.",
             state.revision, state.why
         ),
         FollowPhase::Promoting => format!("Being promoted; {source} may refuse writes. {lag}"),
         _ if !state.trouble.is_empty() => format!(
-            "Cannot follow {source} at the moment: {}.\n{lag} {proof}",
+            "Cannot copy {source} at the moment: {}.\n{lag} {proof}",
             state.trouble
         ),
         _ if state.source_revision == 0 => {
-            format!("Follows {source}, and compares the hashes for the first time.")
+            format!("Standby of {source}. It compares the hashes for the first time.")
         }
-        _ => format!("Follows {source}. {lag} {proof}"),
+        _ => format!("Standby of {source}. {lag} {proof}"),
     }
 }
 

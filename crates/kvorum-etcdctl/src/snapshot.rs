@@ -65,8 +65,7 @@ pub fn restore(path: &Path, matches: &ArgMatches) -> Result<(), Failed> {
             "--mark-compacted required if --bump-revision > 0, and disallowed otherwise",
         ));
     }
-    let flags = kvorum_settings::etcd::RESTORE_FLAGS.map(|name| text_of(matches, name));
-    let options = kvorum_settings::etcd::restored_member(flags).map_err(Failed::error)?;
+let options = kvorum_settings::etcd::member_to_restore(&|name| text_of(matches, name)).map_err(Failed::error)?;
     let report = progress::shown(|progress| restore_from(&options, Source::Path(path), &how, progress));
     let report = report.map_err(|error| failed(path, &error))?;
     restoring::print_notes(&report);

@@ -27,6 +27,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
+use kvorum_options::standby::StandbyOptions;
 use kvorum_api::core::standby::AskSource;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::follow::Phase;
@@ -37,7 +38,7 @@ use self::notes::SourceNotes;
 pub use self::released::{FollowOptions, run};
 use self::session::Session;
 use self::source::Etcd;
-pub use self::source::SourceOptions;
+pub use self::source::{check_unfenced, cluster_id, snapshot, validate};
 
 /// How often a member looks whether it leads.
 const LEADER_POLL: Duration = Duration::from_millis(50);
@@ -69,7 +70,7 @@ impl fmt::Display for Failure {
 /// A member's part in a standby.
 pub struct Standby {
     handle: ReplicaHandle,
-    options: SourceOptions,
+    options: StandbyOptions,
     etcd: Etcd,
 }
 
@@ -78,7 +79,7 @@ impl Standby {
     ///
     /// # Errors
     /// The options are invalid.
-    pub fn new(handle: ReplicaHandle, options: SourceOptions) -> Result<Standby, String> {
+    pub fn new(handle: ReplicaHandle, options: StandbyOptions) -> Result<Standby, String> {
         let etcd = Etcd::new(&options, &options.endpoints)?;
         Ok(Standby {
             handle,
@@ -148,7 +149,7 @@ async fn note_positions(handle: &ReplicaHandle, etcd: &Etcd, notes: &SourceNotes
 
 async fn run_sessions(
     handle: &ReplicaHandle,
-    options: &SourceOptions,
+    options: &StandbyOptions,
     notes: &SourceNotes,
     scratch: &Path,
 ) -> Result<(), String> {

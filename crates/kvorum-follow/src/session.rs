@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use kvorum_options::standby::StandbyOptions;
 use kvorum_api::replica::local::{LocalState, StateError};
 use kvorum_client::WatchItem;
 use kvorum_client::proto::mvcc;
@@ -26,7 +27,7 @@ use crate::notes::SourceNotes;
 use crate::pause::Pause;
 use crate::promotion::{self, Standby};
 use crate::source::{Etcd, REFUSED, Sighting};
-use crate::{Failure, SourceOptions};
+use crate::Failure;
 
 /// How often the lag is measured.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -44,7 +45,7 @@ type Never = Result<Infallible, Failure>;
 pub(crate) struct Session<'a> {
     log: &'a Log,
     etcd: Etcd,
-    options: &'a SourceOptions,
+    options: &'a StandbyOptions,
     notes: &'a SourceNotes,
     scratch: &'a Path,
     /// The TTLs of the leases that events have named.
@@ -62,7 +63,7 @@ impl<'a> Session<'a> {
     pub fn new(
         log: &'a Log,
         etcd: Etcd,
-        options: &'a SourceOptions,
+        options: &'a StandbyOptions,
         notes: &'a SourceNotes,
         scratch: &'a Path,
     ) -> Session<'a> {

@@ -10,9 +10,10 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_client::proto::etcd::{self, AlarmMember, AlarmType};
 use kvorum_client::{
-    Bytes, Client, Code, Credentials, Error, Op, Options, TlsOptions, Txn, WatchOptions, Watcher,
+    Bytes, Client, Code, Credentials, Error, Op, Options, Txn, WatchOptions, Watcher,
     prefix_range,
 };
+use kvorum_options::standby::StandbyOptions;
 use kvorum_model::Revision;
 use kvorum_mvcc::exchange::Accounts;
 
@@ -28,56 +29,41 @@ const QUESTIONS_MAX: usize = 64;
 /// A key for reads whose result does not matter.
 const ANY_KEY: &str = "kvorum-follow";
 
-/// How to reach the source.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct SourceOptions {
-    /// The client URLs of its members.
-    pub endpoints: Vec<String>,
-    /// The certificates for them.
-    pub tls: TlsOptions,
-    /// A user with the role `root`, if authentication is on and no certificate names one.
-    pub credentials: Option<Credentials>,
-    /// The quota of an etcd 3.4 or 3.5 whose client URLs do not serve `/metrics`.
-    pub quota_bytes: Option<u64>,
-}
 
-impl SourceOptions {
     /// Checks the form of the endpoints, and reads the certificates.
-    pub fn validate(&self) -> Result<(), String> {
-        Etcd::new(self, &self.endpoints).map(drop)
+    pub fn validate(options: &StandbyOptions) -> Result<(), String> {
+        Etcd::new(options, &options.endpoints).map(drop)
     }
 
     /// The source's cluster ID.
-    pub async fn cluster_id(&self) -> Result<u64, String> {
-        let header = Etcd::new(self, &self.endpoints)?.header().await;
+    pub async fn cluster_id(options: &StandbyOptions) -> Result<u64, String> {
+        let header = Etcd::new(options, &options.endpoints)?.header().await;
         Ok(header.map_err(|error| describe(&error))?.cluster_id)
     }
 
     /// Fails if the source has an alarm CORRUPT: its data is then damaged, or older than that of a promoted standby.
-    pub async fn check_unfenced(&self) -> Result<(), String> {
-        let fences = Etcd::new(self, &self.endpoints)?.corrupt().await;
+    pub async fn check_unfenced(options: &StandbyOptions) -> Result<(), String> {
+        let fences = Etcd::new(options, &options.endpoints)?.corrupt().await;
         let fences = fences.map_err(|error| describe(&error))?;
         promotion::check_fences(0, 0, &fences).map_err(|failure| failure.to_string())
     }
 
     /// Writes a snapshot of the source to `out`.
-    pub async fn snapshot(&self, out: &mut impl Write) -> Result<(), String> {
-        let saved = Etcd::new(self, &self.endpoints)?.snapshot(out).await;
+    pub async fn snapshot(options: &StandbyOptions, out: &mut impl Write) -> Result<(), String> {
+        let saved = Etcd::new(options, &options.endpoints)?.snapshot(out).await;
         saved.map_err(|error| describe(&error))
     }
 
-    fn client(&self) -> Result<Client, Error> {
-        let options = Options {
-            endpoints: self.endpoints.clone(),
+    fn connect(options: &StandbyOptions) -> Result<Client, Error> {
+        let client = Options {
+            endpoints: options.endpoints.clone(),
             timeout: TIMEOUT,
             attempt_timeout: TIMEOUT / 2,
             sessions: false,
-            credentials: self.credentials.clone(),
+            credentials: options.user.clone().map(|user| Credentials { user: user.name, password: user.password.unwrap_or_default() }),
         };
-        Client::over_tls(options, &self.tls)
+        Client::over_tls(client, &options.tls)
     }
-}
 
 /// The state of the source, read linearizably.
 pub(crate) struct Sighting {
@@ -98,7 +84,7 @@ pub(crate) struct Hash {
 #[derive(Clone)]
 pub(crate) struct Etcd {
     client: Client,
-    options: Arc<SourceOptions>,
+    options: Arc<StandbyOptions>,
 }
 
 /// The trouble with a source that refuses the standby.
@@ -153,20 +139,18 @@ pub(crate) fn fence_in(error: &str) -> Option<u64> {
 
 impl Etcd {
     /// A client for some of the endpoints in `options`.
-    pub fn new(options: &SourceOptions, endpoints: &[String]) -> Result<Etcd, String> {
-        let options = SourceOptions {
-            endpoints: endpoints.to_vec(),
-            ..options.clone()
-        };
+    pub fn new(options: &StandbyOptions, endpoints: &[String]) -> Result<Etcd, String> {
+let mut options = options.clone();
+options.endpoints = endpoints.to_vec();
         Ok(Etcd {
-            client: options.client().map_err(|error| error.to_string())?,
+            client: connect(&options).map_err(|error| error.to_string())?,
             options: Arc::new(options),
         })
     }
 
     /// A client for one long call, at a member that has caught up. Its token is new, and no timeout of another call closes its connection.
     async fn dedicated(&self) -> Result<Client, Error> {
-        let client = self.options.client()?;
+        let client = connect(&self.options)?;
         client.get(ANY_KEY).await?;
         Ok(client)
     }

@@ -51,7 +51,7 @@ pub(crate) const TARGETS: &[Target] = &[
     Target {
         name: "completed-line",
         examples: completed_line_examples,
-        check: kvorum_commands::completion::fuzz,
+        check: kvorum_commands::commands::completion::fuzz,
         rounds: 1000,
     },
     Target {
@@ -111,13 +111,13 @@ pub(crate) const TARGETS: &[Target] = &[
     Target {
         name: "txn",
         examples: txn_examples,
-        check: kvorum_commands::txn::fuzz,
+        check: kvorum_commands::commands::txn::fuzz,
         rounds: 5000,
     },
     Target {
         name: "etcdctl-line",
         examples: etcdctl_examples,
-        check: kvorum_commands::etcdctl::fuzz,
+        check: kvorum_etcdctl::fuzz,
         rounds: 500,
     },
     Target {
@@ -261,7 +261,7 @@ fn value(input: &[u8]) -> bool {
         duration.is_ok(),
         size.is_ok(),
         values::nanoseconds(text).is_some(),
-        kvorum_commands::lease::parse_id(text).is_ok(),
+        kvorum_commands::commands::lease::parse_id(text).is_ok(),
         text.parse::<SkipEntry>().is_ok(),
         auth_token::read(text)
             .map(|token| auth_token::show(&token))

@@ -17,7 +17,6 @@ use kvorum_mvcc::{Page, SnapshotError, StoreError};
 use kvorum_options::backup::{BackupMoment, BackupOptions};
 use kvorum_options::etcd::Serves;
 use kvorum_options::formation::FormationOptions;
-use kvorum_options::standby::SourceUser;
 use kvorum_options::{MemberOptions, ServeOptions};
 use kvorum_wal::WalError;
 
@@ -57,11 +56,7 @@ impl Extensions {
         if let Some(source) = &self.follow {
             // A source without endpoints is an error here, but would mean "no standby" in the result.
             source.validate().map_err(StartError::Other)?;
-            options.standby.endpoints = source.endpoints.clone();
-            options.standby.tls = source.tls.clone();
-            options.standby.quota_bytes = source.quota_bytes;
-            let credentials = source.credentials.clone();
-            options.standby.user = credentials.map(|given| SourceUser::new(given.user, Some(given.password)));
+options.standby = source.into();
         }
         Ok(options)
     }
@@ -255,7 +250,7 @@ pub fn restore_from(
     how: &RestoreOptions,
     progress: Progress<'_>,
 ) -> Result<RestoreReport, RestoreError> {
-    Ok(restore::restore_from(options, source, how, progress)?)
+    Ok(restore::restore_from(&options.into(), source, how, progress)?)
 }
 
 /// See [`restore::inspect`].
@@ -366,7 +361,7 @@ impl BackupSource {
         to: (SnapshotFormat, &mut dyn Write),
         progress: Progress<'_>,
     ) -> Result<Point, RestoreError> {
-        Ok(self.backup.save(options, scratch, to, progress)?)
+        Ok(self.backup.save(&options.into(), scratch, to, progress)?)
     }
 
     /// See [`restore::Backup::verify`].
@@ -379,7 +374,7 @@ impl BackupSource {
         scratch: &Path,
         progress: Progress<'_>,
     ) -> Result<(Point, u64, u32), RestoreError> {
-        Ok(self.backup.verify(options, scratch, progress)?)
+        Ok(self.backup.verify(&options.into(), scratch, progress)?)
     }
 
     /// See [`restore::Backup::past`].
@@ -500,7 +495,7 @@ mod tests {
             };
             let how = RestoreOptions::default();
             let error =
-                restore::restore_from(&options, Source::Path(from), &how, &mut |_, _, _| {}).unwrap_err();
+                restore::restore_from(&options.into(), Source::Path(from), &how, &mut |_, _, _| {}).unwrap_err();
             assert_eq!(error.kind(), kind, "{error}");
             let message = error.to_string();
             let released = RestoreError::from(error);

@@ -96,9 +96,9 @@ impl FollowService {
         let why = match state.phase() {
             FollowPhase::Promoting | FollowPhase::Promoted => return Ok(None),
             FollowPhase::None => {
-                "this cluster does not follow etcd; for a learner, use `kvorum member promote`".to_owned()
+                "this cluster is no standby; for a learner, use `kvorum member promote`".to_owned()
             }
-            FollowPhase::Stopped => format!("this cluster has stopped following: {}", state.why),
+            FollowPhase::Stopped => format!("this cluster has stopped copying: {}", state.why),
             _ if !state.trouble.is_empty() => state.trouble,
             _ if !is_compared => {
                 "the leader has not checked etcd's history yet; try again when `kvorum status` shows a new lag"

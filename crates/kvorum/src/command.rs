@@ -2,17 +2,16 @@
 
 use clap::Subcommand;
 use kvorum_cli::failure::Failure;
-use kvorum_cli::help::example;
 use kvorum_commands::commands::*;
 
-use crate::{cli, demo, etcd, serve};
+use crate::{cli, config, demo, etcd, serve};
 
 /// Defines [`Command`], its `run` and [`GROUPS`] from one row for each command, so that none of them can lack one.
 macro_rules! commands {
-    ($($heading:literal { $($(#[$help:meta])* $variant:ident($args:ty) => $run:expr,)+ })+) => {
+    ($($heading:literal { $($variant:ident($args:ty) => $run:expr,)+ })+) => {
         #[derive(Subcommand)]
         pub enum Command {
-            $($($(#[$help])* $variant($args),)+)+
+            $($($variant($args),)+)+
             /// Print the version
             // In no group, because the help lists `--version`.
             Version,
@@ -41,14 +40,8 @@ macro_rules! commands {
 commands! {
     "Start a cluster" {
         Demo(demo::DemoArgs) => demo::run,
-        /// Run a member
-        #[command(before_help = example(&[
-            "kvorum serve --name a --data-dir /var/lib/kvorum --listen-client 127.0.0.1:2379",
-        ]))]
         Serve(serve::ServeArgs) => serve::run,
-        /// Print the effective configuration of `serve` and the origin of each value
-        #[command(before_help = example(&["kvorum config --config kvorum.toml"]))]
-        Config(serve::ConfigArgs) => |args| serve::print_config(&args),
+        Config(config::ConfigArgs) => config::run,
         Ui(ui::UiArgs) => ui::run,
     }
     "Read and write keys" {
@@ -91,14 +84,11 @@ commands! {
         User(user::UserArgs) => user::run,
         Role(role::RoleArgs) => role::run,
         Cert(cert::CertArgs) => |args| cert::run(&args),
-        /// Measure the throughput and latency of a cluster
-        #[command(before_help = example(&["kvorum bench put --seconds 5"]))]
         Bench(kvorum_bench::BenchArgs) => kvorum_bench::run,
         Send(send::SendArgs) => send::run,
     }
     "Replace etcd" {
-        /// Run a member with etcd's flags, variables and configuration file
-        Etcd(etcd::EtcdArgs) => |args| etcd::run(&args),
+        Etcd(etcd::EtcdArgs) => etcd::run,
         Etcdctl(etcdctl::EtcdctlArgs) => etcdctl::run,
         Etcdutl(etcdutl::EtcdutlArgs) => etcdutl::run,
         Promote(promote::PromoteArgs) => promote::run,

@@ -9,12 +9,12 @@ use std::path::Path;
 use clap::Args;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_server::runtime::{ServeError, has_data, is_initialized};
-use kvorum_settings::config::{GivenNames, LogFormat};
-use kvorum_settings::etcd::{Start, own_config, read_with_force};
+use kvorum_settings::config::{LogFormat, Origins};
+use kvorum_settings::etcd::{Action, read_arguments};
 
 use crate::serve::{self, Run};
 
-/// Arguments of `etcd`: those of the etcd server.
+/// Run a member with etcd's flags, variables and configuration file
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub struct EtcdArgs {
@@ -27,26 +27,24 @@ pub struct EtcdArgs {
 ///
 /// # Errors
 /// One line. Flags that cannot be parsed have exit code 2.
-pub fn run(args: &EtcdArgs) -> Result<(), Failure> {
-    let (start, forces_new_cluster) = read_with_force(&args.arguments, has_data)?;
-    match start {
-        Start::Text(usage, text) => {
+pub fn run(args: EtcdArgs) -> Result<(), Failure> {
+    match read_arguments(&args.arguments, has_data)? {
+        Action::Print { usage, text } => {
             if let Some(usage) = usage {
                 eprintln!("{usage}");
             }
             let mut out = std::io::stdout().lock();
             failure::printed(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
         }
-        Start::Member(plan) => {
-            let (format, data_dir) = (plan.settings.log.format, plan.settings.serve.data_dir.clone());
+        Action::Serve(plan) => {
+            let format = plan.settings.log.format;
+            let data_dir = plan.settings.serve.data_dir.clone();
             let ended = serve::run_member(Run {
-                words: GivenNames::default(),
+                origins: Origins::default(),
                 settings: plan.settings,
                 warnings: plan.warnings,
                 notes: plan.notes,
                 until_stdin_closes: plan.until_stdin_closes,
-                forces_new_cluster: Some(forces_new_cluster),
-                extensions: serve::extensions(&own_config()?),
             });
             ended.inspect_err(|failure| log_end(&failure.to_string(), format, &data_dir))
         }

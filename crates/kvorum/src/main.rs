@@ -12,6 +12,7 @@ extern crate kvorum_cli;
 mod arguments;
 mod cli;
 mod command;
+mod config;
 mod demo;
 mod etcd;
 mod serve;

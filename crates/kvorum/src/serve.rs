@@ -1,4 +1,4 @@
-//! `serve` and `config`: the merged configuration, and the process of a member (log, open files, signals, systemd, exit).
+//! `serve`: the merged configuration, and the process of a member (log, open files, signals, systemd, exit).
 //!
 //! The first SIGTERM or SIGINT stops the member gracefully; a second one ends the process at once.
 
@@ -7,24 +7,24 @@ mod log;
 mod notify;
 mod process;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use kvorum_cli::args::{Format, raw_refused};
+use kvorum_cli::help::example;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::password::parse_user;
-use kvorum_cli::print::Output;
 use kvorum_server::options::standby::StandbyOptions;
-use kvorum_server::runtime::{ServeError, check_standby, find_data_dir, has_data};
+use kvorum_server::runtime::{ServeError, check_standby, find_data_dir};
 use kvorum_server::{Observer, serve};
 use kvorum_settings::config::{Configuration, Flags, Origins, ServeSettings, Sources, memory};
-use kvorum_settings::etcd::{CheckedFile, check_file};
 use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
 
-/// Arguments of `serve`: one flag for each setting.
+/// Run a member
 #[derive(Args)]
+#[command(before_help = example(&[
+    "kvorum serve --name a --data-dir /var/lib/kvorum --listen-client 127.0.0.1:2379",
+]))]
 pub struct ServeArgs {
     /// Stop when standard input closes: so `demo` stops its members, even if it is killed
     #[arg(long, hide = true)]
@@ -41,21 +41,8 @@ pub struct ServeArgs {
     source: SourceArgs,
 }
 
-/// Arguments of `config`: those of `serve`, and the output format.
 #[derive(Args)]
-pub struct ConfigArgs {
-    /// Check an etcd configuration file instead, and print its values
-    #[arg(long, value_name = "FILE")]
-    etcd_file: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Format::Text)]
-    output: Format,
-    #[command(flatten)]
-    source: SourceArgs,
-}
-
-#[derive(Args)]
-struct SourceArgs {
+pub struct SourceArgs {
     /// Configuration file in TOML; its keys are the names of the flags
     #[arg(long, env = "KVORUM_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
@@ -75,7 +62,7 @@ struct SourceArgs {
 }
 
 impl SourceArgs {
-    fn load(&self) -> Result<Configuration, Failure> {
+    pub fn load(&self) -> Result<Configuration, Failure> {
         let file = EnvFile::of(self.env_file.as_deref().map(Path::new));
         let variables = Variables::read(std::env::vars_os(), file, Path::new(""))?;
         Configuration::load(Sources {
@@ -85,54 +72,6 @@ impl SourceArgs {
             store_flags: &self.store_flags,
             started_as: self.started_as.as_deref(),
         })
-    }
-}
-
-/// Prints the effective configuration.
-pub fn print_config(args: &ConfigArgs) -> Result<(), Failure> {
-    let mut out = Output::start();
-    if let Some(path) = &args.etcd_file {
-        print_etcd_file(path, args.output, &mut out)?;
-        return out.end();
-    }
-    let config = args.source.load()?;
-    print_remarks(&config.warnings, &config.notes);
-    match args.output {
-        Format::Text => config.print_toml(&mut out)?,
-        Format::Json => config.print_json(&mut out)?,
-        Format::Raw => return Err(raw_refused()),
-    }
-    out.end()
-}
-
-/// Checks a configuration file of etcd as `kvorum etcd` does, and prints its values: as lines for such a file, or as a JSON
-/// object.
-///
-/// # Errors
-/// The file cannot be read, or a value in it is invalid.
-fn print_etcd_file(path: &Path, format: Format, out: &mut Output) -> Result<(), Failure> {
-    let CheckedFile { given, plan } = check_file(path, has_data)?;
-    print_remarks(&plan.warnings, &plan.notes);
-    match format {
-        Format::Text => {
-            for (name, text) in given {
-                // A JSON string is also a YAML string.
-                out.line(format!("{name}: {}", serde_json::Value::from(text)).as_bytes())?;
-            }
-            Ok(())
-        }
-        Format::Json => out.json(&given.into_iter().collect::<BTreeMap<_, _>>()),
-        Format::Raw => Err(raw_refused()),
-    }
-}
-
-/// Prints the warnings and notes that a starting member would log.
-fn print_remarks(warnings: &[String], notes: &[String]) {
-    for warning in warnings {
-        eprintln!("warning: {warning}");
-    }
-    for note in notes {
-        eprintln!("note: {note}");
     }
 }
 

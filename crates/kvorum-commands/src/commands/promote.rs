@@ -81,7 +81,7 @@ fn refusal(error: Error) -> Failure {
             code: kvorum_client::Code::Unimplemented,
             ..
         } => Failure::usage(
-            "this server is no standby; point --endpoints at the kvorum that runs with --follow",
+            "this server is no standby; point --endpoints at the kvorum that runs with --standby-of",
         ),
         error => error.into(),
     }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use kvorum_api::{InitialMember, ServeOptions};
+use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::progress;
@@ -65,27 +65,21 @@ pub(crate) struct SkipArgs {
 }
 
 impl SkipArgs {
-    pub(crate) fn options(&self) -> Result<ServeOptions, Failure> {
+    pub(crate) fn options(&self) -> Result<MemberOptions, Failure> {
         let skip_entries = self.skip_entry.split(',').map(str::trim);
         let skip_entries = skip_entries.filter(|entry| !entry.is_empty()).map(str::parse);
-        Ok(ServeOptions {
-            skip_entries: skip_entries
-                .collect::<Result<_, String>>()
-                .map_err(Failure::usage)?,
-            ..ServeOptions::default()
-        })
+let mut options = MemberOptions::default();
+options.skip_entries = skip_entries.collect::<Result<_, String>>().map_err(Failure::usage)?;
+Ok(options)
     }
 }
 
 impl MemberArgs {
-    pub(crate) fn options(&self, data_dir: &Path, others: ServeOptions) -> Result<ServeOptions, Failure> {
-        let options = ServeOptions {
-            name: self.name.clone(),
-            data_dir: data_dir.to_owned(),
-            initial_cluster: self.initial_cluster.clone(),
-            cluster_token: self.cluster_token.clone(),
-            ..others
-        };
+    pub(crate) fn options(&self, data_dir: &Path, mut options: MemberOptions) -> Result<MemberOptions, Failure> {
+options.name = self.name.clone();
+options.data_dir = data_dir.to_owned();
+options.initial_cluster = self.initial_cluster.clone();
+options.cluster_token = self.cluster_token.clone();
         options
             .validate()
             .map_err(|error| Failure::usage(error.to_string()))?;

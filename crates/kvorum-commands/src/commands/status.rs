@@ -33,7 +33,7 @@ type Commits = BTreeMap<bytes::Bytes, u64>;
 #[derive(Args)]
 #[command(before_help = example(&["kvorum status --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379"]))]
 #[command(
-    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, has met another history, or has stopped following etcd."
+    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, has met another history, or is a standby that has stopped."
 )]
 pub struct StatusArgs {
     /// Show the given endpoints only, not all members

@@ -171,7 +171,7 @@ async fn linearizable_read(core: &Core) -> Result<(), String> {
     confirmed.map_err(|error| error.to_string())?;
     match core.handle.state().following() {
         Some(following) if following.phase == follow::Phase::Stopped => {
-            Err(format!("stopped following etcd: {}", following.why))
+            Err(format!("stopped copying etcd: {}", following.why))
         }
         _ => Ok(()),
     }

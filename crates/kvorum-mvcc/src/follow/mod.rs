@@ -1,7 +1,7 @@
-//! The replicated state of a cluster that follows a running etcd, its *source*, and the steps that change it.
+//! The replicated state of a standby of a running etcd, its *source*, and the steps that change it.
 //!
 //! Until its promotion, such a cluster changes its keys, leases, history and users only by [`Step`]s. The leader learns them from
-//! the source (`kvorum-follow`). `docs/design/following.md` explains the protocol.
+//! the source (`kvorum-follow`). `docs/design/standby.md` explains the protocol.
 //!
 //! ```text
 //! m f          → Following

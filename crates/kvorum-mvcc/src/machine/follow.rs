@@ -1,4 +1,4 @@
-//! Applies the steps of a cluster that follows etcd ([`crate::follow`]).
+//! Applies the steps of a standby ([`crate::follow`]).
 //!
 //! A revision is checked against the state before anything of it is applied. One that does not fit stops the standby.
 //!

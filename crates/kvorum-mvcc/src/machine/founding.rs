@@ -24,7 +24,7 @@ pub struct Founding {
     pub revision_bump: Revision,
     /// The limit on the length of keys is raised to this, in bytes.
     pub key_bytes_min: u64,
-    /// Set if the new cluster follows etcd. Whether the old one did is forgotten.
+    /// Set if the new cluster is a standby. Whether the old one was is forgotten.
     pub following: Option<Following>,
 }
 

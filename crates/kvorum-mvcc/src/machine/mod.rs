@@ -468,7 +468,7 @@ impl<S: Store> StateMachine<S> {
     }
 
     /// To which revision history may be compacted at `time_ms`, if that is more than it is: everything older than
-    /// the cluster's `HistoryMs`. `None` also if history is to be kept for ever, or the cluster follows etcd.
+    /// the cluster's `HistoryMs`. `None` also if history is to be kept for ever, or the cluster is a standby.
     pub fn compaction_target(&self, time_ms: u64) -> Option<Revision> {
         let keep_ms = self.core.cluster.settings.history_ms;
         if keep_ms == 0 || self.core.is_following() {

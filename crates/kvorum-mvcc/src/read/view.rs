@@ -54,7 +54,7 @@ pub(crate) struct Shared<V> {
     pub published: Mutex<Arc<Published<V>>>,
     pub cache: HeadCache,
     pub keys: LiveKeys,
-    /// Whether the published state follows etcd. Each request reads it, without the lock.
+    /// Whether the published state is a standby's. Each request reads it, without the lock.
     pub is_following: AtomicBool,
 }
 
@@ -121,7 +121,7 @@ impl<S: Store> Reader<S> {
         }
     }
 
-    /// Whether the cluster follows etcd, and is not promoted. Cheaper than a view.
+    /// Whether the cluster is a standby, and is not promoted. Cheaper than a view.
     pub fn is_following(&self) -> bool {
         self.shared.is_following.load(Ordering::Acquire)
     }
@@ -184,7 +184,7 @@ impl<S: Store> ReadView<S> {
         self.published.state.compacted
     }
 
-    /// The state of a cluster that follows etcd, or has done so.
+    /// The state of a standby, also after its promotion.
     pub fn following(&self) -> Option<Arc<Following>> {
         self.published.following.clone()
     }

@@ -14,11 +14,11 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 /// Creates the data directory from a snapshot of the source.
 pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -> Result<(), StartError> {
     let StartContext { runtime, stopped, .. } = *context;
-    let source = crate::threads::standby::source(&options.standby);
+    let source = &options.standby;
     let cannot =
         |why: String| StartError::Other(format!("cannot copy {}: {why}", source.endpoints.join(",")));
-    let follows = Some(runtime.block_on(source.cluster_id()).map_err(cannot)?);
-    runtime.block_on(source.check_unfenced()).map_err(cannot)?;
+    let follows = Some(runtime.block_on(kvorum_follow::cluster_id(source)).map_err(cannot)?);
+    runtime.block_on(kvorum_follow::check_unfenced(source)).map_err(cannot)?;
     tracing::info!("copying a snapshot of etcd");
     let (mut reader, mut writer) = io::pipe().map_err(StartError::other)?;
     let (mut reported, how) = (
@@ -42,7 +42,7 @@ pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -
         let (restoring, mut stopped) = (scope.spawn(restore), stopped.clone());
         let received = runtime.block_on(async {
             tokio::select! {
-                received = source.snapshot(&mut writer) => received.map_err(cannot),
+                received = kvorum_follow::snapshot(source, &mut writer) => received.map_err(cannot),
                 _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped),
             }
         });

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kvorum_api::replica::handle::{ReplicaHandle, WriteError};
 use kvorum_model::{AuthCommand, Caller, Command, Error, ROOT_USER};
 
-/// Such a permission can also arrive later, with a snapshot or from a leader that follows etcd.
+/// Such a permission can also arrive later, with a snapshot or from the leader of a standby.
 const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_follow::{SourceOptions, Standby};
+use kvorum_follow::Standby;
 use kvorum_options::standby::StandbyOptions;
 use kvorum_options::{MemberOptions, OptionsError};
 use tokio::runtime::Builder;
@@ -22,7 +22,7 @@ pub(crate) fn open(
     if !options.standby.is_on() {
         return Ok(None);
     }
-    let standby = Standby::new(handle.clone(), source(&options.standby)).map_err(StartError::Other)?;
+    let standby = Standby::new(handle.clone(), options.standby.clone()).map_err(StartError::Other)?;
     Ok(Some(Arc::new(standby)))
 }
 
@@ -78,18 +78,5 @@ pub(crate) async fn run(
 /// # Errors
 /// An endpoint is invalid, or a certificate cannot be used.
 pub fn check_standby(options: &StandbyOptions) -> Result<(), OptionsError> {
-    source(options).validate().map_err(OptionsError)
-}
-
-pub(crate) fn source(options: &StandbyOptions) -> SourceOptions {
-    let mut source = SourceOptions::default();
-    source.endpoints = options.endpoints.clone();
-    source.tls = options.tls.clone();
-    source.quota_bytes = options.quota_bytes;
-    if let Some(user) = options.user.clone() {
-        let credentials = source.credentials.get_or_insert_default();
-        credentials.user = user.name;
-        credentials.password = user.password.unwrap_or_default();
-    }
-    source
+    kvorum_follow::validate(options).map_err(OptionsError)
 }

@@ -178,12 +178,11 @@ impl Backup {
     /// An object is missing or altered, or a write fails.
     pub fn save(
         &self,
-        options: &(impl Clone + Into<MemberOptions>),
+        options: &MemberOptions,
         scratch: &Path,
         (format, out): (SnapshotFormat, &mut dyn Write),
         progress: Progress<'_>,
     ) -> Result<Point, Error> {
-        let options: &MemberOptions = &options.clone().into();
         let (replay, work) = self.replayed(options, scratch, progress)?;
         let saved = tools::save(replay.machine(), format, out, progress);
         let moment = point_of(&replay.machine().reader().view());
@@ -198,11 +197,10 @@ impl Backup {
     /// An object is missing or altered, or the state is not the one that the cluster had.
     pub fn verify(
         &self,
-        options: &(impl Clone + Into<MemberOptions>),
+        options: &MemberOptions,
         scratch: &Path,
         progress: Progress<'_>,
     ) -> Result<(Point, u64, u32), Error> {
-        let options: &MemberOptions = &options.clone().into();
         let way = (&self.plan, &mut self.archive.base(&self.plan));
         let (replay, work) = self.replayed_from(way, options, scratch, progress)?;
         let view = replay.machine().reader().view();

@@ -114,12 +114,11 @@ pub struct RestoreReport {
 /// Fails if `options` or the source is invalid, the target is not empty, or a read or write fails. The temporary directory with
 /// the partly restored data is then removed.
 pub fn restore_from(
-    options: &(impl Clone + Into<MemberOptions>),
+    options: &MemberOptions,
     source: Source<'_>,
     how: &RestoreOptions,
     progress: Progress<'_>,
 ) -> Result<RestoreReport, Error> {
-    let options: &MemberOptions = &options.clone().into();
     check_bump(how)?;
     if let Source::Backup(backup) = source {
         return backup.restore(options, how, progress);

@@ -497,7 +497,7 @@ async fn a_source_that_is_compacted_or_restored_stops_the_standby_unchanged() {
     client_as(&own, None).await;
     try_run(&["promote", "--endpoints", &own.client])
         .await
-        .failed(1, &["does not follow"]);
+        .failed(1, &["is no standby"]);
     own.kill().await;
     own.refused(&["--standby-of", &etcd.members[0].client])
         .await
