@@ -12,7 +12,7 @@ mod process;
 mod watch_sends;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{LazyLock, Mutex};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use kvorum_metrics::Bounds;

@@ -14,14 +14,12 @@ pub use self::core::Lent;
 
 use std::time::Instant;
 
-use kvorum_model::{Caller, Command, CommandLimits, KeyRange, RangeRequest, Revision, Secret, SessionRef};
+use kvorum_model::{Caller, Command, CommandLimits, Secret, SessionRef};
 use kvorum_mvcc::Applied;
 use tonic::Status;
 
 use crate::auth::passwords::Passwords;
-use crate::core::Core;
-use crate::core::access::reads::{self, Answered, Reads};
-use crate::grpc::context::Context;
+use crate::core::access::reads::Reads;
 use crate::memory::budget::Held;
 use crate::metrics::PeerMetrics;
 use crate::replica::handle::{ReplicaHandle, ReplicaPort, StoreMetrics, WriteError};

@@ -24,9 +24,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use kvorum_cli::help::example;
 use kvorum_cli::args::TlsArgs;
 use kvorum_cli::failure::{self, Failure};
+use kvorum_cli::help::example;
 use kvorum_cli::password::{UserArg, parse_user};
 use kvorum_cli::units::{parse_duration, parse_seconds, parse_size};
 use kvorum_client::TlsOptions;

@@ -65,7 +65,8 @@ pub fn restore(path: &Path, matches: &ArgMatches) -> Result<(), Failed> {
             "--mark-compacted required if --bump-revision > 0, and disallowed otherwise",
         ));
     }
-let options = kvorum_settings::etcd::member_to_restore(&|name| text_of(matches, name)).map_err(Failed::error)?;
+    let options =
+        kvorum_settings::etcd::member_to_restore(&|name| text_of(matches, name)).map_err(Failed::error)?;
     let report = progress::shown(|progress| restore_from(&options, Source::Path(path), &how, progress));
     let report = report.map_err(|error| failed(path, &error))?;
     restoring::print_notes(&report);

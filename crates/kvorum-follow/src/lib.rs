@@ -27,10 +27,10 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use kvorum_options::standby::StandbyOptions;
 use kvorum_api::core::standby::AskSource;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::follow::Phase;
+use kvorum_options::standby::StandbyOptions;
 
 use self::log::Log;
 use self::notes::SourceNotes;

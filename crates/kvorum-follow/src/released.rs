@@ -26,7 +26,12 @@ pub struct FollowOptions {
 
 impl From<&FollowOptions> for StandbyOptions {
     fn from(given: &FollowOptions) -> StandbyOptions {
-        let FollowOptions { endpoints, tls, credentials, quota_bytes } = given.clone();
+        let FollowOptions {
+            endpoints,
+            tls,
+            credentials,
+            quota_bytes,
+        } = given.clone();
         let mut options = StandbyOptions::default();
         options.endpoints = endpoints;
         options.tls = tls;
@@ -38,16 +43,24 @@ impl From<&FollowOptions> for StandbyOptions {
 
 impl FollowOptions {
     /// See [`crate::validate`].
-    pub fn validate(&self) -> Result<(), String> { crate::validate(&self.into()) }
+    pub fn validate(&self) -> Result<(), String> {
+        crate::validate(&self.into())
+    }
 
     /// See [`crate::cluster_id`].
-    pub async fn cluster_id(&self) -> Result<u64, String> { crate::cluster_id(&self.into()).await }
+    pub async fn cluster_id(&self) -> Result<u64, String> {
+        crate::cluster_id(&self.into()).await
+    }
 
     /// See [`crate::check_unfenced`].
-    pub async fn check_unfenced(&self) -> Result<(), String> { crate::check_unfenced(&self.into()).await }
+    pub async fn check_unfenced(&self) -> Result<(), String> {
+        crate::check_unfenced(&self.into()).await
+    }
 
     /// See [`crate::snapshot`].
-    pub async fn snapshot(&self, out: &mut impl Write) -> Result<(), String> { crate::snapshot(&self.into(), out).await }
+    pub async fn snapshot(&self, out: &mut impl Write) -> Result<(), String> {
+        crate::snapshot(&self.into(), out).await
+    }
 }
 
 /// See [`crate::Standby::run`].
@@ -66,7 +79,10 @@ mod tests {
     fn former_options_keep_their_values() {
         let given = FollowOptions {
             endpoints: vec!["127.0.0.1:1".to_owned()],
-            credentials: Some(Credentials { user: "root".to_owned(), password: "secret".to_owned() }),
+            credentials: Some(Credentials {
+                user: "root".to_owned(),
+                password: "secret".to_owned(),
+            }),
             ..FollowOptions::default()
         };
         assert_eq!(given.validate(), Ok(()));

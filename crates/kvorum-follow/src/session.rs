@@ -10,24 +10,24 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use kvorum_options::standby::StandbyOptions;
 use kvorum_api::replica::local::{LocalState, StateError};
 use kvorum_client::WatchItem;
 use kvorum_client::proto::mvcc;
 use kvorum_model::{Event, EventKind, KeyValue, Revision};
 use kvorum_mvcc::follow::{Phase, Step};
+use kvorum_options::standby::StandbyOptions;
 use tokio::sync::RwLock;
 use tokio::time::sleep;
 
 use self::comparing::omits_deletions;
 use self::promoting::Reachable;
+use crate::Failure;
 use crate::continuity::Position;
 use crate::log::{Log, PART_BYTES};
 use crate::notes::SourceNotes;
 use crate::pause::Pause;
 use crate::promotion::{self, Standby};
 use crate::source::{Etcd, REFUSED, Sighting};
-use crate::Failure;
 
 /// How often the lag is measured.
 const INTERVAL: Duration = Duration::from_secs(1);

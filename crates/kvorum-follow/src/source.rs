@@ -10,12 +10,11 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_client::proto::etcd::{self, AlarmMember, AlarmType};
 use kvorum_client::{
-    Bytes, Client, Code, Credentials, Error, Op, Options, Txn, WatchOptions, Watcher,
-    prefix_range,
+    Bytes, Client, Code, Credentials, Error, Op, Options, Txn, WatchOptions, Watcher, prefix_range,
 };
-use kvorum_options::standby::StandbyOptions;
 use kvorum_model::Revision;
 use kvorum_mvcc::exchange::Accounts;
+use kvorum_options::standby::StandbyOptions;
 
 use crate::continuity::Position;
 use crate::{Failure, promotion};
@@ -29,41 +28,43 @@ const QUESTIONS_MAX: usize = 64;
 /// A key for reads whose result does not matter.
 const ANY_KEY: &str = "kvorum-follow";
 
+/// Checks the form of the endpoints, and reads the certificates.
+pub fn validate(options: &StandbyOptions) -> Result<(), String> {
+    Etcd::new(options, &options.endpoints).map(drop)
+}
 
-    /// Checks the form of the endpoints, and reads the certificates.
-    pub fn validate(options: &StandbyOptions) -> Result<(), String> {
-        Etcd::new(options, &options.endpoints).map(drop)
-    }
+/// The source's cluster ID.
+pub async fn cluster_id(options: &StandbyOptions) -> Result<u64, String> {
+    let header = Etcd::new(options, &options.endpoints)?.header().await;
+    Ok(header.map_err(|error| describe(&error))?.cluster_id)
+}
 
-    /// The source's cluster ID.
-    pub async fn cluster_id(options: &StandbyOptions) -> Result<u64, String> {
-        let header = Etcd::new(options, &options.endpoints)?.header().await;
-        Ok(header.map_err(|error| describe(&error))?.cluster_id)
-    }
+/// Fails if the source has an alarm CORRUPT: its data is then damaged, or older than that of a promoted standby.
+pub async fn check_unfenced(options: &StandbyOptions) -> Result<(), String> {
+    let fences = Etcd::new(options, &options.endpoints)?.corrupt().await;
+    let fences = fences.map_err(|error| describe(&error))?;
+    promotion::check_fences(0, 0, &fences).map_err(|failure| failure.to_string())
+}
 
-    /// Fails if the source has an alarm CORRUPT: its data is then damaged, or older than that of a promoted standby.
-    pub async fn check_unfenced(options: &StandbyOptions) -> Result<(), String> {
-        let fences = Etcd::new(options, &options.endpoints)?.corrupt().await;
-        let fences = fences.map_err(|error| describe(&error))?;
-        promotion::check_fences(0, 0, &fences).map_err(|failure| failure.to_string())
-    }
+/// Writes a snapshot of the source to `out`.
+pub async fn snapshot(options: &StandbyOptions, out: &mut impl Write) -> Result<(), String> {
+    let saved = Etcd::new(options, &options.endpoints)?.snapshot(out).await;
+    saved.map_err(|error| describe(&error))
+}
 
-    /// Writes a snapshot of the source to `out`.
-    pub async fn snapshot(options: &StandbyOptions, out: &mut impl Write) -> Result<(), String> {
-        let saved = Etcd::new(options, &options.endpoints)?.snapshot(out).await;
-        saved.map_err(|error| describe(&error))
-    }
-
-    fn connect(options: &StandbyOptions) -> Result<Client, Error> {
-        let client = Options {
-            endpoints: options.endpoints.clone(),
-            timeout: TIMEOUT,
-            attempt_timeout: TIMEOUT / 2,
-            sessions: false,
-            credentials: options.user.clone().map(|user| Credentials { user: user.name, password: user.password.unwrap_or_default() }),
-        };
-        Client::over_tls(client, &options.tls)
-    }
+fn connect(options: &StandbyOptions) -> Result<Client, Error> {
+    let client = Options {
+        endpoints: options.endpoints.clone(),
+        timeout: TIMEOUT,
+        attempt_timeout: TIMEOUT / 2,
+        sessions: false,
+        credentials: options.user.clone().map(|user| Credentials {
+            user: user.name,
+            password: user.password.unwrap_or_default(),
+        }),
+    };
+    Client::over_tls(client, &options.tls)
+}
 
 /// The state of the source, read linearizably.
 pub(crate) struct Sighting {
@@ -140,8 +141,8 @@ pub(crate) fn fence_in(error: &str) -> Option<u64> {
 impl Etcd {
     /// A client for some of the endpoints in `options`.
     pub fn new(options: &StandbyOptions, endpoints: &[String]) -> Result<Etcd, String> {
-let mut options = options.clone();
-options.endpoints = endpoints.to_vec();
+        let mut options = options.clone();
+        options.endpoints = endpoints.to_vec();
         Ok(Etcd {
             client: connect(&options).map_err(|error| error.to_string())?,
             options: Arc::new(options),

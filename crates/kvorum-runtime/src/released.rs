@@ -56,7 +56,7 @@ impl Extensions {
         if let Some(source) = &self.follow {
             // A source without endpoints is an error here, but would mean "no standby" in the result.
             source.validate().map_err(StartError::Other)?;
-options.standby = source.into();
+            options.standby = source.into();
         }
         Ok(options)
     }
@@ -494,8 +494,8 @@ mod tests {
                 ..ServeOptions::default()
             };
             let how = RestoreOptions::default();
-            let error =
-                restore::restore_from(&options.into(), Source::Path(from), &how, &mut |_, _, _| {}).unwrap_err();
+            let error = restore::restore_from(&options.into(), Source::Path(from), &how, &mut |_, _, _| {})
+                .unwrap_err();
             assert_eq!(error.kind(), kind, "{error}");
             let message = error.to_string();
             let released = RestoreError::from(error);

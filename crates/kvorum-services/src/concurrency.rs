@@ -41,7 +41,7 @@ use crate::{Context, EtcdKv, EtcdLease};
 use kvorum_api::core::Core;
 use kvorum_api::grpc::context::{requires_leader, timeout_of};
 use kvorum_api::grpc::streamed::leaderless;
-use kvorum_api::replica::watching::{StreamAnswers, StreamRequests, WatchHandle};
+use kvorum_api::replica::watching::{StreamAnswers, StreamRequests};
 
 /// TTL of the lease that is created if a request has no lease, in seconds.
 const LEASE_TTL_S: i64 = 60;

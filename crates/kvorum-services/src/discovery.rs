@@ -7,7 +7,7 @@ use kvorum_api::rpc;
 use kvorum_node::discovery::{Size, Wanted};
 use kvorum_proto::kvorum::v1::{FoundRequest, FoundResponse, ResizeRequest, ResizeResponse};
 use kvorum_proto::{Outcome, refused};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use crate::Context;
 

@@ -16,7 +16,6 @@ use tonic::{Request, Response, Status};
 use crate::Streamed;
 use crate::concurrency::{Caller, Queues, below, is_delete, prefix_of, step_failed};
 use kvorum_api::core::Core;
-use kvorum_api::replica::watching::WatchHandle;
 use kvorum_api::rpc;
 
 /// Buffer size of one `Observe` stream, in responses.

@@ -5,19 +5,16 @@ mod whole;
 use std::time::Duration;
 
 use kvorum_model::{self as model, Command, Reply};
-use kvorum_proto::convert::{delete_response, put_response, range_response, txn_response};
+use kvorum_proto::convert::{delete_response, put_response, txn_response};
 use kvorum_proto::etcdserverpb::{self as pb};
 use kvorum_proto::{Outcome, Rejected, refused, status_of};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::answer_encoding::Segments;
 use crate::range_stream::{self, RangeStream, is_streamable};
-use crate::relay::relayed;
 use crate::{Context, Streamed, range_encoding, requires_leader};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::answers::Answer;
-use kvorum_api::core::access::reads::Answered;
 use kvorum_api::grpc::unary::Encoded;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::metrics::Call;

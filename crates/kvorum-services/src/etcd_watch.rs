@@ -26,7 +26,7 @@ use kvorum_api::grpc::unary::Encoded;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::metrics::WatchSend;
 use kvorum_api::replica::handle::ReadError;
-use kvorum_api::replica::watching::{StreamAnswers, StreamRequests, WatchHandle};
+use kvorum_api::replica::watching::{StreamAnswers, StreamRequests};
 use kvorum_api::rpc;
 
 /// The gRPC service `etcdserverpb.Watch`.

@@ -9,7 +9,6 @@ use tonic::{Request, Response, Status};
 
 use crate::concurrency::{Caller, Queues, step_failed};
 use kvorum_api::core::Core;
-use kvorum_api::replica::watching::WatchHandle;
 use kvorum_api::rpc;
 
 /// The gRPC service `v3lockpb.Lock`.

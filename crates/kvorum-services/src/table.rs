@@ -22,7 +22,6 @@ use crate::{
 use kvorum_api::core::Core;
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
-use kvorum_api::replica::watching::WatchHandle;
 
 /// Adds this crate's gRPC services to `builder`. Routing searches them in order, so the most used come first.
 pub fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {

@@ -68,7 +68,11 @@ fn is_option(arg: &OsString) -> bool {
 fn option<'a>(program: &'a Command, name: &str, arg: &OsString) -> Option<&'a Arg> {
     let given = arg.to_str()?.trim_start_matches('-').split('=').next()?;
     let is_given = |option: &&Arg| {
-        option.get_long() == Some(given) || option.get_all_aliases().is_some_and(|names| names.contains(&given)) || option.get_short().is_some_and(|short| given.chars().eq([short]))
+        option.get_long() == Some(given)
+            || option
+                .get_all_aliases()
+                .is_some_and(|names| names.contains(&given))
+            || option.get_short().is_some_and(|short| given.chars().eq([short]))
     };
     program.find_subcommand(name)?.get_arguments().find(is_given)
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use kvorum_cli::help::example;
-use kvorum_cli::failure::Failure;
-use kvorum_server::runtime::has_data;
 use kvorum_cli::args::{Format, raw_refused};
+use kvorum_cli::failure::Failure;
+use kvorum_cli::help::example;
 use kvorum_cli::print::Output;
+use kvorum_server::runtime::has_data;
 use kvorum_settings::etcd::{CheckedFile, check_file};
 
 use crate::serve::SourceArgs;
@@ -74,4 +74,3 @@ fn print_remarks(warnings: &[String], notes: &[String]) {
         eprintln!("note: {note}");
     }
 }
-

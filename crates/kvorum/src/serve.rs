@@ -11,8 +11,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use kvorum_cli::help::example;
 use kvorum_cli::failure::Failure;
+use kvorum_cli::help::example;
 use kvorum_cli::password::parse_user;
 use kvorum_server::options::standby::StandbyOptions;
 use kvorum_server::runtime::{ServeError, check_standby, find_data_dir};

@@ -25,12 +25,10 @@ pub use self::report::{Reporter, unequal_members};
 use self::slow::{Slow, Stall};
 use self::top::Top;
 pub use self::top::merge_top;
-use crate::admin::operations::Answer;
 use crate::released::slots::ActivitySlots;
 #[allow(deprecated)]
 pub use crate::released::slots::{AskPeer, Surroundings, answer_peer, status_of_member};
 use crate::replica::handle::ReplicaHandle;
-use crate::replica::watching::WatchHandle;
 
 /// The time that one sample covers.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);

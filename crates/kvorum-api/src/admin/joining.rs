@@ -7,9 +7,6 @@
 //! A client can send a request with a join token to any member, but a request without a token only to a member with
 //! `open_join`. The leader does not check `open_join` again for a request that another member forwards.
 
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvorum_model::MemberRecord;

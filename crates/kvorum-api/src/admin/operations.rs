@@ -5,7 +5,6 @@
 //! response confirms that nothing was changed.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use kvorum_node::{AdminError, AdminReply, AdminRequest, NodeStatus};
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::peer_change_request::Change;
 use kvorum_proto::kvorum::v1::{
-    Member, MemberReplacement, PeerChangeRequest, PeerChangeResponse, PeerWriteRequest, PeerWriteResponse,
+    Member, MemberReplacement, PeerChangeRequest, PeerChangeResponse,
     Suffrage,
 };
 use kvorum_raft::Configuration;
@@ -26,11 +25,9 @@ use tonic::{Code, Status};
 
 use crate::admin::etcd_ids::etcd_member_id;
 use crate::admin::names::member_name;
-use crate::auth::jwt::Jwt;
 use crate::core::Core;
 use crate::grpc::context::Context;
 use crate::replica::handle::ReplicaHandle;
-use kvorum_options::InitialMember;
 pub use kvorum_options::Quota;
 
 /// How long a membership change waits for a leader. Also the timeout of the read barrier before the change.

@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
 use kvorum_model::{Caller, Command, CommandLimits, Content, LogEntry, Origin, SessionRef, SizedCommand};
 use kvorum_mvcc::{Applied, AuthChange, Unread};
-use kvorum_node::discovery::Wanted;
 use kvorum_node::{AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, Readiness};
 use kvorum_proto::Outcome;
 use kvorum_raft::LogId;
@@ -20,7 +19,7 @@ use tonic::Status;
 
 use crate::auth::passwords::Passwords;
 use crate::auth::tokens::Tokens;
-use crate::core::standby::{AskSource, StandbyChecks};
+use crate::core::standby::StandbyChecks;
 #[allow(deprecated)]
 pub use crate::released::StoreFigures;
 use crate::released::slots::HandleSlots;

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::progress;
 use kvorum_etcdctl::restoring::{failure, print_notes};
+use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_runtime::restore::{Error, Progress, RestoreOptions, Source, restore_from};
 
 use crate::is_dash;
@@ -68,18 +68,24 @@ impl SkipArgs {
     pub(crate) fn options(&self) -> Result<MemberOptions, Failure> {
         let skip_entries = self.skip_entry.split(',').map(str::trim);
         let skip_entries = skip_entries.filter(|entry| !entry.is_empty()).map(str::parse);
-let mut options = MemberOptions::default();
-options.skip_entries = skip_entries.collect::<Result<_, String>>().map_err(Failure::usage)?;
-Ok(options)
+        let mut options = MemberOptions::default();
+        options.skip_entries = skip_entries
+            .collect::<Result<_, String>>()
+            .map_err(Failure::usage)?;
+        Ok(options)
     }
 }
 
 impl MemberArgs {
-    pub(crate) fn options(&self, data_dir: &Path, mut options: MemberOptions) -> Result<MemberOptions, Failure> {
-options.name = self.name.clone();
-options.data_dir = data_dir.to_owned();
-options.initial_cluster = self.initial_cluster.clone();
-options.cluster_token = self.cluster_token.clone();
+    pub(crate) fn options(
+        &self,
+        data_dir: &Path,
+        mut options: MemberOptions,
+    ) -> Result<MemberOptions, Failure> {
+        options.name = self.name.clone();
+        options.data_dir = data_dir.to_owned();
+        options.initial_cluster = self.initial_cluster.clone();
+        options.cluster_token = self.cluster_token.clone();
         options
             .validate()
             .map_err(|error| Failure::usage(error.to_string()))?;

@@ -143,7 +143,9 @@ fn describe(upgrade: &UpgradeResponse) -> String {
     let older = older.map(name).collect::<Vec<_>>().join(", ");
     let waits = match older.is_empty() {
         true => String::new(),
-        false => format!("It waits for the new version on {older}.\nIf `kvorum status` reports another history, replace that member instead.\n"),
+        false => format!(
+            "It waits for the new version on {older}.\nIf `kvorum status` reports another history, replace that member instead.\n"
+        ),
     };
     let next = match upgrade.finishes_in_ms {
         _ if upgrade.held => "It is held: only `kvorum upgrade finish` finishes it.".to_owned(),

@@ -17,8 +17,14 @@ pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -
     let source = &options.standby;
     let cannot =
         |why: String| StartError::Other(format!("cannot copy {}: {why}", source.endpoints.join(",")));
-    let follows = Some(runtime.block_on(kvorum_follow::cluster_id(source)).map_err(cannot)?);
-    runtime.block_on(kvorum_follow::check_unfenced(source)).map_err(cannot)?;
+    let follows = Some(
+        runtime
+            .block_on(kvorum_follow::cluster_id(source))
+            .map_err(cannot)?,
+    );
+    runtime
+        .block_on(kvorum_follow::check_unfenced(source))
+        .map_err(cannot)?;
     tracing::info!("copying a snapshot of etcd");
     let (mut reader, mut writer) = io::pipe().map_err(StartError::other)?;
     let (mut reported, how) = (

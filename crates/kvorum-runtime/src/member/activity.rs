@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_api::activity::{Certificates, SAMPLE_INTERVAL, now_ms};
+use kvorum_api::activity::{SAMPLE_INTERVAL, now_ms};
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_api::replica::watching::WatchHandle;
 use kvorum_options::MemberOptions;
-use kvorum_options::etcd::{Compaction, Endpoint, Listener, Serves};
+use kvorum_options::etcd::{Endpoint, Listener, Serves};
 
 use crate::directory::aside;
 

@@ -1,7 +1,7 @@
 //! The requests that services make of other members.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kvorum_api::core::peers::PeerCalls;
 use kvorum_proto::kvorum::v1::peer_inspect_client::PeerInspectClient;

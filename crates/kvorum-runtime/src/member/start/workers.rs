@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use kvorum_api::replica::watching::{WatchDriver, WatchHandle};
+use kvorum_api::replica::watching::WatchDriver;
 use kvorum_mvcc::LsmStore;
 use kvorum_node::{ApplyDriver, LogDriver, LogReader, Node};
 use kvorum_options::MemberOptions;
