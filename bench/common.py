@@ -1,43 +1,25 @@
-"""What the measurements share: clusters of real processes, their figures, and the document with the results.
-
-Every process that is started here is ended here, by its own handle, whatever ends the script.
-"""
+"""What the measurements share: the kinds of clusters, the machine, and the document with the results."""
 
 import argparse
 import functools
-import http.client
 import json
 import os
 import platform
 import re
 import shutil
-import signal
-import socket
 import subprocess
 import sys
 import tempfile
-import time
-from typing import NoReturn, Self
+
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "tools", "cluster"))
+from members import Cluster, Kvorum, ended_by_signals, fail, free_ports, get, metrics
+
+__all__ = ["Cluster", "Kvorum", "ended_by_signals", "fail", "free_ports", "get", "metrics"]
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 DOCUMENT = os.path.join(ROOT, "docs", "performance.md")
 OTHER_DOCUMENT = os.path.join(ROOT, "docs", "measurements.md")
-START_TIMEOUT = 30.0
-STOP_TIMEOUT = 15.0
 IN_MEMORY = {"tmpfs", "ramfs", "devtmpfs"}
-
-
-def fail(text: str) -> NoReturn:
-    print(f"error: {text}", file=sys.stderr)
-    sys.exit(1)
-
-
-def ended_by_signals() -> None:
-    """SIGTERM and SIGHUP end the script as Ctrl-C does: through the handlers that stop the clusters."""
-    def stop(_signal: int, _frame: object) -> NoReturn:
-        raise KeyboardInterrupt
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, stop)
 
 
 def file_system(path: str) -> str:
@@ -82,164 +64,6 @@ def binary(given: str | None) -> str:
     return os.path.abspath(path)
 
 
-def free_ports(count: int) -> list[int]:
-    """Ports below the range that the system takes for outgoing connections, so that restarts find them free."""
-    ports: list[int] = []
-    port = 20000 + os.getpid() * 31 % 9000
-    while len(ports) < count:
-        port += 1
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        ports.append(port)
-    return ports
-
-
-def get(port: int, path: str, timeout: float = 2.0) -> tuple[int, str]:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
-    try:
-        connection.request("GET", path)
-        answer = connection.getresponse()
-        return answer.status, answer.read().decode()
-    finally:
-        connection.close()
-
-
-def metrics(port: int) -> dict[str, float]:
-    """The samples without labels of a member's metrics page."""
-    _, page = get(port, "/metrics")
-    samples: dict[str, float] = {}
-    for line in page.splitlines():
-        name, _, value = line.rpartition(" ")
-        if name and not line.startswith("#") and "{" not in name:
-            samples[name] = float(value)
-    return samples
-
-
-class Cluster:
-    """New members on loopback. A context: leaving it stops them and deletes their data."""
-
-    name = ""
-    directory: str
-    client_ports: list[int]
-    peer_ports: list[int]
-
-    def __init__(self, program: str, parent: str, size: int = 3) -> None:
-        self.program, self.parent, self.size = program, parent, size
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
-
-    def __enter__(self) -> Self:
-        self.directory = tempfile.mkdtemp(prefix=self.name + "-", dir=self.parent)
-        ports = free_ports(2 * self.size)
-        self.client_ports, self.peer_ports = ports[: self.size], ports[self.size :]
-        try:
-            for n in range(self.size):
-                self.start(n)
-            self.wait_until_ready()
-        except BaseException:
-            self.__exit__()
-            raise
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for process in self.processes.values():
-            process.terminate()
-        deadline = time.monotonic() + STOP_TIMEOUT
-        for process in self.processes.values():
-            try:
-                process.wait(max(0.0, deadline - time.monotonic()))
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
-        self.processes.clear()
-        shutil.rmtree(self.directory, ignore_errors=True)
-
-    def command(self, n: int) -> list[str]:
-        raise NotImplementedError
-
-    def start(self, n: int) -> None:
-        with open(os.path.join(self.directory, f"n{n}.log"), "ab") as log:
-            environment = {k: v for k, v in os.environ.items() if not k.startswith(("KVORUM_", "ETCD_"))}
-            self.processes[n] = subprocess.Popen(
-                self.command(n), stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
-            )
-
-    def kill(self, n: int) -> None:
-        process = self.processes.pop(n)
-        process.kill()
-        process.wait()
-
-    def pids(self) -> list[int]:
-        return [process.pid for process in self.processes.values()]
-
-    def endpoints(self) -> str:
-        return ",".join(f"127.0.0.1:{port}" for port in self.client_ports)
-
-    def leader(self) -> str:
-        """The client address of the leader."""
-        for port in self.client_ports:
-            if metrics(port).get("etcd_server_is_leader") == 1:
-                return f"127.0.0.1:{port}"
-        fail(f"{self.name} has no leader")
-
-    def wait_until_idle(self, seconds_max: int) -> None:
-        """Waits until the members together use less than a tenth of a core, so that they disturb no other cluster."""
-        def used() -> float:
-            return sum(metrics(port)["process_cpu_seconds_total"] for port in self.client_ports)
-        for _ in range(2 * seconds_max):
-            before = used()
-            time.sleep(0.5)
-            if used() - before < 0.05:
-                return
-        fail(f"{self.name} is still busy {seconds_max} s after its load")
-
-    def wait_until_ready(self) -> None:
-        """Every member answers, and knows a leader."""
-        deadline = time.monotonic() + START_TIMEOUT
-        for n, port in enumerate(self.client_ports):
-            while True:
-                process = self.processes[n]
-                if process.poll() is not None:
-                    fail(f"a member of {self.name} ended with code {process.returncode}: {self.last_line(n)}")
-                try:
-                    if metrics(port).get("etcd_server_has_leader") == 1:
-                        break
-                except (OSError, http.client.HTTPException):
-                    pass
-                if time.monotonic() > deadline:
-                    fail(f"{self.name} has no leader after {START_TIMEOUT:.0f} s: {self.last_line(n)}")
-                time.sleep(0.05)
-
-    def restart(self, n: int, kvorum: str) -> float:
-        """Kills a member. Returns the seconds from its next start until it answers a linearizable read."""
-        self.kill(n)
-        started = time.monotonic()
-        self.start(n)
-        self.wait_until_ready()
-        read = [kvorum, "etcdctl", "--endpoints", self.endpoints().split(",")[n], "--command-timeout", "60s"]
-        subprocess.run([*read, "get", "bench/"], check=True, stdout=subprocess.DEVNULL, timeout=120)
-        return time.monotonic() - started
-
-    def last_line(self, n: int) -> str:
-        with open(os.path.join(self.directory, f"n{n}.log"), errors="replace") as log:
-            lines = log.read().strip().splitlines()
-        return lines[-1] if lines else "it logged nothing"
-
-
-class Kvorum(Cluster):
-    name = "kvorum"
-
-    def command(self, n: int) -> list[str]:
-        cluster = ",".join(f"n{i}=127.0.0.1:{port}" for i, port in enumerate(self.peer_ports))
-        return [
-            self.program, "serve", "--name", f"n{n}", "--data-dir", os.path.join(self.directory, f"n{n}"),
-            "--listen-client", f"127.0.0.1:{self.client_ports[n]}",
-            "--listen-peer", f"127.0.0.1:{self.peer_ports[n]}", "--initial-cluster", cluster,
-        ]
-
-
 @functools.cache
 def slow_fsync_library() -> str:
     library = os.path.join(ROOT, "target", "slow_fsync.so")
@@ -266,17 +90,8 @@ class Etcd(Cluster):
     name = "etcd"
 
     def command(self, n: int) -> list[str]:
-        client = f"http://127.0.0.1:{self.client_ports[n]}"
-        peer = f"http://127.0.0.1:{self.peer_ports[n]}"
-        cluster = ",".join(f"n{i}=http://127.0.0.1:{port}" for i, port in enumerate(self.peer_ports))
-        return [
-            self.program, "--name", f"n{n}", "--data-dir", os.path.join(self.directory, f"n{n}"),
-            "--listen-client-urls", client, "--advertise-client-urls", client,
-            "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-            "--initial-cluster", cluster,
-            # Room for a long run: the default of 2 GiB would end it.
-            "--quota-backend-bytes", str(8 << 30), "--log-level", "warn",
-        ]
+        # Room for a long run: the default of 2 GiB would end it.
+        return [self.program, *self.etcd_flags(n), "--quota-backend-bytes", str(8 << 30), "--log-level", "warn"]
 
 
 class EtcdRef(Etcd):
@@ -339,10 +154,18 @@ def write_part(document: str, part: str, text: str) -> None:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--kvorum", metavar="PATH", help="the program [default: target/release/kvorum]")
-    parser.add_argument("--data-dir", metavar="DIR", default=os.path.join(ROOT, "target", "bench"),
-                        help="where the members keep their data, on a disk [default: target/bench]")
-    parser.add_argument("--document", metavar="FILE", default=DOCUMENT,
-                        help="where the results are written [default: the page in docs that has their markers]")
+    parser.add_argument(
+        "--data-dir",
+        metavar="DIR",
+        default=os.path.join(ROOT, "target", "bench"),
+        help="where the members keep their data, on a disk [default: target/bench]",
+    )
+    parser.add_argument(
+        "--document",
+        metavar="FILE",
+        default=DOCUMENT,
+        help="where the results are written [default: the page in docs that has their markers]",
+    )
     parser.add_argument("--dry-run", action="store_true", help="print the results, write no document")
     parser.add_argument("--json", metavar="FILE", help="write all single results there too")
 

@@ -1,15 +1,11 @@
 """The gRPC services of the replaced systems by Python's ordinary client, generated from proto/.
 
-`clients/python/run` installs what this needs and runs it.
-
-Starts one member of the given program on loopback with a directory of its own, which is deleted at the end; the
-member ends with this process, however that ends. Exit code 0: everything passed.
+`clients/python/run` installs what this needs, and runs it beside one member, whose address is in ENDPOINTS.
 """
 
 import json
+import os
 import pathlib
-import socket
-import subprocess
 import sys
 import tempfile
 import time
@@ -21,8 +17,8 @@ import grpc
 from grpc_tools import protoc
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
+ADDRESS = os.environ["ENDPOINTS"]
 PROTOS = ["kv/kv.proto", "kv_pb/kv.proto", "raft_pb/raft.proto"]
-START_TIMEOUT_S = 60
 CALL_TIMEOUT_S = 20
 
 
@@ -35,58 +31,20 @@ def generate(directory):
     sys.path.insert(0, str(directory))
 
 
-def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
-
-
-class Member:
-    """One member, which runs as long as its standard input is open."""
-
-    def __init__(self, binary, directory):
-        self.address = f"127.0.0.1:{free_port()}"
-        command = [binary, "serve", "--name", "node-1", "--data-dir", f"{directory}/data"]
-        command += ["--listen-client", self.address, "--listen-peer", f"127.0.0.1:{free_port()}"]
-        self.log = pathlib.Path(directory, "log")
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(
-                command + ["--until-stdin-closes"], stdin=subprocess.PIPE, stdout=log, stderr=log
-            )
-
-    def wait_until_ready(self):
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while time.monotonic() < deadline:
-            if self.process.poll() is not None:
-                raise SystemExit(f"the member ended:\n{self.log.read_text()}")
-            try:
-                if self.http("GET", "/readyz")[0] == 200:
-                    return
-            except OSError:
-                pass
-            time.sleep(0.05)
-        raise SystemExit(f"the member is not ready after {START_TIMEOUT_S} s:\n{self.log.read_text()}")
-
-    def http(self, method, path, body=None):
-        """Status and body."""
-        data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(f"http://{self.address}{path}", data, method=method)
-        try:
-            with urllib.request.urlopen(request, timeout=CALL_TIMEOUT_S) as answer:
-                return answer.status, answer.read().decode()
-        except urllib.error.HTTPError as error:
-            return error.code, error.read().decode()
-
-    def stop(self):
-        self.process.stdin.close()
-        self.process.wait(timeout=START_TIMEOUT_S)
+def http(method, path, body=None):
+    """Status and body."""
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(f"http://{ADDRESS}{path}", data, method=method)
+    try:
+        with urllib.request.urlopen(request, timeout=CALL_TIMEOUT_S) as answer:
+            return answer.status, answer.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode()
 
 
 class Surfaces(unittest.TestCase):
-    member = None
-
     def setUp(self):
-        self.channel = grpc.insecure_channel(self.member.address)
+        self.channel = grpc.insecure_channel(ADDRESS)
         self.addCleanup(self.channel.close)
 
     def fails(self, code, text, call, request, **more):
@@ -149,17 +107,17 @@ class Surfaces(unittest.TestCase):
         from kv_pb import kv_pb2_grpc as strings_grpc
 
         of_bytes, of_strings = bytes_grpc.KVStoreStub(self.channel), strings_grpc.KVServiceStub(self.channel)
-        self.assertEqual(self.member.http("POST", "/key", {"key": "c", "value": "v"})[0], 201)
+        self.assertEqual(http("POST", "/key", {"key": "c", "value": "v"})[0], 201)
         self.assertEqual(of_strings.Get(strings_pb2.GetRequest(key="c"), timeout=CALL_TIMEOUT_S).value, "v")
         self.assertEqual(of_bytes.Get(bytes_pb2.GetRequest(key="c"), timeout=CALL_TIMEOUT_S).value, b"v")
-        self.assertEqual(self.member.http("GET", "/key/c"), (200, '{ "c" : "v" }'))
-        self.assertEqual(self.member.http("GET", "/kv/c"), (200, '{"value":"v"}'))
+        self.assertEqual(http("GET", "/key/c"), (200, '{ "c" : "v" }'))
+        self.assertEqual(http("GET", "/kv/c"), (200, '{"value":"v"}'))
 
         of_bytes.Put(bytes_pb2.PutRequest(key="binary", value=b"\xff"), timeout=CALL_TIMEOUT_S)
         request = strings_pb2.GetRequest(key="binary")
         self.fails(grpc.StatusCode.FAILED_PRECONDITION, "not UTF-8", of_strings.Get, request)
-        self.assertEqual(self.member.http("GET", "/kv/binary")[0], 422)
-        self.assertEqual(self.member.http("GET", "/key/binary")[0], 422)
+        self.assertEqual(http("GET", "/kv/binary")[0], 422)
+        self.assertEqual(http("GET", "/key/binary")[0], 422)
 
     def test_local_reads(self):
         from kv_pb import kv_pb2, kv_pb2_grpc
@@ -175,18 +133,11 @@ class Surfaces(unittest.TestCase):
 
 
 def main():
-    if len(sys.argv) != 2:
-        raise SystemExit(__doc__)
     with tempfile.TemporaryDirectory() as directory:
         generated = pathlib.Path(directory, "generated")
         generated.mkdir()
         generate(generated)
-        Surfaces.member = Member(sys.argv[1], directory)
-        try:
-            Surfaces.member.wait_until_ready()
-            result = unittest.main(argv=sys.argv[:1], exit=False, verbosity=2).result
-        finally:
-            Surfaces.member.stop()
+        result = unittest.main(exit=False, verbosity=2).result
     sys.exit(0 if result.wasSuccessful() else 1)
 
 

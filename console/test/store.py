@@ -11,8 +11,8 @@ import sys
 
 from page import PATIENCE
 
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "bench"))
-from common import Kvorum, free_ports, get
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "tools", "cluster"))
+from members import Kvorum, free_ports, get
 
 __all__ = ["KVORUM", "ME", "ROOT", "Store", "free_ports", "get", "served"]
 
