@@ -2,6 +2,7 @@
 # The repository's environment `release` must have:
 #   variables  IMAGE_PREFIX (REGISTRY/NAMESPACE, in lower case), REGISTRY_USER
 #   secrets    REGISTRY_PASSWORD, CARGO_REGISTRY_TOKEN
+# After a failure, run the failed jobs again, or all of them: each continues with what is missing.
 name: release
 
 on:
@@ -11,6 +12,8 @@ on:
 permissions:
   contents: read
 
+concurrency: release-${{ github.ref }}
+
 defaults:
   run:
     shell: bash
@@ -18,7 +21,7 @@ defaults:
 jobs:
   packages:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     container:
       image: rust:1.95-bookworm
       # The checks mount file systems and boot a Debian root.
@@ -40,6 +43,7 @@ jobs:
           name: packages
           path: target/packages
           if-no-files-found: error
+          overwrite: true
 
   files:
     needs: packages
@@ -48,15 +52,17 @@ jobs:
     permissions:
       contents: write
     steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
           name: packages
+          path: target/packages
       - env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-        run: |
-          sha256sum --check SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --verify-tag --notes 'See CHANGELOG.md before you upgrade.' ./*
+        run: tools/release/publish-files "$GITHUB_REF_NAME" target/packages
 
   images:
     needs: packages
@@ -82,6 +88,8 @@ jobs:
   crates:
     needs: [files, images]
     runs-on: ubuntu-24.04
+    # crates.io takes five new crates at once, and then one in ten minutes. GitHub allows no longer time.
+    timeout-minutes: 360
     container: rust:1.95-bookworm
     environment: release
     steps:
@@ -92,4 +100,4 @@ jobs:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
         run: |
           git config --global --add safe.directory "$PWD"
-          cargo publish --locked
+          tools/release/publish-crates crates-io
