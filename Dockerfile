@@ -13,8 +13,8 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     # Cargo compares times: without this, a cached target of another commit may count as newer.
     find crates console -type f -exec touch {} + \
-    && cargo build --release --locked --package kvorum \
-    && objcopy --strip-debug target/release/kvorum /kvorum \
+    && cargo build --profile dist --locked --package kvorum \
+    && objcopy --strip-debug target/dist/kvorum /kvorum \
     && tools/package/image-files /kvorum /out
 
 FROM gcr.io/distroless/cc-debian12:nonroot AS files
