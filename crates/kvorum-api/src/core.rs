@@ -278,7 +278,7 @@ impl Core {
         method: Rpc,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<Response<T>, Status> {
-        let counted = self.metrics.begin(method);
+        let counted = self.metrics.begin_call(method);
         counted.end(call.await).map(Response::new)
     }
 

@@ -11,8 +11,8 @@ mod peers;
 mod process;
 mod watch_sends;
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kvorum_metrics::Bounds;
@@ -255,8 +255,7 @@ impl Metrics {
 
     /// Counts a call that starts now.
     #[allow(clippy::disallowed_methods)] // metrics may read the clock: no replicated state depends on them
-    pub fn begin(&self, method: impl Into<Rpc>) -> Call<'_> {
-        let method = method.into();
+    pub fn begin_call(&self, method: Rpc) -> Call<'_> {
         self.methods.0[method.index()].started.add_one();
         Call {
             metrics: self,
@@ -286,13 +285,13 @@ impl Metrics {
     }
 
     /// Counts a message received on a stream.
-    pub fn message_in(&self, method: impl Into<Rpc>) {
-        self.methods.0[method.into().index()].received.add_one();
+    pub fn note_received(&self, method: Rpc) {
+        self.methods.0[method.index()].received.add_one();
     }
 
     /// Counts a message sent on a stream.
-    pub fn message_out(&self, method: impl Into<Rpc>) {
-        self.methods.0[method.into().index()].sent.add_one();
+    pub fn note_sent(&self, method: Rpc) {
+        self.methods.0[method.index()].sent.add_one();
     }
 
     /// The histograms of watch responses. `None` unless durations of RPCs are reported ([`Detail::rpc_durations`]).

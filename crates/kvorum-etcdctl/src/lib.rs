@@ -12,7 +12,7 @@
 // Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]
 
-#[macro_use(println, eprintln)]
+#[macro_use(eprintln)]
 extern crate kvorum_cli;
 
 mod auth;

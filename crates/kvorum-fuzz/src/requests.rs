@@ -103,7 +103,7 @@ impl Member {
             audit: Audit::start(&audit, "fuzz").unwrap(),
             ..Setting::default()
         };
-        setting.operations.jwt = Some(Arc::new(jwt.unwrap()));
+        setting.use_jwt(jwt.unwrap());
         setting.surfaces.cors = vec!["http://page".to_owned()];
         setting.surfaces.open_join = true;
         let mut member = Member {

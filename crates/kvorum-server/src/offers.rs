@@ -2,7 +2,6 @@
 
 use kvorum_api::core::Core;
 use kvorum_api::grpc::routes::{Only, Routes, RoutesBuilder, Services};
-use kvorum_api::replica::watching::WatchHandle;
 use kvorum_http::compat;
 use kvorum_http::guard::Guard;
 use kvorum_http::rest::RestApi;

@@ -40,7 +40,7 @@ impl EtcdKv {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         // `Core::counted` would double the size of this future, which is copied on every put.
-        let call = self.0.metrics.begin(rpc!("KV/Put"));
+        let call = self.0.metrics.begin_call(rpc!("KV/Put"));
         let put = async {
             let context = Context::of(&request, &self.0.handle)?;
             let command = Command::Put(request.into_inner().into());
@@ -82,7 +82,7 @@ impl EtcdKv {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Encoded>, Status> {
-        let call = self.0.metrics.begin(rpc!("KV/Range"));
+        let call = self.0.metrics.begin_call(rpc!("KV/Range"));
         let list = async {
             let (context, request) = self.prepare(request).await?;
             self.0.read(&context, request).await
@@ -126,7 +126,7 @@ impl EtcdKv {
 
     /// Serves the method `Txn`. A large answer is sent while it is read.
     pub(crate) async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<Encoded>, Status> {
-        let call = self.0.metrics.begin(rpc!("KV/Txn"));
+        let call = self.0.metrics.begin_call(rpc!("KV/Txn"));
         let answer = self.answer_txn(request, true).await;
         self.encode(call, answer)
     }
@@ -136,7 +136,7 @@ impl EtcdKv {
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<Encoded>, Status> {
-        let call = self.0.metrics.begin(rpc!("KV/DeleteRange"));
+        let call = self.0.metrics.begin_call(rpc!("KV/DeleteRange"));
         let answer = self.answer_deletion(request, true).await;
         self.encode(call, answer)
     }

@@ -132,7 +132,7 @@ impl EtcdLease {
         context: &Context,
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        self.core.metrics.message_in(rpc!("Lease/LeaseKeepAlive"));
+        self.core.metrics.note_received(rpc!("Lease/LeaseKeepAlive"));
         self.keep_alive(context, id).await
     }
 

@@ -117,7 +117,7 @@ async fn listen(
     {
         let asked = async {
             while let Ok(Some(request)) = client.message().await {
-                core.metrics.message_in(rpc!("Watch/Watch"));
+                core.metrics.note_received(rpc!("Watch/Watch"));
                 forward(&core, &context, request, &requests).await;
             }
             // The client has closed its sending side. Its watches stay active.

@@ -51,7 +51,7 @@ impl Kv for EtcdKv {
     type RangeStreamStream = Streamed<ReceiverStream<Result<pb::RangeStreamResponse, Status>>>;
 
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        let call = self.0.metrics.begin(rpc!("KV/Range"));
+        let call = self.0.metrics.begin_call(rpc!("KV/Range"));
         call.end(self.whole_range(request).await)
     }
 
@@ -76,7 +76,7 @@ impl Kv for EtcdKv {
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        let call = self.0.metrics.begin(rpc!("KV/Txn"));
+        let call = self.0.metrics.begin_call(rpc!("KV/Txn"));
         call.end(self.whole_txn(request).await)
     }
 

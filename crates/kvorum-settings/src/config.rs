@@ -190,11 +190,14 @@ impl Configuration {
         for layer in layers {
             config.apply(layer)?;
         }
-        // A script with an unset variable in this flag must not found an empty cluster that takes writes.
-        if sources.flags.get("standby-of").is_some() && !config.settings.serve.standby.is_on() {
-            return Err(Failure::usage(
-                "--standby-of is empty; write the client URLs of etcd",
-            ));
+        // A script that fills this setting from an unset variable must not found an empty cluster that takes writes.
+        let flag = sources.flags.get("standby-of").map(|_| "--standby-of");
+        if let Some(given) = flag.or_else(|| env::empty_variable(variables, "standby-of"))
+            && !config.settings.serve.standby.is_on()
+        {
+            return Err(Failure::usage(format!(
+                "{given} is empty; write the client URLs of etcd"
+            )));
         }
         let checked = config.settings.serve.validate();
         checked.map_err(|e| Failure::usage(config.origins.substitute(&e.to_string())))?;
@@ -243,9 +246,8 @@ impl Configuration {
             .iter()
             .zip(self.rows())
             .map(|(setting, (key, value, origin))| match setting.kind {
-                Kind::Text | Kind::Secret | Kind::List => {
-                    (format!("{key} = {}", toml_string(&value)), origin)
-                }
+                Kind::Secret => (format!("# {key} is not printed"), origin),
+                Kind::Text | Kind::List => (format!("{key} = {}", toml_string(&value)), origin),
                 Kind::Bool | Kind::Number => (format!("{key} = {value}"), origin),
             })
             .collect();
@@ -517,8 +519,25 @@ mod tests {
     }
 
     #[test]
+    fn a_warning_shows_no_part_of_a_password() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.env");
+        std::fs::write(&path, "KVORUM_STANDBY_OF=a:1\nKVORUM_STANDBY_USER=root:pa$SW0RD").unwrap();
+        let variables = Variables::read([], EnvFile::Given(&path), dir.path()).unwrap();
+        let warnings = loaded(None, &variables, &Flags::default())
+            .unwrap()
+            .warnings
+            .concat();
+        assert!(
+            warnings.contains("not set") && !warnings.contains("SW0RD"),
+            "{warnings}"
+        );
+    }
+
+    #[test]
     fn an_incomplete_standby_is_refused() {
         fails("", &[], &["--follow="], "--standby-of is empty");
+        fails("", &[("KVORUM_FOLLOW", "")], &[], "KVORUM_FOLLOW is empty");
         fails("", &[], &["--standby-user=root"], "standby-user needs standby-of");
         fails(
             "",

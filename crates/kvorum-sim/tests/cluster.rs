@@ -180,6 +180,7 @@ fn upgrade(seeds: std::ops::RangeInclusive<u64>) {
 /// A majority comes back from old copies of their directories, and acknowledged writes are lost: those who agree serve, those
 /// who have more are kept out and say so, and nobody ends.
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn e_those_with_another_history_are_kept_out() {
     require_determinism();
     let plans = (1..=8).map(|seed| Plan {
@@ -198,6 +199,7 @@ fn e_those_with_another_history_are_kept_out() {
 /// One member is slow, behind or damaged: the others keep their speed, and the member recovers if it can. Each trial fails
 /// with its planted bug.
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn f_one_sick_member_does_not_harm_the_others() {
     require_determinism();
     let worlds = std::env::var("KVORUM_SIM_TRIALS").map_or(2, |count| count.parse().unwrap());

@@ -16,10 +16,7 @@ use kvorum_node::shell::word;
 use kvorum_node::{AdminError, AdminReply, AdminRequest, NodeStatus};
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::peer_change_request::Change;
-use kvorum_proto::kvorum::v1::{
-    Member, MemberReplacement, PeerChangeRequest, PeerChangeResponse,
-    Suffrage,
-};
+use kvorum_proto::kvorum::v1::{Member, MemberReplacement, PeerChangeRequest, PeerChangeResponse, Suffrage};
 use kvorum_raft::Configuration;
 use tonic::{Code, Status};
 

@@ -39,7 +39,7 @@ impl Core {
         requires_leader: bool,
         open: impl Future<Output = Result<S, Status>>,
     ) -> Result<Response<Streamed<S>>, Status> {
-        let call = self.metrics.begin(method);
+        let call = self.metrics.begin_call(method);
         let answers = match open.await {
             Ok(answers) => answers,
             Err(status) => return call.end(Err(status)),
@@ -102,7 +102,7 @@ where
             }
         };
         match &next {
-            Some(Ok(_)) if self.has_messages => self.metrics.message_out(self.method),
+            Some(Ok(_)) if self.has_messages => self.metrics.note_sent(self.method),
             Some(Ok(_)) => {}
             Some(Err(status)) => self.finish(status.code()),
             None => self.finish(Code::Ok),

@@ -24,7 +24,7 @@ fn the_text_format() {
 fn durations_of_requests_tell_failures_apart() {
     let metrics = Metrics::default();
     for result in [Ok(()), Err(Status::unavailable("no leader")), Ok(())] {
-        let _ = metrics.begin(rpc!("KV/Put")).end(result);
+        let _ = metrics.begin_call(rpc!("KV/Put")).end(result);
     }
     let mut page = Exposition::default();
     metrics.render_requests(&mut page);
@@ -53,7 +53,7 @@ fn durations_of_requests_tell_failures_apart() {
 #[test]
 fn etcds_metrics_have_etcds_buckets() {
     let metrics = Metrics::default();
-    let _ = metrics.begin(rpc!("KV/Range")).end(Ok(()));
+    let _ = metrics.begin_call(rpc!("KV/Range")).end(Ok(()));
     let mut page = Exposition::default();
     metrics.render_requests(&mut page);
     metrics.render_calls(&mut page);

@@ -1,6 +1,7 @@
 //! The methods that release 0.3.0 counted.
 
 use crate::grpc::rpc::Rpc;
+use crate::metrics::{Call, Metrics};
 use crate::rpc;
 
 macro_rules! methods {
@@ -85,4 +86,24 @@ methods! {
     KvorumExport => rpc!("Kvorum/Export"),
     HealthCheck => rpc!("Health/Check"),
     HealthWatch => rpc!("Health/Watch"),
+}
+
+impl Metrics {
+    /// See [`Self::begin_call`].
+    #[deprecated = "use `begin_call`"]
+    pub fn begin(&self, method: Method) -> Call<'_> {
+        self.begin_call(method.into())
+    }
+
+    /// See [`Self::note_received`].
+    #[deprecated = "use `note_received`"]
+    pub fn message_in(&self, method: Method) {
+        self.note_received(method.into())
+    }
+
+    /// See [`Self::note_sent`].
+    #[deprecated = "use `note_sent`"]
+    pub fn message_out(&self, method: Method) {
+        self.note_sent(method.into())
+    }
 }

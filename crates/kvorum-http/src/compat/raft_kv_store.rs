@@ -286,7 +286,7 @@ pub(crate) async fn rest_batch(
 #[tonic::async_trait]
 impl KvStore for RaftKvStore {
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        let call = self.0.metrics.begin(rpc!("KVStore/Put"));
+        let call = self.0.metrics.begin_call(rpc!("KVStore/Put"));
         let message = request.get_ref();
         let command = Command::Put(PutRequest {
             key: message.key.clone().into(),
@@ -316,7 +316,7 @@ impl KvStore for RaftKvStore {
         &self,
         request: Request<pb::DeleteRequest>,
     ) -> Result<Response<pb::DeleteResponse>, Status> {
-        let call = self.0.metrics.begin(rpc!("KVStore/Delete"));
+        let call = self.0.metrics.begin_call(rpc!("KVStore/Delete"));
         let range = KeyRange::point(request.get_ref().key.clone());
         let command = Command::DeleteRange(DeleteRangeRequest {
             range,

@@ -71,7 +71,13 @@ pub(crate) fn delete(aside: &Path) -> io::Result<()> {
 }
 
 fn move_parts(places: &Places, aside: &Path) -> io::Result<()> {
+    let had_store = places.dir(Part::Store).is_dir();
     places.move_state(aside)?;
+    // A restore rebuilds an empty store from the log, but takes a missing one for a disk that is elsewhere.
+    let store = aside.join(Part::Store.name());
+    if had_store && store.symlink_metadata().is_err() {
+        create_dir(&store)?;
+    }
     rename(&aside.join(MOVING), &aside.join("identity"))
 }
 
@@ -202,6 +208,17 @@ impl Places {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn empty_store_is_set_aside_as_an_empty_one() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        fs::create_dir(dir.path().join("store"))?;
+        fs::write(dir.path().join("identity"), "")?;
+        let mut options = MemberOptions::default();
+        options.data_dir = dir.path().to_owned();
+        assert!(set_aside(&options)?.join("store").is_dir());
+        Ok(())
+    }
 
     #[test]
     fn shared_directory_keeps_other_files_and_a_second_move_changes_nothing() -> io::Result<()> {

@@ -415,6 +415,26 @@ async fn every_method_is_for_those_it_is_for() {
     }
 }
 
+#[tokio::test]
+async fn every_method_is_counted_under_its_own_name() {
+    let guarded = Guarded::start().await;
+    let server = &guarded.server;
+    for (method, _, message) in methods().iter().filter(|(_, may, _)| *may != May::Stream) {
+        let (service, name) = method.split_once('/').unwrap();
+        let series = format!(r#"grpc_server_started_total{{grpc_method="{name}",grpc_service="{service}","#);
+        let sample = || {
+            let page = server.metrics.render(&server.handle, "3.6.0");
+            page.lines()
+                .find(|line| line.starts_with(&series))
+                .unwrap()
+                .to_owned()
+        };
+        let before = sample();
+        let _ = call(&guarded, "idle", method, message).await;
+        assert_ne!(sample(), before);
+    }
+}
+
 /// Whoever calls these is taken for a member.
 #[tokio::test]
 async fn the_client_port_serves_no_calls_between_members() {

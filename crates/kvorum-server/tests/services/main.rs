@@ -28,6 +28,7 @@ mod learner;
 mod lists;
 mod maintenance;
 mod raft_kv;
+mod released;
 mod replica;
 mod rest;
 mod surfaces;

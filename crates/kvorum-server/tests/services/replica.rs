@@ -115,8 +115,16 @@ impl Default for Setting {
     }
 }
 
+impl Setting {
+    #[allow(dead_code, reason = "for kvorum-fuzz, which includes this file")]
+    pub fn use_jwt(&mut self, jwt: kvorum_api::auth::jwt::Jwt) {
+        self.operations.jwt = Some(Arc::new(jwt));
+    }
+}
+
 pub struct Server {
     pub address: SocketAddr,
+    pub core: Core,
     pub handle: ReplicaHandle,
     pub port: ReplicaPort,
     pub behaviour: Arc<Mutex<Behaviour>>,
@@ -264,6 +272,7 @@ impl Server {
         let address = http.addresses()[0];
         Server {
             address,
+            core,
             handle,
             port,
             behaviour,

@@ -2,7 +2,7 @@
 
 use kvorum_cli::failure::Failure;
 
-use super::settings::{Setting, TABLE};
+use super::settings::{Kind, Setting, TABLE};
 use super::{Assignment, Origin};
 use crate::start::Variables;
 
@@ -41,6 +41,17 @@ fn setting_of(name: &str) -> Option<&'static Setting> {
 /// Whether this variable is a setting of a standby.
 pub(crate) fn is_of_standby(name: &str) -> bool {
     setting_of(name).is_some_and(|setting| setting.key.starts_with("standby-"))
+}
+
+/// Whether this variable may contain a password.
+pub(crate) fn is_secret(name: &str) -> bool {
+    setting_of(name).is_some_and(|setting| matches!(setting.kind, Kind::Secret))
+}
+
+/// The name of a variable of this setting that exists and is empty.
+pub(super) fn empty_variable<'a>(variables: &'a Variables, key: &str) -> Option<&'a str> {
+    let mut names = variables.empty.iter().map(String::as_str);
+    names.find(|name| setting_of(name).is_some_and(|setting| setting.key == key))
 }
 
 pub(super) fn read(variables: &Variables) -> Result<Environment, Failure> {

@@ -711,7 +711,7 @@ fn member_with_data_ignores_an_initial_cluster_that_peers_could_not_reach() {
         "--initial-advertise-peer-urls=http://0.0.0.0:2380",
         "--initial-cluster=a=http://0.0.0.0:2380,b=http://127.0.0.1:2390",
     ];
-    let Ok(super::Start::Member(plan)) = super::read(&flags.map(Into::into), |_| true) else {
+    let Ok(super::Action::Serve(plan)) = super::read_arguments(&flags.map(Into::into), |_| true) else {
         panic!("the flags are refused");
     };
     assert!(plan.settings.serve.validate().is_ok());

@@ -79,6 +79,8 @@ struct Line {
 #[derive(Debug, Default)]
 pub struct Variables {
     all: BTreeMap<String, Variable>,
+    /// The names whose values are empty. They count as unset.
+    pub(crate) empty: BTreeSet<String>,
     lines: Vec<Line>,
     /// Whether the user named the file, so that all of its lines are meant for kvorum.
     is_file_given: bool,
@@ -123,6 +125,7 @@ impl Variables {
         for (name, value) in environment {
             let Ok(name) = name.into_string() else { continue };
             if value.is_empty() {
+                variables.empty.insert(name);
                 continue;
             }
             let origin = Origin::Environment(name.clone());
@@ -179,7 +182,11 @@ impl Variables {
                 .push(format!("{place}: ignored, because it is not NAME=value"));
         }
         for (name, value, line) in parsed.variables {
-            if value.is_empty() || !(is_given || dist_kv_names::owns(&name)) {
+            if !(is_given || dist_kv_names::owns(&name)) {
+                continue;
+            }
+            if value.is_empty() {
+                self.empty.insert(name);
                 continue;
             }
             self.file = Some(path.to_owned());
@@ -228,6 +235,10 @@ impl Variables {
                 (Some(why), _) => self
                     .is_file_given
                     .then(|| format!("{origin} has no effect: {why}")),
+                // What looks like a name is then a part of the password.
+                (None, Some(_)) if crate::config::env::is_secret(name) => Some(format!(
+                    "{origin} refers to a variable that is not set; set it, or write \\$ for a dollar sign"
+                )),
                 (None, Some(unset)) => Some(format!(
                     "{origin}: {unset} is not set, so the reference to it stays in the value; set it, or write \\$ for a \
                      dollar sign"

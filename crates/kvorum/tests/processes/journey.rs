@@ -77,6 +77,7 @@ fn other(cluster: &Cluster, at: usize) -> String {
 }
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn nothing_is_lost_while_every_member_changes() {
     let mut cluster = Cluster::start(1, &SETTINGS).await;
     let dir = cluster.dir.path().to_owned();

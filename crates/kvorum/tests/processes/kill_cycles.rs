@@ -20,6 +20,7 @@ fn seed() -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn kill_9_of_random_members_under_load_loses_nothing() {
     with_local_tasks(async {
         let seed = seed();

@@ -35,6 +35,7 @@ enum Load {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long round: .ci/run long"]
 async fn clients_cannot_exceed_the_memory_budget() {
     let all = [
         Load::StalledWatchers,
@@ -66,6 +67,11 @@ fn is_full() -> bool {
 /// The numbers of the clients of a load.
 fn clients(full: usize) -> std::ops::Range<usize> {
     0..if is_full() { full } else { full / 5 }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_gets_cannot_exceed_the_memory_budget() {
+    check(&[Load::Gets]).await;
 }
 
 async fn check(loads: &[Load]) {

@@ -107,7 +107,8 @@ impl Program {
     /// The flags that a help defines, as opposed to those that it mentions.
     fn defined(help: &str) -> impl Iterator<Item = &str> {
         let lines = help.lines().map(str::trim).filter(|line| line.starts_with('-'));
-        lines.filter_map(|line| flags(line).next())
+        let aliases = help.split("(also").skip(1);
+        lines.chain(aliases).filter_map(|text| flags(text).next())
     }
 
     fn has_subcommands(&self, words: &[String]) -> bool {

@@ -14,7 +14,6 @@ use crate::cluster::{Cluster, Member, PATIENCE, client, turn};
 use crate::http::request;
 use crate::program::{Ran, command, eventually, free_base_port};
 
-const WRITES: usize = 10_000;
 const WRITERS: usize = 50;
 /// Longest that a graceful stop may take: its drain, and the wait for the last lines.
 const STOP_MAX: Duration = Duration::from_secs(15);
@@ -46,6 +45,16 @@ fn unread() -> (PipeReader, Stdio) {
 /// restarted, and a member whose log nobody read stood still, `/livez` included, and ignored SIGTERM.
 #[tokio::test]
 async fn members_serve_and_stop_whatever_becomes_of_their_log() {
+    serve_without_a_log(500).await;
+}
+
+#[tokio::test]
+#[ignore = "a long round: .ci/run long"]
+async fn members_serve_many_writes_whatever_becomes_of_their_log() {
+    serve_without_a_log(10_000).await;
+}
+
+async fn serve_without_a_log(writes: usize) {
     let turn = turn().await;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let settings = ["--log-level", "debug", "--log-outputs", "stderr,/dev/full"];
@@ -71,14 +80,14 @@ async fn members_serve_and_stop_whatever_becomes_of_their_log() {
     for writer in 0..WRITERS {
         let client = client(&cluster.endpoints(writer));
         writers.spawn(async move {
-            for n in 0..WRITES / WRITERS {
+            for n in 0..writes / WRITERS {
                 client.put(format!("{writer}/{n}"), "value").await.unwrap();
             }
         });
     }
     writers.join_all().await;
     for status in cluster.check_agreement().await {
-        assert_eq!(status.keys, WRITES as u64);
+        assert_eq!(status.keys, writes as u64);
     }
     for member in &mut cluster.members {
         let (status, _) = request("GET", &member.client, "/livez", b"").await.unwrap();
@@ -113,8 +122,9 @@ async fn commands_whose_output_fails_say_so_and_do_not_panic() {
     let cluster = Cluster::start(1, &[]).await;
     let endpoint = cluster.members[0].client.clone();
     let client = cluster.members[0].client();
-    for n in 0..2000 {
-        client.put(format!("k{n}"), "v".repeat(100)).await.unwrap();
+    for batch in 0..20 {
+        let puts = (0..100).map(|n| client.put(format!("k{batch}/{n}"), "v".repeat(100)));
+        futures_util::future::try_join_all(puts).await.unwrap();
     }
     let empty = cluster.dir.path().join("empty");
     std::fs::write(&empty, "").unwrap();

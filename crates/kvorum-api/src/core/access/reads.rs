@@ -365,7 +365,7 @@ mod tests {
     #[test]
     fn a_range_over_many_deleted_keys_is_no_short_read() {
         let mut machine = StateMachine::open(MemStore::new(), Options::default()).unwrap();
-        let mut apply = |command| {
+        let mut apply = |command: Command| {
             let envelope = LogEntry {
                 time_ms: 1,
                 origin: Origin::default(),

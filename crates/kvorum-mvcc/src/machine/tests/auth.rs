@@ -266,7 +266,7 @@ fn only_an_administrator_or_the_cluster_sets_a_note() {
         let noting = LogEntry {
             caller: user.map(|user| Caller {
                 user: user.to_owned(),
-                ..Caller::default()
+                auth_revision: 1,
             }),
             ..LogEntry::new(Origin::default(), Content::Note(note.clone()))
         };

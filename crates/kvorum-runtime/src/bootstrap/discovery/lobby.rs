@@ -60,8 +60,9 @@ impl Lobby {
         let mut standing = Standing::default();
         standing.token.clone_from(&options.cluster_token);
         standing.wanted = discovery.wanted().names()[..discovery.roster.size].to_vec();
-        (standing.holding, standing.can_remember) = (holding, discovery.formation.founded_file.is_some());
-        standing.has_snapshot = discovery.formation.has_initial_data();
+        standing.holding = holding;
+        standing.can_remember = options.formation.founded_file.is_some();
+        standing.has_snapshot = options.formation.has_initial_data();
         let desk = Desk(Arc::new(Mutex::new(State {
             name: options.name.clone(),
             standing,

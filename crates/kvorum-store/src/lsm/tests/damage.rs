@@ -224,7 +224,11 @@ fn damage_met_by_the_scrub_ends_the_store() {
     for _ in 0..100 {
         for table in files(&store.shared.home.tables()) {
             let Ok(mut bytes) = fs::read(&table) else { continue };
-            bytes[100..108].fill(0xff);
+            // A compaction may have only begun this table.
+            let Some(damaged) = bytes.get_mut(100..108) else {
+                continue;
+            };
+            damaged.fill(0xff);
             fs::write(&table, bytes).unwrap();
         }
         scrubbed = store.scrub(|_| ());
