@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;

@@ -99,7 +99,7 @@ mod tests {
     type Stop = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
     /// Runs a member that stops when it calls the given function.
-    fn stops_when_called(serve: fn(ServeOptions, Stop, &dyn Fn()) -> Result<(), ServeError>) {
+    fn stops_when_called(serve: impl Fn(ServeOptions, Stop, &dyn Fn()) -> Result<(), ServeError>) {
         let dir = tempfile::tempdir().unwrap();
         let options = ServeOptions {
             data_dir: dir.path().join("data"),

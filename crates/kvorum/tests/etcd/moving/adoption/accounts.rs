@@ -24,6 +24,8 @@ async fn etcdctl_as_root(member: &Member, line: &str) -> Ran {
 #[ignore = "needs the reference: tools/etcd-diff/run"]
 async fn grants_and_passwords_that_the_database_lacks_keep_their_effect() {
     let mut cluster = started(1).await;
+    // Only before there are users does it list its members to anybody. The connection is opened again by itself.
+    let server = Server::connect("either", &[&cluster.members[0].client]).await;
     add_users(&cluster.members[0]).await;
     stop(&mut cluster.members[0]).await;
     let database = cluster.members[0].data_dir.join("member/snap/db");
@@ -45,7 +47,6 @@ async fn grants_and_passwords_that_the_database_lacks_keep_their_effect() {
         .put("shared/key", "1")
         .await
         .unwrap();
-    let server = Server::connect("etcd", &[&member.client]).await;
     let token = server.log_in(0, "root", "root").await;
     let empty = AuthUserChangePasswordRequest {
         name: "app".to_owned(),
@@ -55,16 +56,13 @@ async fn grants_and_passwords_that_the_database_lacks_keep_their_effect() {
         .call(0, Request::UserChangePassword(empty), token.as_deref())
         .await;
     assert!(matches!(answer, Answer::UserChangePassword(_)), "{answer:?}");
-    let logs_in = async |member: &Member| {
-        let server = Server::connect("member", &[&member.client]).await;
-        server.log_in(0, "app", "").await.is_some()
-    };
-    let etcd_logs_in = logs_in(member).await;
+    let logs_in = async || server.log_in(0, "app", "").await.is_some();
+    let etcd_logs_in = logs_in().await;
     member.kill().await;
     copy(&earlier, &database);
 
     start(&mut cluster, 0, Kvorum, &[]);
     let root = client_as(&cluster.members[0], Some("root")).await;
     assert!(root.get("shared/key").await.unwrap().is_some());
-    assert_eq!(logs_in(&cluster.members[0]).await, etcd_logs_in);
+    assert_eq!(logs_in().await, etcd_logs_in);
 }
