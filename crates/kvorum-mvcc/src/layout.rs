@@ -238,7 +238,7 @@ pub(crate) struct Written {
 
 /// Encodes a put: one buffer for all four byte strings. `kv` says what the record becomes.
 pub(crate) fn write_put(kv: &KeyValue, sub: u32, prev: Revision) -> Written {
-    let zeros = kv.key.iter().filter(|byte| **byte == 0).count();
+    let zeros = memchr::memchr_iter(0, &kv.key).count();
     let data_len = 1 + kv.key.len() + zeros + TERMINATOR.len() + 8;
     let history_at = data_len;
     let change_at = history_at + 13;

@@ -322,8 +322,9 @@ impl<V: View> Core<V> {
 
     fn note_time(&mut self, time_ms: u64) {
         self.state.time_ms = self.state.time_ms.max(time_ms);
-        self.writes
-            .extend(self.samples.note(self.state.time_ms, self.state.revision));
+        if let Some(sample) = self.samples.note(self.state.time_ms, self.state.revision) {
+            self.writes.push(sample);
+        }
     }
 
     /// What came of the present entry.
@@ -376,6 +377,7 @@ impl<V: View> Core<V> {
     }
 
     /// What each kind of entry does.
+    #[inline(always)] // a call would copy the content
     fn run(
         &mut self,
         store: &impl Store<View = V>,
