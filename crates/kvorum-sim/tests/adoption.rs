@@ -344,28 +344,28 @@ impl World {
     }
 }
 
-fn worlds() -> u64 {
-    std::env::var("KVORUM_SIM_ADOPTIONS").map_or(20_000, |text| text.parse().unwrap())
+#[test]
+fn members_agree_on_one_founder_that_has_every_acknowledged_write() {
+    agree_in(std::env::var("KVORUM_SIM_ADOPTIONS").map_or(2_000, |text| text.parse().unwrap()));
 }
 
 #[test]
-fn members_agree_on_one_founder_that_has_every_acknowledged_write() {
+#[ignore = "a long round: .ci/run long"]
+fn members_agree_in_many_worlds() {
+    agree_in(20_000);
+}
+
+fn agree_in(worlds: u64) {
     let mut changes = 0;
     let mut choices = 0;
-    for seed in 0..worlds() {
+    for seed in 0..worlds {
         let mut world = World::new(seed, None);
         world.play().unwrap_or_else(|why| panic!("world {seed}: {why}"));
         changes += world.changes;
         choices += u64::from(world.members.iter().any(|member| member.is_chosen));
     }
-    assert!(
-        choices > worlds() / 100,
-        "the operator chose only {choices} times"
-    );
-    assert!(
-        changes > worlds() / 100,
-        "candidates competed only {changes} times"
-    );
+    assert!(choices > worlds / 100, "the operator chose only {choices} times");
+    assert!(changes > worlds / 100, "candidates competed only {changes} times");
 }
 
 #[test]

@@ -228,6 +228,7 @@ fn election_closes() {
 }
 
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn election_with_pre_vote_closes() {
     let reached = reaches! {
         "a leader is elected": |state| !state.ledger.leaders.is_empty(),
@@ -249,6 +250,7 @@ fn replication_closes() {
 }
 
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn figure_8_closes() {
     let reached = reaches! {
         "the first entry survives": |state| state.ledger.committed.iter().any(|(entry, _)| entry.index == 2 && entry.term == 2),
@@ -280,6 +282,7 @@ fn membership_closes() {
 }
 
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn mid_joint_closes() {
     let reached = reaches! {
         "the joint configuration is left": |state| state.members.iter().any(|member| {
@@ -441,6 +444,7 @@ fn reads_find_a_boot_number_used_twice() {
 }
 
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn lease_finds_a_restart_without_silence() {
     let rules = [
         "at most one valid lease",

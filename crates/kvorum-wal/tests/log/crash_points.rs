@@ -10,7 +10,16 @@ const CRASH_SEEDS: u64 = 5;
 
 #[test]
 fn every_io_of_short_traces() {
-    let wanted: u64 = std::env::var("KVORUM_CRASH_POINTS").map_or(40_000, |n| n.parse().unwrap());
+    crash_at(std::env::var("KVORUM_CRASH_POINTS").map_or(5_000, |n| n.parse().unwrap()));
+}
+
+#[test]
+#[ignore = "a long round: .ci/run long"]
+fn every_io_of_many_short_traces() {
+    crash_at(40_000);
+}
+
+fn crash_at(wanted: u64) {
     let (mut points, mut seed, mut torn) = (0, 0, 0);
     while points < wanted {
         seed += 1;

@@ -14,8 +14,18 @@ use kvorum_wal::{
 /// page cache holds; what it recovered then survives a power cut.
 #[test]
 fn every_io_fails_in_every_way() {
+    fail_every_io(3);
+}
+
+#[test]
+#[ignore = "a long round: .ci/run long"]
+fn every_io_of_many_traces_fails_in_every_way() {
+    fail_every_io(25);
+}
+
+fn fail_every_io(traces: u64) {
     let mut latched = 0;
-    for seed in 1..=25 {
+    for seed in 1..=traces {
         let ops = trace(seed, 12);
         let disk = SimDisk::new(seed);
         assert_eq!(run(&disk, &ops).error, None);
@@ -51,7 +61,7 @@ fn every_io_fails_in_every_way() {
             }
         }
     }
-    assert!(latched > 100, "{latched}");
+    assert!(latched > 4 * traces, "{latched}");
 }
 
 fn stays_failed(wal: &mut Wal<SimDisk>, disk: &SimDisk, error: &WalError) {

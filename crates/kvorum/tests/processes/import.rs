@@ -52,6 +52,7 @@ fn write_file(path: &Path, records: &BTreeMap<String, String>) {
 }
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn an_import_survives_the_death_of_the_leader() {
     let records = real_data();
     assert_eq!(records.len(), LINES);

@@ -42,6 +42,7 @@ async fn a_long_list_is_whole_and_an_idle_member_rebuilds_its_index() {
 
 /// A list announces its size from the index, which is built without reading the values that lie in files of their own.
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn large_objects_are_listed_after_a_snapshot_and_after_a_restart() {
     let mut cluster = Cluster::start(3, &["--memtable-bytes=1MiB"]).await;
     cluster.members[2].kill().await;

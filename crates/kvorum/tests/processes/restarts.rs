@@ -116,6 +116,7 @@ async fn shown(address: &str) -> Option<(i64, usize)> {
 
 /// Once, a restarted member answered local reads from the state of its last flush, thousands of revisions back.
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn local_reads_never_go_back_over_restarts() {
     let mut cluster = Cluster::start(3, &[]).await;
     fill(&cluster).await;

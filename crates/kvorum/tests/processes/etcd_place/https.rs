@@ -171,6 +171,7 @@ async fn peers_move_to_https(flags: &[(&str, &str)]) {
 }
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn peers_move_to_https_with_certificates() {
     peers_move_to_https(&[
         ("peer-cert-file", "certs/peer.crt"),
