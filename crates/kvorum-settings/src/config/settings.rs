@@ -1222,6 +1222,9 @@ pub(super) static TABLE: &[Setting] = &[
         "The --quota-backend-bytes of an etcd 3.4 or 3.5 whose client URLs do not serve /metrics",
         serve.standby.quota_bytes,
         |bytes: &Option<u64>| bytes.map_or(String::new(), format_size),
-        |text: &str| (!text.is_empty()).then(|| parse_size(text)).transpose()
+        // etcd's flag is a number without a unit, and people copy it.
+        |text: &str| (!text.is_empty())
+            .then(|| text.parse::<u64>().or_else(|_| parse_size(text)))
+            .transpose()
     ),
 ];

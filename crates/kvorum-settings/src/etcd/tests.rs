@@ -180,7 +180,6 @@ fn no_flag_of_etcd_is_missing() {
 fn every_flag_has_its_effect_its_warning_or_its_refusal() {
     // With the values from `other_value`, these flags change no setting.
     let elsewhere = [
-        "force-new-cluster",
         "config-file",
         "version",
         "compact-hash-check-time",
