@@ -370,19 +370,21 @@ async fn released_member_with_another_history_is_to_be_replaced_and_not_upgraded
     // The released version sees only a difference of terms, so the lost history needs several.
     for _ in 0..3 {
         for member in &mut cluster.members {
+            if member.is_running() {
+                member.kill().await;
+            }
+        }
+        for member in &mut cluster.members {
             member.start_as(released(&member.command(&[])));
         }
         cluster.members[2].client().put("lost", "1").await.unwrap();
         cluster.members[2].terminate();
         cluster.members[2].end(PATIENCE).await;
-        for member in &mut cluster.members[..2] {
-            member.kill().await;
-        }
     }
     for member in &mut cluster.members[..2] {
         put_back(member).await;
-        member.start();
     }
+    cluster.members[..2].iter_mut().for_each(Member::start);
     let writer = cluster.members[0].client();
     for _ in 0..50 {
         writer.put("other", "1").await.unwrap();
