@@ -28,7 +28,6 @@ run() {
 # start PRIORITY NAME...: runs steps in the background, one after the other. The priorities:
 #   normal  for tests, which would otherwise miss their deadlines; they need a network of their own
 #   low     for builds and lints, on the processor time that the tests leave
-#   idle    on the time that even those leave
 start() {
     mkdir -p "$logs"
     # Job control gives it a process group, so that `finish` can end all of it.
@@ -36,7 +35,6 @@ start() {
     (
         self=$BASHPID
         [ "$1" = normal ] || renice -n 19 -p "$self" >/dev/null
-        [ "$1" != idle ] || chrt --idle --pid 0 "$self"
         for name in "${@:2}"; do
             echo "--- $name"
             timed "$name" ", in the background ($1)"
