@@ -193,9 +193,13 @@ impl Raft {
             .log
             .configuration()
             .has_quorum(|id| id != me && leader.is_live(self, id, t_max));
-        // Only the answer to a heartbeat says whether the target is damaged, too.
+        // Only the answer to a heartbeat says whether the target is full or damaged, too. Without that answer, members
+        // that are all full would pass leadership around without a pause.
         let has_answered = |id: &MemberId| leader.peers.get(id).is_some_and(|peer| peer.boot.is_some());
-        let is_fit = |id: &MemberId| if self.is_damaged { has_answered(id) } else { others };
+        let is_fit = |id: &MemberId| match self.is_damaged {
+            true => has_answered(id),
+            false => others && (stalls || has_answered(id)),
+        };
         if let Some(target) = self.best_successor().filter(is_fit) {
             self.start_transfer(target, false);
         }

@@ -163,6 +163,18 @@ fn el16_a_member_that_cannot_write_gives_up_its_turn() {
 }
 
 #[test]
+fn fl4_members_that_all_cannot_write_do_not_pass_leadership_around() {
+    let mut cluster = announced(3);
+    for id in 1..=3 {
+        cluster.input(id, Input::CanWrite(false));
+    }
+    cluster.run(5000);
+    let leader = cluster.leader().unwrap();
+    // The first leader may hand over before it hears that the others are full.
+    assert!(cluster.nodes[&leader].raft().term() <= 3);
+}
+
+#[test]
 fn el16_later_rounds_wait_for_a_random_timeout() {
     let mut cluster = announced(3);
     cluster.cuts.extend([(2, 3), (3, 2)]);
