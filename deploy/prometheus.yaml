@@ -195,6 +195,15 @@ data:
               summary: The backup may not restore the newest writes.
               action: kvorum doctor names the cause. After damage, kvorum backup base asks for a new base.
 
+          - alert: KvorumBackupFailing
+            expr: kvorum_backup_failing{job="raft-kv-store"} == 1 unless on (job) kvorum_backup_broken{job="raft-kv-store"} == 1
+            for: 15m
+            labels:
+              severity: warning
+            annotations:
+              summary: "{{ $labels.instance }} cannot read or write the backup, so it could not take over as its writer."
+              action: kvorum doctor names the cause.
+
           - alert: KvorumBackupStale
             expr: min by (job) (kvorum_backup_age_seconds{job="raft-kv-store"}) > 60
             for: 5m

@@ -320,6 +320,22 @@ tests:
               summary: The backup may not restore the newest writes.
               action: kvorum doctor names the cause. After damage, kvorum backup base asks for a new base.
 
+  - name: one member cannot reach the backup, and later the backup breaks
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_backup_failing{job="raft-kv-store", instance="a"}', values: 1x30}
+      - {series: 'kvorum_backup_broken{job="raft-kv-store", instance="b"}', values: 0x20 1x10}
+    alert_rule_test:
+      - {alertname: KvorumBackupFailing, eval_time: 10m}
+      - alertname: KvorumBackupFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: a, severity: warning}
+            exp_annotations:
+              summary: a cannot read or write the backup, so it could not take over as its writer.
+              action: kvorum doctor names the cause.
+      - {alertname: KvorumBackupFailing, eval_time: 25m}
+
   - name: a backup whose verification is eight days old after 10 minutes
     interval: 1m
     input_series:

@@ -146,6 +146,22 @@ fn a_vanished_backup_is_begun_anew_only_on_request() {
 }
 
 #[test]
+fn a_backup_that_vanishes_right_after_its_first_base_is_not_begun_anew() {
+    let mut world = World::new(&Memory::default(), 1, None);
+    world.running.retain(|id, _| *id == 1);
+    for _ in 0..30 {
+        if world.bases() == 0 {
+            world.pass(1, 0);
+        }
+    }
+    assert_eq!(world.bases(), 1);
+    world.memory.lock().objects.clear();
+    world.pass(20, 1);
+    world.expect_red(1, "vanished");
+    assert!(world.memory.names("").is_empty());
+}
+
+#[test]
 fn no_member_reports_the_revision_or_the_verification_of_a_backup_that_was_begun_anew() {
     let [mut world, ..] = worlds();
     let archive = world.archive();

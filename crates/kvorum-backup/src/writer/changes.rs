@@ -356,9 +356,8 @@ impl Shipper {
                 .iter()
                 .for_each(|head| self.shared.member.keep_log(head.point.index));
         }
-        if tip.as_ref().is_some_and(Head::is_whole)
-            || tick.peers.writers().any(|writer| writer.tip.is_whole())
-        {
+        // Already before the first base: it ends on another thread, and the location may vanish before the next tick.
+        if self.lookout.stored.is_some() || tick.peers.writer().is_some() {
             self.shared.note_begun(&tick.standing);
         }
         let mut state = self.shared.state();
