@@ -5,7 +5,7 @@ use crate::proto::v1::{FollowRequest, FollowResponse};
 use crate::{Client, Error};
 
 impl Client {
-    /// The phase, lag and last proof of a follower, as the answering member knows them.
+    /// The phase, lag and last proof of a standby, as the answering member knows them.
     ///
     /// # Errors
     /// See [`Error`].
@@ -18,15 +18,15 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Rejected`] if the hashes differ, or a promotion would be refused.
-    pub async fn follow_check(&self) -> Result<FollowResponse, Error> {
+    pub async fn standby_check(&self) -> Result<FollowResponse, Error> {
         let call = Call::new("/kvorum.v1.Follow/Status", FollowRequest {}).flag(Some("kvorum-check"));
         self.admin_call(&call).await.map_err(Self::read_error)
     }
 
-    /// Begins the promotion of a follower. [`Client::follow_status`] tells how it ends.
+    /// Begins the promotion of a standby. [`Client::follow_status`] tells how it ends.
     ///
     /// # Errors
-    /// [`Error::Rejected`] if the cluster does not follow, or is behind. The call may be repeated.
+    /// [`Error::Rejected`] if the cluster is no standby, or is behind. The call may be repeated.
     pub async fn follow_promote(&self) -> Result<FollowResponse, Error> {
         self.admin("/kvorum.v1.Follow/Promote", FollowRequest {}).await
     }

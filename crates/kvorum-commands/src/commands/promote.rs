@@ -43,7 +43,7 @@ pub fn run(PromoteArgs { check, client: args }: PromoteArgs) -> Result<(), Failu
             let leader = leader(&args, &client)
                 .await?
                 .with_timeout(args.timeout.unwrap_or(CHECK_TIMEOUT));
-            return print(&args, &leader.follow_check().await.map_err(refusal)?);
+            return print(&args, &leader.standby_check().await.map_err(refusal)?);
         }
         let unknown = |why: &dyn std::fmt::Display| {
             let text = format!(
