@@ -87,6 +87,8 @@ async fn members_found_replace_themselves_leave_and_come_back() {
         .wait_for_log("n1 was removed from a cluster that does not answer")
         .await;
     cluster.members[0].start();
+    // If the log of n2 lacks its removal, only a running n0 keeps it from starting, and from being told once more.
+    cluster.members[0].wait_for_status().await;
     cluster.members[2].start();
     for member in &mut cluster.members[1..] {
         member.wait_for_log("the size of the cluster is 1").await;
