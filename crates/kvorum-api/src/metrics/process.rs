@@ -29,6 +29,9 @@ pub(super) fn render(page: &mut Exposition) {
         page.gauge("process_virtual_memory_bytes", "Virtual memory.")
             .sample(&[], bytes);
     }
+    let address_space = rustix::process::getrlimit(rustix::process::Resource::As);
+    page.gauge("process_virtual_memory_max_bytes", "The limit of virtual memory.")
+        .sample(&[], address_space.current.unwrap_or(u64::MAX));
     if let Some(pages) = field(24) {
         page.gauge("process_resident_memory_bytes", "Resident memory.")
             .sample(&[], pages * rustix::param::page_size() as u64);

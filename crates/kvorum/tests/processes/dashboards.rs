@@ -140,6 +140,7 @@ async fn all_that_etcds_dashboards_read_is_there_and_true() {
         "etcd_network_peer_received_bytes_total",
         "etcd_network_client_grpc_sent_bytes_total",
         "etcd_network_client_grpc_received_bytes_total",
+        "process_virtual_memory_max_bytes",
     ] {
         assert!(value(name, "") > 0.0, "{name}");
     }
