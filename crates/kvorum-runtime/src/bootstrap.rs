@@ -28,6 +28,7 @@ mod running_cluster;
 mod self_join;
 mod standby;
 
+use kvorum_api::audit::Audit;
 use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 
@@ -46,6 +47,7 @@ use crate::member::{Member, PeerSetup};
 pub(crate) struct Bootstrap<'a> {
     pub(crate) options: &'a mut MemberOptions,
     pub(crate) discovery: Option<&'a Discovery>,
+    pub(crate) audit: &'a Audit,
     pub(crate) context: StartContext<'a>,
     pub(crate) report: Report<'a>,
 }
@@ -163,7 +165,7 @@ impl Bootstrap<'_> {
             adoption: adoption::outcome(self.options),
             wanted: self.discovery.map(|discovery| discovery.wanted().into()),
         };
-        let member = Member::start(self.options, context.runtime, directory, peers)?;
+        let member = Member::start(self.options, context.runtime, directory, peers, self.audit)?;
         // A new member has the directory of its log only now.
         fence(self.options);
         Ok(member)

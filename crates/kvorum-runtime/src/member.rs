@@ -13,7 +13,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kvorum_api::activity::Reporter;
-use kvorum_api::audit::Audit;
 use kvorum_api::auth::jwt::Jwt;
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::Reads;
@@ -86,12 +85,12 @@ pub(super) struct Member {
 
 impl Member {
     /// The state that all services share.
-    pub(super) fn core(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>, audit: Audit) -> Core {
+    pub(super) fn core(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>) -> Core {
+        let audit = self.reporter.audit.clone();
         self.metrics.source({
             let audit = audit.clone();
             move |page| audit.render(page)
         });
-        self.metrics.activity().watch_audit(audit.clone());
         activity::show_refusals(&self.metrics, &self.reporter);
         let apply_work = self.apply_work.clone();
         Core {

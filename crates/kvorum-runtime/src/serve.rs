@@ -90,6 +90,7 @@ pub fn run_member(
         context: StartContext::new(&options, listeners, &runtime, &stopped),
         options: &mut options,
         discovery: discovery.as_ref(),
+        audit: &audit,
         report: &mut |now| observer.availability.iter_mut().for_each(|report| report(now)),
     };
     let Started { member, clients } = match bootstrap.run() {
@@ -97,7 +98,7 @@ pub fn run_member(
         started => started?,
     };
     let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
-    let core = member.core(&options, jwt, audit.clone());
+    let core = member.core(&options, jwt);
     let server = member.open_client_port(&core, clients, workers, make_routes)?;
     if let Some(policy) = options.etcd.compaction {
         runtime.spawn(compactor::run(core, policy));

@@ -22,7 +22,6 @@ use kvorum_raft::Persist;
 
 use self::journal::Journal;
 pub use self::refusal::Refusal;
-use self::refusal::RefusalSources;
 pub(crate) use self::report::replica_status;
 pub use self::report::{Reporter, unequal_members};
 use self::slow::{Slow, Stall};
@@ -64,7 +63,7 @@ pub struct Activity {
     top: Mutex<Top>,
     slow: Mutex<Slow>,
     journal: Mutex<Journal>,
-    refusals: Mutex<RefusalSources>,
+    refusals: Mutex<refusal::Details>,
     low_disks: Mutex<Vec<String>>,
     pub(crate) released: ActivitySlots,
     /// When the log last named the largest prefixes.

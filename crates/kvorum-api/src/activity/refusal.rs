@@ -11,7 +11,6 @@ use kvorum_mvcc::follow::Phase;
 use kvorum_proto::kvorum::v1::StatusResponse;
 
 use super::{Activity, OTHER_HISTORY, lock};
-use crate::audit::Audit;
 use crate::metrics::Metrics;
 use crate::replica::handle::ReplicaHandle;
 
@@ -105,21 +104,12 @@ impl Refusal {
 }
 
 /// What the replica's status does not show.
-#[derive(Default)]
-pub(super) struct RefusalSources {
-    audit: Audit,
-    details: BTreeMap<Refusal, String>,
-}
+pub(super) type Details = BTreeMap<Refusal, String>;
 
 impl Activity {
-    /// Reports failures of this audit log from now on.
-    pub fn watch_audit(&self, audit: Audit) {
-        lock(&self.refusals).audit = audit;
-    }
-
     /// Notes the details of [`Refusal::DiskFull`] or [`Refusal::MajorityFull`]; `None` when the state has ended.
     pub fn note_refusal(&self, state: Refusal, detail: Option<String>) {
-        let details = &mut lock(&self.refusals).details;
+        let mut details = lock(&self.refusals);
         match detail {
             Some(detail) => details.insert(state, detail),
             None => details.remove(&state),
@@ -135,8 +125,7 @@ pub(super) fn lines(handle: &ReplicaHandle, metrics: &Metrics) -> Vec<String> {
 
 fn detail(state: Refusal, handle: &ReplicaHandle, metrics: &Metrics) -> Option<String> {
     let status = handle.status();
-    let sources = || lock(&metrics.activity().refusals);
-    let noted = || sources().details.get(&state).cloned();
+    let noted = || lock(&metrics.activity().refusals).get(&state).cloned();
     let when = |holds: bool, detail: &str| holds.then(|| detail.to_owned());
     match state {
         Refusal::CutOff => when(!status.connected, "writes and linearizable reads wait"),
@@ -163,16 +152,12 @@ fn detail(state: Refusal, handle: &ReplicaHandle, metrics: &Metrics) -> Option<S
             let holds = status.connected && !handle.is_ready() && handle.damage().is_none();
             holds.then(|| format!("{} of {} entries are applied", status.applied, status.commit))
         }
-        Refusal::AuditFailing => when(
-            sources().audit.refuses(),
-            "audited requests are refused until it can be written",
-        ),
         Refusal::StandbyStopped => {
             let following = handle.state().following()?;
             when(following.phase == Phase::Stopped, &following.why)
         }
-        // Their lines come from `Reporter::rivals` and `ReplicaHandle::problems`.
-        Refusal::OtherHistory | Refusal::Shedding => None,
+        // Their lines come from `Reporter::status` and `ReplicaHandle::problems`.
+        Refusal::AuditFailing | Refusal::OtherHistory | Refusal::Shedding => None,
     }
 }
 

@@ -12,6 +12,7 @@ use tonic::Status;
 use super::{BackupReport, Certificates, LOW_DISK, Lines, OTHER_HISTORY, SET_ASIDE, lock, now_ms, refusal};
 use crate::admin::member_list::{members, suffrage};
 use crate::admin::names::member_label;
+use crate::audit::Audit;
 use crate::blocking::blocking;
 use crate::metrics::Metrics;
 use crate::replica::handle::ReplicaHandle;
@@ -28,6 +29,8 @@ pub struct Reporter {
     pub handle: ReplicaHandle,
     /// The watch hub.
     pub watch: WatchHandle,
+    /// The audit log.
+    pub audit: Audit,
     /// The continuous backup.
     pub backup: Option<BackupReport>,
     /// The member's certificates.
@@ -46,6 +49,10 @@ impl Reporter {
     /// How this member is, without asking the others.
     pub fn status(&self, metrics: &Metrics) -> pb::StatusResponse {
         let mut status = replica_status(&self.handle, metrics, self.started);
+        if self.audit.refuses() {
+            let detail = "audited requests are refused until it can be written";
+            status.errors.push(refusal::Refusal::AuditFailing.line(detail));
+        }
         status.errors.extend((self.rivals)());
         status
     }

@@ -10,6 +10,7 @@ use tonic::Status;
 
 use crate::activity::{Activity, BackupReport, Certificates, Reporter, lock, replica_status};
 use crate::admin::operations::Answer;
+use crate::audit::Audit;
 use crate::core::standby::AskSource;
 use crate::metrics::Metrics;
 use crate::replica::handle::ReplicaHandle;
@@ -61,6 +62,7 @@ impl ActivitySlots {
             started: self.started,
             handle: handle.clone(),
             watch: surroundings.watch.unwrap_or_else(WatchHandle::stopped),
+            audit: Audit::default(),
             backup: surroundings.backup,
             certificates: surroundings.certificates,
             rivals: Arc::new(Vec::new),
@@ -69,6 +71,7 @@ impl ActivitySlots {
             compacts: surroundings.compacts,
         };
         if let Some(lender) = &*lock(&self.lender) {
+            reporter.audit = lender.reporter.audit.clone();
             reporter.rivals = lender.reporter.rivals.clone();
             reporter.set_aside = lender.reporter.set_aside.clone();
         }

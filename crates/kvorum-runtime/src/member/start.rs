@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use kvorum_api::activity::Reporter;
+use kvorum_api::audit::Audit;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::{Detail, Metrics};
 use kvorum_api::replica::handle::{
@@ -76,13 +77,14 @@ impl Member {
         runtime: &tokio::runtime::Runtime,
         directory: Directory,
         peers: PeerSetup,
+        audit: &Audit,
     ) -> Result<Member, ServeError> {
         if let Some(why) = yielded::objection(&directory.path, &directory.identity) {
             let dir = directory.path;
             return Err(StartError::Directory { dir, why }.into());
         }
         let mut recovered = Recovered::open(options, directory)?;
-        let (wiring, watch_driver) = Wiring::new(options, &recovered, runtime.handle());
+        let (wiring, watch_driver) = Wiring::new(options, &recovered, runtime.handle(), audit);
         let standby = standby::open(options, &wiring.handle)?;
         let node = &mut recovered.replica.node;
         node.prefer_leaders(
@@ -173,6 +175,7 @@ impl Recovered {
 /// The ways to the replica and back.
 struct Wiring {
     runtime: Handle,
+    audit: Audit,
     mailbox: Arc<Mailbox<Notice>>,
     writes: WriteBudget,
     handle: ReplicaHandle,
@@ -190,6 +193,7 @@ impl Wiring {
         options: &MemberOptions,
         recovered: &Recovered,
         runtime: &Handle,
+        audit: &Audit,
     ) -> (Wiring, WatchDriver<LsmStore>) {
         let Recovered {
             directory,
@@ -257,6 +261,7 @@ impl Wiring {
         let runtime = runtime.clone();
         let wiring = Wiring {
             runtime,
+            audit: audit.clone(),
             mailbox,
             writes,
             handle,
@@ -535,6 +540,7 @@ fn start_reports(
         started: Instant::now(),
         handle: wiring.handle.clone(),
         watch: wiring.watch.clone(),
+        audit: wiring.audit.clone(),
         backup: backup.map(RunningBackup::report),
         certificates: expiry::watch(options, &wiring.metrics, &wiring.runtime),
         rivals: Arc::new(move || net.describe_rivals()),
