@@ -1,4 +1,4 @@
-"""Runs the examples in Go, Python, Java and Node.js that clients/examples/run has extracted: `test_followers.py KVORUM`.
+"""Runs the examples that clients/examples/run has extracted: `test_followers.py KVORUM`.
 
 It needs a network of its own, in which it gives three members the addresses of the page.
 """
@@ -36,6 +36,8 @@ def programs(variant):
         "Python": [TARGET / "tools/python-client/bin/python", "-u", folder / "example.py"],
         "Java": ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath, folder / "Example.java"],
         "Node.js": ["node", folder / "example.js"],
+        "Rust": [TARGET / "clients/rust/target/debug/examples" / variant],
+        "curl": ["bash", folder / "example.sh"],
     }
 
 
