@@ -81,6 +81,7 @@ class Production(unittest.TestCase):
         without_certificate = "kvorum get shop/drill --endpoints 10.0.0.1:2379 --cacert certs/ca.crt"
         terminal.expect(without_certificate, "error: …certificate…")
         terminal.expect("kvorum get shop/drill --user root < root.password", "hello")
+        terminal.expect("kvorum settings set history 24h", "…")
         for address in MACHINES:
             terminal.expect(f"curl --silent --fail {address}:2381/metrics", "…\nkvorum_backup_failing 0\n…")
 
