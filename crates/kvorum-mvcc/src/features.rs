@@ -65,6 +65,10 @@ pub(crate) const TERMS_MARKED: u32 = 7;
 /// indexes again, and must not give a new client the session of an old one.
 pub(crate) const SESSIONS_BY_PROCESS: u32 = 7;
 
+/// From this level on, the limit on keys falls only at the founding of an empty cluster. Otherwise the later of two changes, or a
+/// restore with an old flag, could leave keys that no request can name.
+pub(crate) const KEY_LIMIT_ONLY_RISES: u32 = 7;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

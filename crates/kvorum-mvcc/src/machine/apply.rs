@@ -15,8 +15,8 @@ use super::follow::changes_data;
 use super::unread::{Reads, Unread};
 use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateMachine};
 use crate::features::{
-    JOIN_TOKENS_APPLIED, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_BY_PROCESS, SESSIONS_MAKE_ROOM,
-    TERMS_KNOWN, TERMS_MARKED, asked_level,
+    JOIN_TOKENS_APPLIED, KEY_LIMIT_ONLY_RISES, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_BY_PROCESS,
+    SESSIONS_MAKE_ROOM, TERMS_KNOWN, TERMS_MARKED, asked_level,
 };
 use crate::join_tokens::JoinTokens;
 use crate::outcome::outline;
@@ -551,7 +551,7 @@ impl<V: View> Core<V> {
     fn administer(&mut self, command: Command) {
         let before = Arc::clone(&self.cluster);
         let mut cluster = (*before).clone();
-        administer(&mut cluster, command, &mut self.writes);
+        administer(&mut cluster, command, self.state.revision, &mut self.writes);
         if cluster != *before {
             self.cluster = Arc::new(cluster);
         }
@@ -561,6 +561,7 @@ impl<V: View> Core<V> {
 fn administer(
     cluster: &mut crate::state::ClusterState,
     command: Command,
+    revision: Revision,
     writes: &mut Vec<(Bytes, Option<Bytes>)>,
 ) {
     match command {
@@ -578,7 +579,12 @@ fn administer(
         Command::ClusterSetting(setting) => {
             match setting {
                 Setting::KeyBytesMax(bytes) => {
-                    cluster.settings.key_bytes_max = bytes.clamp(1, limits::KEY_BYTES_CEILING as u64);
+                    let is_new = cluster.uuid == 0 && revision == 1;
+                    let least = match cluster.has(KEY_LIMIT_ONLY_RISES) && !is_new {
+                        true => cluster.settings.key_bytes_max,
+                        false => 1,
+                    };
+                    cluster.settings.key_bytes_max = bytes.min(limits::KEY_BYTES_CEILING as u64).max(least);
                 }
                 Setting::HistoryMs(ms) => cluster.settings.history_ms = ms,
                 // It stands in the state's record, which each batch writes.
@@ -591,7 +597,7 @@ fn administer(
         }
         Command::Batch(commands) => {
             for command in commands {
-                administer(cluster, command, writes);
+                administer(cluster, command, revision, writes);
             }
         }
         Command::UseJoinToken { token, member } => cluster.join_tokens.note_use(token, member, writes),

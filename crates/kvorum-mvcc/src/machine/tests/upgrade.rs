@@ -132,3 +132,24 @@ fn the_level_never_falls_and_is_part_of_the_digest() {
         Ok(Reply::Put(Default::default()))
     );
 }
+
+#[test]
+fn from_level_7_the_limit_on_keys_falls_only_in_an_empty_new_cluster() {
+    let limit = |bytes| Command::ClusterSetting(Setting::KeyBytesMax(bytes));
+    let after = |commands: &[Command]| {
+        let mut machine = open(MemStore::lazy());
+        for command in commands {
+            apply(&mut machine, command.clone()).result.unwrap();
+        }
+        machine.cluster().settings.key_bytes_max
+    };
+    let name = || Command::ClusterInit {
+        uuid: 1,
+        election_timeout_ms: 1000,
+    };
+    assert_eq!(after(&[raise(7), limit(100), name()]), 100);
+    assert_eq!(after(&[raise(7), name(), limit(9000), limit(5000)]), 9000);
+    // A restored state has keys, and no name yet.
+    assert_eq!(after(&[raise(7), limit(9000), put("k", "v"), limit(5000)]), 9000);
+    assert_eq!(after(&[raise(6), name(), limit(9000), limit(5000)]), 5000);
+}
