@@ -1,27 +1,31 @@
-//! Parsers and formatters for durations, sizes and booleans. Except for 0, a size needs a unit.
+//! Parsers and formatters for durations, sizes and booleans. Settings and commands share them.
+//!
+//! `deploy/helm/kvorum/files/setting-forms.yaml` repeats the forms as patterns.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-const DURATION_UNITS: [(&str, u64); 6] = [
+/// In microseconds, ascending.
+const DURATION_UNITS: [(&str, u64); 7] = [
     ("us", 1),
     ("ms", 1_000),
     ("s", 1_000_000),
     ("m", 60_000_000),
     ("h", 3_600_000_000),
     ("d", 86_400_000_000),
+    ("w", 604_800_000_000),
 ];
-const SIZE_UNITS: [(&str, u64); 9] = [
+const BINARY_UNITS: [(&str, u64); 5] = [
     ("B", 1),
     ("KiB", 1 << 10),
     ("MiB", 1 << 20),
     ("GiB", 1 << 30),
     ("TiB", 1 << 40),
-    ("KB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("TB", 1_000_000_000_000),
 ];
+/// The first letters of the units of size, ascending.
+const SIZE_PREFIXES: &str = "kmgtp";
+/// A lower number without a unit more likely means megabytes or gigabytes.
+const BARE_BYTES_MIN: u64 = 1000;
 
 /// Parses a duration such as `750ms`, `1.5s` or `1h30m`, with a resolution of microseconds. A number without a unit means
 /// seconds.
@@ -31,14 +35,28 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Like [`parse_duration`], but a number without a unit has the unit `unit`, such as `ms`.
 pub fn parse_duration_in(text: &str, unit: &str) -> Result<Duration, String> {
-    let is_bare = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let unit = if is_bare { unit } else { "" };
-    let micros = parse(&format!("{text}{unit}"), &DURATION_UNITS, true);
+    let unit = if text.chars().all(is_of_number) { unit } else { "" };
+    let micros = micros(&format!("{text}{unit}"));
     micros.map(Duration::from_micros).ok_or_else(|| {
         format!(
-            "`{text}` is not a duration; write a number and a unit (us, ms, s, m, h, d), for example 750ms"
+            "`{text}` is not a duration; write a number and a unit (us, ms, s, m, h, d, w), for example 750ms"
         )
     })
+}
+
+/// A warning if `text` has no unit, and its author may have meant another one than `unit`: `h`, `s` or `ms`.
+pub fn bare_duration_warning(text: &str, unit: &str) -> Option<String> {
+    let number: f64 = text.chars().all(is_of_number).then(|| text.parse().ok())??;
+    let (name, other) = match unit {
+        _ if number <= 0.0 => return None,
+        "h" => ("hours", "d"),
+        "s" if number >= 1000.0 => ("seconds", "ms"),
+        "ms" if number < 10.0 => ("milliseconds", "s"),
+        _ => return None,
+    };
+    Some(format!(
+        "`{text}` has no unit and means {name}; write {text}{unit}, or for example {text}{other}"
+    ))
 }
 
 /// Parses a duration that must be a whole number of seconds within `range`, such as `90` or `1m30s`.
@@ -63,11 +81,43 @@ pub fn parse_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Parses a size such as `64MiB`, `1.5GB` or `0`. Returns bytes.
+/// Parses a size, and rounds it down to whole bytes. Takes `64MiB` and `1.5 GB` in any letter case, Kubernetes' `8Gi` and `8G`,
+/// and a number of bytes that is 0 or at least 1000.
 pub fn parse_size(text: &str) -> Result<u64, String> {
-    parse(text, &SIZE_UNITS, false).ok_or_else(|| {
+    let (number, unit) = text.split_at(text.find(|c| !is_of_number(c)).unwrap_or(text.len()));
+    let bytes = match unit {
+        "" => number
+            .parse()
+            .ok()
+            .filter(|bytes| *bytes == 0 || *bytes >= BARE_BYTES_MIN),
+        unit => size_factor(unit.strip_prefix(' ').unwrap_or(unit))
+            .and_then(|factor| scale(number, factor))
+            // 0 turns many limits off.
+            .filter(|bytes| bytes.is_exact || bytes.whole > 0)
+            .map(|bytes| bytes.whole),
+    };
+    bytes.ok_or_else(|| {
         format!("`{text}` is not a size; write a number and a unit (B, KiB, MiB, GiB, KB, MB, GB), for example 64MiB")
     })
+}
+
+/// The bytes of a unit.
+fn size_factor(unit: &str) -> Option<u64> {
+    // `512m` is half a byte in Kubernetes, and 512 MiB in Docker.
+    if matches!(unit, "m" | "g" | "t" | "p") {
+        return None;
+    }
+    let unit = unit.to_ascii_lowercase();
+    if unit == "b" {
+        return Some(1);
+    }
+    let mut letters = unit.chars();
+    let power = SIZE_PREFIXES.find(letters.next()?)? as u32 + 1;
+    match letters.as_str() {
+        "" | "b" => Some(1000u64.pow(power)),
+        "i" | "ib" => Some(1024u64.pow(power)),
+        _ => None,
+    }
 }
 
 /// Formats a duration so that [`parse_duration`] can parse it, with a resolution of microseconds.
@@ -77,7 +127,8 @@ pub fn format_duration(duration: Duration) -> String {
         return "0".to_owned();
     }
     let mut text = String::new();
-    for (unit, micros) in DURATION_UNITS.iter().rev() {
+    // `30d` is easier to read than `4w2d`.
+    for (unit, micros) in DURATION_UNITS.iter().rev().filter(|(unit, _)| *unit != "w") {
         if rest >= *micros {
             text.push_str(&format!("{}{unit}", rest / micros));
             rest %= micros;
@@ -91,7 +142,7 @@ pub fn format_size(bytes: u64) -> String {
     if bytes == 0 {
         return "0".to_owned();
     }
-    let (unit, size) = SIZE_UNITS[..5]
+    let (unit, size) = BINARY_UNITS
         .iter()
         .rev()
         .find(|(_, size)| bytes.is_multiple_of(*size))
@@ -99,48 +150,52 @@ pub fn format_size(bytes: u64) -> String {
     format!("{}{unit}", bytes / size)
 }
 
-/// Parses a number with a unit, such as `90m`. With `compound`, also accepts a sequence such as `1h30m`. Returns `None`
-/// if the text is malformed or the result is not an integer that fits in `u64`.
-fn parse(text: &str, units: &[(&str, u64)], compound: bool) -> Option<u64> {
-    if text == "0" {
-        return Some(0);
-    }
+fn is_of_number(c: char) -> bool {
+    c.is_ascii_digit() || c == '.'
+}
+
+/// Parses numbers with units, such as `1h30m`. `None` if the text is malformed, or the result is no integer that fits.
+fn micros(text: &str) -> Option<u64> {
     let mut total = 0u64;
     let mut rest = text;
     while !rest.is_empty() {
-        let digits = rest
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .filter(|at| *at > 0)?;
-        let (number, tail) = rest.split_at(digits);
+        let (number, tail) = rest.split_at(rest.find(|c| !is_of_number(c))?);
         let end = tail
             .find(|c: char| !c.is_ascii_alphabetic())
             .unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(end);
-        let factor = units.iter().find(|(name, _)| *name == unit)?.1;
-        total = total.checked_add(scale(number, factor)?)?;
+        let factor = DURATION_UNITS.iter().find(|(name, _)| *name == unit)?.1;
+        let part = scale(number, factor).filter(|part| part.is_exact)?;
+        total = total.checked_add(part.whole)?;
         rest = tail;
-        if !compound && !rest.is_empty() {
-            return None;
-        }
     }
     (!text.is_empty()).then_some(total)
 }
 
-/// Multiplies a decimal number by `factor`. `None` if the result is not an integer or exceeds `u64`.
-fn scale(number: &str, factor: u64) -> Option<u64> {
+/// The product of a decimal number and a unit.
+struct Scaled {
+    /// Rounded down.
+    whole: u64,
+    is_exact: bool,
+}
+
+/// `None` if the number is malformed, or the result exceeds `u64`.
+fn scale(number: &str, factor: u64) -> Option<Scaled> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let whole: u64 = whole.parse().ok()?;
+    let whole = whole.parse::<u64>().ok()?.checked_mul(factor)?;
     let fraction = fraction.trim_end_matches('0');
-    let mut value = whole.checked_mul(factor)?;
-    if !fraction.is_empty() {
-        let divisor = 10u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-        let part = u128::from(fraction.parse::<u64>().ok()?) * u128::from(factor);
-        if part % u128::from(divisor) != 0 {
-            return None;
-        }
-        value = value.checked_add(u64::try_from(part / u128::from(divisor)).ok()?)?;
+    if fraction.is_empty() {
+        return Some(Scaled {
+            whole,
+            is_exact: true,
+        });
     }
-    Some(value)
+    let divisor = u128::from(10u64.checked_pow(u32::try_from(fraction.len()).ok()?)?);
+    let part = u128::from(fraction.parse::<u64>().ok()?) * u128::from(factor);
+    Some(Scaled {
+        whole: whole.checked_add(u64::try_from(part / divisor).ok()?)?,
+        is_exact: part.is_multiple_of(divisor),
+    })
 }
 
 #[cfg(test)]
@@ -159,6 +214,7 @@ mod tests {
         check("1.5s", 1_500_000);
         check("1h30m", 5_400_000_000);
         check("2d", 172_800_000_000);
+        check("1w1d", 8 * 86_400_000_000);
         check("5", 5_000_000);
         check("1.5", 1_500_000);
         assert_eq!(parse_duration_in("750", "ms"), parse_duration("750ms"));
@@ -191,6 +247,16 @@ mod tests {
     }
 
     #[test]
+    fn bare_number_that_is_easily_misread_gets_a_warning() {
+        for (text, unit) in [("7", "h"), ("5000", "s"), ("2", "ms")] {
+            assert!(bare_duration_warning(text, unit).is_some(), "{text}");
+        }
+        for (text, unit) in [("7h", "h"), ("0", "h"), ("5", "s"), ("1000", "ms"), ("", "h")] {
+            assert_eq!(bare_duration_warning(text, unit), None, "{text}");
+        }
+    }
+
+    #[test]
     fn sizes() {
         let check = |text: &str, bytes: u64| assert_eq!(parse_size(text), Ok(bytes), "{text}");
         check("0", 0);
@@ -198,7 +264,27 @@ mod tests {
         check("64MiB", 64 << 20);
         check("1.5GB", 1_500_000_000);
         check("0.5KiB", 512);
-        for bad in ["", "64", "64M", "64mib", "1KiB1B", "0.3B", "99999999999TiB"] {
+        for text in ["8Gi", "8 GiB", "8gib", "8589934592"] {
+            check(text, 8 << 30);
+        }
+        for text in ["8G", "8gb", "8 GB", "8000000k"] {
+            check(text, 8_000_000_000);
+        }
+        check("3.2 MiB", 3_355_443);
+        for bad in [
+            "",
+            "64",
+            "512m",
+            "8g",
+            "8 ",
+            "GiB",
+            "8iB",
+            "8Gé",
+            "1KiB1B",
+            "0.3B",
+            "1000.5",
+            "99999999999TiB",
+        ] {
             let error = parse_size(bad).unwrap_err();
             assert!(error.contains("for example 64MiB"), "{bad}: {error}");
         }

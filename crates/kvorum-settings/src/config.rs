@@ -44,6 +44,18 @@ pub struct ServeSettings {
     pub in_memory: bool,
 }
 
+impl ServeSettings {
+    /// Whether the member joins no cluster, and has no data yet.
+    fn may_found(&self) -> bool {
+        let has_member = |dir: &Path| dir.join("identity").exists();
+        let dir = &self.serve.data_dir;
+        // An earlier systemd unit kept the data in a subdirectory.
+        let mut below = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        let has_data = !self.in_memory && (has_member(dir) || below.any(|entry| has_member(&entry.path())));
+        !has_data && !self.serve.join && self.serve.join_through.is_empty()
+    }
+}
+
 /// The sources of the configuration, besides the defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct Sources<'a> {
@@ -195,14 +207,19 @@ impl Configuration {
         for layer in layers {
             config.apply(layer)?;
         }
-        // A script that fills this setting from an unset variable must not found an empty cluster that takes writes.
         let flag = sources.flags.get("standby-of").map(|_| "--standby-of");
         if let Some(given) = flag.or_else(|| env::empty_variable(variables, "standby-of"))
             && !config.settings.serve.standby.is_on()
         {
-            return Err(Failure::usage(format!(
-                "{given} is empty; write the client URLs of etcd"
-            )));
+            // A script that fills this setting from an unset variable must not found an empty cluster that takes writes.
+            if config.settings.may_found() {
+                return Err(Failure::usage(format!(
+                    "{given} is empty, so this member would found an ordinary cluster; write the client URLs of etcd, or remove it"
+                )));
+            }
+            config
+                .warnings
+                .push(format!("{given} is empty, and has no effect; remove it"));
         }
         let checked = config.settings.serve.validate();
         checked.map_err(|e| Failure::usage(config.origins.substitute(&e.to_string())))?;
@@ -226,8 +243,9 @@ impl Configuration {
                 let why: Vec<&str> = [error.as_str()].into_iter().chain(odd.as_deref()).collect();
                 Failure::usage(format!("{key} ({origin}): {}", why.join("; ")))
             })?;
-            self.warnings
-                .extend(odd.map(|odd| format!("{key} ({origin}): {odd}")));
+            for warning in odd.into_iter().chain(setting.unit_warning(value)) {
+                self.warnings.push(format!("{key} ({origin}): {warning}"));
+            }
             if let Some(before @ Origin::EnvFile { .. }) = self.origins.by_key.get(key)
                 && !matches!(origin, Origin::EnvFile { .. })
             {
@@ -310,9 +328,7 @@ impl clap::Args for Flags {
                 text if text.is_empty() || setting.help.contains("[default: ") => String::new(),
                 text => format!(" [default: {text}]"),
             };
-            let former = setting.former_key().map(|key| format!(" (also --{key})"));
-            let former = former.unwrap_or_default();
-            command.arg(arg.help(format!("{}{former}{default}", setting.help)))
+            command.arg(arg.help(format!("{}{default}", setting.help)))
         })
     }
 
@@ -488,7 +504,7 @@ mod tests {
                 (format!("{stem}-cert"), "cert"),
                 (format!("{stem}-key"), "key"),
                 (format!("{stem}-user"), "root:a:b "),
-                (format!("{stem}-quota-bytes"), "1000"),
+                ("standby-quota-bytes".to_owned(), "1000"),
             ];
             let file = given
                 .each_ref()
@@ -536,6 +552,41 @@ mod tests {
         assert!(
             warnings.contains("not set") && !warnings.contains("SW0RD"),
             "{warnings}"
+        );
+    }
+
+    #[test]
+    fn empty_source_of_a_standby_stops_no_member_that_has_data_or_joins() {
+        let dir = tempfile::tempdir().unwrap();
+        let empty = [("KVORUM_FOLLOW", "")];
+        let data_dir = format!("--data-dir={}", dir.path().display());
+        fails("", &empty, &[&data_dir], "would found");
+        load("", &empty, &[&data_dir, "--join-through=127.0.0.1:1"]).unwrap();
+        std::fs::write(dir.path().join("identity"), "").unwrap();
+        let warnings = load("", &empty, &[&data_dir]).unwrap().warnings;
+        assert!(warnings[0].contains("KVORUM_FOLLOW is empty"), "{warnings:?}");
+        fails("", &empty, &[&data_dir, "--in-memory"], "would found");
+    }
+
+    #[test]
+    fn bare_number_keeps_its_meaning_and_gets_a_warning() {
+        let config = load(
+            "backup-keep = 7",
+            &[],
+            &["--quota-bytes=2048", "--key-bytes-max=8192"],
+        )
+        .unwrap();
+        assert_eq!(config.settings.serve.backup.keep, Duration::from_secs(7 * 3600));
+        let [keep, quota] = &config.warnings[..] else {
+            panic!("{:?}", config.warnings)
+        };
+        assert!(
+            keep.starts_with("backup-keep") && keep.contains("means hours"),
+            "{keep}"
+        );
+        assert!(
+            quota.starts_with("quota-bytes") && quota.contains("means bytes"),
+            "{quota}"
         );
     }
 

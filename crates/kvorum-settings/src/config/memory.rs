@@ -110,7 +110,7 @@ fn cgroup_limit(own: &str, root: &Path) -> Option<u64> {
 pub(super) fn budget(layers: &[Vec<Assignment>]) -> Option<u64> {
     let mut values = layers.iter().flatten().rev();
     let chosen = values.find(|assignment| assignment.key == "memory-budget")?;
-    parse_size(&chosen.value).ok()
+    parse_size(chosen.value.trim()).ok()
 }
 
 /// Scales the default sizes to `budget`. If `budget` is `None`, half of the `available` memory is used. Returns only

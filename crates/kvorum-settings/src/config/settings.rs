@@ -6,7 +6,9 @@ use std::str::FromStr;
 
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::password::parse_user;
-use kvorum_cli::units::{format_duration, format_size, parse_bool, parse_duration_in, parse_size};
+use kvorum_cli::units::{
+    bare_duration_warning, format_duration, format_size, parse_bool, parse_duration_in, parse_size,
+};
 use kvorum_options::Address;
 pub use kvorum_options::LogOutput;
 use kvorum_options::OnAuditFailure;
@@ -87,7 +89,23 @@ impl Setting {
             "standby-cert" => Some("follow-cert"),
             "standby-key" => Some("follow-key"),
             "standby-user" => Some("follow-user"),
-            "standby-quota-bytes" => Some("follow-quota-bytes"),
+            _ => None,
+        }
+    }
+
+    /// A warning if this valid value has no unit, and is easily misread.
+    pub(super) fn unit_warning(&self, value: &str) -> Option<String> {
+        match self.hint {
+            "DURATION|HOURS" => bare_duration_warning(value, "h"),
+            "DURATION|SECONDS" => bare_duration_warning(value, "s"),
+            "DURATION|MILLISECONDS" => bare_duration_warning(value, "ms"),
+            "SIZE" if self.key != "key-bytes-max" => {
+                (1..1 << 20).contains(&value.parse::<u64>().ok()?).then(|| {
+                    format!(
+                        "`{value}` has no unit and means bytes; write {value}B, or for example {value}MiB"
+                    )
+                })
+            }
             _ => None,
         }
     }
@@ -508,8 +526,8 @@ pub(super) static TABLE: &[Setting] = &[
     list!(
         "initial-cluster",
         "NAME=HOST:PORT,...",
-        "Names and peer addresses of the initial members, including this one; used only if the data directory is \
-         empty",
+        "Names and peer addresses of the initial members, including this one. Defines the cluster if the data \
+         directory is empty; keep it afterwards, because it still supplies addresses",
         serve.initial_cluster
     ),
     setting!(
@@ -975,8 +993,8 @@ pub(super) static TABLE: &[Setting] = &[
     duration!(
         h,
         "history",
-        "How long automatic compaction keeps old revisions (0: forever). All members use the value that was set on the \
-         cluster's first leader",
+        "How long automatic compaction keeps old revisions (0: forever). Counts when the cluster is founded or \
+         restored; `kvorum settings` changes it later",
         serve.history
     ),
     duration!(
@@ -1091,8 +1109,8 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     size!(
         "key-bytes-max",
-        "Maximum length of a key, at most 32000 bytes. All members use the value that was set on the cluster's first \
-         leader",
+        "Maximum length of a key, at most 32000 bytes. Counts when the cluster is founded or restored; `kvorum settings` \
+         raises it later",
         serve.key_bytes_max
     ),
     number!(
@@ -1117,7 +1135,8 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     size!(
         "range-bytes-max",
-        "Maximum total size of range responses in memory",
+        "Memory for all responses that are being read or sent; further reads wait. A sorted range must fit into it, \
+         others may be larger. The limits for watchers and for requests in progress follow from it",
         serve.range_bytes_max
     ),
     size!(
