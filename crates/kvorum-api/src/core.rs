@@ -4,6 +4,7 @@ pub mod access;
 pub mod delegation;
 mod entries;
 pub mod peers;
+mod settings;
 pub mod standby;
 
 use std::collections::BTreeMap;

@@ -92,7 +92,7 @@ impl Inspect {
     pub async fn undo(&self, request: v1::UndoRequest) -> Result<v1::UndoResponse, Error> {
         let call = Call::new("/kvorum.v1.Inspect/Undo", request).flag(self.undo_flag);
         let send = || async { answer(self.client.write_idempotent_call(&call).await?) };
-        self.at_a_capable_server(send).await
+        self.client.at_a_server_since("0.3.0", send).await
     }
 
     /// Like [`Client::txn`], for a transaction that gives one key an old value back: one comparison of its `mod_revision`, and one
@@ -128,16 +128,24 @@ impl Inspect {
         request: impl Message + 'static,
     ) -> Result<A, Error> {
         let call = Call::new(path, request).local(self.is_local).flag(self.undo_flag);
-        self.at_a_capable_server(|| self.client.read_call(&call)).await
+        self.client
+            .at_a_server_since("0.3.0", || self.client.read_call(&call))
+            .await
     }
+}
 
-    /// During an upgrade only some members have the service. The client moves to the next endpoint after `Unimplemented`.
-    async fn at_a_capable_server<A, F>(&self, send: impl Fn() -> F) -> Result<A, Error>
+impl Client {
+    /// During an upgrade only some members have a new service. The client moves to the next endpoint after `Unimplemented`.
+    pub(crate) async fn at_a_server_since<A, F>(
+        &self,
+        version: &str,
+        send: impl Fn() -> F,
+    ) -> Result<A, Error>
     where
         F: Future<Output = Result<A, Error>>,
     {
         let code = Code::Unimplemented;
-        for _ in 0..self.client.inner.endpoints.len() {
+        for _ in 0..self.inner.endpoints.len() {
             match send().await {
                 Err(Error::Rejected { code: found, message })
                     if found == code && !message.contains("peer port") => {}
@@ -145,9 +153,9 @@ impl Inspect {
             }
         }
         let message = format!(
-            "only etcd or an older version of kvorum answers at {}; this needs a member that runs kvorum 0.3.0 or \
+            "only etcd or an older version of kvorum answers at {}; this needs a member that runs kvorum {version} or \
              newer",
-            self.client.endpoints().join(", ")
+            self.endpoints().join(", ")
         );
         Err(Error::Rejected { code, message })
     }

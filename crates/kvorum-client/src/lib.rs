@@ -107,6 +107,7 @@ mod pages;
 mod queue;
 mod renewal;
 mod session;
+mod settings;
 mod shared;
 mod snapshot;
 mod txn;

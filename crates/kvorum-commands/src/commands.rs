@@ -37,6 +37,7 @@ pub mod restore;
 pub mod role;
 pub mod search;
 pub mod send;
+pub mod settings;
 pub mod snapshot;
 pub mod status;
 pub mod top;

@@ -21,6 +21,7 @@ const FILES: &[&str] = &[
     "kvorum/v1/follow.proto",
     "kvorum/v1/inspect.proto",
     "kvorum/v1/discovery.proto",
+    "kvorum/v1/settings.proto",
     "grpc/health/v1/health.proto",
 ];
 

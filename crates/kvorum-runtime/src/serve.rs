@@ -21,7 +21,7 @@ use crate::member::availability::{self, Availability};
 use crate::member::drain;
 use crate::member::node_options::drawn;
 use crate::member::{BuildRoutes, Member};
-use crate::threads::{compactor, standby};
+use crate::threads::{compactor, settings_log, standby};
 
 /// How long a stopping leader waits for another member to take over leadership.
 const HANDOVER: Duration = Duration::from_secs(2);
@@ -100,6 +100,7 @@ pub fn run_member(
     let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
     let core = member.core(&options, jwt);
     let server = member.open_client_port(&core, clients, workers, make_routes)?;
+    runtime.spawn(settings_log::run(core.clone()));
     if let Some(policy) = options.etcd.compaction {
         runtime.spawn(compactor::run(core, policy));
     }

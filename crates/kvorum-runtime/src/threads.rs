@@ -13,5 +13,6 @@ pub(crate) mod permissions;
 pub(crate) mod rebuild;
 pub(crate) mod replica;
 pub(crate) mod scrub;
+pub(crate) mod settings_log;
 pub(crate) mod standby;
 pub(crate) mod upgrade_log;

@@ -27,6 +27,7 @@ mod range_encoding;
 mod range_stream;
 mod relay;
 mod released;
+mod settings;
 mod snapshot;
 pub mod table;
 mod upgrade;

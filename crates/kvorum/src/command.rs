@@ -73,6 +73,7 @@ commands! {
         Status(status::StatusArgs) => status::run,
         Member(member::MemberArgs) => member::run,
         Cluster(cluster::ClusterArgs) => cluster::run,
+        Settings(settings::SettingsArgs) => settings::run,
         Upgrade(upgrade::UpgradeArgs) => upgrade::run,
         Backup(backup::BackupArgs) => backup::run,
         Snapshot(snapshot::SnapshotArgs) => snapshot::run,

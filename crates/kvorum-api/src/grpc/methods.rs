@@ -115,6 +115,7 @@ const LOCK: &str = "v3lockpb.Lock";
 const ELECTION: &str = "v3electionpb.Election";
 const KVORUM: &str = "kvorum.v1.Kvorum";
 const UPGRADE: &str = "kvorum.v1.Upgrade";
+const SETTINGS: &str = "kvorum.v1.Settings";
 const FOLLOW: &str = "kvorum.v1.Follow";
 const DISCOVERY: &str = "kvorum.v1.Discovery";
 const INSPECT: &str = "kvorum.v1.Inspect";
@@ -204,6 +205,9 @@ pub static METHODS: &[MethodInfo] = &[
     read(UPGRADE, "Status", User),
     write(UPGRADE, "Hold", Admin),
     write(UPGRADE, "Finish", Admin),
+
+    read(SETTINGS, "Get", User),
+    write(SETTINGS, "Set", Admin),
 
     read(FOLLOW, "Status", User),
     write(FOLLOW, "Promote", Admin),

@@ -54,6 +54,7 @@ mod replacement;
 mod restarts;
 mod restore;
 mod rust_client;
+mod settings;
 mod sick;
 mod stop;
 mod strangers;

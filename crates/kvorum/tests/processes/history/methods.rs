@@ -116,6 +116,7 @@ const WITHOUT_KEYS: &[(&str, &str, &str)] = &[
         "kvorum.v1.Upgrade",
         "Status Hold Finish",
     ),
+    ("administers the cluster", "kvorum.v1.Settings", "Get Set"),
     ("administers the cluster", "kvorum.v1.Follow", "Status Promote"),
     ("administers the cluster", "kvorum.v1.Discovery", "Found Resize"),
     (

@@ -1,0 +1,25 @@
+//! The settings that all members of a cluster share. Members of version 0.3.0 and older do not have these methods.
+
+use crate::proto::v1::{GetSettingsRequest, SetSettingsRequest, SettingsResponse};
+use crate::{Client, Error};
+
+impl Client {
+    /// The length of the history, and the limit on keys.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn settings(&self) -> Result<SettingsResponse, Error> {
+        let send = || self.read("/kvorum.v1.Settings/Get", GetSettingsRequest {});
+        self.at_a_server_since("0.4.0", send).await
+    }
+
+    /// Changes the values that the request has.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] for a lower limit on keys, for a shorter history without `shortens_history_ms`, and while an upgrade is
+    /// not finished. The call may be repeated.
+    pub async fn set_settings(&self, request: SetSettingsRequest) -> Result<SettingsResponse, Error> {
+        let send = || self.admin("/kvorum.v1.Settings/Set", request);
+        self.at_a_server_since("0.4.0", send).await
+    }
+}

@@ -1,0 +1,250 @@
+//! `settings`: shows and changes what all members of a cluster share.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use kvorum_cli::failure::Failure;
+use kvorum_cli::help::example;
+use kvorum_cli::units::{bare_duration_warning, format_duration, format_size, parse_duration_in, parse_size};
+use kvorum_client::proto::v1::moment_request::Moment;
+use kvorum_client::proto::v1::{MomentRequest, SetSettingsRequest, SettingsResponse, SharedSettings};
+use kvorum_client::{Client, Code, Error};
+use serde_json::json;
+
+use crate::inspect::{guard, words};
+use crate::patience::{Patience, Setback};
+use crate::table::aligned_left_from;
+use crate::{ClientArgs, Output, TIMEOUT, run_client};
+
+/// An upgrade may take a day to finish.
+const UPGRADE_POLL: Duration = Duration::from_secs(2);
+
+/// Show or change the settings that all members share
+#[derive(Args)]
+#[command(before_help = example(&["kvorum settings", "kvorum settings set history 7d"]))]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct SettingsArgs {
+    #[command(subcommand)]
+    action: Option<Action>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Change a setting while the cluster runs
+    Set(SetArgs),
+}
+
+#[derive(Args)]
+#[command(mut_arg("wait", |wait| {
+    wait.hide_default_value(true).help("How long to wait for the cluster, and for the end of an upgrade")
+}))]
+struct SetArgs {
+    /// The setting
+    name: Name,
+    /// Its new value, such as 7d or 16KiB
+    value: String,
+    /// Shorten the history without asking
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    patience: Option<Patience>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Name {
+    /// How long old revisions are kept; 0: for ever
+    History,
+    /// Maximum length of a key; can only be raised, up to 32000 bytes
+    KeyBytesMax,
+}
+
+/// Runs `settings`.
+///
+/// # Errors
+/// The value is invalid or refused, or the user does not confirm a shorter history.
+pub fn run(args: SettingsArgs) -> Result<(), Failure> {
+    match args.action {
+        None => run_client(args.client.clone(), async {
+            print(&args.client, &args.client.client(TIMEOUT)?.settings().await?)
+        }),
+        Some(Action::Set(args)) => run_client(args.client.clone(), set(args)),
+    }
+}
+
+async fn set(args: SetArgs) -> Result<(), Failure> {
+    let wanted = parse(args.name, &args.value).map_err(Failure::usage)?;
+    let client = args.client.client(TIMEOUT)?;
+    let current = attempt(args.patience, async || {
+        let current = changeable(&client, wanted).await;
+        if args.patience.is_some() && matches!(current, Err(Setback::Waits(_))) {
+            tokio::time::sleep(UPGRADE_POLL).await;
+        }
+        current
+    })
+    .await?;
+    let mut request = SetSettingsRequest {
+        settings: Some(wanted),
+        shortens_history_ms: None,
+    };
+    let current_ms = current.history_ms();
+    if let Some(ms) = wanted
+        .history_ms
+        .filter(|ms| *ms != 0 && (current_ms == 0 || *ms < current_ms))
+    {
+        confirm_shorter(&client, current_ms, ms, args.yes).await?;
+        request.shortens_history_ms = Some(current_ms);
+    }
+    let after = attempt(args.patience, async || Ok(client.set_settings(request).await?)).await?;
+    print(&args.client, &after)
+}
+
+fn parse(name: Name, value: &str) -> Result<SharedSettings, String> {
+    let mut settings = SharedSettings::default();
+    let value = value.trim();
+    match name {
+        Name::History => {
+            // As for the flag --history.
+            let history = parse_duration_in(value, "h")?;
+            if let Some(warning) = bare_duration_warning(value, "h") {
+                eprintln!("warning: {warning}");
+            }
+            // Rounded up, because 0 means for ever.
+            settings.history_ms = Some(u64::try_from(history.as_micros().div_ceil(1000)).unwrap_or(u64::MAX));
+        }
+        Name::KeyBytesMax => settings.key_bytes_max = Some(parse_size(value)?),
+    }
+    Ok(settings)
+}
+
+/// Makes one attempt, or with `--wait` as many as it takes.
+async fn attempt<T>(
+    patience: Option<Patience>,
+    mut attempt: impl AsyncFnMut() -> Result<T, Setback>,
+) -> Result<T, Failure> {
+    match patience {
+        Some(patience) => patience.repeat(attempt).await,
+        None => attempt().await.map_err(|setback| match setback {
+            Setback::Waits(why) => Failure::error(why),
+            Setback::Failed(error) => error.into(),
+        }),
+    }
+}
+
+/// The current settings, unless an upgrade keeps them from becoming the `wanted` ones.
+async fn changeable(client: &Client, wanted: SharedSettings) -> Result<SharedSettings, Setback> {
+    let response = match client.settings().await {
+        Err(Error::Rejected {
+            code: Code::Unimplemented,
+            message,
+        }) => return Err(Setback::Waits(message)),
+        answer => answer?,
+    };
+    let current = response.settings.unwrap_or_default();
+    let after = SharedSettings {
+        history_ms: wanted.history_ms.or(current.history_ms),
+        key_bytes_max: wanted.key_bytes_max.or(current.key_bytes_max),
+    };
+    if response.is_upgrading && after != current {
+        let why = "cannot change settings while an upgrade is not finished; see `kvorum upgrade status`";
+        return Err(Setback::Waits(why.to_owned()));
+    }
+    Ok(current)
+}
+
+/// Says what a shorter history discards, and fails unless the user accepts that.
+async fn confirm_shorter(client: &Client, from_ms: u64, to_ms: u64, yes: bool) -> Result<(), Failure> {
+    let moment = Some(Moment::AgoMs(to_ms));
+    let loss = match client.inspect().moment(MomentRequest { moment }).await {
+        Ok(kept) if kept.revision > kept.oldest_revision => format!(
+            "This discards {} before {}: they can no longer be read, watched or undone.",
+            words::count((kept.revision - kept.oldest_revision) as u64, "revision"),
+            words::moment(&kept)
+        ),
+        // Revisions from an older version or from etcd have no time.
+        Ok(_)
+        | Err(Error::Rejected {
+            code: Code::OutOfRange,
+            ..
+        }) => "No revision is known to be that old yet. Older ones can no longer be read, watched or undone."
+            .to_owned(),
+        Err(error) => return Err(error.into()),
+    };
+    eprintln!(
+        "The history shrinks from {} to {}. {loss}",
+        history(from_ms),
+        history(to_ms)
+    );
+    if yes {
+        Ok(())
+    } else if !guard::can_ask() {
+        Err(Failure::usage(
+            "the history was not shortened, because there is no terminal to ask on; add --yes",
+        ))
+    } else if guard::ask("Shorten the history?").await? {
+        Ok(())
+    } else {
+        Err(Failure::error("cancelled; nothing was changed"))
+    }
+}
+
+fn history(ms: u64) -> String {
+    match ms {
+        0 => "0 (for ever)".to_owned(),
+        ms => format_duration(Duration::from_millis(ms)),
+    }
+}
+
+fn print(args: &ClientArgs, response: &SettingsResponse) -> Result<(), Failure> {
+    let settings = response.settings.unwrap_or_default();
+    let mut out = Output::start();
+    if args.json() {
+        out.json(&json!({
+            "history_ms": settings.history_ms(),
+            "key_bytes_max": settings.key_bytes_max(),
+            "notes": notes(response),
+        }))?;
+        return out.end();
+    }
+    let rows = [
+        ["NAME".to_owned(), "VALUE".to_owned()],
+        ["history".to_owned(), history(settings.history_ms())],
+        ["key-bytes-max".to_owned(), format_size(settings.key_bytes_max())],
+    ];
+    out.line(aligned_left_from(0, &rows.map(Vec::from)).trim_end().as_bytes())?;
+    for note in notes(response) {
+        out.line(note.as_bytes())?;
+    }
+    out.end()
+}
+
+/// Where the values do not count, or differ from those of the member that has answered.
+fn notes(response: &SettingsResponse) -> Vec<String> {
+    let (member, ignored) = (&response.member, response.ignored.unwrap_or_default());
+    let own = [
+        ignored.history_ms.map(|ms| format!("history {}", history(ms))),
+        ignored
+            .key_bytes_max
+            .map(|bytes| format!("key-bytes-max {}", format_size(bytes))),
+    ];
+    let mut notes: Vec<String> = (own.into_iter().flatten())
+        .map(|own| format!("Member {member} was started with {own}, which has no effect."))
+        .collect();
+    if response.compacts_as_etcd {
+        notes.push(format!(
+            "Member {member} has etcd's flags. While such a member leads, --auto-compaction-retention counts instead of history."
+        ));
+    }
+    if response.is_standby {
+        notes.push("The cluster is a standby. Until it is promoted, it compacts when etcd does.".to_owned());
+    }
+    if response.is_upgrading {
+        notes.push(
+            "Settings cannot change until the upgrade is finished: see `kvorum upgrade status`.".to_owned(),
+        );
+    }
+    notes
+}

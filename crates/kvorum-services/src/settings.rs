@@ -1,0 +1,153 @@
+//! The service `kvorum.v1.Settings`: shows and changes what all members share.
+//!
+//! Two changes may pass their checks at the same time. The later entry then sets a history that is no shorter than the one its
+//! caller has seen or accepted, and the state machine keeps the higher limit on keys.
+
+use kvorum_api::audit::Subject;
+use kvorum_api::core::Core;
+use kvorum_api::grpc::service::Service;
+use kvorum_api::rpc;
+use kvorum_model::limits::KEY_BYTES_CEILING;
+use kvorum_model::{Command, Setting};
+use kvorum_mvcc::{FEATURE_LEVEL, Settings};
+use kvorum_node::Upgrade;
+use kvorum_proto::kvorum::v1::{GetSettingsRequest, SetSettingsRequest, SettingsResponse, SharedSettings};
+use kvorum_proto::{Outcome, refused};
+use tonic::{Request, Status};
+
+use crate::Context;
+
+pub(crate) fn service(core: Core) -> Service<Core> {
+    Service::new("kvorum.v1.Settings", core)
+        .unary("Get", |core, request| {
+            Box::pin(core.counted(rpc!("Settings/Get"), get(core, request)))
+        })
+        .unary("Set", |core, request| {
+            Box::pin(core.counted(rpc!("Settings/Set"), set(core, request)))
+        })
+}
+
+async fn get(core: &Core, request: Request<GetSettingsRequest>) -> Result<SettingsResponse, Status> {
+    let context = Context::of(&request, &core.handle)?;
+    core.require_token(&context, Subject::Nothing)?;
+    core.require_user(&context).await?;
+    core.barrier(&context).await?;
+    Ok(response(core))
+}
+
+async fn set(core: &Core, request: Request<SetSettingsRequest>) -> Result<SettingsResponse, Status> {
+    let context = Context::of(&request, &core.handle)?;
+    let changes = check(core, &context, request.get_ref()).await;
+    for change in changes.map_err(|status| Outcome::NotApplied.mark(status))? {
+        let applied = core
+            .write(&context, Command::ClusterSetting(change.clone()))
+            .await?;
+        applied.result.map_err(|error| refused(&error))?;
+        tracing::info!(?change, "changed a setting of the cluster");
+    }
+    Ok(response(core))
+}
+
+async fn check(core: &Core, context: &Context, request: &SetSettingsRequest) -> Result<Vec<Setting>, Status> {
+    core.require_token(context, Subject::Nothing)?;
+    core.require_admin(context, Subject::Nothing).await?;
+    core.barrier(context).await?;
+    let changes = changes(core.handle.state().cluster().settings, request)?;
+    // An older version could not take the change back.
+    if !changes.is_empty() && is_upgrading(core) {
+        return Err(Status::failed_precondition(
+            "kvorum: cannot change settings while an upgrade is not finished; see `kvorum upgrade status`",
+        ));
+    }
+    Ok(changes)
+}
+
+/// The entries that lead from the `current` settings to those of the request.
+fn changes(current: Settings, request: &SetSettingsRequest) -> Result<Vec<Setting>, Status> {
+    let wanted = request.settings.unwrap_or_default();
+    let mut changes = Vec::new();
+    if let Some(bytes) = wanted
+        .key_bytes_max
+        .filter(|bytes| *bytes != current.key_bytes_max)
+    {
+        if bytes > KEY_BYTES_CEILING as u64 {
+            return Err(Status::invalid_argument(format!(
+                "kvorum: cannot raise key-bytes-max to {bytes} bytes: the most is {KEY_BYTES_CEILING}"
+            )));
+        }
+        if bytes < current.key_bytes_max {
+            return Err(Status::failed_precondition(format!(
+                "kvorum: cannot lower key-bytes-max from {} to {bytes} bytes: longer keys may exist, so it can only be raised",
+                current.key_bytes_max
+            )));
+        }
+        changes.push(Setting::KeyBytesMax(bytes));
+    }
+    if let Some(ms) = wanted.history_ms.filter(|ms| *ms != current.history_ms) {
+        let shortens = ms != 0 && (current.history_ms == 0 || ms < current.history_ms);
+        if shortens && request.shortens_history_ms != Some(current.history_ms) {
+            return Err(Status::failed_precondition(format!(
+                "kvorum: cannot shorten the history: the request does not confirm the current value of {} ms, which may have \
+                 just changed; check `kvorum settings`, and try again",
+                current.history_ms
+            )));
+        }
+        changes.push(Setting::HistoryMs(ms));
+    }
+    Ok(changes)
+}
+
+fn is_upgrading(core: &Core) -> bool {
+    let (configuration, cluster) = core.membership();
+    let upgrade = Upgrade::new(&cluster, &configuration);
+    // This member may not have published its version yet.
+    upgrade.level < upgrade.target.max(FEATURE_LEVEL)
+}
+
+fn response(core: &Core) -> SettingsResponse {
+    let settings = core.handle.state().cluster().settings;
+    SettingsResponse {
+        settings: Some(SharedSettings {
+            history_ms: Some(settings.history_ms),
+            key_bytes_max: Some(settings.key_bytes_max),
+        }),
+        member: core.handle.identity().name.clone(),
+        ignored: Some(core.ignored_settings(&settings)),
+        compacts_as_etcd: core.options.etcd.compaction.is_some(),
+        is_standby: core.handle.state().is_following(),
+        is_upgrading: is_upgrading(core),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_accepted(current_ms: u64, wanted_ms: u64, shortens_history_ms: Option<u64>) -> bool {
+        let current = Settings {
+            history_ms: current_ms,
+            ..Settings::default()
+        };
+        let settings = Some(SharedSettings {
+            history_ms: Some(wanted_ms),
+            key_bytes_max: None,
+        });
+        changes(
+            current,
+            &SetSettingsRequest {
+                settings,
+                shortens_history_ms,
+            },
+        )
+        .is_ok()
+    }
+
+    #[test]
+    fn shorter_history_needs_consent_to_the_current_value() {
+        assert!(is_accepted(10, 20, None) && is_accepted(10, 0, None));
+        assert!(!is_accepted(10, 5, None) && !is_accepted(0, 5, None));
+        assert!(is_accepted(10, 5, Some(10)) && is_accepted(0, 5, Some(0)));
+        assert!(!is_accepted(20, 5, Some(10)), "another operator has raised it");
+        assert!(is_accepted(5, 5, Some(10)), "the request is repeated");
+    }
+}
