@@ -124,6 +124,9 @@ settings:
   log-format: json
   # A stopping member serves until the Service has taken it off its list.
   stop-delay: 5s
+# history and key-bytes-max, if set above, are also applied to a running cluster. A shorter history discards
+# revisions, and needs true here.
+allowShorterHistory: false
 
 service:
   type: ClusterIP
@@ -219,7 +222,7 @@ securityContext:
   capabilities:
     drop: [ALL]
 
-# The pods that found the cluster, change its size and apply the users.
+# The pods that found the cluster, change its size, and apply users and settings.
 jobs:
   # Time limit of a change of size or users in Helm's hooks. Keep it below Helm's --timeout.
   wait: 4m

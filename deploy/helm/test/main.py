@@ -14,6 +14,7 @@ import accidents
 import lives
 import rendering
 import settings
+import shared_settings
 import syncs
 import upgrades
 from common import crashes, expect, run
@@ -24,7 +25,7 @@ from release import Release
 
 SCENARIOS: dict[str, Callable[[Release], None]] = {
     scenario.__name__.replace("_", "-"): scenario
-    for scenario in (*lives.SCENARIOS, *accidents.SCENARIOS, *syncs.SCENARIOS, kubeadm)
+    for scenario in (*lives.SCENARIOS, *accidents.SCENARIOS, *syncs.SCENARIOS, *shared_settings.SCENARIOS, kubeadm)
 }
 # Tests in which no pod runs.
 CHECKS: dict[str, Callable[[Api], None]] = {

@@ -118,6 +118,7 @@ BALANCER = {"type": "LoadBalancer"}
 WARNED: list[tuple[Json, list[str]]] = [
     ({}, ["Set newCluster=false", "another peer authority"]),
     (SYNCED | {"storage": {"whenScaled": "Delete"}, "clusterSize": 1}, ["more pods", "whenScaled=Delete is ignored"]),
+    (SYNCED | {"allowShorterHistory": True}, ["allowShorterHistory is true"]),
     (SYNCED | {"service": BALANCER}, ["LoadBalancer is open"]),
     (SYNCED | {"service": BALANCER | {"loadBalancerSourceRanges": ["0.0.0.0/0"]}}, ["LoadBalancer is open"]),
     (SYNCED | {"service": BALANCER, "auth": ROOT_USER}, ["LoadBalancer has no TLS"]),
@@ -129,6 +130,7 @@ WARNED: list[tuple[Json, list[str]]] = [
 EVERYWHERE: Json = PEER | {
     "auth": ROOT_USER | USERS,
     "backup": {"to": "s3://backups/new"},
+    "settings": {"history": 0, "key-bytes-max": "8Ki"},
     "nameOverride": "config",
     "commonLabels": {"team": "a", "app.kubernetes.io/component": "member"},
     "podLabels": {"mesh": "off"},
@@ -200,7 +202,8 @@ def _check_values_for_all_pods(api: Api) -> None:
         spec: Json = item.get("spec", {})
         if pod := spec.get("jobTemplate", item).get("spec", {}).get("template"):
             pods[name.removeprefix("all-config")] = pod
-    expect(set(pods) == {"", "-found-1", "-resize", "-sync", "-users", "-verify"}, f"the pods are {list(pods)}")
+    suffixes = {"", "-found-1", "-resize", "-settings", "-sync", "-users", "-verify"}
+    expect(set(pods) == suffixes, f"the pods are {list(pods)}")
     for suffix, pod in pods.items():
         labels, spec = pod["metadata"]["labels"], pod["spec"]
         wanted = {"team": "a", "mesh": "off", "app.kubernetes.io/name": "config"}

@@ -112,6 +112,15 @@ of members to call.
 {{ include "kvorum.jobContainer" (dict "root" . "name" "resize" "args" $args) }}
 {{- end }}
 
+{{/* A Deployment needs a process that stays, and the image has no `sleep`. This one knows no member and no password. */}}
+{{- define "kvorum.idleContainer" -}}
+- name: idle
+  {{- include "kvorum.container" . | nindent 2 }}
+  args: [ui, --listen=127.0.0.1:3000, --read-only]
+  resources:
+    {{- toYaml .Values.jobs.resources | nindent 4 }}
+{{- end }}
+
 {{- define "kvorum.clientTlsVolume" -}}
 {{- with include "kvorum.clientSecret" . }}
 - name: client-tls

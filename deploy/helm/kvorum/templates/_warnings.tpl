@@ -16,6 +16,10 @@ There are more pods than members. The others stay unready and hold up updates: l
 storage.persistent is false. The data is lost when a majority of the pods is replaced or removed at the same time.
 {{- end }}
 
+{{- if .Values.allowShorterHistory }}
+allowShorterHistory is true. Set it to false when the history is shortened: until then, a lower settings.history discards revisions.
+{{- end }}
+
 {{- if $offline }}
 {{- if include "kvorum.founds" . }}
 This render may found a cluster. Set newCluster=false after the first sync.

@@ -29,12 +29,7 @@ spec:
         {{- end }}
         {{- include "kvorum.resizeContainer" . | nindent 8 }}
       containers:
-        # A Deployment needs a process that stays, and the image has no `sleep`. This one knows no member and no password.
-        - name: idle
-          {{- include "kvorum.container" . | nindent 10 }}
-          args: [ui, --listen=127.0.0.1:3000, --read-only]
-          resources:
-            {{- toYaml .Values.jobs.resources | nindent 12 }}
+        {{- include "kvorum.idleContainer" . | nindent 8 }}
       volumes:
         {{- include "kvorum.usersVolume" . | indent 8 }}
         {{- include "kvorum.clientTlsVolume" . | indent 8 }}
