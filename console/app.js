@@ -1,6 +1,7 @@
 // The frame of the page: navigation, the state of the cluster, the current view, and dialogs.
 
 import { hasNoLeader, needsLogin, summary } from "./api/cluster.js";
+import { isStatusToken } from "./api/member.js";
 import { startPolling } from "./api/poll.js";
 import { logOut } from "./api/session.js";
 import { changeSettings, isReadOnly, refreshes, state, update, updates } from "./api/state.js";
@@ -74,10 +75,13 @@ function Body({ View }) {
     return state.configError ? empty("bad", "Cannot read the list of members", "The page keeps trying.") : skeleton();
   if (!View) return empty("search", "There is no such page", html`<a href="#/">Go to the overview</a>`);
   if (needsLogin() && !state.wasOpen) return html`<div class="card welcome"><h2>Log in</h2><${Login} /></div>`;
+  const limit = isStatusToken(state.session?.token)
+    ? "Until then, your login shows the state of the members, but no keys."
+    : "This page shows one member's own data, which may be out of date.";
   return html`
     ${hasNoLeader() && View !== Raft &&
       notice("bad", html`<strong>The cluster has no leader.</strong> Writes fail until a majority of the members
-      ${" "}can reach each other. This page shows one member's own data, which may be out of date.`)}
+      ${" "}can reach each other. ${limit}`)}
     <${View} key=${state.epoch} params=${currentRoute().params} />`;
 }
 

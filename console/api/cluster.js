@@ -16,6 +16,8 @@ import { endpoints, state } from "./state.js";
  * @property {import("./state.js").Probe | undefined} probe
  */
 
+const addressOf = (url = "") => url.replace(/^\w+:\/\//, "");
+
 /** @param {string} id */
 export const nameOf = (id) => state.checkup?.members.find(({ member }) => member.id === id)?.member.name ?? "";
 
@@ -60,13 +62,16 @@ export function noteBalancer(base, answered) {
 }
 
 /**
- * A balancer's address belongs to no member. The member that is listed with it is shown as the others report it.
+ * A balancer's address belongs to no member. The member that is listed with it is called at its own URL, like the
+ * others. Where the page cannot do that, it is shown as they report it.
  * @param {import("./member.js").Endpoint} endpoint
  */
 function withoutBalancer(endpoint) {
   if (state.settings.members || !state.balanced.has(endpoint.base)) return endpoint;
-  const url = state.checkup?.members.find(({ member }) => member.name === endpoint.name)?.member.client_urls[0];
-  return { name: endpoint.name, address: url?.replace(/^\w+:\/\//, "") ?? "", base: null };
+  const ownUrl = state.config?.own_url;
+  const reported = state.checkup?.members.find(({ member }) => member.name === endpoint.name)?.member.client_urls[0];
+  const isCallable = ownUrl && ownUrl !== location.origin && state.session?.token !== "";
+  return { name: endpoint.name, address: addressOf(ownUrl || reported), base: isCallable ? ownUrl : null };
 }
 
 /**
@@ -88,7 +93,7 @@ export function members() {
   const called = endpoints().map(withoutBalancer).map(describe);
   const others = (state.settings.members ? [] : (state.checkup?.members ?? []))
     .filter(({ member }) => !called.some(({ name }) => name === member.name))
-    .map(({ member }) => describe({ name: member.name, address: member.client_urls[0] ?? "", base: null }));
+    .map(({ member }) => describe({ name: member.name, address: addressOf(member.client_urls[0]), base: null }));
   return [...called, ...others];
 }
 

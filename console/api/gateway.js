@@ -1,7 +1,7 @@
 // Calls to the JSON gateway of whichever member can answer them.
 
 import { hasNoLeader, leadership, members } from "./cluster.js";
-import { CallError, call } from "./member.js";
+import { CallError, call, failureOf, isStatusToken } from "./member.js";
 import { decode } from "./messages.js";
 import { endpoints, isReadOnly, state, update } from "./state.js";
 
@@ -118,13 +118,25 @@ export async function read(path, json, shape, signal, metadata) {
 
 /**
  * Exchanges a password for a token. The call does not carry the old token, which members may reject.
+ * If no member has a leader, the token is good only for the state of the members.
  *
  * @param {string} name
  * @param {string} password
  */
 export async function authenticate(name, password) {
-  const answer = await callAny("auth/authenticate", { json: { name, password }, headers: DEADLINE, session: null });
-  return String(answer.token);
+  const path = "auth/authenticate";
+  const plain = { json: { name, password }, headers: DEADLINE, session: null };
+  const options = { ...plain, headers: { ...DEADLINE, "Grpc-Metadata-Kvorum-Status-Login": "true" } };
+  const first = await callAny(path, options).catch((error) => {
+    // Members of 0.3.0 do not let other members' pages send that header.
+    if (failureOf(error) !== "unreachable") throw error;
+    return callAny(path, plain);
+  });
+  const running = candidates().filter((base) => state.probes.get(base)?.error?.failure !== "unreachable");
+  if (!isStatusToken(first.token) || running.length < 2) return String(first.token);
+  // That member may only be cut off from the others.
+  const answers = await Promise.all(running.map((base) => callOne(base, path, options).catch(() => first)));
+  return String((answers.find(({ token }) => !isStatusToken(token)) ?? first).token);
 }
 
 /**

@@ -1,7 +1,7 @@
 // One member as the page calls it: the HTTP request, the meaning of its failures, and the REST routes.
 
 /**
- * @typedef {{ user: string, token: string }} Session a user who is logged in
+ * @typedef {{ user: string, token: string }} Session a user who is logged in; the user of a certificate has no token
  * @typedef {{ name: string, address: string, base: string }} Endpoint a member, and the prefix of its URLs
  * @typedef {Awaited<ReturnType<typeof probe>>} Metrics
  * @typedef {"unreachable" | "unavailable" | "login" | "denied" | "unsupported" | "missing" | "cancelled" |
@@ -20,6 +20,11 @@
 const PROBE_TIMEOUT = 2000;
 /** How long other calls may take, in ms. The member gives up earlier and says why. */
 const CALL_TIMEOUT = 10000;
+/** What a member without a leader shows to a user whose login it has checked alone. */
+const STATUS_PATHS = ["/status", "/raft/info", "/version", "/v3/kvorum/checkup"];
+
+/** @param {string} [token] */
+export const isStatusToken = (token) => Boolean(token?.startsWith("status:"));
 
 export class CallError extends Error {
   /**
@@ -52,7 +57,11 @@ function refusal({ status, headers }, message, { session, isWrite = false }) {
     return new CallError("denied", `${session?.user || "this user"} has no permission for this`);
   }
   if (message.includes("pages of other origins cannot write")) {
-    return new CallError("refused", `the members do not know this address: start them with --cors ${location.origin}`);
+    const advice = `start them with --cors ${location.origin}, or offer this page with HTTPS`;
+    return new CallError("refused", `the members do not know this address: ${advice}`);
+  }
+  if (message.includes("start `kvorum ui` with --cors")) {
+    return new CallError("refused", `this address is unknown: start kvorum ui with --cors ${location.origin}`);
   }
   const outcome = headers.get("kvorum-outcome");
   const isUncertain = isWrite && (outcome ? outcome === "unknown" : status >= 500);
@@ -81,6 +90,21 @@ function urlOf(base, path) {
 }
 
 /**
+ * The headers that name the user. Members of every release know those for a token.
+ *
+ * @param {Session} session
+ * @param {string} base
+ * @param {string} path
+ * @returns {Record<string, string>}
+ */
+function credentials({ token }, base, path) {
+  if (base.includes("://")) return token ? { Authorization: `Bearer ${token}` } : {};
+  if (!token) return { "Kvorum-Certificate-User": "true" };
+  // A proxy in front of the page may need `Authorization` for a login of its own.
+  return { [path.startsWith("/v3/") ? "Grpc-Metadata-Token" : "Token"]: token };
+}
+
+/**
  * Calls the member at `base` and returns its JSON. Rejects with a `CallError`.
  *
  * @param {string} base
@@ -90,8 +114,10 @@ function urlOf(base, path) {
  */
 export async function call(base, path, options) {
   const { json, session, timeout = CALL_TIMEOUT, controller = new AbortController() } = options;
-  const headers = { ...options.headers };
-  if (session) headers.Authorization = `Bearer ${session.token}`;
+  if (isStatusToken(session?.token) && !STATUS_PATHS.includes(path)) {
+    throw new CallError("unavailable", "without a leader, a login shows only the state of the members");
+  }
+  const headers = { ...options.headers, ...(session && credentials(session, base, path)) };
   if (json) headers["Content-Type"] = "application/json";
   const method = options.method ?? (json ? "POST" : "GET");
   const timer = setTimeout(() => controller.abort("late"), timeout);

@@ -6,6 +6,7 @@ import { abandonReads, read } from "./gateway.js";
 import { CallError, call, failureOf, messageOf, probe } from "./member.js";
 import { Checkup, decode } from "./messages.js";
 import { ALL_KEYS, writableBy } from "./rights.js";
+import { useCertificate } from "./session.js";
 import { endpoints, refreshes, state, update } from "./state.js";
 import { record, samplesWantedAfter } from "./timeline.js";
 
@@ -49,17 +50,22 @@ async function readConfig() {
     // `kvorum ui` lists fewer members while its endpoint is down, just when the others are needed.
     if (known && config.members.length < Math.min(known.members.length, state.checkup?.members.length ?? 0)) return;
     update({ config, configError: "" });
-    if (!known) refreshes.send("now");
+    if (known) return;
+    if (!state.session && !state.settings.members) useCertificate();
+    refreshes.send("now");
   } catch (error) {
     if (!known) update({ configError: messageOf(error) });
   }
 }
 
 /** @param {string} name */
-const isListed = (name) => endpoints().some((endpoint) => endpoint.name === name);
+const isListed = (name) => state.config?.members.some((endpoint) => endpoint.name === name);
 
 function isConfigOutdated() {
-  if (!state.checkup || state.settings.members || Date.now() - configReadAt < CONFIG_EVERY) return false;
+  if (state.settings.members || Date.now() - configReadAt < CONFIG_EVERY) return false;
+  // Authentication may have been enabled since, so that a certificate now names a user.
+  if (needsLogin()) return true;
+  if (!state.checkup) return false;
   return members().some(({ name, base, report }) => !report || (base === null && !isListed(name)));
 }
 
@@ -140,7 +146,9 @@ export async function readDemo() {
 function poll() {
   if (!state.config || isConfigOutdated()) alone("config", readConfig);
   if (!state.config) return;
-  for (const { base } of endpoints()) alone(`probe ${base}`, (isCurrent) => probeMember(base, isCurrent));
+  for (const { base } of [...endpoints(), ...members()]) {
+    if (base !== null) alone(`probe ${base}`, (isCurrent) => probeMember(base, isCurrent));
+  }
   if (state.config.demo) alone("demo", readDemo);
   if (needsLogin()) return;
   alone(`checkup ${state.view}`, checkUp);

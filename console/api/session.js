@@ -2,7 +2,7 @@
 
 import { keptLogin } from "../lib/storage.js";
 import { authenticate } from "./gateway.js";
-import { messageOf } from "./member.js";
+import { failureOf, messageOf } from "./member.js";
 import { forgetTimeline } from "./timeline.js";
 import { changeSettings, refreshes, state, update } from "./state.js";
 
@@ -11,7 +11,8 @@ import { changeSettings, refreshes, state, update } from "./state.js";
  * @param {boolean} isSameUser views, and with them an unsaved edit, stay
  */
 function become(session, isSameUser) {
-  keptLogin.write({ session });
+  // After a reload, the page learns anew whether it has a certificate.
+  keptLogin.write({ session: session?.token ? session : null });
   if (!isSameUser) forgetTimeline();
   const forgotten = isSameUser
     ? {}
@@ -21,6 +22,12 @@ function become(session, isSameUser) {
 }
 
 export const logOut = () => become(null, false);
+
+/** Continues as the user of the client certificate that the browser or `kvorum ui` presents, if there is one. */
+export function useCertificate() {
+  const user = state.config?.certificate_user;
+  if (user) become({ user, token: "" }, !state.session || state.session.user === user);
+}
 
 /**
  * @param {string} name
@@ -32,6 +39,9 @@ export async function logIn(name, password) {
     become({ user: name, token }, !state.session || state.session.user === name);
   } catch (error) {
     if (messageOf(error).includes("authentication is not enabled")) return become(null, true);
+    if (failureOf(error) === "unavailable") {
+      throw new Error(`${messageOf(error)}; check that a majority of the members run`, { cause: error });
+    }
     throw messageOf(error).includes("authentication failed") ? new Error("wrong user or password") : error;
   }
 }

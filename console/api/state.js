@@ -5,6 +5,12 @@ import { keptLogin, keptSettings } from "../lib/storage.js";
 /**
  * @typedef {import("./member.js").Endpoint} Endpoint
  * @typedef {typeof import("./messages.js").Report} Report
+ * @typedef {object} Config
+ * @property {Endpoint[]} members
+ * @property {string} [own_url] the client URL of the member that serves the page
+ * @property {string} [certificate_user]
+ * @property {boolean} [read_only]
+ * @property {boolean} [demo]
  * @typedef {object} Probe what a member last said to the page
  * @property {string} [name]
  * @property {import("./member.js").Metrics} [metrics]
@@ -40,7 +46,7 @@ export const updates = new Channel();
 export const refreshes = new Channel();
 
 export const state = {
-  /** @type {{ members: Endpoint[], read_only?: boolean, demo?: boolean } | null} */
+  /** @type {Config | null} */
   config: null,
   configError: "",
   /** @type {{ members: Endpoint[] | null, interval: number, theme: string, readOnly: boolean }} */
@@ -84,6 +90,11 @@ export function changeSettings(changes) {
 }
 
 /** The members that the page calls. */
-export const endpoints = () => state.settings.members ?? state.config?.members ?? [];
+export function endpoints() {
+  const listed = state.config?.members ?? [];
+  // Only the server of the page accepts the user of a certificate.
+  const hasCertificate = state.session?.token === "";
+  return state.settings.members ?? listed.filter(({ base }) => !hasCertificate || !base.includes("://"));
+}
 
 export const isReadOnly = () => Boolean(state.config?.read_only || state.settings.readOnly);

@@ -2,7 +2,8 @@
 
 import pytest
 from page import Page
-from store import KVORUM, Store, served
+from proxy import KEEP_HOST, proxy
+from store import KVORUM, Store, free_ports, served
 
 
 @pytest.fixture(scope="session")
@@ -16,6 +17,20 @@ def ui(store):
     """The URL of a `kvorum ui` that knows one member."""
     with served("ui", "--listen", "127.0.0.1:0", "--endpoints", f"127.0.0.1:{store.client_ports[0]}") as url:
         yield url
+
+
+@pytest.fixture(scope="session")
+def balancer(store, tmp_path_factory):
+    """The port of an nginx that offers all members below `/kv/`. Its pages may call no member directly."""
+    (port,) = free_ports(1)
+    with proxy(tmp_path_factory.mktemp("balancer"), port, store.clients(), rules=KEEP_HOST):
+        yield port
+
+
+@pytest.fixture
+def console(balancer):
+    """The URL that `page` shows. Modules whose subject is the page's way to each member override it."""
+    return f"http://127.0.0.1:{balancer}/kv/console/"
 
 
 @pytest.fixture(scope="session")
@@ -37,9 +52,9 @@ def blank(browser):
 
 
 @pytest.fixture
-def page(browser, store):
-    """The console of the first member. It stays loaded from test to test, unless a dialog was left open."""
-    if not browser.url or browser.texts("dialog"):
-        browser.open(store.url())
+def page(browser, console):
+    """The console. It stays loaded from test to test, unless a dialog was left open."""
+    if browser.url != console or browser.texts("dialog"):
+        browser.open(console)
     yield browser
     assert browser.errors() == []

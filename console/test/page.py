@@ -23,8 +23,13 @@ def route(view, **params):
 
 
 class Page:
-    def __init__(self):
+    def __init__(self, home=None):
+        """The browser presents the client certificate that it finds below `home` to 127.0.0.1, without asking."""
         options = Options()
+        options.accept_insecure_certs = True
+        choice = {"https://127.0.0.1:*,*": {"setting": {"filters": [{}]}}}
+        preferences = {"profile.content_settings.exceptions.auto_select_certificate": choice}
+        options.add_experimental_option("prefs", preferences)
         # Containers have neither a user namespace for the sandbox nor much /dev/shm.
         for argument in ("--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--window-size=1280,900"):
             options.add_argument(argument)
@@ -36,7 +41,8 @@ class Page:
         options.add_argument("--no-proxy-server")
         options.binary_location = "/usr/bin/chromium"
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-        self.driver = webdriver.Chrome(options=options, service=Service("/usr/bin/chromedriver"))
+        environment = {**os.environ, "HOME": str(home)} if home else None
+        self.driver = webdriver.Chrome(options=options, service=Service("/usr/bin/chromedriver", env=environment))
         self.run = self.driver.execute_script
         self.url = None
 

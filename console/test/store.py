@@ -40,6 +40,9 @@ class Store(Kvorum):
     def url(self, n=0):
         return f"http://127.0.0.1:{self.client_ports[n]}/console/"
 
+    def clients(self):
+        return [self.client(n) for n in range(self.size)]
+
     def call(self, path, **request):
         connection = http.client.HTTPConnection("127.0.0.1", self.client_ports[min(self.processes)], timeout=PATIENCE)
         with contextlib.closing(connection):

@@ -3,8 +3,14 @@
 import json
 import re
 
+import pytest
 from selenium.webdriver.support.ui import Select
 from store import KVORUM, Store, free_ports, get, served
+
+
+@pytest.fixture
+def console(store):
+    return store.url()
 
 
 def roles(page):

@@ -11,14 +11,14 @@ from selenium.webdriver.common.keys import Keys
 from store import Store, get, served
 
 
-def test_all_that_the_page_loads_is_its_own_and_under_300_kb_compressed(page, store):
+def test_all_that_the_page_loads_is_its_own_and_under_300_kb_compressed(page, console, balancer):
     page.go("overview")
     page.driver.refresh()
     page.is_healthy()
     loaded = "return performance.getEntriesByType('resource').filter(e => e.initiatorType != 'fetch').map(e => e.name)"
-    urls = {store.url(), *page.run(loaded)}
-    assert store.url() + "app.js" in urls and all(url.startswith(store.url()) for url in urls)
-    answers = [get(store.client_ports[0], urllib.parse.urlsplit(url).path) for url in urls]
+    urls = {console, *page.run(loaded)}
+    assert console + "app.js" in urls and all(url.startswith(console) for url in urls)
+    answers = [get(balancer, urllib.parse.urlsplit(url).path) for url in urls]
     assert {status for status, _ in answers} == {200}
     assert sum(len(gzip.compress(text.encode())) for _, text in answers) < 300_000
 

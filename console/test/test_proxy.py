@@ -1,41 +1,23 @@
-"""The console behind nginx: under another name, below a path, and with a balancer."""
+"""The console behind nginx: under another name, with a login of the proxy, and as `kvorum ui`."""
 
-import contextlib
-import subprocess
+import urllib.parse
 
-from page import PATIENCE, PROXY_NAME
-from store import KVORUM, Store, free_ports, get
-
-
-@contextlib.contextmanager
-def balancer(port, store, directory):
-    """Sends each request below `/kv/` to a random member."""
-    servers = " ".join(f"server {store.client(n)};" for n in range(store.size))
-    paths = " ".join(f"{kind}_temp_path {directory};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    # As root, nginx would look for the group `nobody`, which Debian lacks. Otherwise it ignores `user`.
-    (directory / "nginx.conf").write_text(
-        f"""user root; daemon off; master_process off; pid {directory}/nginx.pid; error_log stderr; events {{}}
-        http {{
-          access_log off; {paths}
-          upstream members {{ random; {servers} }}
-          server {{
-            listen 127.0.0.1:{port};
-            location /kv/ {{ proxy_pass http://members/; proxy_set_header Host $http_host; }}
-            location / {{ return 404; }}
-          }}
-        }}"""
-    )
-    with subprocess.Popen(["nginx", "-e", "stderr", "-c", directory / "nginx.conf"]) as process:
-        try:
-            yield
-        finally:
-            process.terminate()
-            process.wait(PATIENCE)
+from page import PROXY_NAME
+from proxy import KEEP_HOST, LOGIN, proxy
+from store import KVORUM, ROOT, Store, free_ports, served
 
 
-def answers(port):
-    with contextlib.suppress(OSError):
-        return get(port, "/kv/status")[0] == 200
+def edit(page, key, value):
+    page.go("keys", key=key)
+    page.click("Edit")
+    page.fill(value=value)
+    page.click("Save")
+    page.sees(value, ".detail .code")
+
+
+def pass_login_of_proxy(page, url):
+    """The browser keeps the password, as after its dialog."""
+    page.driver.get(url.replace("://", f"://{LOGIN}@") + "icon.svg")
 
 
 def test_console_works_below_a_path_of_a_balancer_with_another_name(blank, tmp_path):
@@ -49,10 +31,9 @@ def test_console_works_below_a_path_of_a_balancer_with_another_name(blank, tmp_p
             nowhere = f"http://127.0.0.1:{free_ports(1)[0]}"
             return [*super().command(n), "--cors", origin, "--advertise-client", nowhere]
 
-    with Hidden(KVORUM, str(tmp_path)) as store, balancer(port, store, tmp_path):
+    with Hidden(KVORUM, str(tmp_path)) as store, proxy(tmp_path, port, store.clients(), rules=KEEP_HOST):
         store.put({"behind": "first\r\n"})
-        blank.wait("nginx", lambda: answers(port))
-        blank.open(f"{origin}/kv/console/", interval=100)
+        blank.open(f"{origin}/kv/", interval=100)
         blank.is_healthy()
         # Whichever member answers, the list stays the same.
         answered = set()
@@ -73,3 +54,66 @@ def test_console_works_below_a_path_of_a_balancer_with_another_name(blank, tmp_p
         blank.click("Save")
         blank.wait("the write", lambda: store.values("behind") == {b"behind": b"second"})
         blank.driver.get("about:blank")
+
+
+def test_unknown_name_without_tls_is_refused_with_the_setting_that_allows_it(blank, balancer):
+    origin = f"http://{PROXY_NAME}:{balancer}"
+    blank.open(f"{origin}/kv/", "#/keys")
+    blank.sees(f"--cors {origin}", "main")
+    blank.audit("unknown-name")
+
+
+def test_https_proxy_with_a_login_needs_no_setting_and_shows_a_lost_majority(blank, tmp_path):
+    (port,) = free_ports(1)
+    url = f"https://{PROXY_NAME}:{port}/kv/console/"
+    with Store(KVORUM, str(tmp_path)) as store:
+        store.put({"guarded": "classified"})
+        store.add_users()
+        store.enable_auth()
+        store.certify("member", "proxy", "--host", PROXY_NAME)
+        with proxy(tmp_path, port, store.clients(), certificate=f"{store.directory}/certs/proxy", has_login=True):
+            pass_login_of_proxy(blank, url)
+            blank.open(url)
+            blank.log_in(*ROOT)
+            blank.is_healthy()
+            edit(blank, "guarded", "still classified")
+            blank.click("Log out")
+
+            store.kill(1)
+            store.kill(2)
+            blank.go("overview")
+            blank.log_in(ROOT[0], "wrong")
+            blank.sees("Wrong user or password.", "[role=alert]")
+            blank.log_in(*ROOT)
+            blank.sees("1 of 3 members up · no leader", ".summary")
+            blank.sees("n1 does not answer.", ".findings")
+            blank.audit("no-majority")
+            blank.go("keys", key="guarded")
+            blank.sees("a login shows only the state of the members", ".detail")
+            assert "classified" not in blank.text("body")
+
+            store.start(1)
+            blank.sees("it was good only while the cluster had no leader")
+            blank.log_in(*ROOT)
+            blank.sees("still classified", ".detail .code")
+            blank.driver.get("about:blank")
+
+
+def test_kvorum_ui_works_behind_a_proxy_once_it_knows_the_origin(blank, store, tmp_path):
+    store.put({"through/ui": "before"})
+    (port,) = free_ports(1)
+    origin = f"http://{PROXY_NAME}:{port}"
+    for rules in ("", KEEP_HOST):
+        for flags in ((), ("--cors", origin)):
+            with (
+                served("ui", "--listen", "127.0.0.1:0", "--endpoints", store.endpoints(), *flags) as ui,
+                proxy(tmp_path, port, [urllib.parse.urlsplit(ui).netloc], rules=rules, has_login=True),
+            ):
+                pass_login_of_proxy(blank, f"{origin}/kv/")
+                blank.open(f"{origin}/kv/", "#/keys")
+                if flags:
+                    blank.is_healthy()
+                    edit(blank, "through/ui", f"after {len(rules)}")
+                else:
+                    blank.sees(f"kvorum ui with --cors {origin}", "main")
+                blank.driver.get("about:blank")

@@ -1,12 +1,20 @@
 // Asks for user and password.
 
-import { messageOf } from "../api/member.js";
-import { logIn, logOut } from "../api/session.js";
+import { isStatusToken, messageOf } from "../api/member.js";
+import { logIn, logOut, useCertificate } from "../api/session.js";
 import { state } from "../api/state.js";
 import { sentence } from "../lib/format.js";
 import { Dialog } from "../ui/dialog.js";
 import { Component, createRef, html, submitted } from "../ui/html.js";
 import { field, notice } from "../ui/parts.js";
+
+function reason() {
+  if (!state.session) return "This cluster needs a user and a password.";
+  const { user, token } = state.session;
+  return isStatusToken(token)
+    ? `The login of ${user} has ended: it was good only while the cluster had no leader. Log in again.`
+    : `The login of ${user} has ended. Log in again to go on where you were.`;
+}
 
 /** @extends {Component<{}, { isBusy?: boolean, error?: string }>} */
 export class Login extends Component {
@@ -31,16 +39,18 @@ export class Login extends Component {
 
   render() {
     const user = state.session?.user;
+    const certified = !state.settings.members && state.config?.certificate_user;
     return html`
       <form class="login" ref=${this.form} onSubmit=${this.logIn}>
-        <p>${user ? `The login of ${user} has ended. Log in again to go on where you were.`
-          : "This cluster needs a user and a password."}</p>
+        <p>${reason()}</p>
         ${field("User", { name: "user", autocomplete: "username", required: true, defaultValue: user })}
         ${field("Password", { name: "password", type: "password", autocomplete: "current-password",
           autofocus: Boolean(user) })}
         ${this.state.error && notice("bad", this.state.error)}
         <footer>
           ${user && html`<button type="button" onClick=${logOut}>Log out</button>`}
+          ${certified && html`
+            <button type="button" onClick=${useCertificate}>Use the certificate of ${certified}</button>`}
           <button type="submit" class="primary" disabled=${this.state.isBusy}>Log in</button>
         </footer>
       </form>`;

@@ -41,7 +41,9 @@ function backupTile() {
   if (failing) return tile("Age of the backup", "fails", "see the findings");
   const newest = backups.filter(({ revision }) => revision > 0).toSorted((a, b) => a.age_ms - b.age_ms).at(0);
   if (!newest) return tile("Age of the backup", "–", "nothing to restore yet");
-  const verified = newest.verified_age_ms ? `verified ${duration(newest.verified_age_ms)} ago` : "never verified";
+  // The members learn of a verification one after the other.
+  const ages = backups.map(({ verified_age_ms }) => verified_age_ms).filter(Boolean);
+  const verified = ages.length ? `verified ${duration(Math.min(...ages))} ago` : "never verified";
   return tile("Age of the backup", duration(newest.age_ms), verified);
 }
 

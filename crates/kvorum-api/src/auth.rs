@@ -2,4 +2,6 @@
 
 pub mod jwt;
 pub mod passwords;
+pub(crate) mod status_tokens;
+mod throttle;
 pub(crate) mod tokens;

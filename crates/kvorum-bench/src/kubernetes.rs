@@ -75,12 +75,12 @@ pub(super) fn run(args: &BenchArgs) -> Result<(), Failure> {
         errors: &Errors::default(),
         measured: &measured,
     }
-    .print(args.json)
+    .print(args.is_json())
 }
 
 impl Run<'_> {
     fn new(args: &BenchArgs) -> Result<Run<'_>, Failure> {
-        let credentials = args.user.as_ref().map(|user| user.credentials()).transpose()?;
+        let credentials = args.credentials()?;
         let client = |endpoint: &String| {
             let options = Options {
                 endpoints: vec![endpoint.trim().to_owned()],

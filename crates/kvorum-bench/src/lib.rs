@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use kvorum_cli::args::TlsArgs;
+use kvorum_cli::args::{Format, TlsArgs, raw_refused};
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
-use kvorum_cli::password::{UserArg, parse_user};
+use kvorum_cli::password::{UserArg, parse_user, without_line_end};
 use kvorum_cli::units::{parse_duration, parse_seconds, parse_size};
 use kvorum_client::TlsOptions;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -89,7 +89,7 @@ enum Keys {
 
 /// Measure the throughput and latency of a cluster
 #[derive(Args)]
-#[command(before_help = example(&["kvorum bench put --seconds 5"]))]
+#[command(before_help = example(&["kvorum bench put --duration 5s"]))]
 pub struct BenchArgs {
     /// Operation to measure
     #[arg(value_enum)]
@@ -133,8 +133,8 @@ pub struct BenchArgs {
     /// Order in which keys are used
     #[arg(long, value_enum, default_value_t = Keys::Random)]
     keys: Keys,
-    /// Duration of the measurement, in seconds
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = |text: &str| parse_seconds(text, 1..=86_400).map(i64::unsigned_abs))]
+    /// Duration of the measurement
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s", value_parser = |text: &str| parse_seconds(text, 1..=86_400).map(i64::unsigned_abs))]
     seconds: u64,
     /// Warm-up time before the measurement
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_duration)]
@@ -184,9 +184,22 @@ pub struct BenchArgs {
     /// Report the CPU time and memory of these processes, comma-separated
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pids: Vec<u32>,
-    /// Print the result as one JSON object
-    #[arg(long)]
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Format::Text)]
+    output: Format,
+    /// The former spelling of `-o json`
+    #[arg(long, hide = true)]
     json: bool,
+}
+
+impl BenchArgs {
+    fn is_json(&self) -> bool {
+        self.json || self.output == Format::Json
+    }
+
+    fn credentials(&self) -> Result<Option<kvorum_client::Credentials>, Failure> {
+        self.user.as_ref().map(UserArg::credentials).transpose()
+    }
 }
 
 fn parse_value_size(text: &str) -> Result<usize, String> {
@@ -252,6 +265,9 @@ impl BenchArgs {
 pub fn run(args: BenchArgs) -> Result<(), Failure> {
     for pid in &args.pids {
         usage(*pid).ok_or_else(|| Failure::usage(format!("--pids: there is no process {pid}")))?;
+    }
+    if args.output == Format::Raw {
+        return Err(raw_refused());
     }
     if args.keys_only && !matches!(args.mode, Mode::Page | Mode::List | Mode::Stream) {
         return Err(Failure::usage(
@@ -338,7 +354,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         errors: &load.errors,
         measured: &measured,
     }
-    .print(args.json)
+    .print(args.is_json())
 }
 
 /// The credentials and TLS options for connections to servers.
@@ -438,12 +454,23 @@ fn ask(
 /// Limit: the whole run uses this one token. A server that restarts loses its simple (in-memory) tokens, so later calls
 /// to that server fail.
 fn log_in(args: &BenchArgs, access: &Access) -> Result<Option<String>, Failure> {
-    let Some(user) = &args.user else { return Ok(None) };
+    let Some(credentials) = args.credentials()? else {
+        return Ok(None);
+    };
     let endpoint = args.endpoints[0].trim();
-    let name = delimited(1, user.name().as_bytes());
-    let request = [name, delimited(2, user.password()?.as_bytes())].concat();
+    let authenticate = |password: &str| {
+        let name = delimited(1, credentials.user.as_bytes());
+        let request = [name, delimited(2, password.as_bytes())].concat();
+        ask(endpoint, access, AUTHENTICATE, &request)
+    };
+    let mut answer = authenticate(&credentials.password)?;
+    // As in the client: the password may have been stored with its line end, or without it.
+    let trimmed = without_line_end(&credentials.password);
+    if answer.is_err() && trimmed != credentials.password {
+        answer = authenticate(trimmed)?;
+    }
     let failed = |what: String| Failure::error(format!("cannot log in at {endpoint}: {what}"));
-    match ask(endpoint, access, AUTHENTICATE, &request)? {
+    match answer {
         Ok(answer) => text_field(&answer, 2).map(Some).map_err(failed),
         Err(text) if text.contains("authentication is not enabled") => Ok(None),
         Err(text) => Err(failed(text)),

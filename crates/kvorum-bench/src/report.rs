@@ -88,7 +88,7 @@ impl Report<'_> {
         }
         if self.ops == 0 {
             return Err(Failure::error(
-                "no call completed in time; use more --seconds or a lower --in-flight",
+                "no call completed in time; use a longer --duration or a lower --in-flight",
             ));
         }
         Ok(())

@@ -348,7 +348,7 @@ pub fn run(args: &BenchArgs, access: &Access) -> Result<(), Failure> {
         errors: &fan.errors,
         measured: &measured,
     }
-    .print(args.json)
+    .print(args.is_json())
 }
 
 /// Simulates a stalled client for `--stalled`: watches all keys on a new connection, which the caller must not read.

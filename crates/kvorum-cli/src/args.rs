@@ -151,13 +151,7 @@ impl ClientArgs {
                 "--timeout {given} is too short; give at least 1ms"
             )));
         }
-        let endpoints = self
-            .endpoints
-            .iter()
-            .filter(|text| !text.trim().is_empty())
-            .cloned()
-            .collect();
-        let client = self.identity()?.client(endpoints, timeout)?;
+        let client = self.identity()?.client(self.given_endpoints(), timeout)?;
         tokio::spawn(tell_why_it_waits(client.clone(), timeout));
         Ok(client)
     }
@@ -168,6 +162,12 @@ impl ClientArgs {
             credentials: self.user.as_ref().map(UserArg::credentials).transpose()?,
             tls: (&self.tls).into(),
         })
+    }
+
+    /// The endpoints without empty ones.
+    pub fn given_endpoints(&self) -> Vec<String> {
+        let given = self.endpoints.iter().filter(|text| !text.trim().is_empty());
+        given.cloned().collect()
     }
 
     /// The options that another command needs to reach the same cluster as the same user, as words of a shell. They

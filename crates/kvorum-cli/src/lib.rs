@@ -17,6 +17,7 @@ pub mod help;
 pub mod moment;
 pub mod new_file;
 pub mod password;
+pub mod permitted;
 pub mod print;
 pub mod progress;
 mod released;

@@ -1,22 +1,26 @@
-//! Moments in the history of the store: how people write them, and their revisions.
+//! Moments in the history of the store: their times in this machine's zone, and their revisions. `kvorum-moment` parses them.
 
-use std::time::Duration;
+mod local_zone;
 
 use kvorum_client::proto::v1::{MomentRequest, MomentResponse, moment_request};
 use kvorum_client::{Code, Error, Inspect};
+use kvorum_moment::{Written, unix_ms};
 use time::format_description::well_known::Rfc3339;
-use time::macros::format_description;
-use time::{Date, OffsetDateTime, PrimitiveDateTime, Time, UtcOffset};
+use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
 
+use crate::escape::shell_word;
 use crate::failure::Failure;
-use crate::units::parse_duration;
 
 /// The forms of a moment, for the help of commands.
-pub const HELP: &str = "A MOMENT is a revision (41), a time ago ('10 minutes ago', 10m), a local time (14:05, \
-                        '2026-03-01 14:05:30'), or a time with its zone (2026-03-01T14:05:30Z).";
+pub const HELP: &str = "A MOMENT is a revision (41), a time ago (10m, '2 days ago'), a local time (14:05, 'yesterday 14:05', \
+                        '2026-03-01 14:05:30'), a time with its zone (2026-03-01T14:05:30Z), a Unix time (@1772373930), or a \
+                        time as `date` and logs print it. A day without a time means 00:00.";
 
 /// A time may be this far ahead of the member's clock, because it may come from another clock.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
+
+/// A number from here on may be meant as a Unix time.
+const UNIX_TIME_MIN: i64 = 1_000_000_000;
 
 /// A revision or a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,86 +44,27 @@ fn local_zone(instant: OffsetDateTime) -> Option<UtcOffset> {
 /// Parses one of the forms of [`HELP`].
 ///
 /// # Errors
-/// The text has none of them, or it is a local time that a change of the clocks skips or repeats.
+/// The text has none of them, or it is a local time that a change of the clocks skips or repeats, or whose zone is unknown.
 pub fn parse(text: &str) -> Result<Moment, String> {
-    parse_in(text.trim(), OffsetDateTime::now_utc(), local_zone)
+    parse_in(text, OffsetDateTime::now_utc(), local_zone, local_zone::check)
 }
 
-fn parse_in(text: &str, now: OffsetDateTime, zone: Zone) -> Result<Moment, String> {
-    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        let revision = text.parse().ok().filter(|revision| *revision > 0);
-        return revision
-            .map(Moment::Revision)
-            .ok_or_else(|| format!("a revision is a number from 1 to {}", i64::MAX));
-    }
-    if let Some(ago) = ago(&text.to_ascii_lowercase()) {
-        return Ok(Moment::Ago(ago.as_millis() as u64));
-    }
-    let instant = match (OffsetDateTime::parse(text, &Rfc3339), wall_clock(text, now, zone)) {
-        (Ok(instant), _) => instant,
-        (Err(_), Some(local)) => in_zone(local, zone)?,
-        (Err(_), None) => {
-            let forms = "41, '10 minutes ago', 10m, 14:05, '2026-03-01 14:05:30' or 2026-03-01T14:05:30Z";
-            return Err(format!("not a revision or a time; write for example {forms}"));
+fn parse_in(
+    text: &str,
+    now: OffsetDateTime,
+    zone: Zone,
+    check_zone: fn() -> Result<(), String>,
+) -> Result<Moment, String> {
+    let local_now = zone(now).and_then(|offset| now.checked_to_offset(offset));
+    Ok(match kvorum_moment::parse(text, local_now.unwrap_or(now))? {
+        Written::Revision(revision) => Moment::Revision(revision),
+        Written::Ago(ms) => Moment::Ago(ms),
+        Written::Time(ms) => Moment::Time(ms),
+        Written::Local(local) => {
+            check_zone()?;
+            Moment::Time(unix_ms(in_zone(local, zone)?)?)
         }
-    };
-    let ms = u64::try_from(instant.unix_timestamp_nanos() / 1_000_000).ok();
-    ms.filter(|ms| *ms > 0)
-        .map(Moment::Time)
-        .ok_or_else(|| "the time is not after 1970".to_owned())
-}
-
-/// `now`, `10m`, `1h30m ago`, `an hour ago`, `1 hour 30 minutes ago`.
-fn ago(text: &str) -> Option<Duration> {
-    if text == "now" {
-        return Some(Duration::ZERO);
-    }
-    let mut compact = String::new();
-    let mut rest = text.strip_suffix(" ago").unwrap_or(text).trim_end();
-    while let Some(first) = rest.chars().next() {
-        let is_word = first.is_ascii_alphabetic();
-        let end = rest.find(|c: char| c == ' ' || c.is_ascii_alphabetic() != is_word);
-        let (token, tail) = rest.split_at(end.unwrap_or(rest.len()));
-        let token = match token {
-            "a" | "an" => "1",
-            "second" | "seconds" | "sec" | "secs" => "s",
-            "minute" | "minutes" | "min" | "mins" => "m",
-            "hour" | "hours" => "h",
-            "day" | "days" => "d",
-            token => token,
-        };
-        // Numbers and units take turns: `1 0m` is not `10m`, and `1 min sec` is not `1ms`.
-        let is_unit = |text: &str| text.ends_with(|c: char| c.is_ascii_alphabetic());
-        if !compact.is_empty() && is_unit(&compact) == is_unit(token) {
-            return None;
-        }
-        compact.push_str(token);
-        rest = tail.trim_start_matches(' ');
-    }
-    // Without a unit, `parse_duration` would assume seconds.
-    let has_unit = compact.ends_with(|c: char| c.is_ascii_alphabetic());
-    parse_duration(&compact).ok().filter(|_| has_unit)
-}
-
-/// `2026-03-01 14:05`, or `14:05`; both also with seconds.
-fn wall_clock(text: &str, now: OffsetDateTime, zone: Zone) -> Option<PrimitiveDateTime> {
-    let time = |text| {
-        let format = format_description!(
-            "[hour padding:none]:[minute][optional [:[second][optional [.[subsecond]]]]]"
-        );
-        Time::parse(text, format).ok()
-    };
-    if let Some((date, rest)) = text.split_once([' ', 'T']) {
-        let date = Date::parse(date, format_description!("[year]-[month]-[day]")).ok()?;
-        return Some(date.with_time(time(rest)?));
-    }
-    let (time, now) = (time(text)?, now.checked_to_offset(zone(now)?)?);
-    // Soon after midnight, 23:55 means yesterday. A time that is a little ahead is a mistake, and must not mean yesterday.
-    let date = match time - now.time() > time::Duration::hours(12) {
-        true => now.date().previous_day()?,
-        false => now.date(),
-    };
-    Some(date.with_time(time))
+    })
 }
 
 /// The instant at which the clocks of the zone show `local`.
@@ -201,22 +146,44 @@ impl Resolver {
 
     /// The server's error for a future revision is etcd's, and does not name the newest one.
     async fn explain(&self, moment: Moment, error: Error) -> Failure {
-        if let (
-            Moment::Revision(revision),
+        if !matches!(
+            error,
             Error::Rejected {
                 code: Code::OutOfRange,
                 ..
-            },
-        ) = (moment, &error)
+            }
+        ) {
+            return error.into();
+        }
+        if let Moment::Revision(revision) = moment
             && let Ok(newest) = self.inspect.moment(MomentRequest::default()).await
             && revision > newest.revision
         {
             let newest = newest.revision;
-            return Failure::error(format!(
+            let failure = Failure::error(format!(
                 "revision {revision} is in the future: the newest is {newest}"
             ));
+            return match revision >= UNIX_TIME_MIN {
+                true => failure.advise(format!("for a Unix time, write @{revision}")),
+                false => failure,
+            };
         }
-        error.into()
+        Failure::from(error).advise(self.older_keys_advice().await)
+    }
+
+    /// How to reach keys from before the history. Only an administrator learns the location of the backup.
+    async fn older_keys_advice(&self) -> String {
+        let from = match self.inspect.backup().await {
+            Ok(backup) if backup.location.is_empty() => {
+                "LOCATION, but this member writes none (--backup-to)".to_owned()
+            }
+            Ok(backup) if backup.is_encrypted => {
+                format!("{} --backup-key-file FILE", shell_word(&backup.location))
+            }
+            Ok(backup) => shell_word(&backup.location),
+            Err(_) => "LOCATION".to_owned(),
+        };
+        format!("`kvorum undo` takes older keys from a backup with --from {from}")
     }
 }
 
@@ -256,25 +223,23 @@ mod tests {
 
     /// Parses at 00:10 on 1 July in Berlin.
     fn parsed(text: &str) -> Result<Moment, String> {
-        parse_in(text, datetime!(2026-06-30 22:10 UTC), berlin)
+        parse_in(text, datetime!(2026-06-30 22:10 UTC), berlin, || Ok(()))
     }
 
     #[test]
-    fn a_bare_number_is_a_revision_and_a_duration_is_a_time_ago() {
+    fn an_unknown_zone_refuses_only_local_times() {
+        let parsed = |text| {
+            parse_in(text, datetime!(2026-06-30 22:10 UTC), berlin, || {
+                Err("unknown".to_owned())
+            })
+        };
+        assert_eq!(parsed("yesterday"), Err("unknown".to_owned()));
         assert_eq!(parsed("41"), Ok(Moment::Revision(41)));
-        for (text, seconds) in [
-            ("now", 0),
-            ("10m", 600),
-            ("10m ago", 600),
-            ("10min", 600),
-            ("10 Minutes ago", 600),
-            ("an hour ago", 3600),
-            ("1.5 hours ago", 5400),
-            ("1 hour 30 minutes ago", 5400),
-            ("2 days ago", 172_800),
-        ] {
-            assert_eq!(parsed(text), Ok(Moment::Ago(seconds * 1000)), "{text}");
-        }
+        assert_eq!(parsed("10m"), Ok(Moment::Ago(600_000)));
+        assert_eq!(
+            parsed("2026-03-01T14:05:30Z"),
+            Ok(Moment::Time(1_772_373_930_000))
+        );
     }
 
     #[test]
@@ -297,18 +262,11 @@ mod tests {
     #[test]
     fn doubtful_moments_are_refused() {
         for (text, why) in [
-            ("0", "from 1"),
-            ("99999999999999999999", "from 1"),
             ("2026-03-29 02:30", "does not exist"),
             ("2026-10-25 02:30", "occurs twice"),
-            ("1969-01-01T00:00:00Z", "1970"),
+            ("1969-01-01", "1970"),
         ] {
             assert!(parsed(text).unwrap_err().contains(why), "{text}");
-        }
-        let malformed =
-            "|ago|10 ago|1.5|-5|1 0m|1 min sec|2 months ago|in 5m|25:00|2026-02-30 10:00|2026-03-01|٣m";
-        for text in malformed.split('|') {
-            assert!(parsed(text).unwrap_err().contains("for example"), "{text}");
         }
     }
 

@@ -62,14 +62,15 @@ impl UserArg {
         Ok(self.password.get_or_init(|| password).clone())
     }
 
-    /// Like [`UserArg::password`], but for setting a password: on a terminal, prompts twice to catch typos.
+    /// Like [`UserArg::password`], but for setting a password: on a terminal, prompts twice to catch typos. A final
+    /// line end is dropped, because nobody could type it.
     pub fn new_password(&self) -> Result<String, Failure> {
         let is_typed = self.password.get().is_none() && io::stdin().is_terminal();
         let password = self.password()?;
         if is_typed && read_password("Repeat the password: ")? != password {
             return Err(Failure::usage("the two passwords differ; nothing was changed"));
         }
-        Ok(password)
+        Ok(without_line_end(&password).to_owned())
     }
 
     /// The user name and the password.
@@ -79,6 +80,11 @@ impl UserArg {
             password: self.password()?,
         })
     }
+}
+
+/// A secret without the line end that `echo` or an editor has added.
+pub fn without_line_end(secret: &str) -> &str {
+    secret.trim_end_matches(['\n', '\r'])
 }
 
 /// Reads one line of standard input, without echo on a terminal.
@@ -116,7 +122,7 @@ fn read_password(prompt: &str) -> Result<String, Failure> {
 fn typed(line: Vec<u8>) -> Result<String, Failure> {
     let line =
         text::decode(line).map_err(|why| Failure::usage(format!("cannot read the password: {why}")))?;
-    Ok(line.trim_end_matches(['\n', '\r']).to_owned())
+    Ok(without_line_end(&line).to_owned())
 }
 
 /// Disables the terminal's echo until this value is dropped.

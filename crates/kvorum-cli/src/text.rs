@@ -105,6 +105,11 @@ pub fn invisible(text: &str) -> Option<char> {
     })
 }
 
+/// `1 key`, `2000 keys`. The number has no separators, because scripts read such lines.
+pub fn counted(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
 /// Formats a character for messages: `U+200B`.
 pub fn code(c: char) -> String {
     format!("U+{:04X}", u32::from(c))

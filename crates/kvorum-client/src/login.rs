@@ -2,6 +2,7 @@
 //! server no longer accepts it.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum_proto::codec::decode;
@@ -16,6 +17,8 @@ use crate::{Client, Error};
 
 /// The metadata that carries the token.
 const TOKEN_METADATA: &str = "token";
+/// The metadata of a login that accepts a token for status calls only.
+const STATUS_LOGIN_METADATA: &str = "kvorum-status-login";
 /// How much longer than its own time limit a login is awaited, so that it reports its own error.
 const LOGIN_GRACE: Duration = Duration::from_millis(50);
 
@@ -49,6 +52,8 @@ pub(crate) struct Login {
     credentials: Credentials,
     /// `None`: authentication was off when a token was requested, so there is none.
     token: Shared<Option<Token>, Status>,
+    /// See [`Client::accept_status_login`].
+    accepts_status_token: AtomicBool,
 }
 
 impl Login {
@@ -56,14 +61,19 @@ impl Login {
         Login {
             credentials,
             token: Shared::default(),
+            accepts_status_token: AtomicBool::new(false),
         }
     }
 
     /// The token, if one is needed. Concurrent callers share the request for it.
     async fn token(&self, channel: Channel, patience: Duration) -> Result<Option<Token>, Status> {
+        let flag = self
+            .accepts_status_token
+            .load(Ordering::Relaxed)
+            .then_some(STATUS_LOGIN_METADATA);
         let token = self
             .token
-            .get(|| authenticate(channel, self.credentials.clone(), patience));
+            .get(|| authenticate(channel, self.credentials.clone(), flag, patience));
         // The login of another call may have more time than this call.
         match tokio::time::timeout(patience.saturating_add(LOGIN_GRACE), token).await {
             Ok(Some(token)) => token,
@@ -73,9 +83,30 @@ impl Login {
     }
 }
 
+/// A password from a file or a Kubernetes Secret often ends with a line end. It may have been stored with that, or without it.
 async fn authenticate(
     channel: Channel,
     credentials: Credentials,
+    flag: Option<&'static str>,
+    patience: Duration,
+) -> Result<Option<Token>, Status> {
+    let trimmed = Credentials {
+        user: credentials.user.clone(),
+        password: credentials.password.trim_end_matches(['\n', '\r']).to_owned(),
+    };
+    let has_line_end = trimmed != credentials;
+    match request_token(channel.clone(), credentials, flag, patience).await {
+        Err(status) if has_line_end && status.message().contains("authentication failed") => {
+            request_token(channel, trimmed, flag, patience).await
+        }
+        answer => answer,
+    }
+}
+
+async fn request_token(
+    channel: Channel,
+    credentials: Credentials,
+    flag: Option<&'static str>,
     patience: Duration,
 ) -> Result<Option<Token>, Status> {
     let Credentials { user: name, password } = credentials;
@@ -85,7 +116,7 @@ async fn authenticate(
         "/etcdserverpb.Auth/Authenticate",
         etcd::AuthenticateRequest { name, password },
     );
-    match call.send(channel, head).await {
+    match call.flag(flag).send(channel, head).await {
         Ok(answer) => {
             let answer: etcd::AuthenticateResponse = decode(answer)?;
             let token = sensitive(&answer.token)
@@ -138,6 +169,14 @@ impl Client {
         match self.inner.login {
             Some(_) => self.read_call(&Call::nothing()).await,
             None => Ok(()),
+        }
+    }
+
+    /// Lets this client and its clones log in at a member without a leader. Until there is one, such a login is good only for
+    /// the status of members and for checkups. Other calls are rejected, and do not wait for the leader.
+    pub fn accept_status_login(&self) {
+        if let Some(login) = &self.inner.login {
+            login.accepts_status_token.store(true, Ordering::Relaxed);
         }
     }
 

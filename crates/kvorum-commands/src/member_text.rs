@@ -14,14 +14,14 @@ pub fn is_secure(members: &[v1::Member]) -> bool {
     members.iter().any(|member| member.client_urls.iter().any(is_url))
 }
 
-/// The certificate flags for starting a new member, with a leading space; empty if the cluster does not use TLS.
-/// Without these flags, the member would serve plaintext and TLS clients could not connect to it.
-pub fn tls_flags(name: &str, members: &[v1::Member]) -> String {
+/// The end of the command that starts a new member: a placeholder if the cluster uses TLS, and a line that explains it. A
+/// client cannot know the members' files and checks, and a member without `--client-cert-auth` would let everybody in.
+pub(crate) fn tls_placeholder(members: &[v1::Member]) -> &'static str {
     match is_secure(members) {
-        true => format!(
-            " --cert-file {name}.crt --key-file {name}.key --trusted-ca-file ca.crt \
-             --peer-cert-file {name}.crt --peer-key-file {name}.key --peer-trusted-ca-file ca.crt"
-        ),
-        false => String::new(),
+        true => {
+            " TLS_OPTIONS\nTLS_OPTIONS are those of the other members, for clients and peers, with this member's certificate \
+             and key; include --client-cert-auth if they have it"
+        }
+        false => "",
     }
 }

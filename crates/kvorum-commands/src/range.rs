@@ -1,21 +1,34 @@
 //! Ranges of keys: the flags that select one, and reading it page by page.
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::escape::{self, KeySyntax, shell_word};
 use kvorum_cli::failure::Failure;
+use kvorum_cli::permitted::{RESTRICTED, Range, readable_parts};
 use kvorum_client::proto::etcd;
 use kvorum_client::proto::mvcc::KeyValue;
-use kvorum_client::{Client, prefix_range};
+use kvorum_client::{Client, Error, prefix_range};
 
+use crate::inspect::words;
 use crate::record::{Record, revision};
 use crate::{Output, bytes, key, revision_failure};
 
 /// Number of records per request when a range is printed.
 const PAGE_RECORDS: i64 = 1000;
+
+/// Time limit of the search for keys below a missing key.
+const HINT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// `--prefix` for the commands that always take a prefix, so that `--prefix app/` works everywhere.
+#[derive(Args)]
+pub(crate) struct ImpliedPrefix {
+    #[arg(id = "implied-prefix", long = "prefix", hide = true)]
+    _is_given: bool,
+}
 
 /// Flags that select a range of keys.
 #[derive(Clone, Debug, Args)]
@@ -74,7 +87,105 @@ pub(crate) struct Page<'a> {
     pub(crate) kvs: &'a [KeyValue],
 }
 
-/// Reads a range page by page at one revision, so that a large range needs little memory.
+/// The keys of a range that the caller may read, at one revision.
+pub(crate) struct Counted {
+    pub(crate) revision: i64,
+    pub(crate) count: i64,
+    /// The readable parts of the range; `None` if that is all of it.
+    pub(crate) parts: Option<Vec<Range>>,
+}
+
+/// Counts the keys of a request's range, or of the parts that the caller may read.
+pub(crate) async fn count(client: &Client, request: &etcd::RangeRequest) -> Result<Counted, Error> {
+    let counting = etcd::RangeRequest {
+        count_only: true,
+        ..request.clone()
+    };
+    match client.range(counting).await {
+        Ok(answer) => Ok(Counted {
+            revision: revision(answer.header.as_ref()),
+            count: answer.count,
+            parts: None,
+        }),
+        Err(refusal) => count_readable(client, request, refusal).await,
+    }
+}
+
+async fn count_readable(
+    client: &Client,
+    request: &etcd::RangeRequest,
+    refusal: Error,
+) -> Result<Counted, Error> {
+    let parts = readable_parts(client, &(request.key.clone(), request.range_end.clone()), refusal).await?;
+    let mut counting = etcd::RangeRequest {
+        count_only: true,
+        ..request.clone()
+    };
+    let mut count = 0;
+    for part in &parts {
+        (counting.key, counting.range_end) = part.clone();
+        let answer = client.range(counting.clone()).await?;
+        if counting.revision == 0 {
+            counting.revision = revision(answer.header.as_ref());
+        }
+        count += answer.count;
+    }
+    Ok(Counted {
+        revision: counting.revision,
+        count,
+        parts: Some(parts),
+    })
+}
+
+/// The folder that a user may have meant by a missing key. Scripts often ask for missing keys, so without a terminal only a key
+/// that ends with `/` is worth another request.
+pub(crate) fn folder_of(key: &[u8]) -> Option<Vec<u8>> {
+    match key.ends_with(b"/") {
+        true => Some(key.to_vec()),
+        false => std::io::stderr().is_terminal().then(|| [key, b"/"].concat()),
+    }
+}
+
+/// `--prefix` with a folder, as words of a shell.
+pub(crate) fn prefix_words(folder: &[u8]) -> String {
+    match escape::plain(folder) {
+        Some(plain) => format!("--prefix {}", shell_word(plain)),
+        None => format!("--prefix {} --escaped", shell_word(&escape::escaped(folder))),
+    }
+}
+
+/// The advice for a read that has found no key, if there are keys below it.
+pub(crate) async fn folder_hint(client: &Client, read: &etcd::RangeRequest) -> Option<String> {
+    let folder = folder_of(&read.key)?;
+    let (key, range_end) = prefix_range(&folder);
+    let below = etcd::RangeRequest {
+        key,
+        range_end,
+        ..read.clone()
+    };
+    let found = tokio::time::timeout(HINT_TIMEOUT, count(client, &below))
+        .await
+        .ok()?
+        .ok()?;
+    let keys = words::count(found.count as u64, "key");
+    (found.count > 0).then(|| format!("it is a folder with {keys}: use {}", prefix_words(&folder)))
+}
+
+/// Says on standard error if a key does not exist, but keys below it do.
+pub(crate) async fn note_folder(client: &Client, key: &Bytes) {
+    let read = etcd::RangeRequest {
+        key: key.clone(),
+        ..Default::default()
+    };
+    if let Some(hint) = folder_hint(client, &read).await
+        && let Ok(None) = client.get(key).await
+    {
+        eprintln!("there is no key {}; {hint}", escape::key(key));
+    }
+}
+
+/// Reads a range page by page at one revision, so that a large range needs little memory. A restricted user gets the parts
+/// that it may read, and a note.
 pub(crate) async fn pages(
     client: &Client,
     mut request: etcd::RangeRequest,
@@ -83,11 +194,24 @@ pub(crate) async fn pages(
 ) -> Result<(), Failure> {
     let mut left = limit.unwrap_or(i64::MAX);
     let mut is_first = true;
+    let mut readable_count = None;
+    let mut later_parts = Vec::new().into_iter();
     loop {
         request.limit = left.min(PAGE_RECORDS);
         let asked = request.revision;
         let answer = match client.range(request.clone()).await {
             Ok(answer) => answer,
+            Err(refusal) if is_first && readable_count.is_none() => {
+                let readable = match count_readable(client, &request, refusal).await {
+                    Ok(readable) => readable,
+                    Err(error) => return Err(revision_failure(client, asked, error).await),
+                };
+                eprintln!("{RESTRICTED}");
+                (request.revision, readable_count) = (readable.revision, Some(readable.count));
+                later_parts = readable.parts.unwrap_or_default().into_iter();
+                (request.key, request.range_end) = later_parts.next().expect("a part is readable");
+                continue;
+            }
             Err(error) => return Err(revision_failure(client, asked, error).await),
         };
         let revision = revision(answer.header.as_ref());
@@ -95,16 +219,18 @@ pub(crate) async fn pages(
             request.revision = revision;
         }
         take(Page {
-            first_of: is_first.then_some((revision, answer.count)),
+            first_of: is_first.then_some((revision, readable_count.unwrap_or(answer.count))),
             kvs: &answer.kvs,
         })?;
         is_first = false;
         left -= answer.kvs.len() as i64;
         match answer.kvs.last() {
-            Some(last) if answer.more && left > 0 => {
-                request.key = [last.key.as_ref(), &[0]].concat().into();
-            }
-            _ => return Ok(()),
+            _ if left <= 0 => return Ok(()),
+            Some(last) if answer.more => request.key = [last.key.as_ref(), &[0]].concat().into(),
+            _ => match later_parts.next() {
+                Some(part) => (request.key, request.range_end) = part,
+                None => return Ok(()),
+            },
         }
     }
 }

@@ -278,7 +278,7 @@ pub fn etcdutl() -> Command {
         .arg(format.value_name("FORMAT").short('w').global(true))
         .arg(text("timeout", "", "").hide(true).global(true))
         .subcommand(with_snapshot_files(
-            group("snapshot", "Check and restore backups"),
+            group("snapshot", "Check and restore snapshots"),
             utl::NAME,
         ))
         .subcommand(Command::new("version").about("Print the version"))
@@ -454,7 +454,7 @@ fn with_cluster(root: Command) -> Command {
     )
     .subcommand(command("defrag", "", "Free disk space of the servers at --endpoints").arg(cluster()))
     .subcommand(with_snapshot_files(
-        group("snapshot", "Save, check and restore backups").subcommand(command(
+        group("snapshot", "Save, check and restore snapshots").subcommand(command(
             "snapshot save",
             "FILE",
             "Save the state of a server to a file",

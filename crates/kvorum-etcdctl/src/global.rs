@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use kvorum_cli::password::parse_user;
+use kvorum_cli::password::{parse_user, without_line_end};
 use kvorum_client::{Client, Credentials, Error, Options, TlsOptions};
 
 use crate::Failed;
@@ -80,7 +80,7 @@ impl Access {
         Ok(Access {
             timeout: *matches.get_one("command-timeout").expect("it has a default"),
             credentials,
-            token: token.map(str::to_owned),
+            token: token.map(|token| without_line_end(token).to_owned()),
             tls: TlsOptions {
                 ca_file: text("cacert").map(PathBuf::from),
                 cert_file: text("cert").map(PathBuf::from),

@@ -25,9 +25,13 @@ pub fn print_notes(report: &RestoreReport) {
 
 /// Warns if the data includes log entries that may not have been committed.
 pub fn print_in_doubt(entries: u64) {
-    if entries > 0 {
-        eprintln!(
+    match entries {
+        0 => {}
+        1 => eprintln!(
+            "the last log entry may not have been committed; its writes are included in the restored data"
+        ),
+        _ => eprintln!(
             "the last {entries} log entries may not have been committed; their writes are included in the restored data"
-        );
+        ),
     }
 }

@@ -75,7 +75,8 @@ pub fn restore(path: &Path, matches: &ArgMatches) -> Result<(), Failed> {
         report.restored.revision,
         options.data_dir.display(),
     );
-    eprintln!("restored snapshot: {keys} keys at revision {revision} in {dir}");
+    let keys = kvorum_cli::text::counted(keys, "key");
+    eprintln!("restored snapshot: {keys} at revision {revision} in {dir}");
     Ok(())
 }
 

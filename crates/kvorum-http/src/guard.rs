@@ -6,11 +6,12 @@
 //! names are configured.
 
 use http::Request;
-use http::header::HOST;
 use hyper::body::Incoming;
 use kvorum_api::grpc::routes::{Answering, HttpCall, Rest};
 use kvorum_port::Secured;
 use kvorum_port::plain;
+
+use crate::hosts::host_of;
 
 /// The path prefix of etcd's JSON gateway.
 const GATEWAY: &str = "/v3/";
@@ -40,9 +41,7 @@ impl<R> Guard<R> {
 
 impl<R: Rest> Rest for Guard<R> {
     fn call(&self, request: Request<Incoming>) -> Answering {
-        let header = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-        let host = header.or(request.uri().authority().map(|authority| authority.as_str()));
-        let host = without_port(host.unwrap_or_default());
+        let host = without_port(host_of(&request).unwrap_or_default());
         // Skip the host check over TLS. DNS rebinding fails there, because the attacker's host name is not in this
         // server's certificate.
         let is_secured = request.extensions().get::<Secured>().is_some();

@@ -1,4 +1,33 @@
-//! Host names in requests.
+//! Host names in requests, and other headers that tell where a request comes from.
+
+use http::header::HOST;
+use http::{HeaderMap, Request};
+
+/// Browsers say in this header how the page relates to the server. Pages cannot set it.
+const FETCH_SITE: &str = "sec-fetch-site";
+
+/// The request's `Host` header, or else the authority of the URI.
+pub(crate) fn host_of<B>(request: &Request<B>) -> Option<&str> {
+    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+    host.or_else(|| request.uri().authority().map(|authority| authority.as_str()))
+}
+
+/// Whether the browser says that the page called its own origin. Browsers say it only to `https://` and loopback.
+pub(crate) fn is_same_origin(headers: &HeaderMap) -> bool {
+    headers.get(FETCH_SITE).is_some_and(|site| site == "same-origin")
+}
+
+/// Whether the browser says that no page of the called origin made the request.
+pub(crate) fn is_from_other_site(headers: &HeaderMap) -> bool {
+    headers.contains_key(FETCH_SITE) && !is_same_origin(headers)
+}
+
+/// Whether a proxy has marked the request.
+pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
+    let is_mark =
+        |name: &str| name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "via" | "x-real-ip");
+    headers.keys().any(|name| is_mark(name.as_str()))
+}
 
 /// Removes the port from `host:port`.
 pub(crate) fn host_name(authority: &str) -> &str {

@@ -7,6 +7,7 @@
 
 mod answers;
 mod bodies;
+mod certificate;
 pub mod compat;
 pub mod console;
 pub mod gateway;

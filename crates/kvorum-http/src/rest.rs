@@ -11,16 +11,16 @@ mod table;
 
 use std::sync::Arc;
 
-use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE, HOST};
+use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kvorum_api::admin::names::storage_version;
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::blocking;
-use kvorum_api::grpc::context::timeout_of;
+use kvorum_api::grpc::context::{CertificateUser, timeout_of};
 use kvorum_api::grpc::routes::{Answering, HttpCall, Rest, Services};
 use kvorum_node::Readiness;
-use kvorum_port::plain;
+use kvorum_port::{Secured, plain};
 use kvorum_proto::Outcome;
 use kvorum_raft::Role;
 use serde_json::json;
@@ -34,8 +34,9 @@ use self::table::{Endpoint, Found};
 use crate::answers::{error_response, in_json_text, json_response};
 use crate::bodies::{Failed, discard_body};
 use crate::compat::{dist_kv, raft_kv, raft_kv_store};
-use crate::console;
 use crate::gateway::{Gateway, asks_for_websocket, method_of};
+use crate::hosts::host_of;
+use crate::{certificate, console};
 
 /// The REST API of a member. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -79,7 +80,7 @@ fn asked(method: &str, path: &str) -> Option<HttpCall> {
 /// The OpenAPI 3 description of all REST routes.
 pub(crate) const OPENAPI: &str = include_str!("rest/openapi.json");
 
-async fn route(inner: &Inner, request: Request<Incoming>) -> Response<Body> {
+async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> {
     let core = &inner.core;
     let path = request.uri().path().to_owned();
     if core.options.surfaces.health_as_etcd
@@ -108,7 +109,8 @@ async fn route(inner: &Inner, request: Request<Incoming>) -> Response<Body> {
         let urls = members.flat_map(|record| record.client_urls.iter().map(String::as_str));
         cors::caller(
             request.headers(),
-            host(&request),
+            host_of(&request),
+            request.extensions().get::<Secured>().is_some(),
             &core.options.surfaces.cors,
             urls,
         )
@@ -128,6 +130,11 @@ async fn route(inner: &Inner, request: Request<Incoming>) -> Response<Body> {
         *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         discard_body(request).await;
         return response;
+    }
+    if certificate::is_wanted(request.headers())
+        && let Some(user) = certificate::user_of(&request)
+    {
+        request.extensions_mut().insert(CertificateUser(user));
     }
     let origin = match caller {
         Caller::Allowed(origin) if endpoint.is_for_pages() => Some(origin),
@@ -157,15 +164,9 @@ fn is_plain(headers: &HeaderMap) -> bool {
     encodings.all(|encoding| encoding.as_bytes().eq_ignore_ascii_case(b"identity"))
 }
 
-/// The request's `Host` header, or else the authority of the URI.
-fn host(request: &Request<Incoming>) -> Option<&str> {
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    host.or_else(|| request.uri().authority().map(|authority| authority.as_str()))
-}
-
 /// Handles a path outside the API: serves the console, or returns "not found".
 fn page(core: &Core, request: &Request<Incoming>, path: &str) -> Response<Body> {
-    console::answer(&core.handle, request.method(), path, host(request)).unwrap_or_else(|| {
+    console::answer(&core.handle, request, path).unwrap_or_else(|| {
         match core.options.surfaces.errors_as_text {
             true => dist_kv::no_such_page(),
             false => error_response(Status::not_found("Not Found").into()),

@@ -12,6 +12,8 @@ use kvorum_cli::failure::{Failure, revision_failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, revision_at};
 use kvorum_cli::new_file::NewFile;
+use kvorum_cli::permitted::{RESTRICTED, readable_parts};
+use kvorum_cli::text::counted;
 use kvorum_client::{Client, prefix_range};
 use serde_json::json;
 
@@ -20,7 +22,7 @@ use crate::record::ExportLine;
 
 /// Export records as JSON lines
 #[derive(Args)]
-#[command(before_help = example(&["kvorum export records.jsonl"]))]
+#[command(before_help = example(&["kvorum export records.jsonl", "kvorum export --prefix app/ app.jsonl"]))]
 #[command(after_help = moment::HELP)]
 pub struct ExportArgs {
     /// File to write, or `-` for standard output. The file appears when it is complete
@@ -29,8 +31,8 @@ pub struct ExportArgs {
     /// Prefix of the keys
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: OsString,
-    /// Revision to read at [default: the newest]
-    #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
+    /// The former spelling of --at for a revision
+    #[arg(long, hide = true, default_value_t = 0)]
     rev: i64,
     /// Time or revision to read at
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse, conflicts_with = "rev")]
@@ -65,12 +67,16 @@ async fn export(args: ExportArgs) -> Result<(), Failure> {
         return Ok(out.flush()?);
     }
     let path = Path::new(&args.file);
+    if args.file.as_encoded_bytes().ends_with(b"/") {
+        let failure = Failure::error(format!("cannot write {}: it names a directory", path.display()));
+        return Err(failure.advise("name a file, or select keys with --prefix"));
+    }
     let mut out = NewFile::at(path)?;
     let (records, revision) = write(&client, range, at, args.serializable, &mut out, false).await?;
     out.commit()?;
     match args.client.json() {
         true => println!("{}", json!({"records": records, "revision": revision})),
-        false => eprintln!("exported {records} records at revision {revision}"),
+        false => eprintln!("exported {} at revision {revision}", counted(records, "record")),
     }
     Ok(())
 }
@@ -84,12 +90,30 @@ async fn write(
     out: &mut impl Write,
     is_terminal: bool,
 ) -> Result<(u64, i64), Failure> {
-    let mut export = client.export(range, revision, serializable);
+    let mut export = client.export(range.clone(), revision, serializable);
+    // The parts that a restricted user may read, once the whole range has been refused.
+    let mut later_parts: Option<std::vec::IntoIter<_>> = None;
     let mut records = 0;
     loop {
         let chunk = match export.next().await {
             Ok(Some(chunk)) => chunk,
-            Ok(None) => break,
+            Ok(None) => match later_parts.as_mut().and_then(Iterator::next) {
+                Some(part) => {
+                    export = client.export(part, export.revision(), serializable);
+                    continue;
+                }
+                None => break,
+            },
+            Err(refusal) if records == 0 && later_parts.is_none() => {
+                let mut parts = match readable_parts(client, &range, refusal).await {
+                    Ok(parts) => parts.into_iter(),
+                    Err(error) => return Err(revision_failure(client, revision, error).await),
+                };
+                eprintln!("{RESTRICTED}");
+                export = client.export(parts.next().expect("a part is readable"), revision, serializable);
+                later_parts = Some(parts);
+                continue;
+            }
             Err(error) => return Err(revision_failure(client, revision, error).await),
         };
         for kv in &chunk {

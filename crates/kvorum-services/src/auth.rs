@@ -22,6 +22,7 @@ use kvorum_api::audit::Subject;
 use kvorum_api::auth::jwt::Jwt;
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::blocking;
+use kvorum_api::grpc::context::accepts_status_token;
 use kvorum_api::grpc::resuming::retried;
 use kvorum_api::rpc;
 
@@ -148,30 +149,50 @@ impl AuthService {
         // Ignore any old token in the request, because a login needs none. Ignore the client session too: a session
         // caches responses for retries, and this response contains the new token, which must not be cached.
         (context.token, context.session) = (None, None);
+        let accepts_status_token = accepts_status_token(request.metadata().as_ref());
         let pb::AuthenticateRequest { name, password } = request.into_inner();
-        self.0.barrier(&context).await?;
+        // A leader that has just lost its majority still counts as one, so the full login begins in any case.
+        tokio::select! {
+            biased;
+            () = self.0.outage(&context), if accepts_status_token => {}
+            answer = self.log_in_fully(&context, &name, &password) => return answer,
+        }
+        Ok(pb::AuthenticateResponse {
+            token: self.0.log_in_for_status(&context, &name, password).await?,
+            header: Some(self.0.header(self.0.handle.state().facts().revision)),
+        })
+    }
+
+    /// Returns a token that all members accept.
+    async fn log_in_fully(
+        &self,
+        context: &Context,
+        name: &str,
+        password: &str,
+    ) -> Result<pb::AuthenticateResponse, Status> {
+        self.0.barrier(context).await?;
         loop {
             let jwt = self.0.jwt.as_ref();
             if jwt.is_some_and(|jwt| !jwt.issues()) {
                 return Err(Outcome::NotApplied.mark(Status::failed_precondition(VERIFIES_ONLY)));
             }
-            let checked = self.0.check_password(&context, &name, password.clone()).await?;
+            let checked = self.0.check_password(context, name, password.to_owned()).await?;
             let Some(auth_revision) = checked else {
                 tracing::warn!(user = %name, "auth: login failed");
                 return Err(refused(&Error::AuthenticationFailed));
             };
             if let Some(jwt) = jwt {
-                match self.issue(&context, jwt, &name, auth_revision).await? {
+                match self.issue(context, jwt, name, auth_revision).await? {
                     Some(answer) => return Ok(answer),
                     None => continue,
                 }
             }
             let command = Command::Auth(AuthCommand::Authenticate {
-                user: name.clone(),
+                user: name.to_owned(),
                 token: random_letters()?,
                 auth_revision,
             });
-            let applied = self.0.write(&context, command).await?;
+            let applied = self.0.write(context, command).await?;
             let header = Some(self.0.header_of(&applied));
             match applied.result {
                 Ok(Reply::Authenticated(token)) => {

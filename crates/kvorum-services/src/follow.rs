@@ -28,8 +28,7 @@ impl FollowService {
     pub async fn status(&self, request: Request<FollowRequest>) -> Result<Response<FollowResponse>, Status> {
         let call = async {
             let context = Context::of(&request, &self.0.handle)?;
-            self.0.require_token(&context, Subject::Nothing)?;
-            self.0.require_user(&context).await?;
+            self.0.require_observer(&context).await?;
             if request
                 .metadata()
                 .get(CHECK_METADATA)

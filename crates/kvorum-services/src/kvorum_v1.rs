@@ -452,7 +452,8 @@ impl Kvorum for KvorumService {
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
         let call = async {
-            self.require_user(&request).await?;
+            let context = Context::of(&request, &self.0.handle)?;
+            self.0.require_observer(&context).await?;
             Ok(self.status_of_member())
         };
         self.0.counted(rpc!("Kvorum/Status"), call).await

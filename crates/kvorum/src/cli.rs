@@ -149,6 +149,7 @@ fn one_line(rendered: &str, args: &[OsString]) -> String {
 
 #[cfg(test)]
 mod tests {
+    mod grammar;
     mod reference;
 
     use super::*;

@@ -545,7 +545,15 @@ impl Demo {
         let leader = newest
             .filter(|s| s.role() == Role::Leader && majority)
             .map(|s| (s.name.clone(), s.term));
-        if leader != self.leader {
+        let is_silent = |name: &str| {
+            let mut asked = self.members.iter().zip(&statuses).zip(&states);
+            asked.any(|((member, status), state)| {
+                member.name == name && *state == State::Running && status.is_none()
+            })
+        };
+        let is_late = (self.leader.as_ref())
+            .is_some_and(|(name, term)| majority && is_silent(name) && !is_deposed(*term, newest));
+        if leader != self.leader && !is_late {
             match &leader {
                 Some((name, term)) => self.screen.event(&format!("{name} leads (term {term})")),
                 None if majority => self.screen.event("no leader"),
@@ -664,10 +672,27 @@ fn is_screen() -> bool {
     std::io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
+/// Whether the `newest` answer of the other members shows that the leader of `term` is gone. Its silence alone does not: on a
+/// busy machine, it may only answer late.
+fn is_deposed(term: u64, newest: Option<&StatusResponse>) -> bool {
+    newest.is_some_and(|status| status.term > term)
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_leader_that_answers_late_is_not_reported_as_lost() {
+        let follower = |term| StatusResponse {
+            term,
+            ..StatusResponse::default()
+        };
+        assert!(!is_deposed(3, None));
+        assert!(!is_deposed(3, Some(&follower(3))));
+        assert!(is_deposed(3, Some(&follower(4))));
+    }
 
     /// After `cargo run` in another directory, `PATH` may have no `kvorum`.
     #[test]

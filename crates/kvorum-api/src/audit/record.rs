@@ -6,7 +6,9 @@
 use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use kvorum_model::{Access, Alarm, AuthCommand, Command, CompareTarget, KeyRange, RequestOp, TxnRequest};
+use kvorum_model::{
+    Access, Alarm, AuthCommand, Command, CompareTarget, KeyRange, RequestOp, Setting, TxnRequest,
+};
 use kvorum_node::AdminRequest;
 use serde::Serialize;
 
@@ -48,6 +50,8 @@ pub(super) struct Record<'a> {
     pub(super) from: &'a str,
     pub(super) user: Option<&'a str>,
     pub(super) auth: Proof,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) status_only: bool,
     pub(super) method: &'a str,
     #[serde(skip_serializing_if = "Target::is_empty")]
     pub(super) target: &'a Target,
@@ -195,6 +199,10 @@ pub(super) struct Target {
     alarm: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     compact_revision: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_bytes_max: Option<u64>,
 }
 
 fn is_zero(number: &usize) -> bool {
@@ -321,6 +329,8 @@ impl Target {
             Command::MoveMember { id, peer_addresses } => self.add_member(*id, "", peer_addresses),
             Command::Auth(change) => self.add_auth(change),
             Command::DeleteJoinToken(id) => self.join_token = Some(*id),
+            Command::ClusterSetting(Setting::HistoryMs(ms)) => self.history_ms = Some(*ms),
+            Command::ClusterSetting(Setting::KeyBytesMax(bytes)) => self.key_bytes_max = Some(*bytes),
             Command::CreateJoinToken { .. }
             | Command::UseJoinToken { .. }
             | Command::Register
@@ -329,7 +339,7 @@ impl Target {
             | Command::PublishMember(_)
             | Command::AddMember(_)
             | Command::RemoveMember(_)
-            | Command::ClusterSetting(_)
+            | Command::ClusterSetting(Setting::FeatureLevel(_))
             | Command::Batch(_)
             | Command::LeaseCheckpoint { .. } => {}
         }

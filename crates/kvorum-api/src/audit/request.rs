@@ -49,6 +49,7 @@ struct Entry {
 struct Notes {
     user: Option<String>,
     proof: Proof,
+    is_status_only: bool,
     /// Whether the request lacks credentials although authentication is on.
     is_anonymous: bool,
     /// The objects that the request changes. A read-only request lists the objects that it reads instead.
@@ -98,6 +99,13 @@ impl RequestAudit {
         if let Some(entry) = &self.0 {
             let mut notes = entry.notes();
             (notes.user, notes.proof) = (Some(record::text(name.as_bytes())), proof);
+        }
+    }
+
+    /// Records that this member has checked the login alone, for calls about the state of members.
+    pub(crate) fn status_only(&self) {
+        if let Some(entry) = &self.0 {
+            entry.notes().is_status_only = true;
         }
     }
 
@@ -333,6 +341,7 @@ impl Entry {
             from: &self.client,
             user: notes.user.as_deref(),
             auth: notes.proof,
+            status_only: notes.is_status_only,
             method: &self.method.name,
             target: &notes.target,
             outcome: refusal.map_or(Outcome::Ok, |refusal| refusal.outcome),

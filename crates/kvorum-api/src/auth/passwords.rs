@@ -3,12 +3,14 @@
 //! requests.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use kvorum_model::Secret;
 use kvorum_proto::Outcome;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+use super::throttle::Throttle;
 use crate::activity::trace;
 use crate::blocking::blocking;
 pub use kvorum_options::{BCRYPT_COST, BCRYPT_COST_MAX, BCRYPT_COST_MIN};
@@ -27,6 +29,7 @@ pub struct Passwords {
     places: Arc<Semaphore>,
     /// A dummy hash to compare with if the user is unknown, so that timing does not reveal which users exist.
     nobodys: Arc<OnceLock<String>>,
+    throttle: Arc<Throttle>,
 }
 
 impl Passwords {
@@ -36,6 +39,7 @@ impl Passwords {
             cost: cost.clamp(BCRYPT_COST_MIN, BCRYPT_COST_MAX),
             places: Arc::new(Semaphore::new(HASHES_AT_ONCE)),
             nobodys: Arc::default(),
+            throttle: Arc::default(),
         }
     }
 
@@ -86,11 +90,29 @@ impl Passwords {
         })
         .await
     }
+
+    /// Like [`Self::verify`], but fails without a comparison if the logins of `user` have failed too often.
+    pub(crate) async fn verify_throttled(
+        &self,
+        user: &str,
+        password: String,
+        hash: Option<Secret>,
+    ) -> Result<bool, Status> {
+        if !self.throttle.admit(user, Instant::now()) {
+            let text = "kvorum: too many failed logins of this user; try again in a few seconds";
+            return Err(Outcome::NotApplied.mark(Status::resource_exhausted(text)));
+        }
+        let is_right = self.verify(password, hash).await?;
+        if is_right {
+            self.throttle.refund(user);
+        }
+        Ok(is_right)
+    }
 }
 
 /// A hash in the one form that the bcrypt crate reads. Clients can store hashes of their own in etcd, whose bcrypt
 /// ignores the letter of the version, the unused bits of the salt, and what follows the hash, such as a line end.
-fn canonical(hash: &[u8]) -> Option<String> {
+pub(super) fn canonical(hash: &[u8]) -> Option<String> {
     const ALPHABET: &[u8] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
     /// The cost, `$`, the salt and the checksum.
     const REST_BYTES: usize = 56;

@@ -6,8 +6,8 @@
 //! [`Core::require_admin`].
 //!
 //! A token identifies the user. It is sent in the metadata field `token` or `authorization`, with or without the prefix
-//! `Bearer`. Without a token, the certificate of a gRPC connection may name the user. While authentication is off, no
-//! user is needed.
+//! `Bearer`. Without a token, the certificate of the connection may name the user. While authentication is off, no
+//! user is needed. [`status`] has the login at a member without a leader.
 //!
 //! A read is checked against this member's state; a linearizable read is checked after the read barrier. A write is
 //! checked before it is proposed. Every replica makes the authoritative check when applying the write
@@ -20,6 +20,7 @@ pub mod answers;
 pub mod inspection;
 pub mod list;
 pub mod reads;
+pub mod status;
 
 use bytes::Bytes;
 use kvorum_model::{

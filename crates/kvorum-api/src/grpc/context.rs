@@ -20,6 +20,10 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &'static str) -> Option<&
     headers.get(known)
 }
 
+/// The extension of an HTTP request that acts as the user in the certificate of its connection.
+#[derive(Clone, Debug)]
+pub struct CertificateUser(pub Arc<str>);
+
 /// The metadata of a request.
 #[derive(Clone)]
 pub struct Context {
@@ -55,16 +59,8 @@ impl Context {
         handle: &ReplicaHandle,
     ) -> Result<Context, Status> {
         let secured = extensions.get::<Secured>();
-        let context = Context {
-            certified: secured.and_then(|secured| secured.user.clone()),
-            ..Context::of_http(headers, extensions, handle)?
-        };
-        if context.token.is_none()
-            && let Some(user) = &context.certified
-        {
-            context.audit.user(user, Proof::Certificate);
-        }
-        Ok(context)
+        let certified = secured.and_then(|secured| secured.user.clone());
+        Context::of_headers(headers, extensions, handle, certified)
     }
 
     /// Reads the headers and extensions of an HTTP request.
@@ -72,6 +68,16 @@ impl Context {
         headers: &HeaderMap,
         extensions: &Extensions,
         handle: &ReplicaHandle,
+    ) -> Result<Context, Status> {
+        let certified = extensions.get::<CertificateUser>().map(|user| user.0.clone());
+        Context::of_headers(headers, extensions, handle, certified)
+    }
+
+    fn of_headers(
+        headers: &HeaderMap,
+        extensions: &Extensions,
+        handle: &ReplicaHandle,
+        certified: Option<Arc<str>>,
     ) -> Result<Context, Status> {
         let wanted = timeout_of(headers);
         let session = match header(headers, "kvorum-session") {
@@ -97,13 +103,16 @@ impl Context {
         if let Some(user) = known.and_then(|token| handle.tokens().user(token)) {
             audit.user(&user, Proof::Token);
         }
+        if let (None, Some(user)) = (&token, &certified) {
+            audit.user(user, Proof::Certificate);
+        }
         Ok(Context {
             deadline: handle.deadline(wanted),
             session,
             local,
             require_leader: requires_leader(headers),
             token,
-            certified: None,
+            certified,
             txn_ops_max: None,
             audit,
         })
@@ -140,6 +149,11 @@ impl Context {
 /// Whether the caller requires a leader (etcd's `clientv3.WithRequireLeader`).
 pub fn requires_leader(headers: &HeaderMap) -> bool {
     header(headers, "hasleader").is_some_and(|value| value.as_bytes() == b"true")
+}
+
+/// Whether a login accepts a token for [status calls only](crate::core::access::status) if there is no leader.
+pub fn accepts_status_token(headers: &HeaderMap) -> bool {
+    header(headers, "kvorum-status-login").is_some_and(|value| value.as_bytes() == b"true")
 }
 
 /// Reads the token from the `token` header, or else from `authorization`, and strips any `Bearer` prefix. If the header

@@ -26,7 +26,7 @@ use crate::core::Core;
 use crate::grpc::answering::normalize_error;
 pub use crate::grpc::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::grpc::aside::{Candidate, Screened, StepAside};
-use crate::grpc::context::{header, requires_leader, timeout_of};
+use crate::grpc::context::{accepts_status_token, header, requires_leader, timeout_of};
 use crate::grpc::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;
@@ -219,8 +219,11 @@ impl Services {
         method: &'static MethodInfo,
         request: Request<Received>,
     ) -> GrpcAnswering {
-        let is_unsettled =
-            |replica: &&ReplicaHandle| method.resumes && (!replica.is_ready() || replica.leader() == 0);
+        // A member that has restarted without a majority is never ready, and must still answer a login for its status.
+        let is_status_login = || method.name == "Authenticate" && accepts_status_token(request.headers());
+        let is_unsettled = |replica: &&ReplicaHandle| {
+            method.resumes && (!replica.is_ready() || replica.leader() == 0) && !is_status_login()
+        };
         let Some(replica) = self.0.replica.as_ref().filter(is_unsettled).cloned() else {
             return self.when_caught_up(entry, method, request);
         };

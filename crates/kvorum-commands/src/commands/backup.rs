@@ -1,7 +1,6 @@
-//! `backup` lists, verifies and restores a continuous backup. It needs the location, and no cluster.
+//! `backup` lists and verifies a backup. It needs the location, and no cluster.
 
-use std::io::{IsTerminal, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use kvorum_backup::{Archive, Location, Point};
@@ -10,27 +9,27 @@ use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, format_time};
 use kvorum_cli::progress;
 use kvorum_client::proto::v1::BackupStatus;
-use kvorum_etcdctl::restoring::print_notes;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
 use kvorum_runtime::restore::{
-    Backup, Error as RestoreError, ErrorKind, RestoreOptions, SnapshotFormat, Source, open_backup_reporting,
-    restore_from,
+    Backup, Error as RestoreError, ErrorKind, RestoreOptions, open_backup_reporting,
 };
 use serde_json::{Value, json};
 
-use crate::commands::restore::{MemberArgs, SkipArgs};
-use crate::commands::snapshot::FileFormat;
+use crate::commands::restore::{self, MemberArgs, SkipArgs};
+use crate::commands::snapshot::{self, FileFormat};
 use crate::inspect::words::{count, size};
-use crate::new_file::NewFile;
-use crate::{Format, Output, is_dash};
+use crate::{Format, Output};
 
-/// List, verify and restore a continuous backup
+/// List and verify the backup that members write continuously
 #[derive(Args)]
 #[command(before_help = example(&[
     "kvorum backup list s3://backups/kvorum",
-    "kvorum backup restore /mnt/backup --at 14:05 --data-dir /var/lib/kvorum",
+    "kvorum backup verify /mnt/backup",
 ]))]
+#[command(
+    after_help = "`kvorum restore` makes a new cluster from a backup, and `kvorum undo --from` brings single keys back."
+)]
 pub struct BackupArgs {
     #[command(subcommand)]
     action: Action,
@@ -43,8 +42,8 @@ enum Action {
     /// Restore the newest moment into a temporary directory, and compare its digest with the cluster's
     #[command(after_help = moment::HELP)]
     Verify(VerifyArgs),
-    /// Create the data directory of a new cluster, or a snapshot, from one moment
-    #[command(after_help = moment::HELP)]
+    /// The former spelling of `kvorum restore LOCATION` and `kvorum snapshot save --from LOCATION`
+    #[command(hide = true, after_help = moment::HELP)]
     Restore(RestoreArgs),
     /// Ask the members to store a new base
     Base(BaseArgs),
@@ -197,7 +196,7 @@ fn known_time(point: &Point) -> Option<u64> {
     Some(point.wall_ms).filter(|ms| *ms > 0)
 }
 
-fn point_json(point: &Point) -> Value {
+pub(crate) fn point_json(point: &Point) -> Value {
     json!({"revision": point.revision, "time_ms": known_time(point)})
 }
 
@@ -327,80 +326,26 @@ fn verify_moments(args: &VerifyArgs, archive: &Archive, options: &MemberOptions)
 }
 
 fn restore(args: &RestoreArgs) -> Result<(), Failure> {
+    let open = || args.source.open();
+    let (options, is_json) = (args.skip.options()?, args.source.output == Format::Json);
     let Some(data_dir) = &args.data_dir else {
-        return save(
-            args,
-            args.file
-                .as_deref()
-                .expect("the parser wants a directory or a file"),
-        );
+        let file = args
+            .file
+            .as_deref()
+            .expect("the parser wants a directory or a file");
+        let format = args.format.unwrap_or(FileFormat::Kvorum);
+        return snapshot::of_backup(&find(&open()?, args.at)?, &options, file, format, is_json);
     };
-    let options = args.member.options(data_dir, args.skip.options()?)?;
-    if options.initial_cluster.len() > 1 && !matches!(args.at, Some(Moment::Revision(_) | Moment::Time(_))) {
-        return Err(Failure::usage(
-            "all members must be restored from the same moment; give --at with a time or a revision from `kvorum backup list`",
-        ));
-    }
-    let source = find(&args.source.open()?, args.at)?;
     let mut how = RestoreOptions::default();
     how.bump_revision = args.bump_revision.unwrap_or(0);
     how.keep_revisions = args.keep_revisions;
-    let restored =
-        progress::shown(|progress| restore_from(&options, Source::Backup(&source), &how, progress));
-    let report = restored.map_err(failure)?;
-    let moment = report.moment.expect("the source is a backup");
-    print_notes(&report);
-    let (keys, revision) = (report.restored.keys, report.restored.revision);
-    let lines = [
-        format!(
-            "restored {} of {}; the new cluster goes on from revision {revision}",
-            count(keys, "key"),
-            point_text(&moment)
-        ),
-        format!(
-            "start it with `kvorum serve --name {} --data-dir {}`, and with another --backup-to",
-            options.name,
-            data_dir.display()
-        ),
-    ];
-    let value = json!({"revision": moment.revision, "time_ms": known_time(&moment), "keys": keys, "new_revision": revision});
-    args.source.print(&value, &lines)
-}
-
-fn save(args: &RestoreArgs, path: &Path) -> Result<(), Failure> {
-    let (source, options) = (find(&args.source.open()?, args.at)?, args.skip.options()?);
-    let format = args.format.map_or(SnapshotFormat::Kvorum, SnapshotFormat::from);
-    let write = |scratch: &Path, out: &mut dyn Write| {
-        progress::shown(|progress| source.save(&options, scratch, (format, out), progress)).map_err(failure)
-    };
-    let moment = if is_dash(path.as_os_str()) {
-        if std::io::stdout().is_terminal() {
-            return Err(Failure::usage(
-                "a snapshot is not written to a terminal; redirect standard output, or name a file",
-            ));
-        }
-        let mut out = Output::start();
-        let moment = write(&std::env::temp_dir(), &mut out)?;
-        out.end().map(|()| moment)?
-    } else {
-        if path.is_file() && path.metadata()?.len() > 0 {
-            return Err(Failure::error(format!(
-                "{} exists; delete it, or name another file",
-                path.display()
-            )));
-        }
-        // The store is about as large as the file, so it goes to the same disk.
-        let mut out = NewFile::at(path)?;
-        let moment = write(&std::path::absolute(path)?.with_file_name(""), &mut out)?;
-        out.commit()?;
-        args.source.print(&point_json(&moment), &[]).map(|()| moment)?
-    };
-    eprintln!(
-        "saved {} with its own revisions; restore it with --bump-revision 1000000000 --mark-compacted if clients have seen \
-         later ones",
-        point_text(&moment)
-    );
-    Ok(())
+    restore::of_backup(
+        open,
+        args.at,
+        &args.member.options(data_dir, options)?,
+        &how,
+        is_json,
+    )
 }
 
 fn ago(ms: u64) -> String {

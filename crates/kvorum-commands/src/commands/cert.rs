@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
+use kvorum_cli::units::parse_duration;
 use kvorum_tls::Hosts;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -72,9 +73,24 @@ struct Files {
     /// Replace the certificate and key if they exist
     #[arg(long)]
     replace: bool,
-    /// Days until the certificate expires
-    #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS as i64))]
-    days: u32,
+    /// Time until the certificate expires
+    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
+    valid: Duration,
+    /// The former spelling of --valid
+    #[arg(long, hide = true, conflicts_with = "valid", value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS as i64))]
+    days: Option<u32>,
+}
+
+/// A bare number means seconds, and is refused because its author means days.
+fn parse_validity(text: &str) -> Result<Duration, String> {
+    let valid = parse_duration(text)?;
+    let has_unit = text.ends_with(|c: char| c.is_ascii_alphabetic());
+    match has_unit && !valid.is_zero() && valid <= AUTHORITY_DAYS * DAY {
+        true => Ok(valid),
+        false => Err(format!(
+            "write a time of up to {AUTHORITY_DAYS}d with its unit, for example 90d"
+        )),
+    }
 }
 
 /// Writes a certificate and its key.
@@ -119,7 +135,8 @@ pub fn for_this_machine(dir: &Path, name: &str) -> Result<(), Failure> {
     let files = Files {
         dir: dir.to_owned(),
         replace: true,
-        days: 365,
+        valid: 365 * DAY,
+        days: None,
     };
     create(&files, name, of_member(&[])?).map(drop)
 }
@@ -204,7 +221,7 @@ fn create(files: &Files, name: &str, params: CertificateParams) -> Result<Vec<Pa
     }
     let mut made = Vec::new();
     let authority = authority(&files.dir, &mut made)?;
-    let mut params = valid_for(files.days, params, name);
+    let mut params = valid_for(files.days.map_or(files.valid, |days| days * DAY), params, name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate().map_err(failed)?;
@@ -226,7 +243,7 @@ fn authority(dir: &Path, made: &mut Vec<PathBuf>) -> Result<Issuer<'static, KeyP
         fs::create_dir_all(dir).map_err(|error| cannot("create", dir, &error))?;
         // The name must be unique, because TLS libraries look up a certificate's issuer by name.
         let name = format!("kvorum CA {:08x}", fastrand::u32(..));
-        let mut params = valid_for(AUTHORITY_DAYS, CertificateParams::default(), &name);
+        let mut params = valid_for(AUTHORITY_DAYS * DAY, CertificateParams::default(), &name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let pair = KeyPair::generate().map_err(failed)?;
@@ -263,10 +280,10 @@ fn authority(dir: &Path, made: &mut Vec<PathBuf>) -> Result<Issuer<'static, KeyP
     }
 }
 
-fn valid_for(days: u32, mut params: CertificateParams, name: &str) -> CertificateParams {
+fn valid_for(valid: Duration, mut params: CertificateParams, name: &str) -> CertificateParams {
     let now = SystemTime::now();
     params.not_before = (now - DRIFT).into();
-    params.not_after = (now + days * DAY).into();
+    params.not_after = (now + valid).into();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params

@@ -10,7 +10,7 @@ use kvorum_client::proto::etcd;
 use serde_json::json;
 
 use crate::inspect::guard;
-use crate::range::RangeArgs;
+use crate::range::{RangeArgs, note_folder};
 use crate::record::{records, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 
@@ -49,7 +49,7 @@ pub(crate) async fn execute(args: DelArgs) -> Result<(), Failure> {
     }
     let answer = client
         .delete(etcd::DeleteRangeRequest {
-            key,
+            key: key.clone(),
             range_end,
             prev_kv: args.prev_kv,
         })
@@ -68,6 +68,9 @@ pub(crate) async fn execute(args: DelArgs) -> Result<(), Failure> {
         }
     }
     out.end()?;
+    if answer.deleted == 0 && !args.range.is_range() {
+        note_folder(&client, &key).await;
+    }
     if let Some(prefix) = prefix.filter(|_| answer.deleted > 0) {
         guard::offer_undo(&client, &args.client, &prefix, revision(answer.header.as_ref())).await;
     }

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use crate::inspect::json::{Lists, difference};
 use crate::inspect::words::{self, RESTRICTED, existing, number};
+use crate::range::ImpliedPrefix;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 
 /// How far the text looks into two values for their first difference.
@@ -20,18 +21,20 @@ const COMPARED_BYTES: u32 = 64 << 10;
 
 /// Compare the keys of a prefix at two times
 #[derive(Args)]
-#[command(before_help = example(&["kvorum diff app/ --from 1h --to 10m"]))]
+#[command(before_help = example(&["kvorum diff app/ --since 1h --until 10m"]))]
 #[command(after_help = format!("Lines begin with + (added), - (deleted) or ~ (changed).\n{}", moment::HELP))]
 pub struct DiffArgs {
     /// Prefix of the keys
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
+    #[command(flatten)]
+    _implied: ImpliedPrefix,
     /// The earlier time or revision
-    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
-    from: Moment,
+    #[arg(long, alias = "from", value_name = "MOMENT", value_parser = moment::parse)]
+    since: Moment,
     /// The later time or revision [default: now]
-    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
-    to: Option<Moment>,
+    #[arg(long, alias = "to", value_name = "MOMENT", value_parser = moment::parse)]
+    until: Option<Moment>,
     #[command(flatten)]
     syntax: KeySyntax,
     #[command(flatten)]
@@ -46,13 +49,13 @@ async fn execute(args: DiffArgs) -> Result<(), Failure> {
     let (inspect, is_json) = (args.client.client(TIMEOUT)?.inspect(), args.client.json());
     let prefix = bytes(args.syntax.read(args.prefix)?);
     let mut resolver = Resolver::new(inspect.clone());
-    let from = resolver.resolve("--from", args.from).await?;
-    let to = args.to.unwrap_or(Moment::Revision(from.newest_revision));
-    let to = resolver.resolve("--to", to).await?;
+    let from = resolver.resolve("--since", args.since).await?;
+    let to = args.until.unwrap_or(Moment::Revision(from.newest_revision));
+    let to = resolver.resolve("--until", to).await?;
     let span = format!("from {} to {}", words::moment(&from), words::moment(&to));
     if to.revision < from.revision {
         return Err(Failure::usage(format!(
-            "cannot compare backwards, {span}; swap --from and --to"
+            "cannot compare backwards, {span}; swap --since and --until"
         )));
     }
     let mut request = DiffRequest {

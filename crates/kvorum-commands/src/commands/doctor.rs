@@ -22,7 +22,7 @@ use crate::{ClientArgs, Output, TIMEOUT, block_on};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const CHECKED: &str = "Checked: leader and majority, disks, slow members, round trips, clocks, certificates, quota and \
-                       growth,\ncompaction, slow watchers, the upgrade, learners, the number of voters, and access.";
+                       growth,\ncompaction, slow watchers, the upgrade, learners, the number of voters,";
 
 /// Check the cluster for problems, and say what to do
 #[derive(Args)]
@@ -44,6 +44,7 @@ pub fn run(args: DoctorArgs) -> Result<(), Failure> {
 
 async fn execute(args: DoctorArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
+    client.accept_status_login();
     let (members, mut findings) = match client.inspect().checkup(CheckupRequest::default()).await {
         Ok(checkup) => (checkup.members, checkup.findings),
         Err(Error::Unavailable { message }) => {
@@ -200,7 +201,9 @@ fn summary(members: &[MemberReport], findings: &[Finding], ignored: usize) -> St
         text += &format!(" Not checked: {}.", unchecked.join(", "));
     }
     if findings.is_empty() {
-        text += &format!("\n{CHECKED}");
+        let has_backup = members.iter().any(|report| report.backup.is_some());
+        let backup = if has_backup { " the backup," } else { "" };
+        text += &format!("\n{CHECKED}{backup} and access.");
     }
     text
 }
@@ -293,4 +296,20 @@ fn member_json(report: &MemberReport) -> Value {
         "slow_watchers": report.slow_watchers,
         "certificates": certificates.collect::<Value>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_client::proto::v1::BackupStatus;
+
+    use super::*;
+
+    #[test]
+    fn the_backup_counts_as_checked_if_there_is_one() {
+        let mut report = MemberReport::default();
+        report.set_reach(Reach::Answered);
+        assert!(summary(&[report.clone()], &[], 0).ends_with("voters, and access."));
+        report.backup = Some(BackupStatus::default());
+        assert!(summary(&[report], &[], 0).ends_with("voters, the backup, and access."));
+    }
 }

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use crate::inspect::json::with_bytes;
 use crate::inspect::words::{RESTRICTED, number, share, size};
+use crate::range::ImpliedPrefix;
 use crate::table::aligned_left_from;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 
@@ -32,6 +33,8 @@ pub struct DuArgs {
     /// Prefix of the keys
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
+    #[command(flatten)]
+    _implied: ImpliedPrefix,
     /// Number of prefixes, and of largest keys
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     limit: u32,

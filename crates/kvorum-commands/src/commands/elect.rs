@@ -31,8 +31,8 @@ pub struct ElectArgs {
     /// Print the key and value of the leader, and of each new leader, until interrupted
     #[arg(short, long)]
     listen: bool,
-    /// Time to live of the leader's lease, in seconds; if the lease is not renewed in this time, leadership is lost
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
+    /// Time to live of the leader's lease; if the lease is not renewed in this time, leadership is lost
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
     ttl: i64,
     #[command(flatten)]
     pub client: ClientArgs,

@@ -9,7 +9,7 @@ pub use kvorum_etcdctl::utl::NAME;
 
 /// Check or restore a snapshot, with etcdutl's flags and output
 #[derive(Args, Debug)]
-#[command(before_help = example(&["kvorum etcdutl snapshot status backup.db"]))]
+#[command(before_help = example(&["kvorum etcdutl snapshot status snapshot.db"]))]
 #[command(disable_help_flag = true)]
 pub struct EtcdutlArgs {
     /// etcdutl's command and flags; `kvorum etcdutl --help` lists them

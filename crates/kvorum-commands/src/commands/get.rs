@@ -8,10 +8,11 @@ use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, revision_at};
+use kvorum_cli::permitted::RESTRICTED;
 use kvorum_client::proto::etcd;
 use serde_json::json;
 
-use crate::range::{RangeArgs, print_pages};
+use crate::range::{RangeArgs, count, folder_hint, print_pages};
 use crate::record::{records, revision};
 use crate::{ClientArgs, Format, Output, TIMEOUT, revision_failure, run_client};
 
@@ -28,8 +29,8 @@ pub struct GetArgs {
     key: OsString,
     #[command(flatten)]
     range: RangeArgs,
-    /// Revision to read at [default: the newest]
-    #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
+    /// The former spelling of --at for a revision
+    #[arg(long, hide = true, default_value_t = 0)]
     rev: i64,
     /// Time or revision to read at
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse, conflicts_with = "rev")]
@@ -70,17 +71,23 @@ pub(crate) async fn execute(args: GetArgs) -> Result<(), Failure> {
     };
     let mut out = Output::start();
     let asked = request.revision;
-    let read = async |request| match client.range(request).await {
-        Ok(answer) => Ok(answer),
-        Err(error) => Err(revision_failure(&client, asked, error).await),
-    };
     if args.count {
-        let answer = read(request).await?;
+        let counted = match count(&client, &request).await {
+            Ok(counted) => counted,
+            Err(error) => return Err(revision_failure(&client, asked, error).await),
+        };
         match args.client.json() {
-            true => {
-                out.json(&json!({"revision": revision(answer.header.as_ref()), "count": answer.count}))?
-            }
-            false => out.line(answer.count.to_string().as_bytes())?,
+            true => out.json(&json!({"revision": counted.revision, "count": counted.count}))?,
+            false => out.line(counted.count.to_string().as_bytes())?,
+        }
+        if counted.parts.is_some() {
+            eprintln!("{RESTRICTED}");
+        }
+        if !is_range
+            && counted.count == 0
+            && let Some(hint) = folder_hint(&client, &request).await
+        {
+            eprintln!("there is no key {shown}; {hint}");
         }
         return out.end();
     }
@@ -99,7 +106,10 @@ pub(crate) async fn execute(args: GetArgs) -> Result<(), Failure> {
         .await?;
         return out.end();
     }
-    let answer = read(request).await?;
+    let answer = match client.range(request.clone()).await {
+        Ok(answer) => answer,
+        Err(error) => return Err(revision_failure(&client, asked, error).await),
+    };
     if args.client.json() {
         let revision = revision(answer.header.as_ref());
         // In the order of a range's fields: `import` needs the revision first.
@@ -109,7 +119,11 @@ pub(crate) async fn execute(args: GetArgs) -> Result<(), Failure> {
     }
     let Some(kv) = answer.kvs.first() else {
         out.end()?;
-        return Err(Failure::new(Code::NotFound, format!("key `{shown}` not found")));
+        let failure = Failure::new(Code::NotFound, format!("key `{shown}` not found"));
+        return Err(match folder_hint(&client, &request).await {
+            Some(hint) => failure.advise(hint),
+            None => failure,
+        });
     };
     match args.client.output {
         Format::Json => {}

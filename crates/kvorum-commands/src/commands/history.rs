@@ -12,10 +12,12 @@ use kvorum_cli::moment::{self, Moment, Resolver, format_time};
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
+use kvorum_client::proto::v1::ChangesRequest;
 use kvorum_client::{Client, Error, ErrorKind, WatchItem, WatchOptions};
 
 use crate::commands::watch::to_json;
 use crate::inspect::changes::{self, Span, Times};
+use crate::range::{folder_hint, folder_of, prefix_words};
 use crate::record::revision;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
 
@@ -104,17 +106,39 @@ pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
         compacted = error;
     }
     out.end()?;
-    match printed {
-        Printed(last) if last > span.after => Ok(()),
-        Printed(_) if args.since.or(args.until).is_some() => Err(Failure::new(
-            Code::NotFound,
-            format!("key `{shown}` has no changes in that time"),
-        )),
-        Printed(_) => Err(Failure::new(
-            Code::NotFound,
-            format!("key `{shown}` has no history: it never existed, or its history is compacted"),
-        )),
+    if printed.0 > span.after {
+        return Ok(());
     }
+    let why = match args.since.or(args.until) {
+        Some(_) => "has no changes in that time",
+        None => "has no history: it never existed, or its history is compacted",
+    };
+    let failure = Failure::new(Code::NotFound, format!("key `{shown}` {why}"));
+    Err(match changed_folder(&client, &read.key).await {
+        Some(folder) => failure.advise(format!(
+            "keys below it have a history: use {}",
+            prefix_words(&folder)
+        )),
+        None => failure,
+    })
+}
+
+/// The folder that the user may have meant by a key, if it has keys or had some within the history.
+pub(super) async fn changed_folder(client: &Client, key: &[u8]) -> Option<Vec<u8>> {
+    let folder = folder_of(key)?;
+    let request = ChangesRequest {
+        prefix: folder.clone().into(),
+        limit: 1,
+        ..Default::default()
+    };
+    let changes = client.inspect().changes(request).await;
+    let read = RangeRequest {
+        key: folder.clone().into(),
+        ..Default::default()
+    };
+    let has_keys =
+        changes.is_ok_and(|page| !page.changes.is_empty()) || folder_hint(client, &read).await.is_some();
+    has_keys.then_some(folder)
 }
 
 #[derive(serde::Serialize)]

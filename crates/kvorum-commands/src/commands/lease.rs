@@ -14,7 +14,7 @@ use crate::{ClientArgs, Output, TIMEOUT, run_client};
 
 /// Grant, renew, list and revoke leases
 #[derive(Args)]
-#[command(before_help = example(&["kvorum lease grant 60"]))]
+#[command(before_help = example(&["kvorum lease grant 60s"]))]
 pub struct LeaseArgs {
     #[command(subcommand)]
     action: Action,
@@ -24,8 +24,8 @@ pub struct LeaseArgs {
 enum Action {
     /// Grant a lease; attach keys to it with `put --lease ID`
     Grant {
-        /// Time to live without a renewal, in seconds or with a unit; raised to the cluster's minimum if it is smaller
-        #[arg(value_parser = |text: &str| parse_seconds(text, 1..=9_000_000_000))]
+        /// Time to live without a renewal; raised to the cluster's minimum if it is smaller
+        #[arg(value_name = "DURATION", value_parser = parse_ttl)]
         ttl: i64,
         /// ID of the lease, in hexadecimal [default: chosen by the server]
         #[arg(long, value_parser = parse_id)]
@@ -106,7 +106,12 @@ pub fn parse_id(text: &str) -> Result<i64, String> {
     }
 }
 
-fn hex(id: i64) -> String {
+/// Parses the time to live of a lease, in seconds.
+pub(crate) fn parse_ttl(text: &str) -> Result<i64, String> {
+    parse_seconds(text, 1..=9_000_000_000)
+}
+
+pub(crate) fn hex(id: i64) -> String {
     format!("{id:016x}")
 }
 

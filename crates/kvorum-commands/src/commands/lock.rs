@@ -30,8 +30,8 @@ pub struct LockArgs {
     /// interrupted
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<OsString>,
-    /// Time to live of the lock's lease, in seconds; if the lease is not renewed in this time, the lock is lost
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
+    /// Time to live of the lock's lease; if the lease is not renewed in this time, the lock is lost
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
     ttl: i64,
     #[command(flatten)]
     pub client: ClientArgs,

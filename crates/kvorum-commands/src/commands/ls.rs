@@ -11,7 +11,7 @@ use kvorum_client::prefix_range;
 use kvorum_client::proto::etcd;
 
 use crate::inspect::folders;
-use crate::range::print_pages;
+use crate::range::{ImpliedPrefix, print_pages};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 
 /// List keys, or the folders below a prefix
@@ -23,6 +23,8 @@ pub struct LsArgs {
     /// Prefix of the keys
     #[arg(default_value = "")]
     prefix: OsString,
+    #[command(flatten)]
+    _implied: ImpliedPrefix,
     /// List only the keys and folders directly below the prefix, with the number of keys in each folder
     #[arg(short, long)]
     children: bool,

@@ -10,7 +10,7 @@ use kvorum_options::Address;
 use serde_json::{Value, json};
 
 use self::token::TokenCommand;
-use crate::member_text::{id, is_secure, tls_flags};
+use crate::member_text::{id, is_secure, tls_placeholder};
 use crate::table::aligned;
 use crate::{ClientArgs, LONG_TIMEOUT, Output, run_client};
 
@@ -290,7 +290,7 @@ fn starting(member: &v1::Member, members: &[v1::Member], clients: Option<&Addres
         (!listed.name.is_empty()).then(|| format!("{}={address}", listed.name))
     });
     let (name, listed) = (&member.name, listed.collect::<Vec<_>>().join(","));
-    let tls = tls_flags(name, members);
+    let tls = tls_placeholder(members);
     format!("kvorum serve --join --name {name} --listen-peer {at}{clients} --initial-cluster {listed}{tls}")
 }
 
@@ -397,7 +397,7 @@ mod tests {
         secure[0].client_urls = vec!["https://h:2379".into()];
         let line = starting(&member(3, "c", "h:3"), &secure);
         assert!(
-            line.contains("--peer-cert-file c.crt") && !line.contains("plaintext"),
+            line.contains("--client-cert-auth") && !line.contains(".crt") && !line.contains("plaintext"),
             "{line}"
         );
         let mut lost = member(4, "c", "127.0.0.1:3");

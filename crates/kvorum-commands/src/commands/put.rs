@@ -9,9 +9,10 @@ use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_client::proto::etcd;
+use kvorum_client::{Client, Error};
 use serde_json::json;
 
-use crate::commands::lease::parse_id;
+use crate::commands::lease::{hex, parse_id, parse_ttl};
 use crate::record::{Record, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
 
@@ -21,7 +22,7 @@ const STDIN_BYTES_MAX: u64 = 64 << 20;
 /// Write a key
 #[derive(Args)]
 #[command(visible_alias = "set")]
-#[command(before_help = example(&["kvorum put greeting hello"]))]
+#[command(before_help = example(&["kvorum put greeting hello", "kvorum put workers/1 busy --ttl 30s"]))]
 pub struct PutArgs {
     /// Key
     key: OsString,
@@ -30,6 +31,9 @@ pub struct PutArgs {
     /// Lease to attach the key to, as printed by `lease grant`. The key is deleted when the lease ends
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     lease: Option<i64>,
+    /// Delete the key after this time, by a lease of its own. A later put of the key without --ttl keeps it
+    #[arg(long, value_name = "DURATION", value_parser = parse_ttl, conflicts_with = "lease")]
+    ttl: Option<i64>,
     /// Print the previous record, too
     #[arg(long)]
     prev_kv: bool,
@@ -51,20 +55,37 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         Some(value) => bytes(value),
         None => stdin_value()?,
     };
+    let granted = match args.ttl {
+        Some(ttl) => Some(grant(&client, ttl).await?),
+        None => None,
+    };
     let request = etcd::PutRequest {
         key,
         value,
-        lease: args.lease.unwrap_or(0),
+        lease: granted
+            .as_ref()
+            .map(|granted| granted.id)
+            .or(args.lease)
+            .unwrap_or(0),
         prev_kv: args.prev_kv,
         ..Default::default()
     };
-    let answer = client.put_request(request).await?;
+    let answer = client.put_request(request).await;
+    if let (Err(Error::Rejected { .. }), Some(granted)) = (&answer, &granted) {
+        // If this fails too, the empty lease expires by itself.
+        let _ = client.lease_revoke(granted.id).await;
+    }
+    let answer = answer?;
     let mut out = Output::start();
     if args.client.json() {
         let prev_kv = answer.prev_kv.as_ref().map(Record::from);
         let mut line = json!({"revision": revision(answer.header.as_ref())});
         if args.prev_kv {
             line["prev_kv"] = json!(prev_kv);
+        }
+        if let Some(granted) = granted {
+            line["lease"] = json!(hex(granted.id));
+            line["ttl"] = json!(granted.ttl);
         }
         out.json(&line)?;
     } else {
@@ -74,6 +95,18 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         }
     }
     out.end()
+}
+
+async fn grant(client: &Client, ttl: i64) -> Result<etcd::LeaseGrantResponse, Failure> {
+    let granted = client.lease_grant(ttl, 0).await.map_err(|error| match error {
+        // Whether the lease exists does not matter.
+        Error::Unknown { message } => Error::Unavailable { message },
+        error => error,
+    })?;
+    if granted.ttl > ttl {
+        eprintln!("--ttl is raised to {}s, the cluster's minimum", granted.ttl);
+    }
+    Ok(granted)
 }
 
 fn stdin_value() -> Result<Bytes, Failure> {

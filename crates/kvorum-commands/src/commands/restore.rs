@@ -1,40 +1,67 @@
-//! `restore` creates a member of a new cluster from a snapshot, or from the data directory of an old member.
+//! `restore` creates a member of a new cluster from a snapshot, a backup, or the data directory of an old member.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use kvorum_backup::Archive;
+use kvorum_cli::args::raw_refused;
+use kvorum_cli::escape::shell_word;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::progress;
+use kvorum_cli::text::counted;
 use kvorum_etcdctl::restoring::{failure, print_notes};
 use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_runtime::restore::{Error, Progress, RestoreOptions, Source, restore_from};
+use serde_json::json;
 
-use crate::is_dash;
+use crate::commands::backup::{self, KeyArgs, point_json, point_text};
+use crate::inspect::words::count;
+use crate::{Format, Output, is_dash};
 
-/// Create a data directory from a backup, or from a member of a cluster that lost its majority
+const AFTER_HELP: &str = "\
+Clients may have seen later revisions than the restored one. After the restore of a backup, the cluster therefore goes on above \
+them, without the history, so that watchers start over. A snapshot or a data directory keeps its revisions and its history.";
+
+/// Create the data directory of a new cluster from a backup, a snapshot or an old data directory
 #[derive(Args)]
-#[command(before_help = example(&["kvorum restore backup.snapshot --data-dir /var/lib/kvorum"]))]
+#[command(before_help = example(&[
+    "kvorum restore s3://backups/kvorum --at 14:05 --data-dir /var/lib/kvorum",
+    "kvorum restore kvorum.snapshot --data-dir /var/lib/kvorum",
+]))]
+#[command(after_help = format!("{AFTER_HELP}\n{}", moment::HELP))]
 pub struct RestoreArgs {
-    /// Snapshot of kvorum or etcd, `-` for standard input, or data directory of a member of a cluster that lost its majority
-    #[arg(value_name = "FILE|DIR")]
-    file: PathBuf,
+    /// Location of a backup (a directory or s3://BUCKET/PREFIX), snapshot of kvorum or etcd (`-` for standard input), or data
+    /// directory of a member of a cluster that lost its majority
+    source: PathBuf,
     /// Data directory to create; it must be empty or not exist
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
+    /// Time or revision in the backup [default: the newest]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    at: Option<Moment>,
+    #[command(flatten)]
+    key: KeyArgs,
     #[command(flatten)]
     member: MemberArgs,
-    /// Add this to the revision, so that the new cluster uses no revision that clients have seen in the old one
-    #[arg(long, value_name = "N", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Add this to the revision, and drop the history, so that watchers start over
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     bump_revision: Option<u64>,
-    /// Compact the history at the new revision, so that watchers start over. Required with --bump-revision
-    #[arg(long, requires = "bump_revision")]
-    mark_compacted: bool,
+    /// etcdutl's flag; --bump-revision implies it
+    #[arg(long = "mark-compacted", hide = true, requires = "bump_revision")]
+    _mark_compacted: bool,
+    /// Keep the revisions and the history of a backup, too. Restart all clients then
+    #[arg(long, conflicts_with = "bump_revision")]
+    keep_revisions: bool,
     /// Accept a snapshot of etcd whose checksum is missing or wrong, such as a copy of member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
     #[command(flatten)]
     skip: SkipArgs,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Format::Text)]
+    output: Format,
 }
 
 /// The member of a new cluster.
@@ -93,29 +120,130 @@ impl MemberArgs {
     }
 }
 
-/// Creates a data directory from a backup or from another data directory.
+/// Creates a data directory.
 pub fn run(args: RestoreArgs) -> Result<(), Failure> {
+    if args.output == Format::Raw {
+        return Err(raw_refused());
+    }
     let options = args.member.options(&args.data_dir, args.skip.options()?)?;
     let mut how = RestoreOptions::default();
-    (how.skip_hash_check, how.bump_revision) = (args.skip_hash_check, args.bump_revision.unwrap_or(0));
-    let report = from(&args.file, |source, progress| {
-        restore_from(&options, source, &how, progress)
+    how.skip_hash_check = args.skip_hash_check;
+    how.bump_revision = args.bump_revision.unwrap_or(0);
+    how.keep_revisions = args.keep_revisions;
+    let is_json = args.output == Format::Json;
+    match backup_location(&args.source) {
+        Some(location) => of_backup(|| args.key.open(location), args.at, &options, &how, is_json),
+        None if args.at.is_some() => Err(Failure::usage(format!(
+            "{} is not the location of a backup, and only a backup has several moments; check it, or remove --at",
+            args.source.display()
+        ))),
+        None => of_one_state(&args.source, &options, &how, is_json),
+    }
+}
+
+/// The source, if it is a URL or a directory with a backup. The folder of its cluster shows a backup that has lost its marker.
+fn backup_location(source: &Path) -> Option<&str> {
+    let location = source.to_str()?;
+    let Ok(entries) = source.read_dir() else {
+        return (location.contains("://") && !source.exists()).then_some(location);
+    };
+    let is_of_backup = |path: PathBuf| path.ends_with("kvorum-backup.json") || path.join("bases").is_dir();
+    let is_backup = entries.flatten().any(|entry| is_of_backup(entry.path()));
+    // A member may write its backup into its data directory.
+    (is_backup && !source.join("identity").exists()).then_some(location)
+}
+
+/// Restores a snapshot or a data directory.
+fn of_one_state(
+    path: &Path,
+    options: &MemberOptions,
+    how: &RestoreOptions,
+    is_json: bool,
+) -> Result<(), Failure> {
+    let report = from(path, |source, progress| {
+        restore_from(options, source, how, progress)
     })?;
     print_notes(&report);
     let (keys, revision) = (report.restored.keys, report.restored.revision);
-    if how.bump_revision == 0 {
-        eprintln!(
-            "warning: the new cluster uses the revisions after {revision} again. Watchers that have seen later ones miss \
-             changes without an error, and Kubernetes serves stale objects; restart all clients, or restore with \
-             --bump-revision 1000000000 --mark-compacted"
-        );
+    match how.bump_revision {
+        0 => warn_of_reused_revisions(revision, "with --bump-revision 1000000000"),
+        _ => note_dropped_history(revision),
     }
     eprintln!(
-        "restored {keys} keys at revision {revision}; start the member with `kvorum serve --name {} --data-dir {}`",
-        options.name,
-        options.data_dir.display()
+        "restored {} at revision {revision}; start the member with `{}`",
+        counted(keys, "key"),
+        starting(options)
     );
+    if is_json {
+        let old_revision = revision - how.bump_revision as i64;
+        println!(
+            "{}",
+            json!({"revision": old_revision, "keys": keys, "new_revision": revision})
+        );
+    }
     Ok(())
+}
+
+/// Restores a moment of the backup that `open` returns.
+pub(crate) fn of_backup(
+    open: impl FnOnce() -> Result<Archive, Failure>,
+    at: Option<Moment>,
+    options: &MemberOptions,
+    how: &RestoreOptions,
+    is_json: bool,
+) -> Result<(), Failure> {
+    if options.initial_cluster.len() > 1 && !matches!(at, Some(Moment::Revision(_) | Moment::Time(_))) {
+        return Err(Failure::usage(
+            "all members must be restored from the same moment; give --at with a time or a revision from `kvorum backup list`",
+        ));
+    }
+    let source = backup::find(&open()?, at)?;
+    let restored = progress::shown(|progress| restore_from(options, Source::Backup(&source), how, progress));
+    let report = restored.map_err(backup::failure)?;
+    let moment = report.moment.expect("the source is a backup");
+    print_notes(&report);
+    let (keys, revision) = (report.restored.keys, report.restored.revision);
+    match how.keep_revisions {
+        true => warn_of_reused_revisions(revision, "without --keep-revisions"),
+        false => note_dropped_history(revision),
+    }
+    let mut out = Output::start();
+    if is_json {
+        let mut value = point_json(&moment);
+        value["keys"] = keys.into();
+        value["new_revision"] = revision.into();
+        out.json(&value)?;
+    } else {
+        let (keys, moment) = (count(keys, "key"), point_text(&moment));
+        out.line(
+            format!("restored {keys} of {moment}; the new cluster goes on from revision {revision}")
+                .as_bytes(),
+        )?;
+        out.line(
+            format!(
+                "start it with `{}`, and with another --backup-to",
+                starting(options)
+            )
+            .as_bytes(),
+        )?;
+    }
+    out.end()
+}
+
+fn warn_of_reused_revisions(revision: i64, otherwise: &str) {
+    eprintln!(
+        "warning: the new cluster uses the revisions after {revision} again. Watchers that have seen later ones miss \
+         changes without an error, and Kubernetes serves stale objects; restart all clients, or restore {otherwise}"
+    );
+}
+
+fn note_dropped_history(revision: i64) {
+    eprintln!("the revision is raised to {revision} and the history is dropped, so that watchers start over");
+}
+
+fn starting(options: &MemberOptions) -> String {
+    let data_dir = shell_word(&options.data_dir.to_string_lossy());
+    format!("kvorum serve --name {} --data-dir {data_dir}", options.name)
 }
 
 /// Runs `work` on a file, or on standard input for `-`, and shows its progress.

@@ -9,8 +9,10 @@ use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{Failure, revision_failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, revision_at};
+use kvorum_cli::permitted::{Permitted, RESTRICTED};
+use kvorum_client::proto::auth::permission::Type;
 use kvorum_client::proto::v1::{Match, SearchRequest};
-use kvorum_client::{Client, Code, Error};
+use kvorum_client::{Client, Code, Error, prefix_range};
 use serde_json::json;
 
 use crate::inspect::command_line::CommandLine;
@@ -32,6 +34,9 @@ pub struct SearchArgs {
     /// Prefix of the keys
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
+    // It takes its value, because `--prefix app/` may stand before the text.
+    #[arg(long = "prefix", value_name = "PREFIX", hide = true, num_args = 0..=1)]
+    flagged_prefix: Option<Option<OsString>>,
     /// Search in keys only
     #[arg(long)]
     keys: bool,
@@ -86,10 +91,14 @@ async fn execute(args: SearchArgs) -> Result<(), Failure> {
             "the text has {length} bytes; give 1 to {TEXT_BYTES_MAX}"
         )));
     }
+    let prefix = match args.flagged_prefix.clone().flatten() {
+        Some(_) if !args.prefix.is_empty() => return Err(Failure::usage("two prefixes are given; give one")),
+        flagged => flagged.unwrap_or_else(|| args.prefix.clone()),
+    };
     let client = args.client.client(TIMEOUT)?;
     let inspect = client.inspect().serializable(args.serializable);
     let request = SearchRequest {
-        prefix: bytes(args.syntax.read(args.prefix.clone())?),
+        prefix: bytes(args.syntax.read(prefix)?),
         text,
         in_keys: args.keys,
         in_values: args.values,
@@ -113,7 +122,15 @@ async fn execute(args: SearchArgs) -> Result<(), Failure> {
         outcome = search.pages(&client) => outcome,
         () = signals.next() => Err(Failure::error("interrupted")),
     };
-    search.end(outcome)
+    let range = prefix_range(&search.request.prefix);
+    search.end(outcome)?;
+    // The response does not say it.
+    if let Ok(Some(readable)) = Permitted::of_caller(&client, Type::Read).await
+        && !readable.covers(&range)
+    {
+        eprintln!("{RESTRICTED}");
+    }
+    Ok(())
 }
 
 impl Search<'_> {

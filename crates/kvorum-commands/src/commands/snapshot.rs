@@ -1,22 +1,26 @@
-//! `snapshot` saves the state of a member to a file, and checks such a file.
+//! `snapshot` saves one state of the store to a file, and checks such a file.
 
 use std::io::{IsTerminal, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::progress;
+use kvorum_cli::text::counted;
 use kvorum_etcdctl::restoring::print_in_doubt;
-use kvorum_runtime::restore::{SnapshotFormat, inspect, save_directory};
+use kvorum_options::MemberOptions;
+use kvorum_runtime::restore::{Backup, SnapshotFormat, inspect, save_directory};
 
-use crate::commands::restore;
+use crate::commands::backup::{self, KeyArgs, point_json, point_text};
+use crate::commands::restore::{self, SkipArgs};
 use crate::new_file::NewFile;
 use crate::{ClientArgs, LONG_TIMEOUT, Output, is_dash, run_client};
 
-/// Save and check backups
+/// Save one state of the store to a file, or check such a file
 #[derive(Args)]
-#[command(before_help = example(&["kvorum snapshot save backup.snapshot"]))]
+#[command(before_help = example(&["kvorum snapshot save kvorum.snapshot", "kvorum snapshot save old.snapshot --from /mnt/backup --at yesterday"]))]
 pub struct SnapshotArgs {
     #[command(subcommand)]
     action: Action,
@@ -24,10 +28,11 @@ pub struct SnapshotArgs {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Save the state of a member to a file
-    Save(SaveArgs),
+    /// Save the state of a member, or a moment of a backup, to a file
+    #[command(after_help = moment::HELP)]
+    Save(Box<SaveArgs>),
     /// Check a saved file, and show its revision and size
-    Status(StatusArgs),
+    Status(Box<StatusArgs>),
 }
 
 #[derive(Args)]
@@ -48,6 +53,16 @@ struct SaveArgs {
     /// Read the data directory of a stopped member of kvorum or etcd, instead of asking a running member
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Read the backup in this directory or s3://BUCKET/PREFIX, instead of asking a running member
+    #[arg(long, value_name = "LOCATION", conflicts_with = "data_dir")]
+    from: Option<String>,
+    /// Time or revision in that backup [default: the newest]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse, requires = "from")]
+    at: Option<Moment>,
+    #[command(flatten)]
+    key: KeyArgs,
+    #[command(flatten)]
+    skip: SkipArgs,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -86,7 +101,7 @@ pub fn run(args: SnapshotArgs) -> Result<(), Failure> {
 
 pub(crate) async fn execute(args: SnapshotArgs) -> Result<(), Failure> {
     match args.action {
-        Action::Save(args) => save(args).await,
+        Action::Save(args) => save(*args).await,
         Action::Status(args) => show(&args),
     }
 }
@@ -104,7 +119,8 @@ fn show(args: &StatusArgs) -> Result<(), Failure> {
             );
         }
         false => println!(
-            "complete: revision {revision}, {keys} keys, {bytes} bytes, SHA-256 {sha256}, {format}'s format"
+            "complete: revision {revision}, {}, {bytes} bytes, SHA-256 {sha256}, {format}'s format",
+            counted(keys, "key")
         ),
     }
     Ok(())
@@ -112,13 +128,18 @@ fn show(args: &StatusArgs) -> Result<(), Failure> {
 
 async fn save(args: SaveArgs) -> Result<(), Failure> {
     let path = &args.file;
+    if let Some(location) = &args.from {
+        let source = backup::find(&args.key.open(location)?, args.at)?;
+        return of_backup(
+            &source,
+            &args.skip.options()?,
+            path,
+            args.format,
+            args.client.json(),
+        );
+    }
     if is_dash(path.as_os_str()) {
-        if std::io::stdout().is_terminal() {
-            return Err(Failure::usage(
-                "a snapshot is not written to a terminal; redirect standard output, or name a file",
-            ));
-        }
-        let mut out = Output::start();
+        let mut out = standard_output()?;
         let bytes = write(&args, &mut out).await?;
         out.end()?;
         eprintln!("saved {bytes} bytes to standard output");
@@ -134,6 +155,62 @@ async fn save(args: SaveArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+fn standard_output() -> Result<Output, Failure> {
+    match std::io::stdout().is_terminal() {
+        true => Err(Failure::usage(
+            "a snapshot is not written to a terminal; redirect standard output, or name a file",
+        )),
+        false => Ok(Output::start()),
+    }
+}
+
+/// The directory for a copy of the store. That is about as large as the file, so it goes to the same disk.
+fn scratch_for(file: &Path) -> Result<PathBuf, Failure> {
+    Ok(match is_dash(file.as_os_str()) {
+        true => std::env::temp_dir(),
+        false => std::path::absolute(file)?.with_file_name(""),
+    })
+}
+
+/// Saves a moment of a backup.
+pub(crate) fn of_backup(
+    source: &Backup,
+    options: &MemberOptions,
+    path: &Path,
+    format: FileFormat,
+    is_json: bool,
+) -> Result<(), Failure> {
+    let scratch = scratch_for(path)?;
+    let write = |out: &mut dyn Write| {
+        progress::shown(|progress| source.save(options, &scratch, (format.into(), out), progress))
+            .map_err(backup::failure)
+    };
+    let moment = if is_dash(path.as_os_str()) {
+        let mut out = standard_output()?;
+        let moment = write(&mut out)?;
+        out.end().map(|()| moment)?
+    } else {
+        if path.is_file() && path.metadata()?.len() > 0 {
+            return Err(Failure::error(format!(
+                "{} exists; delete it, or name another file",
+                path.display()
+            )));
+        }
+        let mut out = NewFile::at(path)?;
+        let moment = write(&mut out)?;
+        out.commit()?;
+        if is_json {
+            println!("{}", point_json(&moment));
+        }
+        moment
+    };
+    eprintln!(
+        "saved {} with its own revisions; restore it with --bump-revision 1000000000 if clients have seen later ones",
+        point_text(&moment)
+    );
+    Ok(())
+}
+
 async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure> {
     let Some(dir) = &args.data_dir else {
         let client = args.client.client(LONG_TIMEOUT)?;
@@ -143,11 +220,7 @@ async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure>
         });
     };
     let format = args.format.into();
-    // The copy of the directory is about as large as the file, so it goes to the same disk.
-    let scratch = match is_dash(args.file.as_os_str()) {
-        true => std::env::temp_dir(),
-        false => std::path::absolute(&args.file)?.with_file_name(""),
-    };
+    let scratch = scratch_for(&args.file)?;
     let saved = progress::shown(|progress| save_directory(dir, &scratch, format, out, progress));
     let saved = saved.map_err(|error| Failure::error(error.to_string()))?;
     print_in_doubt(saved.in_doubt);

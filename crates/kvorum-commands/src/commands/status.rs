@@ -8,9 +8,10 @@ use clap::Args;
 use kvorum_api::activity::{Refusal, unequal_members};
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
-use kvorum_cli::units::{format_duration, format_size};
+use kvorum_cli::units::format_duration;
 use kvorum_client::proto::v1::{self, Role, Suffrage};
 use kvorum_client::{Client, Error};
+use kvorum_metrics::rounded_size;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -74,6 +75,7 @@ async fn ask_with_clients(
     let mut asked = JoinSet::new();
     for (position, endpoint) in endpoints.into_iter().enumerate() {
         let client = identity.client(vec![endpoint.clone()], timeout)?;
+        client.accept_status_login();
         let anonymous = nobody
             .as_ref()
             .map(|nobody| nobody.client(vec![endpoint.clone()], timeout));
@@ -91,7 +93,7 @@ async fn ask_with_clients(
         .collect())
 }
 
-/// A login needs a majority. If it gets no answer, a request without a user shows whether the member runs.
+/// At members of 0.3.0, a login needs a majority. If it gets no answer, a request without a user shows whether the member runs.
 async fn status_of(
     endpoint: &str,
     client: &Client,
@@ -481,15 +483,6 @@ fn full_table(answers: &[Answer], commits: &Commits, not_started: &[&v1::Member]
     aligned(&rows) + &remarks
 }
 
-/// Formats a size, rounded down to whole GiB, MiB or KiB. Uses the largest unit in which the number is at least 10.
-fn rounded_size(bytes: u64) -> String {
-    let unit = [1u64 << 30, 1 << 20, 1 << 10]
-        .into_iter()
-        .find(|unit| bytes >= 10 * unit)
-        .unwrap_or(1);
-    format_size(bytes / unit * unit)
-}
-
 fn to_json(answer: &Answer) -> Value {
     let status = match &answer.status {
         Ok(status) => status,
@@ -598,9 +591,9 @@ mod tests {
             },
         ];
         let expected = "\
-NAME    ENDPOINT  ROLE         TERM  COMMIT  APPLIED  LAG  REVISION  KEYS  SIZE   UP    VERSION  LEVEL
-node-1  h:7401    leader          3     120      120    0        17     4  19MiB  1m1s  0.3.0        4
-node-2  h:7402    candidate       3     100       99   21        17     4  19MiB  1m1s  0.3.0        4
+NAME    ENDPOINT  ROLE         TERM  COMMIT  APPLIED  LAG  REVISION  KEYS  SIZE     UP    VERSION  LEVEL
+node-1  h:7401    leader          3     120      120    0        17     4  19.1MiB  1m1s  0.3.0        4
+node-2  h:7402    candidate       3     100       99   21        17     4  19.1MiB  1m1s  0.3.0        4
 node-3  h:7403    unavailable
 node-2: CUT OFF from the majority: no writes, no linearizable reads
 node-2: the disk is full

@@ -16,7 +16,7 @@ use kvorum_client::proto::etcd::RangeRequest;
 use serde_json::json;
 
 use crate::inspect::folders;
-use crate::range::pages;
+use crate::range::{ImpliedPrefix, pages};
 use crate::record::ExportLine;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 
@@ -28,6 +28,8 @@ pub struct TreeArgs {
     /// Prefix of the keys
     #[arg(default_value = "")]
     prefix: OsString,
+    #[command(flatten)]
+    _implied: ImpliedPrefix,
     /// Show only N levels below the prefix, with the number of keys in each folder
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     depth: Option<u16>,

@@ -32,9 +32,9 @@ use crate::{ClientArgs, Output, TIMEOUT, run_client};
 const SYNTAX: &str = r#"Sections, separated by blank lines or headed by their names:
   if:    TARGET(KEY) OP OPERAND      TARGET: value version create mod lease; OP: = != < >
          exists(KEY)   missing(KEY)
-  then:  put KEY VALUE | get KEY [--prefix] | del KEY [--prefix]
+  then:  put KEY VALUE | get [--prefix] KEY | del [--prefix] KEY
   else:  put, get and del, as above
-Keys and values with spaces or special bytes are quoted: "a b", "tab\t", "\x00"."#;
+Keys and values with spaces or special bytes are quoted: "a b", "tab\t", "\x00", or any string of JSON."#;
 
 /// Run a transaction from standard input
 #[derive(Args)]
@@ -121,6 +121,9 @@ enum Section {
 /// # Errors
 /// The transaction is malformed. If one line is at fault, the message includes its line number.
 fn parse(text: &str) -> Result<etcd::TxnRequest, String> {
+    if text.trim_start().starts_with(['{', '[']) {
+        return Err("the input is JSON, but a transaction is text: see `kvorum txn --help`; `kvorum import` reads records as JSON".to_owned());
+    }
     let mut request = etcd::TxnRequest::default();
     let headed = text.lines().any(|line| header(line).is_some());
     let mut section = Section::Compares;
@@ -234,8 +237,11 @@ fn parse_operation(line: &str) -> Result<etcd::RequestOp, String> {
         rest = left.trim_start();
     }
     let verb = words[0].clone();
-    let prefix = words.len() > 2 && words.last().is_some_and(|word| word.as_ref() == b"--prefix");
-    let arguments = &words[1..words.len() - usize::from(prefix)];
+    let (arguments, prefix) = match &words[1..] {
+        [key @ .., flag] if !key.is_empty() && flag == "--prefix" => (key, true),
+        [flag, key @ ..] if !key.is_empty() && flag == "--prefix" && verb != "put" => (key, true),
+        arguments => (arguments, false),
+    };
     let operation = match (verb.as_ref(), arguments, prefix) {
         (b"put", [key, value], false) => Op::put(key, value),
         (b"get", [key], false) => Op::get(key),
@@ -291,7 +297,15 @@ fn take_quoted(text: &str) -> Result<(Bytes, &str), String> {
                 Some((_, 't')) => word.push(b'\t'),
                 Some((_, 'r')) => word.push(b'\r'),
                 Some((_, '0')) => word.push(0),
-                Some((_, c @ ('"' | '\\'))) => word.push(c as u8),
+                Some((_, c @ ('"' | '\\' | '/'))) => word.push(c as u8),
+                Some((_, 'b')) => word.push(0x08),
+                Some((_, 'f')) => word.push(0x0c),
+                Some((_, 'u')) => {
+                    let (c, length) = unicode_escape(&text[at..])
+                        .ok_or("\\u takes the four hexadecimal digits of a character")?;
+                    word.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+                    chars.nth(length - 3);
+                }
                 Some((at, 'x')) => {
                     let byte = text
                         .get(at + 1..at + 3)
@@ -299,7 +313,7 @@ fn take_quoted(text: &str) -> Result<(Bytes, &str), String> {
                     word.push(byte.ok_or("\\x takes two hexadecimal digits")?);
                     chars.nth(1);
                 }
-                _ => return Err("unknown escape; use \\\" \\\\ \\n \\r \\t \\0 or \\xNN".to_owned()),
+                _ => return Err("unknown escape; use \\\" \\\\ \\n \\r \\t \\0 \\xNN or \\uNNNN".to_owned()),
             },
             _ => word.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
         }
@@ -307,11 +321,39 @@ fn take_quoted(text: &str) -> Result<(Bytes, &str), String> {
     Err("a double quote is not closed".to_owned())
 }
 
+/// The character of JSON's `\uNNNN` at the start of `text`, and the length of that escape. A surrogate pair has two.
+fn unicode_escape(text: &str) -> Option<(char, usize)> {
+    [6, 12].into_iter().find_map(|length| {
+        let quoted = format!("\"{}\"", text.get(..length)?);
+        Some((serde_json::from_str(&quoted).ok()?, length))
+    })
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use etcd::compare::{CompareResult, CompareTarget, TargetUnion};
+
+    #[test]
+    fn strings_of_json_are_read_and_documents_are_refused() {
+        let (word, rest) = take_quoted(r#"\u00e4\/\ud83e\udd80\u003c\b" x"#).unwrap();
+        assert_eq!((&word[..], rest), ("ä/🦀<\u{8}".as_bytes(), " x"));
+        assert!(
+            take_quoted(r#"\ud83e""#)
+                .unwrap_err()
+                .contains("four hexadecimal")
+        );
+        assert!(parse("{\n \"success\": []\n}").unwrap_err().contains("is JSON"));
+    }
+
+    #[test]
+    fn prefix_flag_stands_before_or_after_the_key() {
+        assert_eq!(
+            parse_operation("get --prefix a/").unwrap(),
+            parse_operation("get a/ --prefix").unwrap()
+        );
+    }
 
     #[test]
     fn the_line_that_is_not_utf_8_is_named() {

@@ -5,7 +5,7 @@ use kvorum_cli::args::TlsArgs;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
 use kvorum_client::TlsOptions;
-use kvorum_http::console::ui::Ui;
+use kvorum_http::console::ui::{Lending, PublicOrigin, Ui};
 use kvorum_options::Address;
 use kvorum_port::http;
 
@@ -35,6 +35,12 @@ pub struct UiArgs {
     /// Refuse every request that changes the cluster
     #[arg(long)]
     read_only: bool,
+    /// Origins under which a proxy offers this console, comma-separated, such as https://kv.example
+    #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
+    cors: Vec<PublicOrigin>,
+    /// Let everybody who reaches this console act as the user of --cert [default: only on loopback and without --cors]
+    #[arg(long)]
+    lend_certificate: bool,
     #[command(flatten)]
     tls: TlsArgs,
     /// Allow unencrypted connections from other machines, which can then write to the cluster
@@ -75,6 +81,17 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
             "--endpoints is empty; give the client address of a member, HOST:PORT",
         ));
     }
+    let lending = match (secure > 0 && tls.cert_file.is_some(), args.lend_certificate) {
+        (false, true) => {
+            return Err(Failure::usage(
+                "--lend-certificate needs a client certificate; give --cert, --key and endpoints with TLS",
+            ));
+        }
+        (true, true) => Lending::ToAll,
+        // Behind a proxy, the requests of everybody come from loopback.
+        (true, false) if listen.is_loopback() && args.cors.is_empty() => Lending::ToLoopback,
+        (_, false) => Lending::Never,
+    };
     let mut signals = Signals::new()?;
     let listener = http::listen("listen", &listen).map_err(Failure::error)?;
     let ui = match secure > 0 {
@@ -83,8 +100,16 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
     };
     let ui = if args.read_only { ui.read_only() } else { ui };
     let server = ui
+        .behind(args.cors)
+        .lending(lending)
         .start(listener)
         .map_err(|error| Failure::error(format!("cannot start: {}", failure::os(&error))))?;
+    if lending == Lending::ToAll {
+        eprintln!(
+            "warning: everybody who reaches this console acts as the user of --cert, without a password; put a proxy with a \
+             login in front of it"
+        );
+    }
     for address in server.addresses() {
         println!("console: http://{address}/ (press Ctrl-C to stop)");
     }

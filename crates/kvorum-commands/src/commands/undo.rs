@@ -16,17 +16,19 @@ use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, Resolver};
 use kvorum_cli::progress::Steps;
-use kvorum_client::proto::v1::{Difference, MomentResponse, UndoRequest};
+use kvorum_client::proto::v1::{Difference, MomentResponse, UndoRequest, VersionsRequest};
 use kvorum_client::{Client, Inspect};
 use serde_json::json;
 
 use self::backed::Backed;
 use self::tally::{Kind, Tally};
 use crate::commands::backup::{KeyArgs, point_text};
+use crate::commands::history::changed_folder;
 use crate::inspect::command_line::CommandLine;
 use crate::inspect::guard;
 use crate::inspect::json::{difference, with_bytes};
 use crate::inspect::words::{self, RESTRICTED, count, number};
+use crate::range::{ImpliedPrefix, prefix_words};
 use crate::signals::Signals;
 use crate::{ClientArgs, LONG_TIMEOUT, Output, bytes, key, run_client};
 
@@ -43,21 +45,24 @@ Exit code 1 if a key was not reverted.";
 /// Set the keys of a prefix back to an earlier time
 #[derive(Args)]
 #[command(before_help = example(&[
-    "kvorum undo app/ --to 15m",
-    "kvorum undo app/ --to 41 --until 42 --yes",
+    "kvorum undo app/ --since 15m",
+    "kvorum undo app/ --since 41 --until 42 --yes",
+    "kvorum undo app/config --exact --since yesterday --from s3://backups/kvorum",
 ]))]
 #[command(after_help = format!("{AFTER_HELP}\n{}", moment::HELP))]
 pub struct UndoArgs {
     /// Prefix of the keys; '' for all keys
     prefix: OsString,
-    /// The last time or revision before the mistake
-    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
-    to: Moment,
+    #[command(flatten)]
+    _implied: ImpliedPrefix,
+    /// Undo the changes after this time or revision
+    #[arg(long, alias = "to", value_name = "MOMENT", value_parser = moment::parse)]
+    since: Moment,
     /// The last time or revision of the mistake
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     until: Option<Moment>,
-    /// Take the old keys from this backup, which reaches further back than the history. Needs temporary space for the store
-    #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
+    /// Take the old keys from the backup in this directory or s3://BUCKET/PREFIX, which reaches further back than the history. Needs temporary space for the store
+    #[arg(long, value_name = "LOCATION")]
     from: Option<String>,
     #[command(flatten)]
     key: KeyArgs,
@@ -77,7 +82,7 @@ pub struct UndoArgs {
     #[arg(long)]
     all: bool,
     /// Take PREFIX as one key
-    #[arg(long)]
+    #[arg(long, conflicts_with = "implied-prefix")]
     exact: bool,
     /// Revision of an earlier plan; changes after it are never overwritten [default: the newest]
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
@@ -150,6 +155,9 @@ async fn execute(args: UndoArgs) -> Result<(), Failure> {
         return undo.write(&plan, planned).await;
     }
     undo.report(&plan, None)?;
+    if args.exact && plan.keys(|_| true) == 0 {
+        undo.explain_missing_key(&client).await?;
+    }
     let outcome = match (args.dry_run, planned) {
         (true, _) => Ok(()),
         (false, 0) => undo.verdict(&plan),
@@ -187,14 +195,14 @@ async fn resolve(
     prefix: Bytes,
 ) -> Result<(UndoRequest, String), Failure> {
     let mut resolver = Resolver::new(inspect.clone());
-    let to = resolver.resolve("--to", args.to).await?;
+    let to = resolver.resolve("--since", args.since).await?;
     let mut later = async |flag, moment: Option<Moment>| -> Result<Option<MomentResponse>, Failure> {
         let Some(moment) = moment else { return Ok(None) };
         let found = resolver.resolve(flag, moment).await?;
         if found.revision < to.revision {
             let (found, to) = (words::moment(&found), words::moment(&to));
             return Err(Failure::usage(format!(
-                "{flag} is {found}, which is before --to, {to}"
+                "{flag} is {found}, which is before --since, {to}"
             )));
         }
         Ok(Some(found))
@@ -318,6 +326,51 @@ impl Undo<'_> {
         }
     }
 
+    /// For an empty plan of one key: if that key exists neither then nor now, the user has most likely chosen a wrong key or time.
+    async fn explain_missing_key(&self, client: &Client) -> Result<(), Failure> {
+        let UndoRequest { prefix: key, to, .. } = &self.request;
+        if client.get(key).await?.is_some() {
+            return Ok(());
+        }
+        let request = VersionsRequest {
+            key: key.clone(),
+            limit: 1,
+            ..Default::default()
+        };
+        let in_history = self
+            .inspect
+            .versions(request)
+            .await?
+            .versions
+            .first()
+            .map(|version| version.revision);
+        let in_backup = self
+            .backed
+            .as_ref()
+            .map(|backed| backed.last_change(key))
+            .transpose()?;
+        let missing = format!(
+            "key `{}` exists neither at revision {to} nor now",
+            escape::key(key)
+        );
+        // It is no error if the key has existed, because the repetition of an undo that deleted it must succeed.
+        if let Some(deleted) = in_history.or(in_backup.flatten()) {
+            eprintln!(
+                "{missing}; it was deleted at revision {deleted}, so --since {} brings it back",
+                deleted - 1
+            );
+            return Ok(());
+        }
+        let advice = match (changed_folder(client, key).await, &self.backed) {
+            (Some(folder), _) => format!("it is a folder: use {} instead of --exact", prefix_words(&folder)),
+            (None, Some(_)) => "check the key, or give an earlier time".to_owned(),
+            (None, None) => {
+                "check the key, or give an earlier time and a backup with --from LOCATION".to_owned()
+            }
+        };
+        Err(Failure::new(Code::NotFound, missing).advise(advice))
+    }
+
     async fn is_confirmed(&mut self, planned: u64) -> Result<bool, Failure> {
         Ok(self.args.yes
             || (guard::can_ask() && guard::ask(&format!("Revert {}?", count(planned, "key"))).await?))
@@ -411,7 +464,7 @@ impl Undo<'_> {
             .flag("--exact", self.args.exact)
             .option("--from", self.args.from.as_ref())
             .option("--backup-key-file", key_file.map(|path| path.display()))
-            .option("--to", Some(self.request.to))
+            .option("--since", Some(self.request.to))
             .option("--until", Some(self.request.until).filter(|until| *until > 0))
             .option("--plan-rev", Some(self.request.revision))
             .flag("--force", self.args.force)

@@ -24,7 +24,7 @@ pub struct UnswapArgs {
     #[arg(long, value_name = "DIR")]
     store_dir: Option<PathBuf>,
     /// Do not ask. Without this flag and without a terminal, only check
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 

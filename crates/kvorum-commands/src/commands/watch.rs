@@ -7,17 +7,19 @@ use clap::Args;
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::moment::{self, Moment, Resolver};
 use kvorum_client::proto::mvcc;
 use kvorum_client::{WatchItem, WatchOptions};
 use serde::Serialize;
 
-use crate::range::RangeArgs;
+use crate::range::{RangeArgs, note_folder};
 use crate::record::{ExportLine, Record};
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
 
 /// Print changes of keys as they happen
 #[derive(Args)]
-#[command(before_help = example(&["kvorum watch --prefix app/"]))]
+#[command(before_help = example(&["kvorum watch --prefix app/", "kvorum watch greeting --since 10m"]))]
+#[command(after_help = moment::HELP)]
 pub struct WatchArgs {
     /// Key
     key: OsString,
@@ -25,8 +27,11 @@ pub struct WatchArgs {
     range: RangeArgs,
     #[command(flatten)]
     syntax: KeySyntax,
-    /// Revision to start at [default: now]
-    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    /// Begin with the changes after this time or revision [default: now]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
+    since: Option<Moment>,
+    /// The former spelling of --since; it includes its revision
+    #[arg(long, hide = true, conflicts_with = "since", value_parser = clap::value_parser!(i64).range(1..))]
     rev: Option<i64>,
     /// Print the previous record of each change, too
     #[arg(long)]
@@ -72,10 +77,27 @@ pub fn run(args: WatchArgs) -> Result<(), Failure> {
 pub(crate) async fn execute(args: WatchArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     let (key, range_end) = args.range.resolve_in(args.syntax, args.key)?;
+    let start_revision = match args.since {
+        None => args.rev.unwrap_or(0),
+        // This needs no request, so it also works with etcd.
+        Some(Moment::Revision(revision)) => revision.saturating_add(1),
+        Some(time) => {
+            Resolver::new(client.inspect())
+                .resolve("--since", time)
+                .await?
+                .revision
+                + 1
+        }
+    };
+    if !args.range.is_range() {
+        let (client, key) = (client.clone(), key.clone());
+        // Beside the watch, which must not begin later for it.
+        tokio::spawn(async move { note_folder(&client, &key).await });
+    }
     let mut watcher = client.watch(WatchOptions {
         key,
         range_end,
-        start_revision: args.rev.unwrap_or(0),
+        start_revision,
         prev_kv: args.prev_kv,
         progress_notify: true,
     });

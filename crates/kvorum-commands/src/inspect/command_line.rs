@@ -66,12 +66,16 @@ mod tests {
 
     #[test]
     fn any_prefix_survives_the_shell_and_the_parser() {
-        let undo = |prefix: &[u8]| CommandLine::new("undo", &[prefix]).option("--to", Some(4)).text();
-        assert_eq!(undo(b"app/"), "kvorum undo app/ --to 4");
-        assert_eq!(undo(b""), "kvorum undo '' --to 4");
-        assert_eq!(undo(b"it's $(x)"), r"kvorum undo 'it'\''s $(x)' --to 4");
-        assert_eq!(undo(b"a\0'"), r"kvorum undo 'a\x00\x27' --escaped --to 4");
-        assert_eq!(undo(b"--force"), "kvorum undo --to 4 -- --force");
+        let undo = |prefix: &[u8]| {
+            CommandLine::new("undo", &[prefix])
+                .option("--since", Some(4))
+                .text()
+        };
+        assert_eq!(undo(b"app/"), "kvorum undo app/ --since 4");
+        assert_eq!(undo(b""), "kvorum undo '' --since 4");
+        assert_eq!(undo(b"it's $(x)"), r"kvorum undo 'it'\''s $(x)' --since 4");
+        assert_eq!(undo(b"a\0'"), r"kvorum undo 'a\x00\x27' --escaped --since 4");
+        assert_eq!(undo(b"--force"), "kvorum undo --since 4 -- --force");
         let search = CommandLine::new("search", &[b"x"]).option("--start", Some("-a"));
         assert_eq!(search.text(), "kvorum search x --start=-a");
     }

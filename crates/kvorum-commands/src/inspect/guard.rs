@@ -77,7 +77,7 @@ pub async fn offer_undo(client: &Client, args: &ClientArgs, prefix: &[u8], revis
     );
     if let Ok(Ok(_)) = tokio::time::timeout(OFFER_TIMEOUT, inspect.moment(MomentRequest { moment })).await {
         let undo = CommandLine::new("undo", &[prefix])
-            .option("--to", Some(revision - 1))
+            .option("--since", Some(revision - 1))
             .option("--until", Some(revision));
         eprintln!(
             "to get the keys back while the history is kept: {}",

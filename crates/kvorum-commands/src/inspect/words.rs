@@ -2,14 +2,12 @@
 
 use kvorum_cli::escape;
 use kvorum_cli::moment::format_time;
+pub use kvorum_cli::permitted::RESTRICTED;
 use kvorum_client::proto::v1::{MomentResponse, Version};
 pub use kvorum_metrics::rounded_size as size;
 
 /// The bytes of a value that a line shows.
 pub const PREVIEW_BYTES: usize = 60;
-
-/// The note for a response with `is_restricted`.
-pub const RESTRICTED: &str = "this covers only the keys that you may read";
 
 /// `1,234,567`.
 pub fn number(number: u64) -> String {

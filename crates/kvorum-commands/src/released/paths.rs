@@ -138,8 +138,20 @@ pub mod lease {
 #[deprecated = "moved to `commands`"]
 pub mod member {
     pub use crate::commands::member::{MemberArgs, to_json};
-    pub use crate::member_text::{id, is_secure, tls_flags};
+    pub use crate::member_text::{id, is_secure};
     async_command!(run(MemberArgs) => member);
+
+    /// The certificate flags for starting a new member, with a leading space; empty if the cluster does not use TLS.
+    /// Without these flags, the member would serve plaintext and TLS clients could not connect to it.
+    pub fn tls_flags(name: &str, members: &[kvorum_client::proto::v1::Member]) -> String {
+        match is_secure(members) {
+            true => format!(
+                " --cert-file {name}.crt --key-file {name}.key --trusted-ca-file ca.crt \
+                 --peer-cert-file {name}.crt --peer-key-file {name}.key --peer-trusted-ca-file ca.crt"
+            ),
+            false => String::new(),
+        }
+    }
 }
 
 #[deprecated = "moved to `commands`"]

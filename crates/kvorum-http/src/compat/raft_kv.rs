@@ -102,8 +102,7 @@ fn info(core: &Core) -> InfoResponse {
 /// Returns this member's Raft state. Requires an authenticated caller if authentication is on.
 async fn info_for(core: &Core, context: Result<Context, Status>) -> Result<InfoResponse, Status> {
     let context = context?;
-    core.require_token(&context, Subject::Nothing)?;
-    core.require_user(&context).await?;
+    core.require_observer(&context).await?;
     Ok(info(core))
 }
 

@@ -131,8 +131,7 @@ async fn status_for(
     context: Result<Context, Status>,
 ) -> Result<pb::ClusterStatusResponse, Status> {
     let context = context?;
-    core.require_token(&context, Subject::Nothing)?;
-    core.require_user(&context).await?;
+    core.require_observer(&context).await?;
     Ok(cluster_status(core))
 }
 

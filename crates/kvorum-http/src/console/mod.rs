@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http::header::{
     ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
-use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use kvorum_api::admin::names::member_name;
 use kvorum_api::replica::handle::ReplicaHandle;
@@ -22,6 +22,8 @@ use serde::{Deserialize, Serialize};
 use tonic::body::Body;
 
 use self::files::{FILES, content_type};
+use crate::certificate;
+use crate::hosts::host_of;
 
 /// The path of the console on a member's client port.
 pub const PATH: &str = "/console/";
@@ -83,20 +85,14 @@ fn uncached(status: StatusCode, body: &serde_json::Value) -> Response<Body> {
     response
 }
 
-/// Serves a request under [`PATH`]; `None` if the path does not belong to the console. `host` is the request's `Host`
-/// header.
-pub(crate) fn answer(
-    handle: &ReplicaHandle,
-    method: &Method,
-    path: &str,
-    host: Option<&str>,
-) -> Option<Response<Body>> {
+/// Serves a request under [`PATH`]; `None` if the path does not belong to the console.
+pub(crate) fn answer<B>(handle: &ReplicaHandle, request: &Request<B>, path: &str) -> Option<Response<Body>> {
     let is_door = matches!(path, "/" | "/console");
     let below = path.strip_prefix(PATH);
     if !is_door && below.is_none() {
         return None;
     }
-    if !matches!(*method, Method::GET | Method::HEAD) {
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut response = plain(405, "only GET is allowed here\n");
         response
             .headers_mut()
@@ -106,33 +102,46 @@ pub(crate) fn answer(
     Some(match below {
         None => {
             let mut response = plain(303, "the console is at /console/\n");
-            response
-                .headers_mut()
-                .insert(http::header::LOCATION, HeaderValue::from_static(PATH));
+            // Relative, because a proxy may offer this member below a path.
+            let location = HeaderValue::from_static(PATH.trim_start_matches('/'));
+            response.headers_mut().insert(http::header::LOCATION, location);
             response
         }
-        Some(CONFIG) => {
-            let initial_members = &handle.identity().founders;
-            config(&members(
-                &handle.status(),
-                initial_members,
-                host.unwrap_or_default(),
-            ))
-        }
+        Some(CONFIG) => own_config(handle, request),
         Some(path) => file(path)
             .unwrap_or_else(|| plain(StatusCode::NOT_FOUND.as_u16(), "no such file in the console\n")),
     })
 }
 
+/// The members, this member's own URL for a page behind a balancer, and the user of the caller's certificate.
+fn own_config<B>(handle: &ReplicaHandle, request: &Request<B>) -> Response<Body> {
+    let status = handle.status();
+    let host = host_of(request).unwrap_or_default();
+    let mut config = serde_json::json!({
+        "members": members(&status, &handle.identity().founders, host),
+        "own_url": client_url(&status, status.id),
+    });
+    // A certificate may only open the connection. Its holder then logs in with a password.
+    let auth = handle.state().auth();
+    if let Some(user) =
+        certificate::user_of(request).filter(|user| auth.is_enabled() && auth.user(user).is_ok())
+    {
+        config["certificate_user"] = user.as_ref().into();
+    }
+    uncached(StatusCode::OK, &config)
+}
+
+/// Empty if the member has not published one.
+fn client_url(status: &NodeStatus, id: u64) -> &str {
+    let record = status.cluster.members.get(&id);
+    let url = record.and_then(|record| record.client_urls.first());
+    url.map_or("", |url| url.trim_end_matches('/'))
+}
+
 /// The members that the console can call, sorted by name. The local member is shown with the address `host`.
 fn members(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, host: &str) -> Vec<Shown> {
     let shown = |id: u64| {
-        let url = status
-            .cluster
-            .members
-            .get(&id)
-            .and_then(|record| record.client_urls.first())
-            .map_or("", |url| url.trim_end_matches('/'));
+        let url = client_url(status, id);
         let address = url.split_once("://").map_or(url, |(_, address)| address);
         Shown {
             name: member_name(status, initial_members, id),

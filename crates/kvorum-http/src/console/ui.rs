@@ -4,6 +4,7 @@
 //! Requests are forwarded only to the configured endpoints and to the members discovered through them. Cross-origin
 //! requests are rejected, so other websites in the user's browser cannot read or write through this server.
 
+mod callers;
 mod calls;
 mod paths;
 
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use http::header::{CONTENT_TYPE, HOST, ORIGIN};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -19,19 +20,21 @@ use kvorum_api::grpc::routes::{Answering, Rest, RoutesBuilder};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::plain;
 use kvorum_proto::{OUTCOME, Outcome};
-use kvorum_tls::{ClientOptions, HTTP_1};
+use kvorum_tls::{ClientOptions, HTTP_1, HTTP_2};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::body::Body;
 
-use self::calls::{Calls, exchange};
+use self::callers::Callers;
+pub use self::callers::{Lending, PublicOrigin};
+use self::calls::{Calls, Config};
 use self::paths::Effect;
 use super::demo::{self, Controls};
 use super::{CONFIG, Shown, file, uncached};
 use crate::bodies::discard_body;
-use crate::hosts::{host_name, is_of_this_machine};
+use crate::certificate;
 
 /// How long to wait for the response to a forwarded request. Longer than the console's own timeout, so the browser
 /// gives up first.
@@ -41,9 +44,12 @@ const BODY_MAX: usize = 4 << 20;
 /// The path prefix of forwarded requests.
 const VIA: &str = "/via/";
 /// The request headers that are forwarded.
-const HEADERS: [&str; 7] = [
+const HEADERS: [&str; 10] = [
     "content-type",
     "authorization",
+    "token",
+    "grpc-metadata-token",
+    "grpc-metadata-kvorum-status-login",
     "user-agent",
     "grpc-timeout",
     "kvorum-consistency",
@@ -57,6 +63,7 @@ pub struct Ui {
     shared: Arc<Shared>,
     is_read_only: bool,
     demo: Option<Controls>,
+    callers: Arc<Callers>,
 }
 
 #[derive(Debug)]
@@ -84,9 +91,14 @@ impl Ui {
     /// # Errors
     /// Returns a one-line message if a certificate or key file in `tls` is unreadable or invalid.
     pub fn over_tls(endpoints: Vec<String>, discover: bool, tls: &ClientOptions) -> Result<Self, String> {
-        let calls = Calls {
-            tls: Some(tls.config(HTTP_1)?),
-        };
+        let mut config = tls.config(HTTP_1)?;
+        if tls.cert_file.is_some() {
+            // Members accept the user of a certificate only over HTTP/2.
+            Arc::make_mut(&mut config)
+                .alpn_protocols
+                .insert(0, HTTP_2.to_vec());
+        }
+        let calls = Calls { tls: Some(config) };
         Ok(Ui::with_calls(endpoints, discover, calls))
     }
 
@@ -102,6 +114,7 @@ impl Ui {
             shared: Arc::new(shared),
             is_read_only: false,
             demo: None,
+            callers: Arc::default(),
         }
     }
 
@@ -109,6 +122,20 @@ impl Ui {
     #[must_use]
     pub fn read_only(mut self) -> Self {
         self.is_read_only = true;
+        self
+    }
+
+    /// Also serves pages that a proxy offers under these origins.
+    #[must_use]
+    pub fn behind(mut self, origins: Vec<PublicOrigin>) -> Self {
+        Arc::make_mut(&mut self.callers).origins = origins;
+        self
+    }
+
+    /// Lets pages act as the user in the client certificate of [`Ui::over_tls`].
+    #[must_use]
+    pub fn lending(mut self, lending: Lending) -> Self {
+        Arc::make_mut(&mut self.callers).lending = lending;
         self
     }
 
@@ -151,32 +178,47 @@ impl Rest for Ui {
 
 impl Ui {
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
-        if let Err(why) = is_own_page(request.headers()) {
-            return plain(403, why);
-        }
         let path = request.uri().path().to_owned();
+        let is_get = matches!(*request.method(), Method::GET | Method::HEAD);
+        // The files are no secret. Under an unknown origin the page then starts, and shows why its calls are refused.
+        if let Some(file) = path.strip_prefix('/').filter(|_| is_get).and_then(file) {
+            return file;
+        }
+        if let Err(why) = self.callers.check(request.headers()) {
+            discard_body(request).await;
+            return not_applied(plain(403, why));
+        }
+        let may_borrow = self.callers.may_borrow(&request);
         if let Some(rest) = path.strip_prefix(VIA) {
             let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
             if let Some(refusal) = self.refusal(address, request.method(), path) {
                 discard_body(request).await;
                 return refusal;
             }
-            return self.shared.forward(address, path, request).await;
+            let headers = forwarded_headers(request.headers(), may_borrow);
+            return self.shared.forward(address, path, headers, request).await;
         }
         if let Some((controls, path)) = self.demo.as_ref().zip(path.strip_prefix(demo::PREFIX)) {
             return controls.answer(path, request).await;
         }
-        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        if !is_get {
             return plain(405, "only GET is allowed here\n");
         }
         match path.strip_prefix('/').unwrap_or_default() {
-            CONFIG => self.config().await,
-            path => file(path).unwrap_or_else(|| plain(404, "no such file in the console\n")),
+            CONFIG => self.config(may_borrow).await,
+            _ => plain(404, "no such file in the console\n"),
         }
     }
 
-    async fn config(&self) -> Response<Body> {
-        let mut config = json!({ "members": self.shared.members().await });
+    async fn config(&self, may_borrow: bool) -> Response<Body> {
+        let mut fetched = Config::default();
+        if self.shared.discover || may_borrow {
+            fetched = self.shared.fetch_config().await;
+        }
+        let mut config = json!({ "members": self.shared.members(fetched.members).await });
+        if let Some(user) = fetched.certificate_user.filter(|_| may_borrow) {
+            config["certificate_user"] = user.into();
+        }
         if self.is_read_only {
             config["read_only"] = true.into();
         }
@@ -213,16 +255,19 @@ impl Ui {
 }
 
 impl Shared {
-    /// The members to show. These are the endpoints, plus the cluster's member list if `discover` is set. The list
-    /// comes from the first endpoint that responds.
-    async fn members(&self) -> Vec<Shown> {
-        let mut members = Vec::new();
-        for endpoint in self.endpoints.iter().filter(|_| self.discover) {
-            if let Ok(listed) = self.calls.list(endpoint).await {
-                members = listed;
-                break;
+    /// The configuration of the first endpoint that responds; empty if none does.
+    async fn fetch_config(&self) -> Config {
+        for endpoint in &self.endpoints {
+            if let Ok(config) = self.calls.config(endpoint).await {
+                return config;
             }
         }
+        Config::default()
+    }
+
+    /// The members to show. These are the endpoints, plus the `listed` members of the cluster if `discover` is set.
+    async fn members(&self, listed: Vec<Shown>) -> Vec<Shown> {
+        let mut members = if self.discover { listed } else { Vec::new() };
         if !members.is_empty() {
             self.learn_names(&members).await;
         }
@@ -261,30 +306,53 @@ impl Shared {
         }
     }
 
-    async fn forward(&self, address: &str, path: &str, request: Request<Incoming>) -> Response<Body> {
+    async fn forward(
+        &self,
+        address: &str,
+        path: &str,
+        headers: HeaderMap,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
         let (parts, body) = request.into_parts();
         let Ok(body) = Limited::new(body, BODY_MAX).collect().await else {
             let text = format!("the body is larger than {BODY_MAX} bytes, or incomplete\n");
             return not_applied(plain(413, text));
         };
-        let mut call = Request::builder().method(parts.method).uri(path);
-        for name in HEADERS {
-            if let Some(value) = parts.headers.get(name) {
-                call = call.header(name, value);
-            }
+        let mut call = Request::builder().method(parts.method);
+        for (name, value) in &headers {
+            call = call.header(name, value);
         }
         let called = async {
-            let stream = match self.calls.connect(address).await {
-                Ok(stream) => stream,
+            let connection = match self.calls.connect(address).await {
+                Ok(connection) => connection,
                 // The console can safely repeat a write on another member.
                 Err(why) => return not_applied(unreachable_member(&why)),
             };
-            let answer = exchange(stream, address, call, body.to_bytes()).await;
+            let answer = connection.exchange(address, path, call, body.to_bytes()).await;
             answer.map_or_else(|why| unreachable_member(&why), passed_on)
         };
         let called = tokio::time::timeout(CALL_TIMEOUT, called).await;
         called.unwrap_or_else(|_| unreachable_member("the member did not answer in time"))
     }
+}
+
+/// The headers of a request that go on to the member.
+fn forwarded_headers(received: &HeaderMap, may_borrow: bool) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    for name in HEADERS {
+        if let Some(value) = received.get(name) {
+            headers.insert(name, value.clone());
+        }
+    }
+    let borrows = may_borrow && certificate::is_wanted(received);
+    if borrows {
+        headers.insert(certificate::HEADER, HeaderValue::from_static("true"));
+    }
+    // The login of a proxy is not for the members. They would take it for a token, which stands above the certificate.
+    if borrows || (headers.get(AUTHORIZATION)).is_some_and(|value| value.as_bytes().starts_with(b"Basic ")) {
+        headers.remove(AUTHORIZATION);
+    }
+    headers
 }
 
 /// A member's response for the browser. The body is sent while it arrives, so that its size needs no limit.
@@ -317,22 +385,6 @@ fn not_applied(mut response: Response<Body>) -> Response<Body> {
     let outcome = HeaderValue::from_static(Outcome::NotApplied.as_str());
     response.headers_mut().insert(OUTCOME, outcome);
     response
-}
-
-/// Rejects requests from other websites: `Origin`, if present, must match `Host`. Also, `Host` must be an IP address or
-/// `localhost`, because DNS rebinding lets an attacker point any other name at this server.
-fn is_own_page(headers: &HeaderMap) -> Result<(), &'static str> {
-    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let host = text(HOST).unwrap_or_default();
-    if !is_of_this_machine(host_name(host)) {
-        return Err("this host name is not allowed; open the console at an IP address or at localhost\n");
-    }
-    match text(ORIGIN) {
-        Some(origin) if origin.strip_prefix("http://") != Some(host) => {
-            Err("pages of other origins cannot use the console's server\n")
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Adds the configured `endpoints` to `members`. If `names` shows that an endpoint belongs to a listed member, the
@@ -390,29 +442,21 @@ mod tests {
     }
 
     #[test]
-    fn only_its_own_pages_are_served() {
-        let asked = |host: &str, origin: Option<&str>| {
-            let mut headers = HeaderMap::new();
-            headers.insert(HOST, host.parse().unwrap());
-            if let Some(origin) = origin {
-                headers.insert(ORIGIN, origin.parse().unwrap());
+    fn members_get_the_token_but_not_the_login_of_a_proxy() {
+        let forwarded = |authorization: &str, may_borrow| {
+            let mut received = HeaderMap::new();
+            for (name, value) in [
+                ("authorization", authorization),
+                ("cookie", "a=1"),
+                (certificate::HEADER, "true"),
+            ] {
+                received.insert(name, value.parse().unwrap());
             }
-            is_own_page(&headers).is_ok()
+            let headers = forwarded_headers(&received, may_borrow);
+            headers.keys().map(ToString::to_string).collect::<Vec<_>>()
         };
-        for host in [
-            "127.0.0.1:3000",
-            "localhost:3000",
-            "localhost",
-            "[::1]:3000",
-            "10.0.0.5:80",
-        ] {
-            assert!(asked(host, None), "{host}");
-            assert!(asked(host, Some(&format!("http://{host}"))), "{host}");
-            assert!(!asked(host, Some("http://evil.example")), "{host}");
-            assert!(!asked(host, Some("null")), "{host}");
-        }
-        for host in ["evil.example:3000", "127.0.0.1.evil.example", ""] {
-            assert!(!asked(host, None), "{host}");
-        }
+        assert_eq!(forwarded("Bearer t.1", false), ["authorization"]);
+        assert_eq!(forwarded("Basic d2ViOndlYg==", false), [""; 0]);
+        assert_eq!(forwarded("Bearer of-the-proxy", true), [certificate::HEADER]);
     }
 }

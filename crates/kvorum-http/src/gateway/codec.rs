@@ -44,6 +44,10 @@ impl Gateway {
         *request.uri_mut() = method.path.clone().into();
         *request.headers_mut() = caller.metadata.into_headers();
         request.extensions_mut().insert(caller.audit);
+        if let Some(certified) = caller.certified {
+            let user = Some(certified.0);
+            request.extensions_mut().insert(kvorum_port::Secured { user });
+        }
         let Ok(response) = self.0.services.call_within(request).await;
         let (mut head, body) = response.into_parts();
         check(&head.headers)?;

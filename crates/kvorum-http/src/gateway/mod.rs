@@ -27,7 +27,7 @@ use http_body_util::{Full, StreamBody};
 use hyper::body::Incoming;
 use kvorum_api::audit::RequestAudit;
 use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
-use kvorum_api::grpc::context::Context;
+use kvorum_api::grpc::context::{CertificateUser, Context};
 use kvorum_api::grpc::methods::{METHODS, MethodInfo};
 use kvorum_api::grpc::routes::Services;
 use kvorum_api::memory::WholeFrames;
@@ -78,6 +78,7 @@ struct Method {
 struct Caller {
     metadata: MetadataMap,
     audit: RequestAudit,
+    certified: Option<CertificateUser>,
     /// Set if the answers of a stream reach the caller as HTTP chunks.
     whole_frames: Option<WholeFrames>,
 }
@@ -143,6 +144,7 @@ impl Gateway {
             Ok(metadata) => Caller {
                 metadata,
                 audit: RequestAudit::of(request.extensions()),
+                certified: request.extensions().get().cloned(),
                 whole_frames: WholeFrames::for_request(request.extensions()).filter(|_| upgrade.is_none()),
             },
             Err(status) => return refusal(not_applied(status)),

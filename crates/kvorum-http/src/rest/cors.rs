@@ -6,7 +6,8 @@
 //!
 //! In a DNS rebinding attack, the attacker points a page's host name at this server, so that the browser treats the
 //! page's requests as same-origin. This server therefore counts a request as same-origin only if the host is an IP
-//! address, is `localhost`, or appears in a member's client URL.
+//! address, is `localhost`, or appears in a member's client URL; or if the browser used TLS, for which the attacker would need
+//! this server or its proxy to have a certificate for that name. Over plain HTTP, nothing tells another name from an attack.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -16,11 +17,12 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use tonic::body::Body;
 
 use super::table;
-use crate::hosts::{host_name, is_of_this_machine};
+use crate::hosts::{host_name, is_of_this_machine, is_same_origin};
 
-/// Request headers that pages may send, in addition to the headers that CORS always allows.
-const HEADERS: &str =
-    "content-type, authorization, kvorum-session, kvorum-consistency, grpc-timeout, kvorum-include-leased";
+/// Request headers that pages may send, in addition to the headers that CORS always allows. Never add
+/// [`crate::certificate::HEADER`].
+const HEADERS: &str = "content-type, authorization, kvorum-session, kvorum-consistency, grpc-timeout, \
+    kvorum-include-leased, token, grpc-metadata-token, grpc-metadata-kvorum-status-login";
 /// How long a browser may cache the response to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
 
@@ -35,11 +37,12 @@ pub(super) enum Caller {
     Foreign,
 }
 
-/// Classifies a request by its `Origin` header. `host` is the request's `Host` header, `allowed` lists the origins from
-/// `--cors`, and `members` yields the client URLs of all members.
+/// Classifies a request by its `Origin` header. `host` is the request's `Host` header, `is_secured` says whether it came
+/// over TLS, `allowed` lists the origins from `--cors`, and `members` yields the client URLs of all members.
 pub(super) fn caller<'a>(
     headers: &HeaderMap,
     host: Option<&str>,
+    is_secured: bool,
     allowed: &[String],
     members: impl IntoIterator<Item = &'a str, IntoIter: Clone>,
 ) -> Caller {
@@ -48,6 +51,12 @@ pub(super) fn caller<'a>(
     };
     let text = origin.to_str().unwrap_or_default();
     let of_origin = text.split_once("://").map(|(_, authority)| authority);
+    let is_https = text.starts_with("https://");
+    // A proxy may end TLS and rewrite `Host`. Then only the browser knows that the page called its own origin.
+    let is_safe_name = is_https || of_origin.map(host_name).is_some_and(is_of_this_machine);
+    if (is_safe_name && is_same_origin(headers)) || (is_https && is_secured && of_origin == host) {
+        return Caller::Own;
+    }
     let mut urls = members.into_iter();
     if let Some(name) = of_origin
         .filter(|authority| Some(*authority) == host)
@@ -127,7 +136,7 @@ mod tests {
             }
             let allowed: Vec<String> = allowed.iter().map(|entry| (*entry).to_owned()).collect();
             let members = ["http://127.0.0.1:7401", "http://127.0.0.1:7402/"];
-            let found = caller(&headers, Some("127.0.0.1:7401"), &allowed, members);
+            let found = caller(&headers, Some("127.0.0.1:7401"), false, &allowed, members);
             assert_eq!(found, expected, "{origin:?}");
         };
         let as_given = |origin: &'static str| Caller::Allowed(HeaderValue::from_static(origin));
@@ -160,6 +169,31 @@ mod tests {
         );
     }
 
+    #[test]
+    fn a_page_under_another_name_is_ours_if_the_browser_used_tls() {
+        let is_own = |origin: &str, site: Option<&str>, host: &str, is_secured: bool| {
+            let mut headers = HeaderMap::new();
+            headers.insert(ORIGIN, origin.parse().unwrap());
+            if let Some(site) = site {
+                headers.insert("sec-fetch-site", site.parse().unwrap());
+            }
+            caller(&headers, Some(host), is_secured, &[], []) == Caller::Own
+        };
+        let same = Some("same-origin");
+        assert!(is_own("https://kv.example", None, "kv.example", true));
+        assert!(is_own("https://kv.example", same, "kv.example", false));
+        assert!(is_own("https://kv.example", same, "upstream", false));
+        assert!(is_own("http://localhost:8080", same, "upstream", false));
+
+        assert!(!is_own("http://kv.example", same, "kv.example", false));
+        // A proxy may use TLS although the browser did not.
+        assert!(!is_own("http://kv.example", None, "kv.example", true));
+        assert!(!is_own("https://kv.example", None, "kv.example", false));
+        for site in [None, Some("same-site"), Some("cross-site")] {
+            assert!(!is_own("https://other.example", site, "kv.example", true));
+        }
+    }
+
     /// The attacker's page is loaded from evil.example, whose DNS entry then changes to this server's address. The
     /// browser treats the page's requests as same-origin.
     #[test]
@@ -170,7 +204,7 @@ mod tests {
             headers.insert(ORIGIN, origin.clone());
             let allowed: Vec<String> = allowed.iter().map(|entry| (*entry).to_owned()).collect();
             let members = ["http://127.0.0.1:7401", "http://Kv.example:7402/"];
-            let found = caller(&headers, Some(authority), &allowed, members);
+            let found = caller(&headers, Some(authority), false, &allowed, members);
             assert_eq!(found, expected, "{authority}");
         };
         for own in [

@@ -1,10 +1,10 @@
 //! Reads the records of an input one by one, whatever its size. The start of the input tells its format:
 //!
 //! - JSON lines, as `export` writes them;
-//! - a JSON array of the same objects;
+//! - the same objects over several lines each, as `jq` prints them, or in an array;
 //! - the response that `etcdctl get -w json` or `kvorum get -o json` prints.
 //!
-//! Each may be compressed with gzip. This module only finds where a record ends; `serde_json` parses it.
+//! Each may be compressed with gzip, and may be UTF-16 with a byte order mark. This module only finds where a record ends; `serde_json` parses it.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
 use kvorum_cli::failure::{self, Failure};
 
+use super::utf16::Utf16;
 use crate::record::{Encoding, parse_line, parse_response_record};
 
 /// Maximum length of a record, in bytes. Large enough for 1.5 MiB (the default request limit) in which every byte is escaped.
@@ -52,6 +53,8 @@ pub(super) struct Record {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Within {
     Lines,
+    /// Objects that are not one on each line.
+    Objects,
     /// Before or between documents.
     Nothing,
     Array,
@@ -86,7 +89,13 @@ impl Input {
             start = peek(&mut input)?;
         }
         if start.starts_with(b"\xff\xfe") || start.starts_with(b"\xfe\xff") {
-            return Err(Failure::usage("the file is UTF-16; save it as UTF-8"));
+            let unit = if start[0] == 0xff {
+                u16::from_le_bytes
+            } else {
+                u16::from_be_bytes
+            };
+            input = Box::new(Utf16::new(Cursor::new(start).chain(input), unit));
+            start = peek(&mut input)?;
         }
         if start.starts_with(b"kvSH") || start.get(16..20) == Some(b"\xed\xda\x0c\xed") {
             return Err(Failure::usage("the file is a snapshot; use `kvorum restore`"));
@@ -100,11 +109,16 @@ impl Input {
             .and_then(|rest| rest.split('"').nth(1));
         let is_document =
             text.trim_start().starts_with('[') || field.is_some_and(|name| RESPONSE_FIELDS.contains(&name));
+        let first_line = text
+            .trim_start()
+            .split_once('\n')
+            .map_or("", |(line, _)| line.trim_end());
+        let is_open = first_line.starts_with('{') && first_line.ends_with(['{', ',']);
         Ok(Input {
-            within: if is_document {
-                Within::Nothing
-            } else {
-                Within::Lines
+            within: match (is_document, is_open) {
+                (true, _) => Within::Nothing,
+                (false, true) => Within::Objects,
+                (false, false) => Within::Lines,
             },
             input: BufReader::with_capacity(1 << 18, Box::new(Cursor::new(start).chain(input))),
             is_first: true,
@@ -114,7 +128,7 @@ impl Input {
         })
     }
 
-    /// Whether the input is an array or a response.
+    /// Whether the input is other than JSON lines.
     pub(super) fn is_document(&self) -> bool {
         self.within != Within::Lines
     }
@@ -156,7 +170,7 @@ impl Input {
                 read if read > RECORD_BYTES_MAX => return Err(too_long()),
                 _ if self.buffer.trim_ascii().is_empty() => self.count += 1,
                 _ => {
-                    let (key, value) = parse_line(self.buffer.trim_ascii()).map_err(Failure::usage)?;
+                    let (key, value) = parse_line(self.buffer.trim_ascii()).map_err(refused_record)?;
                     return Ok(Some((key, value, false)));
                 }
             }
@@ -172,12 +186,10 @@ impl Input {
                     Some(b'[') => self.enter(b'[', Within::Array)?,
                     Some(_) => self.enter(b'{', Within::Response(None))?,
                 },
+                Within::Objects if self.peek()?.is_none() => return Ok(None),
+                Within::Objects => return self.plain_record().map(Some),
                 Within::Array if self.has_more(b']', Within::Nothing)? => {
-                    let (key, value) = parse_line(self.value()?).map_err(|why| match why.contains("revision") {
-                        true => Failure::usage("it is part of a response; import the whole response, which tells the encoding"),
-                        false => Failure::usage(why),
-                    })?;
-                    return Ok(Some((key, value, false)));
+                    return self.plain_record().map(Some);
                 }
                 Within::Records(encoding) if self.has_more(b']', Within::Response(Some(encoding)))? => {
                     return parse_response_record(self.value()?, encoding)
@@ -190,6 +202,11 @@ impl Input {
                 _ => {}
             }
         }
+    }
+
+    fn plain_record(&mut self) -> Result<(Bytes, Bytes, bool), Failure> {
+        let (key, value) = parse_line(self.value()?).map_err(refused_record)?;
+        Ok((key, value, false))
     }
 
     /// Reads a field of a response, or the beginning of its records.
@@ -255,24 +272,33 @@ impl Input {
         }
     }
 
-    /// The text of the next value: everything up to the punctuation that is outside of its strings and brackets.
+    /// The text of the next value: up to its closing bracket, or to the punctuation after it.
     fn value(&mut self) -> Result<&[u8], Failure> {
         let (mut depth, mut is_in_string, mut is_escaped) = (0usize, false, false);
+        let mut is_closed = false;
         self.buffer.clear();
         loop {
             let available = self.input.fill_buf().map_err(|error| unreadable(&error))?;
             if available.is_empty() {
-                return Err(cut_off());
+                return if is_closed {
+                    Ok(self.buffer.trim_ascii())
+                } else {
+                    Err(cut_off())
+                };
             }
             let end = available.iter().position(|byte| {
                 match byte {
+                    _ if is_closed => return true,
                     _ if is_escaped => is_escaped = false,
                     b'"' => is_in_string = !is_in_string,
                     b'\\' => is_escaped = is_in_string,
                     _ if is_in_string => {}
                     b',' | b':' | b']' | b'}' if depth == 0 => return true,
                     b'[' | b'{' => depth += 1,
-                    b']' | b'}' => depth -= 1,
+                    b']' | b'}' => {
+                        depth -= 1;
+                        is_closed = depth == 0;
+                    }
                     _ => {}
                 }
                 false
@@ -288,6 +314,20 @@ impl Input {
             }
         }
     }
+}
+
+/// Adds the remedy for records that other tools have printed.
+fn refused_record(why: String) -> Failure {
+    if why.starts_with("unknown field") && why.contains("revision`") {
+        return Failure::usage(
+            "it is part of a response; import the whole response, which tells the encoding",
+        );
+    }
+    if why.starts_with("invalid type") && why.contains("expected a string") {
+        return Failure::usage(why)
+            .advise("keys and values are strings; `jq '.value |= tostring'` converts a value");
+    }
+    Failure::usage(why)
 }
 
 fn unreadable(error: &io::Error) -> Failure {
@@ -348,7 +388,21 @@ mod tests {
         let found = read("\u{feff}{\"key\":\"a\",\"value\":\"1\"}\n".repeat(2));
         assert_eq!(found[0], "line 1 a=1");
         assert!(found[1].starts_with("line 2: not a JSON object"), "{found:?}");
-        assert_eq!(read(b"\xff\xfe{\0"), ["the file is UTF-16; save it as UTF-8"]);
+    }
+
+    #[test]
+    fn objects_are_read_as_jq_and_powershell_print_them() {
+        let object = "{\r\n  \"key\": \"a\",\r\n  \"value\": \"}🦀\"\r\n}";
+        let text = format!("\u{feff}{object}\r\n{object}");
+        let expected = [1, 2].map(|number| format!(r"record {number} a=}}\xf0\x9f\xa6\x80"));
+        assert_eq!(read(&text), expected);
+        for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = text.encode_utf16().flat_map(bytes_of).collect();
+            assert_eq!(read(&bytes), expected);
+            assert!(read(&bytes[..bytes.len() - 1])[0].contains("cannot read"));
+        }
+        assert!(read(&text[..text.len() - 1])[1].contains("ends in the middle"));
+        assert!(read(r#"{"key":"a","value":1}"#)[0].contains("tostring"));
     }
 
     #[test]

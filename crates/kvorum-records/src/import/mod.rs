@@ -4,7 +4,9 @@
 //! flight never write the same key**, so if two records have the same key, the later one wins. To complete a failed
 //! import, run it again.
 
+mod dry_run;
 mod input;
+mod utf16;
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -19,10 +21,12 @@ use indicatif::{ProgressBar, ProgressStyle};
 use kvorum_cli::args::{ClientArgs, LONG_TIMEOUT, is_dash};
 use kvorum_cli::failure::{self, Code, Failure};
 use kvorum_cli::help::example;
+use kvorum_cli::text::counted;
 use kvorum_client::{Client, Error, Op, Txn};
 use serde_json::json;
 use tokio::task::JoinSet;
 
+use self::dry_run::DryRun;
 use self::input::{Input, Place, Record};
 use crate::Running;
 
@@ -35,15 +39,15 @@ const PROGRESS_BYTES: u64 = 1 << 20;
 #[derive(Args)]
 #[command(before_help = example(&["kvorum import records.jsonl"]))]
 pub struct ImportArgs {
-    /// File to read, or `-` for standard input: JSON lines or a JSON array of objects with `key` and `value` (`key_b64` and
+    /// File to read, or `-` for standard input: JSON objects, one after the other or in an array, with `key` and `value` (`key_b64` and
     /// `value_b64` for base64), or the output of `kvorum get -o json` or `etcdctl get -w json`. It may be compressed with gzip
     file: OsString,
-    /// Check the file and count its records, without connecting to a cluster
+    /// Find what the import would refuse, and write no key. Without a cluster, the default limits count
     #[arg(long)]
     dry_run: bool,
     /// Also import keys that had a lease, such as locks. They become permanent
-    #[arg(long)]
-    with_leased: bool,
+    #[arg(long, alias = "with-leased")]
+    include_leased: bool,
     /// Number of concurrent transactions
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     in_flight: u16,
@@ -99,15 +103,20 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
         }
         (Box::new(file), metadata.is_file().then_some(metadata.len()))
     };
+    let dry_run = match args.dry_run {
+        true => Some(DryRun::start(&args.client).await),
+        false => None,
+    };
     let mut import = Import {
         client,
+        dry_run,
         in_flight_max: args.in_flight.into(),
         batch_max: args.batch.into(),
         running: JoinSet::new(),
         keys: HashSet::new(),
         records: 0,
         in_doubt: false,
-        leased: (!args.with_leased).then_some(0),
+        leased: (!args.include_leased).then_some(0),
         progress: progress(length),
     };
     let started = Instant::now();
@@ -124,13 +133,19 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
             true => ", perhaps more",
             false => "",
         };
-        let plural = if records == 1 { "" } else { "s" };
         return Err(failure.context(&format!(
-            "import stopped, {records} record{plural} written{perhaps}"
+            "import stopped, {} written{perhaps}",
+            counted(records, "record")
         )));
     }
+    if let Some(dry_run) = &import.dry_run {
+        dry_run.finish().await?;
+    }
     if let Some(leased @ 1..) = import.leased {
-        eprintln!("left out {leased} keys that had a lease; --with-leased imports them as permanent keys");
+        eprintln!(
+            "left out {} that had a lease; --include-leased imports such keys as permanent ones",
+            counted(leased, "key")
+        );
     }
     if input.is_partial {
         eprintln!("warning: the file has only a part of its range, because it was read with a limit");
@@ -141,9 +156,9 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
             "{}",
             json!({"records": records, "seconds": elapsed.as_secs_f64()})
         ),
-        false if args.dry_run => eprintln!("would import {records} records"),
+        false if args.dry_run => eprintln!("would import {}", counted(records, "record")),
         false => {
-            eprintln!("imported {records} records in {}", seconds(elapsed));
+            eprintln!("imported {} in {}", counted(records, "record"), seconds(elapsed));
         }
     }
     Ok(())
@@ -180,6 +195,7 @@ struct Stopped {
 struct Import {
     /// `None` in a dry run.
     client: Option<Client>,
+    dry_run: Option<DryRun>,
     in_flight_max: usize,
     batch_max: usize,
     running: JoinSet<Result<Batch, Stopped>>,
@@ -212,6 +228,9 @@ impl Import {
             if let Some(leased) = self.leased.as_mut().filter(|_| has_lease) {
                 *leased += 1;
                 continue;
+            }
+            if let Some(dry_run) = &mut self.dry_run {
+                dry_run.check(place, &key, &value)?;
             }
             let full = batch.records.len() >= self.batch_max || batch.bytes >= BATCH_BYTES;
             if full || batched.contains(&key) {
@@ -261,7 +280,7 @@ impl Import {
             }
         };
         self.records += batch.records.len() as u64;
-        self.progress.set_message(format!("{} records", self.records));
+        self.progress.set_message(counted(self.records, "record"));
         for (_, key, _) in &batch.records {
             self.keys.remove(key);
         }

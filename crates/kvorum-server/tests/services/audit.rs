@@ -20,7 +20,7 @@ use crate::replica::{Server, Setting, Trouble, wait_until};
 use crate::rest::send;
 
 /// Methods whose requests have a line only if they are denied.
-const READS: [&str; 21] = [
+const READS: [&str; 22] = [
     "etcdserverpb.KV/Range",
     "etcdserverpb.KV/RangeStream",
     "etcdserverpb.Lease/LeaseTimeToLive",
@@ -35,6 +35,7 @@ const READS: [&str; 21] = [
     "kvorum.v1.Kvorum/JoinTokenList",
     "kvorum.v1.Upgrade/Status",
     "kvorum.v1.Follow/Status",
+    "kvorum.v1.Settings/Get",
     "kv.KVStore/Get",
     "kv.KVStore/GetClusterStatus",
     "kv_pb.KVService/Get",

@@ -8,7 +8,6 @@ use kvorum_api::admin::member_list::members;
 use kvorum_api::admin::names::member_name;
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
-use kvorum_model::ROOT_ROLE;
 use kvorum_node::{NodeStatus, Upgrade};
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::kvorum::v1::member_report::Reach;
@@ -63,12 +62,11 @@ pub(super) async fn checkup(
     context: &Context,
     request: pb::CheckupRequest,
 ) -> Result<pb::CheckupResponse, Status> {
-    core.require_token(context, Subject::Nothing)?;
-    core.require_user(context).await?;
+    let observer = core.require_observer(context).await?;
     let (status, deadline) = (core.handle.status(), deadline(context));
     let reports = named_members(core, &status).into_iter();
     let mut reports = join_all(reports.map(|member| report(core, member, request, deadline))).await;
-    if !is_admin(core, context).await {
+    if !observer.is_admin {
         reports.iter_mut().for_each(hide_keys);
     }
     let records = status.cluster.members.values();
@@ -103,8 +101,7 @@ pub(super) async fn backup(
     context: &Context,
     _: pb::BackupRequest,
 ) -> Result<pb::BackupStatus, Status> {
-    core.require_token(context, Subject::Nothing)?;
-    core.require_user(context).await?;
+    core.require_observer(context).await?;
     Ok(core.backup.as_ref().map(|report| report()).unwrap_or_default())
 }
 
@@ -113,13 +110,6 @@ fn hide_keys(report: &mut pb::MemberReport) {
     report.log.iter_mut().for_each(|entry| entry.bytes = 0);
     report.samples.iter_mut().for_each(|sample| sample.keys = 0);
     report.status.iter_mut().for_each(|status| status.keys = 0);
-}
-
-async fn is_admin(core: &Core, context: &Context) -> bool {
-    match core.user(context, Subject::Nothing).await {
-        Ok(Some(user)) => core.handle.state().auth().has_role(&user, ROOT_ROLE),
-        other => other.is_ok(),
-    }
 }
 
 /// Leaves half of a short timeout for the answer.

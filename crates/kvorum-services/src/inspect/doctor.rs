@@ -342,7 +342,7 @@ impl Cluster<'_> {
         let texts = [
             &format!("The history has {kept} revisions, and nothing compacts it."),
             "Automatic compaction is off, so the store grows with each write.",
-            "Set --history on the members (with etcd's flags: --auto-compaction-retention), or compact regularly.",
+            "Run `kvorum settings set history 24h` (with etcd's flags: --auto-compaction-retention), or compact regularly.",
             &format!("kvorum compact {}", status.revision - NEVER_COMPACTED_MAX / 10),
         ];
         finding("no-compaction", Warning, texts)

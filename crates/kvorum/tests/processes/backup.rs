@@ -316,7 +316,7 @@ async fn undo_reaches_beyond_the_history_and_overwrites_no_later_change() {
         "--endpoints",
         &member.client,
     ];
-    try_run(&undo).await.failed(1, &["--to"]);
+    try_run(&undo).await.failed(1, &["--since", "--from"]);
     let undo = [&undo[..], &["--from", text(&to)]].concat();
     let plan = json(&[&undo[..], &["--dry-run"]].concat()).await["plan"].clone();
     let keys = ["restore", "delete", "changed_more_than_once"].map(|kind| plan[kind]["keys"].as_u64());

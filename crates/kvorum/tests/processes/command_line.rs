@@ -98,10 +98,12 @@ async fn status_is_true_with_users_with_a_member_that_never_started_and_without_
     assert!(replaced.stderr.contains(&clients), "{replaced:?}");
 
     cluster.members[1].kill().await;
-    let ran = ask("status").await;
-    ran.failed(5, &["no member returned its status"]);
-    assert_eq!(row(&ran.stdout, &first)[2], "running");
-    assert!(ran.stdout.contains("needs a majority"), "{ran:?}");
+    let ran = eventually("n1 is cut off", PATIENCE, async || {
+        Some(ask("status").await).filter(|ran| ran.stdout.contains("n1: CUT OFF"))
+    })
+    .await;
+    assert_eq!(ran.code, Some(5), "{ran:?}");
+    assert_eq!(row(&ran.stdout, "n1")[1], first);
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! The commands that look into a cluster and undo mistakes. The checks of a test share one member, each with its own prefix.
 
 mod access;
+mod grammar;
 mod looking;
 mod terminal;
 mod undo;

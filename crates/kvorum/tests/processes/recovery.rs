@@ -76,7 +76,7 @@ async fn members_restored_from_one_file_are_one_cluster_and_refuse_one_from_anot
     saved(&dir).await;
     let status = run(&["snapshot", "status", text(&dir.join("old"))]).await;
     assert!(
-        status.contains("revision 2, 1 keys") && status.contains("etcd's format"),
+        status.contains("revision 2, 1 key,") && status.contains("etcd's format"),
         "{status}"
     );
     let gzip = std::process::Command::new("gzip")

@@ -1,6 +1,7 @@
 //! Users on a real cluster, at the command line: nobody gets past the gate, whichever member is asked, when the
 //! leader is lost and when all have started again.
 
+mod outage;
 mod taken_over;
 
 use crate::cluster::{Cluster, PATIENCE};
@@ -61,8 +62,8 @@ async fn only_who_may_does_on_every_member_and_after_its_loss() {
         for args in [
             &["get", "secret/a"][..],
             &["put", "shared/a", "3"],
-            &["ls", ""],
-            &["export", "-"],
+            &["ls", "secret/"],
+            &["export", "--prefix", "secret/"],
             &["snapshot", "save", "/dev/null"],
             &["user", "list"],
             &["compact", "2"],

@@ -10,7 +10,7 @@ use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_client::proto::auth::{Permission, UserAddOptions};
 use kvorum_client::proto::etcd;
-use kvorum_client::{Client, Code, Credentials, Error};
+use kvorum_client::{Client, Code, Credentials, Error, ErrorKind};
 use serde_json::json;
 
 use self::file::{Accounts, ROOT, User};
@@ -83,9 +83,20 @@ impl Applying<'_> {
         identity.client(self.endpoints.clone(), self.args.timeout.unwrap_or(TIMEOUT))
     }
 
+    /// The client of --user, or else of root.
+    async fn admin(&self, root: &User) -> Result<Client, Error> {
+        if self.identity.credentials.is_some() {
+            return self.client(self.identity.credentials.clone());
+        }
+        let password = match (&root.password, &root.with_line_end) {
+            (Some(password), Some(stored)) if !self.is_password(ROOT, password).await? => Some(stored),
+            (password, _) => password.as_ref(),
+        };
+        self.client(password.map(|password| credentials(ROOT, password)))
+    }
+
     async fn all(&mut self, accounts: &Accounts) -> Result<(), Error> {
-        let root = accounts.users.get(ROOT).and_then(|root| credentials(ROOT, root));
-        let admin = self.client(self.identity.credentials.clone().or(root))?;
+        let admin = self.admin(&accounts.users[ROOT]).await?;
         let is_on = admin.auth_status(etcd::AuthStatusRequest {}).await?.enabled;
         let roles = admin.role_list(etcd::AuthRoleListRequest {}).await?.roles;
         let exists =
@@ -126,8 +137,8 @@ impl Applying<'_> {
                 self.add(&admin, name, user).await?;
             }
             self.roles(&admin, name, &user.roles).await?;
-            if let Some(wanted) = credentials(name, user).filter(|_| exists) {
-                self.password(&admin, wanted, is_on).await?;
+            if exists {
+                self.password(&admin, name, user, is_on).await?;
             }
         }
         if !is_on {
@@ -180,6 +191,7 @@ impl Applying<'_> {
         };
         admin.user_add(request).await?;
         self.changes.push(format!("added the user {name}"));
+        note_dropped_line_end(name, user);
         Ok(())
     }
 
@@ -209,35 +221,57 @@ impl Applying<'_> {
         Ok(())
     }
 
-    /// Only a login tells whether a password is the wanted one, and that needs authentication to be on.
-    async fn password(&mut self, admin: &Client, wanted: Credentials, is_on: bool) -> Result<(), Error> {
-        let Credentials { user: name, password } = wanted.clone();
-        if is_on {
-            let own = etcd::AuthUserGetRequest { name: name.clone() };
-            match self.client(Some(wanted))?.user_get(own).await {
-                Err(Error::Rejected {
-                    code: Code::InvalidArgument | Code::Unauthenticated,
-                    ..
-                }) => {}
-                other => return other.map(drop),
+    /// Only a login tells whether a password is the stored one. While authentication is off, every login succeeds.
+    async fn is_password(&self, name: &str, password: &str) -> Result<bool, Error> {
+        match self.client(Some(credentials(name, password)))?.log_in().await {
+            Err(error) if matches!(error.kind(), ErrorKind::Unauthenticated | ErrorKind::Invalid) => {
+                Ok(false)
             }
+            login => login.map(|()| true),
         }
-        let change = format!("set the password of {name}");
+    }
+
+    async fn password(&mut self, admin: &Client, name: &str, user: &User, is_on: bool) -> Result<(), Error> {
+        let Some(password) = &user.password else {
+            return Ok(());
+        };
+        if is_on && self.is_password(name, password).await? {
+            return Ok(());
+        }
+        // Applications may send the same variable, so a change would lock them out.
+        if let Some(stored) = &user.with_line_end
+            && is_on
+            && self.is_password(name, stored).await?
+        {
+            eprintln!(
+                "warning: the stored password of {name} ends with a line end, so nobody can type it; to change that, \
+                 remove the line end from the variable"
+            );
+            return Ok(());
+        }
         let request = etcd::AuthUserChangePasswordRequest {
-            name,
-            password,
+            name: name.to_owned(),
+            password: password.clone(),
             ..Default::default()
         };
         admin.user_change_password(request).await?;
-        self.changes.push(change);
+        self.changes.push(format!("set the password of {name}"));
+        note_dropped_line_end(name, user);
         Ok(())
     }
 }
 
-fn credentials(name: &str, user: &User) -> Option<Credentials> {
-    let password = user.password.clone()?;
-    Some(Credentials {
+fn note_dropped_line_end(name: &str, user: &User) {
+    if user.with_line_end.is_some() {
+        eprintln!(
+            "the password of {name} is stored without the final line end of its variable; applications must drop it too"
+        );
+    }
+}
+
+fn credentials(name: &str, password: &str) -> Credentials {
+    Credentials {
         user: name.to_owned(),
-        password,
-    })
+        password: password.to_owned(),
+    }
 }

@@ -116,7 +116,11 @@ impl<'a> Place<'a> {
                 let (name, value) = name
                     .split_once('=')
                     .map_or((name, None), |(name, value)| (name, Some(value)));
-                Some((options.find(|arg| arg.get_long() == Some(name))?, value))
+                let is_named = |arg: &&Arg| {
+                    arg.get_long() == Some(name)
+                        || arg.get_all_aliases().is_some_and(|all| all.contains(&name))
+                };
+                Some((options.find(is_named)?, value))
             }
             None => {
                 let short = name.chars().next()?;
@@ -160,8 +164,8 @@ impl<'a> Place<'a> {
             _ if !arg.get_possible_values().is_empty() => Wanted::Values(arg),
             "KEY" | "PREFIX" | "END" if connects => Wanted::Keys,
             "MEMBER" if connects => Wanted::Members,
-            "FILE" | "FILE|DIR" | "OUTPUT" | "COMMAND" | "FLAGS" => Wanted::Files,
-            "DIR" => Wanted::Directories,
+            "FILE" | "SOURCE" | "OUTPUT" | "COMMAND" | "FLAGS" => Wanted::Files,
+            "DIR" | "LOCATION" => Wanted::Directories,
             _ => Wanted::Values(arg),
         }
     }

@@ -9,7 +9,7 @@ use kvorum_client::proto::v1;
 use kvorum_options::Address;
 use serde_json::{Value, json};
 
-use crate::member_text::{id as hex, is_secure, tls_flags};
+use crate::member_text::{id as hex, is_secure, tls_placeholder};
 use crate::table::aligned;
 use crate::{ClientArgs, LONG_TIMEOUT, Output};
 
@@ -120,7 +120,7 @@ fn joining(token: &str, members: &[v1::Member]) -> String {
         true => "HOST:PORT".to_owned(),
         false => through.join(","),
     };
-    let tls = tls_flags("NAME", members);
+    let tls = tls_placeholder(members);
     format!("kvorum serve --name NAME {own} --join-through {through} --join-token {token}{tls}")
 }
 

@@ -24,6 +24,7 @@ use kvorum_runtime::restore::Past;
 
 use super::UndoArgs;
 use crate::commands::backup::{self, failure};
+use crate::range::count;
 
 const PAGE_KEYS: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
@@ -35,7 +36,9 @@ const CATCH_UP: Duration = Duration::from_secs(6);
 
 pub(super) struct Backed {
     client: Client,
-    range: KeyRange,
+    /// The parts of the prefix that the user may read, in order.
+    parts: Vec<KeyRange>,
+    is_restricted: bool,
     include_leased: bool,
     pub(super) past: Past,
     /// The cluster's revision that the plan compares with.
@@ -93,8 +96,8 @@ impl Backed {
             false => KeyRange::prefix(prefix),
         };
         // This also finds out early whether the user may read the keys.
-        let first = client.range(range_request(&range, 0, 1)).await?;
-        let newest = first.header.map_or(0, |header| header.revision);
+        let readable = count(&client, &range_request(&range, 0, 0)).await?;
+        let newest = readable.revision;
         let revision = args.plan_rev.unwrap_or(newest);
         if revision > newest {
             return Err(Failure::error(format!(
@@ -103,7 +106,7 @@ impl Backed {
         }
         // A backup that stays behind serves too, with less knowledge of the last changes.
         let _ = tokio::time::timeout(CATCH_UP, backup_reaches(&client, revision)).await;
-        let to = backup::find(&archive, Some(args.to)).map_err(|failure| failure.context("--to"))?;
+        let to = backup::find(&archive, Some(args.since)).map_err(|failure| failure.context("--since"))?;
         let until = args
             .until
             .map(|until| backup::find(&archive, Some(until)))
@@ -119,13 +122,20 @@ impl Backed {
                 .is_some_and(|until| until.revision <= past.moment.revision)
         {
             return Err(Failure::usage(format!(
-                "--until and --plan-rev must be after --to, {}",
+                "--until and --plan-rev must be after --since, {}",
                 backup::point_text(&past.moment)
             )));
         }
         Ok(Backed {
             client,
-            range,
+            is_restricted: readable.parts.is_some(),
+            parts: match readable.parts {
+                Some(parts) => parts
+                    .into_iter()
+                    .map(|(key, end)| KeyRange { key, end })
+                    .collect(),
+                None => vec![range],
+            },
             include_leased: args.include_leased,
             past,
             revision,
@@ -137,7 +147,12 @@ impl Backed {
 
     /// Compares the backup with the cluster at `revision`, from `start` on. `None` if that revision is compacted.
     async fn differing(&self, start: &Bytes, revision: i64) -> Result<Option<Differing>, Failure> {
-        let mut range = self.range.clone();
+        let part = self
+            .parts
+            .iter()
+            .rposition(|part| part.key <= *start)
+            .unwrap_or(0);
+        let mut range = self.parts[part].clone();
         range.key = range.key.max(start.clone());
         let old = self.past.page(&range, PAGE_KEYS).map_err(failure)?;
         let mut next = old.next;
@@ -178,9 +193,10 @@ impl Backed {
         keys.retain(|key, sides| {
             next.as_ref().is_none_or(|next| key < next) && !is_same(sides.before.as_ref(), sides.now.as_ref())
         });
+        let next_part = self.parts.get(part + 1).map(|part| part.key.clone());
         Ok(Some(Differing {
             keys,
-            next: next.unwrap_or_default(),
+            next: next.or(next_part).unwrap_or_default(),
         }))
     }
 
@@ -189,6 +205,12 @@ impl Backed {
             .differing(start, 0)
             .await?
             .expect("the newest revision is never compacted"))
+    }
+
+    /// The revision of a key's last change after the moment, as far as the backup goes.
+    pub(super) fn last_change(&self, key: &[u8]) -> Result<Option<i64>, Failure> {
+        let (fate, _) = self.past.fate(key).map_err(failure)?;
+        Ok((fate.changes > 0).then_some(fate.last))
     }
 
     /// Whether the backup has all changes up to the plan's revision.
@@ -281,6 +303,7 @@ impl Backed {
         Ok(UndoResponse {
             steps,
             next: page.next,
+            is_restricted: self.is_restricted,
             ..UndoResponse::default()
         })
     }

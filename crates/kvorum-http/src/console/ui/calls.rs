@@ -8,8 +8,9 @@ use http::header::HOST;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
-use kvorum_tls::{dns, tcp};
+use hyper::client::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use kvorum_tls::{HTTP_2, dns, tcp};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
@@ -25,10 +26,25 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of those responses, in bytes.
 const LIST_BYTES_MAX: usize = 1 << 20;
 
-/// A connection with or without TLS.
-pub(super) trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
+/// A socket with or without TLS.
+trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
+
+/// A connection to a member, for one request.
+pub(super) struct Connection {
+    socket: Box<dyn Socket>,
+    /// Only over TLS.
+    is_http2: bool,
+}
+
+/// What a member tells its own page.
+#[derive(Default, Deserialize)]
+pub(super) struct Config {
+    pub(super) members: Vec<Shown>,
+    /// The user that the client certificate of these calls names.
+    pub(super) certificate_user: Option<String>,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Calls {
@@ -46,20 +62,16 @@ impl Calls {
         Ok(self.get::<Status>(endpoint, "/status").await?.node_id)
     }
 
-    /// Requests the member list from the member at this endpoint.
-    pub(super) async fn list(&self, endpoint: &str) -> Result<Vec<Shown>, String> {
-        #[derive(Deserialize)]
-        struct Listed {
-            members: Vec<Shown>,
-        }
-        let path = format!("{PATH}{CONFIG}");
-        Ok(self.get::<Listed>(endpoint, &path).await?.members)
+    pub(super) async fn config(&self, endpoint: &str) -> Result<Config, String> {
+        self.get(endpoint, &format!("{PATH}{CONFIG}")).await
     }
 
     async fn get<T: DeserializeOwned>(&self, address: &str, path: &str) -> Result<T, String> {
         let asked = async {
-            let stream = self.connect(address).await?;
-            let response = exchange(stream, address, Request::get(path), Bytes::new()).await?;
+            let connection = self.connect(address).await?;
+            let response = connection
+                .exchange(address, path, Request::builder(), Bytes::new())
+                .await?;
             if response.status() != StatusCode::OK {
                 return Err(format!("the member answered {}", response.status()));
             }
@@ -72,7 +84,7 @@ impl Calls {
         serde_json::from_slice(&body).map_err(|error| error.to_string())
     }
 
-    pub(super) async fn connect(&self, address: &str) -> Result<Box<dyn Connection>, String> {
+    pub(super) async fn connect(&self, address: &str) -> Result<Connection, String> {
         let stream = tcp::connect(address)
             .await
             .map_err(|error| match error.raw_os_error() {
@@ -80,33 +92,51 @@ impl Calls {
                 None => error.to_string(),
             })?;
         let Some(tls) = &self.tls else {
-            return Ok(Box::new(stream));
+            return Ok(Connection {
+                socket: Box::new(stream),
+                is_http2: false,
+            });
         };
         let name = ServerName::try_from(host_name(address).trim_matches(['[', ']']).to_owned());
         let name = name.map_err(|_| format!("{address} has no valid host name"))?;
         let secured = TlsConnector::from(tls.clone()).connect(name, stream).await;
         let secured = secured.map_err(|error| kvorum_tls::client::explain(&error))?;
-        Ok(Box::new(secured))
+        Ok(Connection {
+            is_http2: secured.get_ref().1.alpn_protocol() == Some(HTTP_2),
+            socket: Box::new(secured),
+        })
     }
 }
 
-/// Sends one request, and returns when the head of the response has arrived.
-pub(super) async fn exchange(
-    stream: Box<dyn Connection>,
-    address: &str,
-    call: http::request::Builder,
-    body: Bytes,
-) -> Result<Response<Incoming>, String> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| error.to_string())?;
-    // The task ends when the response is complete or dropped, or when this call is cancelled. Its errors reach the
-    // caller through the response.
-    tokio::spawn(connection);
-    let request = call
-        .header(HOST, address)
-        .body(Full::new(body))
-        .map_err(|error| error.to_string())?;
-    let response = sender.send_request(request).await;
-    response.map_err(|error| error.to_string())
+impl Connection {
+    /// Sends one request, and returns when the head of the response has arrived.
+    pub(super) async fn exchange(
+        self,
+        address: &str,
+        path: &str,
+        call: http::request::Builder,
+        body: Bytes,
+    ) -> Result<Response<Incoming>, String> {
+        let call = match self.is_http2 {
+            true => call.uri(format!("https://{address}{path}")),
+            false => call.uri(path).header(HOST, address),
+        };
+        let request = call.body(Full::new(body)).map_err(|error| error.to_string())?;
+        self.send(request).await.map_err(|error| error.to_string())
+    }
+
+    /// The task of the connection ends when the response is complete or dropped, or when this call is cancelled. Its errors
+    /// reach the caller through the response.
+    async fn send(self, request: Request<Full<Bytes>>) -> hyper::Result<Response<Incoming>> {
+        let socket = TokioIo::new(self.socket);
+        if self.is_http2 {
+            let (mut sender, connection) = http2::handshake(TokioExecutor::new(), socket).await?;
+            tokio::spawn(connection);
+            sender.send_request(request).await
+        } else {
+            let (mut sender, connection) = http1::handshake(socket).await?;
+            tokio::spawn(connection);
+            sender.send_request(request).await
+        }
+    }
 }

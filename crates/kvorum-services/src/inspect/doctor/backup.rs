@@ -109,12 +109,18 @@ pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
 
 pub(super) fn unverified(reports: &[MemberReport]) -> Option<Finding> {
     let backup = freshest(reports).filter(|backup| backup.revision > 0)?;
-    let problem = match backup.verified_age_ms {
-        0 => "The backup has never been verified.".to_owned(),
-        1..=UNVERIFIED_MAX_MS => return None,
-        age_ms => format!("The backup was last verified {} ago.", span(age_ms)),
+    // The members learn of a verification one after the other.
+    let views = reports.iter().flat_map(|report| &report.backup);
+    let ages = views
+        .filter(|view| view.location == backup.location)
+        .map(|view| view.verified_age_ms);
+    let problem = match ages.filter(|age_ms| *age_ms > 0).min() {
+        None => "The backup has never been verified.".to_owned(),
+        Some(..=UNVERIFIED_MAX_MS) => return None,
+        Some(age_ms) => format!("The backup was last verified {} ago.", span(age_ms)),
     };
-    let cause = "Only a restore shows that its objects and its key are good.";
+    let cause =
+        "Only a restore shows that its objects and its key are good. The members notice one within 20 s.";
     let advice = "Verify it at least once a week, on a machine with space for the store.";
     finding(
         "backup-unverified",
@@ -135,4 +141,25 @@ pub(super) fn failing(report: &MemberReport) -> Option<Finding> {
         &command("list", backup),
     ];
     finding("backup-failing", Warning, texts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_verification_counts_as_soon_as_one_member_knows_it() {
+        let report = |location: &str, age_ms, verified_age_ms| MemberReport {
+            backup: Some(BackupStatus {
+                location: location.to_owned(),
+                revision: 7,
+                age_ms,
+                verified_age_ms,
+                ..BackupStatus::default()
+            }),
+            ..MemberReport::default()
+        };
+        assert!(unverified(&[report("a", 0, 0), report("a", 900, 1)]).is_none());
+        assert!(unverified(&[report("a", 0, 0), report("b", 900, 1)]).is_some());
+    }
 }

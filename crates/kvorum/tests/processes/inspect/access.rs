@@ -24,6 +24,10 @@ async fn a_restricted_user_sees_and_reverts_only_its_keys() {
     let (diff, undo) = (format!("diff --from {good}"), format!("undo app/ --to {good}"));
     let plan = format!("{undo} --dry-run");
     for line in [
+        "ls",
+        "tree",
+        "get --prefix app/",
+        "export",
         "ls -c app/",
         "tree --depth 3",
         "du",
@@ -32,19 +36,43 @@ async fn a_restricted_user_sees_and_reverts_only_its_keys() {
         &diff,
         &plan,
     ] {
-        let text = shell.run(&as_ann(line)).await;
+        let ran = shell.try_run(&as_ann(line)).await;
+        assert_eq!(ran.code, Some(0), "{line}: {ran:?}");
+        let text = ran.stdout + &ran.stderr;
         assert!(
-            text.contains("own/") && !text.contains("secret"),
+            text.contains("own/")
+                && text.contains("read/")
+                && text.contains("only the keys that you may read")
+                && !text.contains("secret"),
             "{line}: {text}"
         );
     }
     assert_eq!(shell.json(&as_ann("ls -c")).await["keys"], 2);
+    assert_eq!(shell.run(&as_ann("get --prefix app/ --count")).await, "2\n");
+    let first = shell.json(&as_ann("ls --limit 1")).await;
+    assert!(
+        first["count"] == 2 && first["kvs"].as_array().unwrap().len() == 1,
+        "{first}"
+    );
+    let file = shell.cluster.dir.path().join("records");
+    std::fs::write(&file, shell.run(&as_ann("export")).await).unwrap();
+    let dry_run = as_ann(&format!("import {} --dry-run --timeout 30s", file.display()));
+    shell
+        .try_run(&dry_run)
+        .await
+        .failed(1, &["line 2", "may not write app/read/1"]);
     let usage = shell.json(&as_ann("du")).await;
     assert!(
         usage["total"]["keys"] == 2 && usage["is_restricted"] == true,
         "{usage}"
     );
-    for line in ["du app/secret/", "search bad app/secret/", "top"] {
+    for line in [
+        "ls app/secret/",
+        "export --prefix app/secret/",
+        "du app/secret/",
+        "search bad app/secret/",
+        "top",
+    ] {
         shell
             .try_run(&as_ann(line))
             .await

@@ -219,7 +219,7 @@ pub async fn revisions_have_times(shell: &Shell) {
         .failed(1, &["in the future"]);
     refused("diff --from 999999")
         .await
-        .failed(1, &["--from", "the newest is"]);
+        .failed(1, &["--since", "the newest is"]);
     refused("get h/a --at soon").await.failed(2, &["10 minutes ago"]);
     refused(&format!("diff --from {second} --to {first}"))
         .await

@@ -91,7 +91,7 @@ pub async fn until_ends_the_mistake(shell: &Shell) {
     let backwards = shell
         .try_run(&format!("kvorum undo u/ --to {end} --until {good}"))
         .await;
-    backwards.failed(2, &["before --to"]);
+    backwards.failed(2, &["before --since"]);
 }
 
 pub async fn keys_of_ended_leases_are_named(shell: &Shell) {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use kvorum_cli::failure::Failure;
+use kvorum_cli::password::without_line_end;
 use kvorum_cli::text;
 use kvorum_client::proto::auth::Permission;
 use kvorum_client::proto::auth::permission::Type;
@@ -20,7 +21,10 @@ pub(super) struct Accounts {
 }
 
 pub(super) struct User {
+    /// Without a final line end.
     pub(super) password: Option<String>,
+    /// The password as its variable has it, if that ends with a line end. Version 0.3.0 has stored it so.
+    pub(super) with_line_end: Option<String>,
     pub(super) roles: Vec<String>,
 }
 
@@ -73,12 +77,21 @@ fn parse(text: &str, dir: &Path) -> Result<Accounts, String> {
         return Err("the role root has all permissions; remove [roles.root]".to_owned());
     }
     let users = file.users.into_iter().map(|(name, table)| {
-        let password = table.password(dir).map_err(|why| format!("user {name}: {why}"))?;
+        let given = table.password(dir).map_err(|why| format!("user {name}: {why}"))?;
+        let password = given.as_deref().map(|given| without_line_end(given).to_owned());
+        let with_line_end = given.filter(|given| Some(given) != password.as_ref());
         let mut roles = table.roles;
         roles.extend((name == ROOT).then(|| ROOT.to_owned()));
         roles.sort_unstable();
         roles.dedup();
-        Ok((name, User { password, roles }))
+        Ok((
+            name,
+            User {
+                password,
+                with_line_end,
+                roles,
+            },
+        ))
     });
     let roles = file.roles.into_iter().map(|(name, table)| {
         let permissions = table.permissions().map_err(|why| format!("role {name}: {why}"))?;
@@ -102,7 +115,7 @@ impl UserTable {
             }
             (Some(_), Some(_)) => return Err("give password-file or password-env, not both".to_owned()),
         };
-        match password.is_empty() {
+        match without_line_end(&password).is_empty() {
             true => Err(
                 "the password is empty; for a user without one, give neither password-file nor password-env"
                     .to_owned(),

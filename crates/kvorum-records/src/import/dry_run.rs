@@ -1,0 +1,143 @@
+//! What a cluster would refuse of well-formed records: keys without a permission, and keys or records above its limits.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_cli::args::{ClientArgs, TIMEOUT};
+use kvorum_cli::escape;
+use kvorum_cli::failure::{Code, Failure, user_message};
+use kvorum_cli::permitted::Permitted;
+use kvorum_client::proto::auth::permission::Type;
+use kvorum_client::{Client, ErrorKind, Op, Txn};
+use kvorum_model::{Command, CommandLimits, PutRequest};
+
+use super::input::Place;
+
+/// A dry run often has no cluster, so it waits only briefly for one, unless --timeout is given.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+struct Sample {
+    place: Place,
+    key: Bytes,
+    value: Bytes,
+}
+
+struct Cluster {
+    client: Client,
+    /// `None` if all keys are, or if the server is etcd, which does not tell.
+    writable: Option<Permitted>,
+}
+
+pub(super) struct DryRun {
+    /// The error says why no cluster is asked.
+    cluster: Result<Cluster, String>,
+    /// If these two are within the limits, all records are.
+    longest_key: Option<Sample>,
+    largest: Option<Sample>,
+}
+
+impl DryRun {
+    pub(super) async fn start(args: &ClientArgs) -> DryRun {
+        DryRun {
+            cluster: connect(args).await,
+            longest_key: None,
+            largest: None,
+        }
+    }
+
+    pub(super) fn check(&mut self, place: Place, key: &Bytes, value: &Bytes) -> Result<(), Failure> {
+        if let Ok(Cluster {
+            writable: Some(writable),
+            ..
+        }) = &self.cluster
+            && !writable.contains(key)
+        {
+            let failure = Failure::error(format!(
+                "{place}: permission denied: you may not write {}",
+                escape::key(key)
+            ));
+            return Err(failure.advise("`kvorum user get` and `kvorum role get` show a user's permissions"));
+        }
+        let sample = || {
+            Some(Sample {
+                place,
+                key: key.clone(),
+                value: value.clone(),
+            })
+        };
+        if (self.longest_key.as_ref()).is_none_or(|longest| key.len() > longest.key.len()) {
+            self.longest_key = sample();
+        }
+        let bytes = key.len() + value.len();
+        if (self.largest.as_ref()).is_none_or(|largest| bytes > largest.key.len() + largest.value.len()) {
+            self.largest = sample();
+        }
+        Ok(())
+    }
+
+    /// Checks the limits, after the last record.
+    pub(super) async fn finish(&self) -> Result<(), Failure> {
+        if let Err(why) = &self.cluster {
+            eprintln!("checking with the default limits, and without permissions: {why}");
+        }
+        for sample in self.longest_key.iter().chain(&self.largest) {
+            let checked = match &self.cluster {
+                Ok(cluster) => ask(&cluster.client, sample).await,
+                Err(_) => check_default_limits(sample),
+            };
+            checked.map_err(|failure| failure.context(&sample.place.to_string()))?;
+        }
+        Ok(())
+    }
+}
+
+async fn connect(args: &ClientArgs) -> Result<Cluster, String> {
+    if args.user.as_ref().is_some_and(|user| !user.has_password()) && !std::io::stdin().is_terminal() {
+        return Err("the user has no password".to_owned());
+    }
+    let identity = args.identity().map_err(|failure| failure.to_string())?;
+    let client = |default| {
+        let client = identity.client(args.given_endpoints(), args.timeout.unwrap_or(default));
+        client.map_err(|error| error.to_string())
+    };
+    let writable = match Permitted::of_caller(&client(CONNECT_TIMEOUT)?, Type::Write).await {
+        Ok(writable) => writable,
+        Err(error) if error.kind() == ErrorKind::Unsupported => None,
+        Err(error) => return Err(user_message(&error.to_string()).to_owned()),
+    };
+    Ok(Cluster {
+        client: client(TIMEOUT)?,
+        writable,
+    })
+}
+
+/// A server checks both branches of a transaction, and without a condition it never takes the second one.
+async fn ask(client: &Client, sample: &Sample) -> Result<(), Failure> {
+    match client
+        .commit(Txn::new().otherwise(Op::put(&sample.key, &sample.value)))
+        .await
+    {
+        Ok(_) => Ok(()),
+        Err(error) if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::TooLarge) => {
+            Err(Failure::from(error).with_code(Code::Usage))
+        }
+        Err(kvorum_client::Error::Unknown { message }) => {
+            Err(kvorum_client::Error::Unavailable { message }.into())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn check_default_limits(sample: &Sample) -> Result<(), Failure> {
+    let put = Command::Put(PutRequest {
+        key: sample.key.clone(),
+        value: sample.value.clone(),
+        ..PutRequest::default()
+    });
+    put.validate(&CommandLimits::default()).map_err(|error| {
+        Failure::usage(user_message(&error.to_string()))
+            .advise("if your cluster has higher limits, name it with --endpoints")
+    })
+}
