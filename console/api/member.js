@@ -50,7 +50,8 @@ export const messageOf = (error) => (error instanceof Error ? error.message : St
  * @param {Options} options
  */
 function refusal({ status, headers }, message, { session, isWrite = false }) {
-  if (status === 401 || /revision of auth store is old|user name is empty/.test(message)) {
+  const needsLogin = status === 401 || headers.has("kvorum-login");
+  if (needsLogin || /revision of auth store is old|user name is empty/.test(message)) {
     return new CallError("login", "log in first");
   }
   if (message === "etcdserver: permission denied") {
@@ -61,7 +62,8 @@ function refusal({ status, headers }, message, { session, isWrite = false }) {
     return new CallError("refused", `the members do not know this address: ${advice}`);
   }
   if (message.includes("start `kvorum ui` with --cors")) {
-    return new CallError("refused", `this address is unknown: start kvorum ui with --cors ${location.origin}`);
+    const advice = `start kvorum ui with --cors ${location.origin}, and let the proxy pass on the header Host`;
+    return new CallError("refused", `this address is unknown: ${advice}`);
   }
   const outcome = headers.get("kvorum-outcome");
   const isUncertain = isWrite && (outcome ? outcome === "unknown" : status >= 500);
@@ -118,6 +120,8 @@ export async function call(base, path, options) {
     throw new CallError("unavailable", "without a leader, a login shows only the state of the members");
   }
   const headers = { ...options.headers, ...(session && credentials(session, base, path)) };
+  // Asks for 403 in place of 401, after which a browser forgets the password of a proxy in front of the page.
+  if (!base.includes("://")) headers["Kvorum-Console"] = "true";
   if (json) headers["Content-Type"] = "application/json";
   const method = options.method ?? (json ? "POST" : "GET");
   const timer = setTimeout(() => controller.abort("late"), timeout);

@@ -97,13 +97,16 @@ def test_https_proxy_with_a_login_needs_no_setting_and_shows_a_lost_majority(bla
             blank.log_in(*ROOT)
             blank.sees("still classified", ".detail .code")
             blank.driver.get("about:blank")
+    # When the proxy's member wants a login, the page tries the others' own addresses, which stay closed to it.
+    assert [error for error in blank.errors() if "CORS" not in error] == []
 
 
 def test_kvorum_ui_works_behind_a_proxy_once_it_knows_the_origin(blank, store, tmp_path):
     store.put({"through/ui": "before"})
     (port,) = free_ports(1)
     origin = f"http://{PROXY_NAME}:{port}"
-    for rules in ("", KEEP_HOST):
+    # The first is what nginx sends if `proxy_pass` has an address.
+    for rules in ("proxy_set_header Host 127.0.0.1;", KEEP_HOST):
         for flags in ((), ("--cors", origin)):
             with (
                 served("ui", "--listen", "127.0.0.1:0", "--endpoints", store.endpoints(), *flags) as ui,
