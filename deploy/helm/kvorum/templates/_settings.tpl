@@ -25,6 +25,16 @@
 {{- end }}
 {{- end }}
 
+{{/* The bytes of a size in the right form. */}}
+{{- define "kvorum.bytes" -}}
+{{- $unit := regexFind "[kmgtp]i?" (lower .) -}}
+{{- $bytes := regexFind "^[0-9.]+" . | float64 -}}
+{{- range until (get (dict "k" 1 "m" 2 "g" 3 "t" 4 "p" 5) (trunc 1 $unit) | int) -}}
+{{- $bytes = mulf $bytes (ternary 1024 1000 (hasSuffix "i" $unit)) -}}
+{{- end -}}
+{{ int64 $bytes }}
+{{- end }}
+
 {{/* Refuses names that a member does not know, and values of the wrong form. Either would stop the member. */}}
 {{- define "kvorum.checkSettings" -}}
 {{- $placeholders := .Files.Get "files/settings.yaml" | fromYaml }}
@@ -39,6 +49,8 @@
 {{- /* Kubernetes replaces $(VARIABLE) later. */}}
 {{- else if and $form (not (contains "$(" $text)) (not (regexMatch (printf "^(%s)$" $form.pattern) $text)) }}
 {{- $faults = append $faults (printf "settings.%s cannot be %q (write %s)" $name $text $form.advice) }}
+{{- else if and (eq $name "key-bytes-max") (gt (include "kvorum.bytes" $text | int64) 32000) }}
+{{- $faults = append $faults (printf "settings.%s cannot be %q (the most is 32000 bytes)" $name $text) }}
 {{- end }}
 {{- end }}
 {{- end }}
