@@ -120,3 +120,20 @@ def test_kvorum_ui_works_behind_a_proxy_once_it_knows_the_origin(blank, store, t
                 else:
                     blank.sees(f"kvorum ui with --cors {origin}", "main")
                 blank.driver.get("about:blank")
+
+
+def test_login_at_kvorum_ui_keeps_the_login_of_its_proxy(blank, tmp_path):
+    (port,) = free_ports(1)
+    origin = f"http://{PROXY_NAME}:{port}"
+    with Store(KVORUM, str(tmp_path)) as store:
+        store.add_users()
+        store.enable_auth()
+        with (
+            served("ui", "--listen", "127.0.0.1:0", "--endpoints", store.endpoints(), "--cors", origin) as ui,
+            proxy(tmp_path, port, [urllib.parse.urlsplit(ui).netloc], rules=KEEP_HOST, has_login=True),
+        ):
+            pass_login_of_proxy(blank, f"{origin}/kv/")
+            blank.open(f"{origin}/kv/")
+            blank.log_in(*ROOT)
+            blank.is_healthy()
+            blank.driver.get("about:blank")
