@@ -276,6 +276,25 @@ fn another_history_is_refused_although_the_log_has_lost_the_entries() {
 }
 
 #[test]
+fn changes_of_a_later_term_than_the_head_are_not_taken_for_another_history() {
+    for mut world in worlds() {
+        // A leader that stops transfers its leadership, and only the writer stores a head.
+        world.elect();
+        world.running.retain(|id, _| *id == 1);
+        world.running[&1].0.begin_stop(world.cluster().point());
+        world.pass(1, 0);
+        assert_eq!(world.running[&1].0.stop_outcome(), Some(Ok(())));
+        assert_eq!(world.archive().head().unwrap().unwrap().ledger.term, Some(1));
+
+        world.start_all();
+        world.pass(12, 1);
+        world.pass(4, 0);
+        world.expect_green();
+        assert_eq!(world.bases(), 1);
+    }
+}
+
+#[test]
 fn any_member_stores_the_rest_at_its_stop_without_a_leader_or_says_why_not() {
     for (id, is_away) in [(1, false), (2, false), (2, true)] {
         for mut world in worlds() {

@@ -143,8 +143,10 @@ struct Cluster {
     /// No member purges.
     keeps_log: bool,
     is_log_full: bool,
-    /// The hash of the first command.
+    /// The hash of the first command of each term.
     mark: u64,
+    /// The first index of each term but the first.
+    elections: Vec<u64>,
     bulletins: BTreeMap<u64, Bytes>,
     remembered: BTreeMap<u64, u128>,
 }
@@ -211,10 +213,12 @@ impl Member for Modelled {
     }
 
     fn lineage(&self) -> Lineage {
-        let hash = self.1.lock().unwrap().mark;
+        let cluster = self.1.lock().unwrap();
+        let hash = cluster.mark;
+        let firsts = std::iter::once(1).chain(cluster.elections.clone());
         Lineage {
-            terms: [(1, 1)].into(),
-            marks: vec![Mark { index: 1, hash }],
+            terms: firsts.clone().zip(1u64..).collect(),
+            marks: firsts.map(|index| Mark { index, hash }).collect(),
             marks_from: Some(0),
         }
     }
@@ -298,9 +302,10 @@ impl World {
             wall_ms: cluster.wall_ms,
             digest: xxhash_rust::xxh3::xxh3_128(&data),
         };
+        let term = 1 + cluster.elections.len() as u64;
         cluster.log.push((
             Entry {
-                term: 1,
+                term,
                 index,
                 kind: EntryKind::Command,
                 data,
@@ -314,6 +319,13 @@ impl World {
         for (purged, kept) in cluster.purged.values_mut() {
             *purged = (*purged).max(*kept).max(beyond_limit);
         }
+    }
+
+    /// Begins a term with one write.
+    fn elect(&mut self) {
+        let first = self.cluster().point().index + 1;
+        self.cluster().elections.push(first);
+        self.write();
     }
 
     /// Lets seconds pass, each with so many writes.

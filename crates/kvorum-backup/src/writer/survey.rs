@@ -121,7 +121,12 @@ pub(super) fn tip(catalog: &Catalog, own: &Point) -> Option<Head> {
     for changes in catalog.changes.keys() {
         if changes.first <= tip.tail() + 1 && changes.last > tip.tail() {
             tip.last = Some(*changes);
-            tip.point = changes.end.unwrap_or(tip.point);
+            if let Some(end) = changes.end {
+                tip.point = end;
+                // They describe the head's point, and an election may lie between the two.
+                tip.ledger.term = None;
+                tip.ledger.mark = None;
+            }
         }
     }
     // A base beyond all that was compared may be of another history. No later moment may depend on it.
