@@ -1,6 +1,7 @@
 //! A green backup restores its newest moment, and keeping it so takes few requests.
 
 use super::*;
+use crate::names::Changes;
 
 /// A backup that has caught up: in S3 after and during an upgrade, and in a directory.
 fn worlds() -> [World; 3] {
@@ -291,6 +292,26 @@ fn changes_of_a_later_term_than_the_head_are_not_taken_for_another_history() {
         world.pass(4, 0);
         world.expect_green();
         assert_eq!(world.bases(), 1);
+    }
+}
+
+#[test]
+fn another_history_is_found_in_an_object_that_begins_early_and_ends_last() {
+    for mut world in worlds() {
+        world.running.clear();
+        world.write();
+        let log = world.cluster().log.clone();
+        let mut entries: Vec<Entry> = log.into_iter().map(|(entry, _)| entry).collect();
+        entries.last_mut().unwrap().data = Bytes::from("lost");
+        let changes = Changes {
+            first: 1,
+            last: entries.len() as u64,
+            end: None,
+        };
+        world.archive().put_entries(&changes, entries).unwrap();
+        world.start(3);
+        world.pass(1, 0);
+        world.expect_red(3, "another history");
     }
 }
 

@@ -1,5 +1,7 @@
 //! Finds out whether a location holds this member's history, and how far.
 
+use std::cmp::Reverse;
+
 use kvorum_raft::{Entry, EntryKind};
 
 use super::Member;
@@ -70,7 +72,10 @@ impl Comparison<'_> {
         {
             return Ok(true);
         }
-        let newest: Vec<Changes> = catalog.changes.keys().rev().take(OBJECTS_MAX).copied().collect();
+        // Objects overlap, so the one that begins last need not end last.
+        let mut newest: Vec<Changes> = catalog.changes.keys().copied().collect();
+        newest.sort_by_key(|changes| Reverse(changes.last));
+        newest.truncate(OBJECTS_MAX);
         Ok(catalog.newest().is_some_and(|point| self.excludes_point(&point))
             || self.excludes_changes(&newest)?)
     }
