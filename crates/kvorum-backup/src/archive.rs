@@ -66,6 +66,8 @@ pub struct Archive {
     pub(crate) location: Location,
     pub(crate) key: Option<Key>,
     pub(crate) folder: String,
+    /// It was recognized by its objects, without `kvorum-backup.json`.
+    pub(crate) lacks_owner: bool,
 }
 
 impl Archive {
@@ -101,8 +103,23 @@ impl Archive {
         Archive::of(location.clone(), key, found)
     }
 
-    /// Opens the backup of `cluster`, and replaces a lost owner; `None` if the location has neither an owner nor a base.
+    /// Like [`Archive::open_own`], and replaces a lost owner.
     pub(crate) fn reclaim(
+        location: &Location,
+        key: Option<Key>,
+        cluster: u128,
+    ) -> Result<Option<Archive>, Error> {
+        let found = Archive::open_own(location, key.clone(), cluster)?;
+        if found.as_ref().is_none_or(|archive| !archive.lacks_owner) {
+            return Ok(found);
+        }
+        let archive = Archive::claim(location, key, cluster)?;
+        tracing::warn!("replaced the missing {OWNER} of the backup");
+        Ok(Some(archive))
+    }
+
+    /// Opens the backup of `cluster`, and writes nothing; `None` if the location has neither an owner nor a base.
+    pub(crate) fn open_own(
         location: &Location,
         key: Option<Key>,
         cluster: u128,
@@ -121,13 +138,12 @@ impl Archive {
             _ => return Err(of_another_cluster()),
         }
         // Changes alone may have been stored after the backup had vanished.
-        let catalog = Archive::recognize(location, key.clone(), &folder)?.catalog()?;
+        let archive = Archive::recognize(location, key, &folder)?;
+        let catalog = archive.catalog()?;
         let named = catalog.head.as_ref().and_then(|head| head.ledger.base);
         if catalog.spans().is_empty() && !named.is_some_and(|named| catalog.bases.contains_key(&named.base)) {
             return Ok(None);
         }
-        let archive = Archive::claim(location, key, cluster)?;
-        tracing::warn!("replaced the missing {OWNER} of the backup");
         Ok(Some(archive))
     }
 
@@ -146,6 +162,7 @@ impl Archive {
                     location,
                     key,
                     folder,
+                    lacks_owner: false,
                 });
             }
         };

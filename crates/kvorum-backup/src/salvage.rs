@@ -37,6 +37,7 @@ impl Archive {
             location: location.clone(),
             key,
             folder: folder.to_owned(),
+            lacks_owner: true,
         };
         let mut listing = location.objects.list(folder)?;
         listing.retain(|(name, _)| Changes::parse(name).is_some() || Base::parse(name).is_some());

@@ -1,6 +1,7 @@
 //! A green backup restores its newest moment, and keeping it so takes few requests.
 
 use super::*;
+use crate::archive::OWNER;
 use crate::names::Changes;
 
 /// A backup that has caught up: in S3 after and during an upgrade, and in a directory.
@@ -313,6 +314,32 @@ fn another_history_is_found_in_an_object_that_begins_early_and_ends_last() {
         world.pass(1, 0);
         world.expect_red(3, "another history");
     }
+}
+
+#[test]
+fn a_damaged_owner_is_written_again_once_it_is_deleted() {
+    for mut world in worlds() {
+        let intact = world.memory.lock().objects.insert(OWNER.to_owned(), Bytes::new());
+        world.start_all();
+        world.pass(2, 1);
+        (1..=3).for_each(|id| world.expect_red(id, "is damaged; delete it"));
+        world.memory.lock().objects.remove(OWNER);
+        world.pass(40, 0);
+        world.expect_green();
+        assert_eq!(world.memory.objects().remove(OWNER), intact);
+    }
+}
+
+#[test]
+fn a_lost_owner_is_not_replaced_in_the_backup_of_another_history() {
+    let [world, ..] = worlds();
+    world.memory.lock().objects.remove(OWNER);
+    let before = world.memory.objects();
+    let mut forced = World::new(&world.memory, 1, Some("key"));
+    forced.cluster().mark = 1;
+    forced.pass(30, 1);
+    (1..=3).for_each(|id| forced.expect_red(id, "another history"));
+    assert_eq!(world.memory.objects(), before);
 }
 
 #[test]

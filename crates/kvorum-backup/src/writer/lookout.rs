@@ -105,6 +105,10 @@ impl Lookout {
             self.look(tick)?;
         }
         self.check_history(tick)?;
+        // Not before the comparison: nothing is written to the backup of another history.
+        if self.is_sure && self.archive.as_ref().is_some_and(|archive| archive.lacks_owner) {
+            self.archive = Some(self.shared.reopen(&tick.standing)?);
+        }
         if (tick.pace != Pace::Quiet || self.is_own) && tick.is_due(self.notice_read_at, tick.pace.notice()) {
             self.read_notice(tick)?;
         }
@@ -169,7 +173,7 @@ impl Lookout {
 
     fn open(&mut self, tick: &Tick) -> Result<(), Error> {
         let options = &self.shared.options;
-        self.archive = Archive::reclaim(&options.location, options.key.clone(), tick.standing.cluster)?;
+        self.archive = Archive::open_own(&options.location, options.key.clone(), tick.standing.cluster)?;
         self.owner_read_at = Some(tick.now);
         if let Some(archive) = &self.archive {
             // The commands of 0.3.0 write no notice. Without this object, the backup only counts as unverified.
