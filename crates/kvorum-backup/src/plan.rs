@@ -140,6 +140,25 @@ impl Catalog {
         Ok(plan)
     }
 
+    /// The plans from the later bases at the revision of `plan`, oldest first, for when its way is damaged. They give the same
+    /// keys, but perhaps later users and leases. A moment that is not a revision has none.
+    pub fn substitutes(&self, plan: &Plan) -> Vec<Plan> {
+        let mut plans = Vec::new();
+        for span in self.spans() {
+            for &(base, parts) in &span.bases {
+                if plan.stop == Stop::Revision(base.point.revision) && base.point.index > plan.start().index {
+                    plans.push(Plan {
+                        base,
+                        parts,
+                        earlier: Vec::new(),
+                        ..span.plan(plan.stop, |_| false)
+                    });
+                }
+            }
+        }
+        plans
+    }
+
     /// The plan for a time in Unix ms, by the leader's clock.
     ///
     /// # Errors

@@ -108,6 +108,11 @@ fn a_revision_is_reached_from_a_base_before_it() {
         let plan = catalog.plan_revision(revision).unwrap();
         assert_eq!((plan.start().index, plan.notes.len()), (index, notes));
     }
+    for (revision, indexes) in [(7, vec![20, 30]), (6, vec![]), (5, vec![12])] {
+        let plans = catalog.substitutes(&catalog.plan_revision(revision).unwrap());
+        let starts: Vec<u64> = plans.iter().map(|plan| plan.start().index).collect();
+        assert_eq!(starts, indexes);
+    }
     assert_eq!(catalog.plan_newest().unwrap().stop, crate::Stop::Index(30));
     assert_eq!(catalog.spans()[0].to_string(), "revision 5 to revision 7");
 }

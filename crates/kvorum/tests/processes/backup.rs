@@ -397,6 +397,45 @@ async fn a_restore_gets_around_a_damaged_base_and_overwrites_no_file() {
 }
 
 #[tokio::test]
+async fn a_revision_is_restored_from_its_own_base_if_the_way_there_is_damaged() {
+    let dir = scratch();
+    let to = dir.path().join("backup");
+    let mut cluster = Cluster::start(1, &["--backup-to", text(&to), "--backup-base-interval=1s"]).await;
+    wait_for_backup(&cluster.members[0], 1).await;
+    let revision = put(&cluster.members[0].client(), "key", "value").await;
+    wait_for_backup(&cluster.members[0], revision).await;
+    let listed = eventually("a base has the key", PATIENCE, async || {
+        let listed = json(&["backup", "list", text(&to)]).await;
+        let newest = listed["spans"][0]["bases"].as_array()?.last()?["revision"].as_i64();
+        (newest == Some(revision)).then_some(listed)
+    })
+    .await;
+    cluster.members[0].kill().await;
+    let changes = to.join(listed["cluster_uuid"].as_str().unwrap()).join("changes");
+    for object in fs::read_dir(changes).unwrap() {
+        fs::write(object.unwrap().path(), "rot").unwrap();
+    }
+
+    let (data_dir, at) = (dir.path().join("restored"), revision.to_string());
+    let ran = try_run(&[
+        "backup",
+        "restore",
+        text(&to),
+        "--at",
+        &at,
+        "--data-dir",
+        text(&data_dir),
+    ])
+    .await;
+    assert!(
+        ran.stdout
+            .contains(&format!("restored 1 key of revision {revision}")),
+        "{ran:?}"
+    );
+    assert!(ran.stderr.contains("are those of that base"), "{ran:?}");
+}
+
+#[tokio::test]
 async fn a_later_restore_goes_on_above_an_earlier_one_unless_members_must_agree() {
     let dir = scratch();
     let to = dir.path().join("backup");

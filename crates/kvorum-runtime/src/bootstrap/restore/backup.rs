@@ -23,6 +23,8 @@ const CLOCK_BEHIND: &str = "this machine's clock is behind the backup, so revisi
 pub struct Backup {
     pub(super) archive: Archive,
     pub(super) plan: Plan,
+    /// See [`kvorum_backup::Catalog::substitutes`].
+    substitutes: Vec<Plan>,
     newest: Point,
     /// Set if the newest moment is wanted, and a hole cuts later changes off.
     hole_after: Option<Point>,
@@ -58,9 +60,11 @@ impl Backup {
     /// The moment is not kept. The message says which ones are.
     pub fn new(archive: &Archive, at: BackupMoment) -> Result<Backup, Error> {
         let catalog = archive.catalog_to_restore()?;
+        let plan = plan(&catalog, at)?;
         Ok(Backup {
             archive: archive.clone(),
-            plan: plan(&catalog, at)?,
+            substitutes: catalog.substitutes(&plan),
+            plan,
             hole_after: catalog
                 .hole_after()
                 .filter(|_| matches!(at, BackupMoment::Newest)),
@@ -78,6 +82,7 @@ impl Backup {
         let source = |plan| Backup {
             archive: archive.clone(),
             plan,
+            substitutes: Vec::new(),
             hole_after: catalog.hole_after(),
             newest: catalog.newest().unwrap_or_default(),
         };
@@ -104,7 +109,7 @@ impl Backup {
         let bump = (how.keep_revisions || how.bump_revision > 0).then_some(how.bump_revision);
         let (mut moment, mut notes) = (Point::default(), Vec::new());
         let is_alone = options.initial_members().len() == 1;
-        let mut report = self.around_damage(&mut notes, |way| {
+        let mut report = self.around_damage(&self.substitutes, &mut notes, |way| {
             restore_with(options, |_, store| {
                 let mut replay = Replay::begin(options, &self.archive, way, store, progress)?;
                 replay.run_to(self.plan.stop, progress)?;
@@ -143,20 +148,32 @@ impl Backup {
         Ok(report)
     }
 
-    /// Runs `replay` from the newest base that is not damaged.
+    /// Runs `replay` from the newest base that is not damaged. If no way leads to the moment, it tries `substitutes`.
     fn around_damage<T>(
         &self,
+        substitutes: &[Plan],
         notes: &mut Vec<String>,
         mut replay: impl FnMut((&Plan, &mut BaseReader)) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let mut plan = self.plan.clone();
+        let mut substitutes = substitutes.iter();
         loop {
             let (start, mut base) = (plan.start(), self.archive.base(&plan));
-            match replay((&plan, &mut base)) {
-                Err(error) if base.is_damaged() => plan = plan.detour().ok_or(error)?,
+            let error = match replay((&plan, &mut base)) {
+                Err(error) if base.is_damaged() || matches!(error.kind(), ErrorKind::Damaged) => error,
                 result => return result,
+            };
+            if let Some(earlier) = plan.detour().filter(|_| base.is_damaged()) {
+                plan = earlier;
+                notes.push(format!("the base at {start} is damaged; an earlier one was used"));
+            } else {
+                plan = substitutes.next().ok_or(error)?.clone();
+                *notes = vec![format!(
+                    "the backup is damaged before the base at {}, so users, roles and leases are those of that base; they may \
+                     have changed after the revision was written",
+                    plan.start()
+                )];
             }
-            notes.push(format!("the base at {start} is damaged; an earlier one was used"));
         }
     }
 
@@ -167,7 +184,8 @@ impl Backup {
         scratch: &Path,
         progress: Progress<'_>,
     ) -> Result<(Replay, TempDir), Error> {
-        self.around_damage(&mut Vec::new(), |way| {
+        // No substitute is used without its warning.
+        self.around_damage(&[], &mut Vec::new(), |way| {
             self.replayed_from(way, options, scratch, progress)
         })
     }
