@@ -1,5 +1,6 @@
 """What must hold after each step: a green backup restores, and the backup becomes green."""
 
+import json
 import shutil
 import time
 from dataclasses import dataclass
@@ -16,6 +17,7 @@ READ_BACK_S_PER_OBJECT = 3.0
 RESTORE_PAUSE_S = 6.0
 # The operator acts on an error that all members have reported for so long.
 RED_S = 6.0
+OWNER = "kvorum-backup.json"
 
 
 @dataclass(frozen=True)
@@ -88,6 +90,25 @@ def check_failure_is_shown(site: Site) -> None:
     eventually("status and doctor show the error of the backup", is_shown, 1.0)
 
 
+def delete_damaged_owner(site: Site) -> bool:
+    """Does what the error asks for. False if the object is gone or intact: the members must notice that by themselves."""
+    location = site.location
+    owner = location.files / OWNER
+    try:
+        json.loads(owner.read_bytes())
+    except FileNotFoundError:
+        return False
+    except ValueError:
+        check_failure_is_shown(site)
+        site.note(f"  delete {OWNER}")
+        with site.bucket.lock:
+            owner.unlink()
+        if location.inherited is not None:
+            del location.inherited[owner]
+        return True
+    return False
+
+
 def intervene(site: Site, error: str) -> bool:
     """Does what the manual asks of the operator. False if the members must get by without."""
     location = site.location
@@ -124,6 +145,10 @@ def check(site: Site) -> None:
             site.note(f"  red: {error}")
         if not all(report.error for report in said):
             red_since = now
+        elif any(f"{OWNER} is damaged; delete it" in report.error for report in said):
+            # This error hides all others, so the operator may have to act once more.
+            if now > red_since + RED_S and delete_damaged_owner(site):
+                began = time.monotonic()
         elif now > red_since + RED_S and not has_intervened and intervene(site, said[0].error):
             has_intervened = True
             began = time.monotonic()
