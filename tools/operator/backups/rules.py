@@ -143,12 +143,13 @@ def check(site: Site) -> None:
         for error in {report.error for report in said} - errors:
             errors.add(error)
             site.note(f"  red: {error}")
-        if not all(report.error for report in said):
+        if any(f"{OWNER} is damaged; delete it" in report.error for report in said):
+            # In S3 only a member that starts may see it. It hides other errors, so the operator may have to act again.
             red_since = now
-        elif any(f"{OWNER} is damaged; delete it" in report.error for report in said):
-            # This error hides all others, so the operator may have to act once more.
-            if now > red_since + RED_S and delete_damaged_owner(site):
+            if delete_damaged_owner(site):
                 began = time.monotonic()
+        elif not all(report.error for report in said):
+            red_since = now
         elif now > red_since + RED_S and not has_intervened and intervene(site, said[0].error):
             has_intervened = True
             began = time.monotonic()
