@@ -1,6 +1,8 @@
 //! A green backup restores its newest moment, and keeping it so takes few requests.
 
 use super::*;
+use crate::archive::OWNER;
+use crate::names::Changes;
 
 /// A backup that has caught up: in S3 after and during an upgrade, and in a directory.
 fn worlds() -> [World; 3] {
@@ -273,6 +275,71 @@ fn another_history_is_refused_although_the_log_has_lost_the_entries() {
         (1..=3).for_each(|id| forced.expect_red(id, "another history"));
         assert_eq!(world.memory.objects(), before);
     }
+}
+
+#[test]
+fn changes_of_a_later_term_than_the_head_are_not_taken_for_another_history() {
+    for mut world in worlds() {
+        // A leader that stops transfers its leadership, and only the writer stores a head.
+        world.elect();
+        world.running.retain(|id, _| *id == 1);
+        world.running[&1].0.begin_stop(world.cluster().point());
+        world.pass(1, 0);
+        assert_eq!(world.running[&1].0.stop_outcome(), Some(Ok(())));
+        assert_eq!(world.archive().head().unwrap().unwrap().ledger.term, Some(1));
+
+        world.start_all();
+        world.pass(12, 1);
+        world.pass(4, 0);
+        world.expect_green();
+        assert_eq!(world.bases(), 1);
+    }
+}
+
+#[test]
+fn another_history_is_found_in_an_object_that_begins_early_and_ends_last() {
+    for mut world in worlds() {
+        world.running.clear();
+        world.write();
+        let log = world.cluster().log.clone();
+        let mut entries: Vec<Entry> = log.into_iter().map(|(entry, _)| entry).collect();
+        entries.last_mut().unwrap().data = Bytes::from("lost");
+        let changes = Changes {
+            first: 1,
+            last: entries.len() as u64,
+            end: None,
+        };
+        world.archive().put_entries(&changes, entries).unwrap();
+        world.start(3);
+        world.pass(1, 0);
+        world.expect_red(3, "another history");
+    }
+}
+
+#[test]
+fn a_damaged_owner_is_written_again_once_it_is_deleted() {
+    for mut world in worlds() {
+        let intact = world.memory.lock().objects.insert(OWNER.to_owned(), Bytes::new());
+        world.start_all();
+        world.pass(2, 1);
+        (1..=3).for_each(|id| world.expect_red(id, "is damaged; delete it"));
+        world.memory.lock().objects.remove(OWNER);
+        world.pass(40, 0);
+        world.expect_green();
+        assert_eq!(world.memory.objects().remove(OWNER), intact);
+    }
+}
+
+#[test]
+fn a_lost_owner_is_not_replaced_in_the_backup_of_another_history() {
+    let [world, ..] = worlds();
+    world.memory.lock().objects.remove(OWNER);
+    let before = world.memory.objects();
+    let mut forced = World::new(&world.memory, 1, Some("key"));
+    forced.cluster().mark = 1;
+    forced.pass(30, 1);
+    (1..=3).for_each(|id| forced.expect_red(id, "another history"));
+    assert_eq!(world.memory.objects(), before);
 }
 
 #[test]
