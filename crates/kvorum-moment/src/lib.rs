@@ -39,6 +39,13 @@ pub fn parse(text: &str, now: OffsetDateTime) -> Result<Written, String> {
     if let Ok(instant) = OffsetDateTime::parse(text, &Rfc3339) {
         return unix_ms(instant).map(Written::Time);
     }
+    let is_name = |part: &str| part.len() > 1 && part.starts_with(|first: char| first.is_ascii_alphabetic());
+    let is_zone = |word: &&str| word.contains('/') && word.split('/').all(is_name);
+    if let Some(zone) = text.split_whitespace().find(is_zone) {
+        return Err(format!(
+            "`{zone}` cannot be part of a time; write its offset, or set TZ={zone}"
+        ));
+    }
     let text = text.to_ascii_lowercase();
     match token::split(&text)[..] {
         // The second form is how commands and console print a moment.

@@ -39,12 +39,13 @@ pub(super) struct DryRun {
 }
 
 impl DryRun {
-    pub(super) async fn start(args: &ClientArgs) -> DryRun {
-        DryRun {
-            cluster: connect(args).await,
+    /// Fails if the cluster refuses the given user, because it would refuse the import.
+    pub(super) async fn start(args: &ClientArgs) -> Result<DryRun, Failure> {
+        Ok(DryRun {
+            cluster: connect(args).await?,
             longest_key: None,
             largest: None,
-        }
+        })
     }
 
     pub(super) fn check(&mut self, place: Place, key: &Bytes, value: &Bytes) -> Result<(), Failure> {
@@ -93,24 +94,28 @@ impl DryRun {
     }
 }
 
-async fn connect(args: &ClientArgs) -> Result<Cluster, String> {
+/// The inner error says why no cluster is asked.
+async fn connect(args: &ClientArgs) -> Result<Result<Cluster, String>, Failure> {
     if args.user.as_ref().is_some_and(|user| !user.has_password()) && !std::io::stdin().is_terminal() {
-        return Err("the user has no password".to_owned());
+        return Ok(Err("the user has no password".to_owned()));
     }
-    let identity = args.identity().map_err(|failure| failure.to_string())?;
-    let client = |default| {
-        let client = identity.client(args.given_endpoints(), args.timeout.unwrap_or(default));
-        client.map_err(|error| error.to_string())
+    let connected = args
+        .identity()
+        .and_then(|identity| Ok(identity.client(args.given_endpoints(), args.timeout.unwrap_or(TIMEOUT))?));
+    let client = match connected {
+        Ok(client) => client,
+        Err(failure) => return Ok(Err(failure.to_string())),
     };
-    let writable = match Permitted::of_caller(&client(CONNECT_TIMEOUT)?, Type::Write).await {
+    let impatient = client.with_timeout(args.timeout.unwrap_or(CONNECT_TIMEOUT));
+    let writable = match Permitted::of_caller(&impatient, Type::Write).await {
         Ok(writable) => writable,
         Err(error) if error.kind() == ErrorKind::Unsupported => None,
-        Err(error) => return Err(user_message(&error.to_string()).to_owned()),
+        Err(error) if args.user.is_some() && error.kind() == ErrorKind::Unauthenticated => {
+            return Err(error.into());
+        }
+        Err(error) => return Ok(Err(user_message(&error.to_string()).to_owned())),
     };
-    Ok(Cluster {
-        client: client(TIMEOUT)?,
-        writable,
-    })
+    Ok(Ok(Cluster { client, writable }))
 }
 
 /// A server checks both branches of a transaction, and without a condition it never takes the second one.

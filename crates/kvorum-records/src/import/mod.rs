@@ -104,7 +104,7 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
         (Box::new(file), metadata.is_file().then_some(metadata.len()))
     };
     let dry_run = match args.dry_run {
-        true => Some(DryRun::start(&args.client).await),
+        true => Some(DryRun::start(&args.client).await?),
         false => None,
     };
     let mut import = Import {
