@@ -5,6 +5,7 @@ pub mod delegation;
 mod entries;
 pub mod peers;
 mod settings;
+pub mod site;
 pub mod standby;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use tonic::{Response, Status};
 use self::access::answers::Answer;
 use self::access::reads::Reads;
 use self::peers::PeerCalls;
+use self::site::AskSites;
 use self::standby::AskSource;
 use crate::activity::{BackupReport, Reporter, trace};
 use crate::admin::operations::Defragment;
@@ -66,6 +68,8 @@ pub struct Core {
     pub backup: Option<BackupReport>,
     /// The source of a standby.
     pub source: Option<Arc<AskSource>>,
+    /// The other sites.
+    pub sites: Option<Arc<AskSites>>,
     /// Defragments the store.
     pub defragment: Defragment,
     /// Issues and verifies JSON Web Tokens; `None` if the members use simple tokens.
@@ -140,6 +144,10 @@ impl Core {
             .check_and_propose(context, &command, limits, &mut unread)
             .await;
         context.audit.wrote(&command, &result);
+        // The caller's next attempt is told where writes go now.
+        if self.met_a_switch(&result) {
+            return Err(WriteError::LeaderChanged);
+        }
         let Some(unread) = unread else { return result };
         // Boxed, so that the future of a put stays small.
         let answer = Box::pin(self.reads.answer_to_write(*unread, false, context.deadline)).await;
@@ -162,6 +170,9 @@ impl Core {
             .check_and_propose(context, &command, limits, &mut unread)
             .await;
         context.audit.wrote(&command, &result);
+        if self.met_a_switch(&result) {
+            return Err(self.handle.standby_refusal());
+        }
         match unread {
             Some(unread) => Box::pin(self.reads.answer_to_write(*unread, in_parts, context.deadline)).await,
             None => Ok(self.reads.counted(result?)),
@@ -230,6 +241,18 @@ impl Core {
             turn.applied();
         }
         result
+    }
+
+    /// Whether a write was on its way when this site stopped taking writes. The state machine has no error of its own for that.
+    #[inline]
+    fn met_a_switch(&self, result: &Result<Applied, WriteError>) -> bool {
+        matches!(
+            result,
+            Ok(Applied {
+                result: Err(Error::PermissionDenied),
+                ..
+            })
+        ) && self.handle.state().is_following()
     }
 
     /// Waits until a large write may be proposed.

@@ -1,4 +1,4 @@
-//! A standby of a running etcd.
+//! A standby of a running etcd, or of another site.
 
 use crate::call::Call;
 use crate::proto::v1::{FollowRequest, FollowResponse};

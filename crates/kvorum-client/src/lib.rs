@@ -109,6 +109,7 @@ mod renewal;
 mod session;
 mod settings;
 mod shared;
+mod site;
 mod snapshot;
 mod txn;
 mod updates;
@@ -139,6 +140,8 @@ use proto::{etcd, v1};
 pub use queue::Observer;
 pub use renewal::Lease;
 use session::Sessions;
+#[doc(hidden)]
+pub use site::Pieces;
 pub use tonic::Code;
 pub use txn::{Committed, Condition, Op, Txn};
 pub use updates::{Update, Updates};

@@ -14,7 +14,7 @@ use crate::error::{Error, Verdict, describe, judge, rejected};
 use crate::{Client, MESSAGE_BYTES_MAX};
 
 /// The error of a snapshot that did not begin, because it was refused or not answered.
-fn failed(status: &Status) -> Error {
+pub(crate) fn failed(status: &Status) -> Error {
     match judge(status) {
         Verdict::Refused | Verdict::Unimplemented | Verdict::Elsewhere => rejected(status),
         _ => Error::Unavailable {

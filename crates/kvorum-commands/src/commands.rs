@@ -39,6 +39,7 @@ pub mod search;
 pub mod send;
 pub mod settings;
 pub mod snapshot;
+pub mod standby;
 pub mod status;
 pub mod top;
 pub mod tree;

@@ -21,6 +21,7 @@ mod range;
 mod released;
 mod runner;
 pub mod signals;
+mod site;
 mod standby;
 mod table;
 

@@ -1,5 +1,5 @@
-//! A *standby* copies a running etcd, its *source*, as a client of its public API.
-//! `docs/design/standby.md` explains the protocol.
+//! A *standby* copies its *source*: a running etcd, as a client of its public API, or another [`site`] of kvorum.
+//! `docs/design/standby.md` and `sites.md` explain the protocols.
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 //!
@@ -20,13 +20,16 @@ mod promotion;
 mod quota;
 mod released;
 mod session;
+mod site;
 mod source;
 
 use std::convert::Infallible;
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_api::core::site::AskSites;
 use kvorum_api::core::standby::AskSource;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::follow::Phase;
@@ -37,6 +40,8 @@ use self::notes::SourceNotes;
 #[allow(deprecated)]
 pub use self::released::{FollowOptions, run};
 use self::session::Session;
+use self::site::{Dialer, Leader};
+pub use self::site::{SourceKind, source_kind};
 use self::source::Etcd;
 pub use self::source::{check_unfenced, cluster_id, snapshot, validate};
 
@@ -46,6 +51,8 @@ const LEADER_POLL: Duration = Duration::from_millis(50);
 const PAUSE: Duration = Duration::from_millis(250);
 /// How often each member notes the source's position.
 const POSITION_INTERVAL: Duration = Duration::from_secs(5);
+
+const OWN_DATA: &str = "its cluster has data of its own, so it cannot be a standby; remove --standby-of, or choose an empty --data-dir";
 
 /// Why a session ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,11 +74,12 @@ impl fmt::Display for Failure {
     }
 }
 
-/// A member's part in a standby.
+/// A member's part in a standby or site. Any cluster can become a site, so each member has one.
 pub struct Standby {
     handle: ReplicaHandle,
     options: StandbyOptions,
-    etcd: Etcd,
+    /// `None` without `--standby-of`.
+    etcd: Option<Etcd>,
 }
 
 impl Standby {
@@ -80,7 +88,10 @@ impl Standby {
     /// # Errors
     /// The options are invalid.
     pub fn new(handle: ReplicaHandle, options: StandbyOptions) -> Result<Standby, String> {
-        let etcd = Etcd::new(&options, &options.endpoints)?;
+        let etcd = options
+            .is_on()
+            .then(|| Etcd::new(&options, &options.endpoints))
+            .transpose()?;
         Ok(Standby {
             handle,
             options,
@@ -88,19 +99,34 @@ impl Standby {
         })
     }
 
-    /// Returns `Ok` once the cluster is promoted. Temporary files, and one that saves a hash after a restart, go to `scratch`.
+    /// Returns `Ok` once a standby of etcd is promoted; in a site, it goes on. Temporary files, and one that saves a hash after a restart, go to `scratch`.
     ///
     /// # Errors
-    /// The cluster has never been a standby.
+    /// The cluster has data of its own, and has never been a standby or site.
     pub async fn run(&self, scratch: &Path) -> Result<(), String> {
         let handle = &self.handle;
         while handle.read_barrier(handle.deadline(None)).await.is_err() {
             tokio::time::sleep(PAUSE).await;
         }
+        let dialer = Dialer::new(&self.options);
+        site::attach(handle, &dialer).await?;
+        if handle
+            .state()
+            .following()
+            .is_some_and(|following| following.site.is_some())
+        {
+            let leader = Leader {
+                handle,
+                dialer,
+                scratch,
+            };
+            match leader.run().await {}
+        }
+        let etcd = self.etcd.as_ref().ok_or("a standby of etcd needs --standby-of")?;
         let notes = SourceNotes::open(scratch);
         tokio::select! {
                 ended = run_sessions(handle, &self.options, &notes, scratch) => ended,
-                never = note_positions(handle, &self.etcd, &notes) => match never {},
+                never = note_positions(handle, etcd, &notes) => match never {},
         }
     }
 
@@ -108,14 +134,20 @@ impl Standby {
     pub fn source(&self) -> AskSource {
         let state = self.handle.state().clone();
         let etcd = self.etcd.clone();
+        let dialer = Arc::new(Dialer::new(&self.options));
         Box::new(move |following, revision| {
+            let id = log::standby_id(&*state);
+            if let Some(site) = following.site.clone() {
+                let dialer = dialer.clone();
+                return Box::pin(async move { site::source_revision(&dialer, &site, id).await });
+            }
             let etcd = etcd.clone();
             let cluster = following.source;
-            let id = log::standby_id(&*state);
             // The next promotion may begin during the read.
             let attempts = following.attempts.saturating_add(1);
             Box::pin(async move {
                 let sighting = etcd
+                    .ok_or("this member has no --standby-of")?
                     .look(cluster, revision)
                     .await
                     .map_err(|failure| failure.to_string())?;
@@ -123,6 +155,15 @@ impl Standby {
                     .map_err(|failure| failure.to_string())?;
                 Ok(sighting.revision)
             })
+        })
+    }
+
+    /// The way on which requests ask other sites for their state.
+    pub fn sites(&self) -> Arc<AskSites> {
+        let options = self.options.clone();
+        Arc::new(move |urls| {
+            let options = options.clone();
+            Box::pin(async move { Dialer::probe(&options, &urls).await })
         })
     }
 }
@@ -156,9 +197,7 @@ async fn run_sessions(
     let leads = || handle.leader() == handle.identity().member_id;
     let (mut sessions, mut told) = (0, Told::default());
     loop {
-        let following = handle.state().following().ok_or(
-            "its cluster has data of its own, so it cannot be a standby; remove --standby-of, or choose an empty --data-dir",
-        )?;
+        let following = handle.state().following().ok_or(OWN_DATA)?;
         if following.phase == Phase::Promoted {
             tracing::info!("this cluster is promoted and takes writes; stop etcd, and remove --standby-of");
             return Ok(());

@@ -55,8 +55,8 @@ impl Standby for Log {
             let mut sequence = known.take()?;
             for part in step.parts(sequence, PART_BYTES.min(handle.limits().request_bytes_max)) {
                 let applied = handle.follow(&part, handle.deadline(None)).await;
-                let applied =
-                    applied.inspect_err(|error| tracing::warn!(%error, "cannot store what etcd has sent"));
+                let applied = applied
+                    .inspect_err(|error| tracing::warn!(%error, "cannot store what the source has sent"));
                 applied.ok()?.result.ok()?;
                 sequence += 1;
             }

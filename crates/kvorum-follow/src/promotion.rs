@@ -1,7 +1,7 @@
 //! The promotion of a standby. There are never two writable stores, whichever call is lost or late, and whoever dies.
 //!
-//! A *fence* is an alarm CORRUPT in the source, which stops its writes. In place of a member, the alarm names the standby and
-//! the attempt. The rules:
+//! A *fence* stops the source's writes, and names the standby and the attempt. In etcd it is an alarm CORRUPT, and in a site
+//! a seal. The rules:
 //!
 //! - The standby takes writes only after it has seen its fence as the only one, and then the same data in the source.
 //! - A fence is removed only after the standby has committed that its attempt is cancelled. A late removal cannot hit the
@@ -32,6 +32,9 @@ pub(crate) trait Standby {
 
 /// The source. A call that fails may still take effect, also much later.
 pub(crate) trait Source {
+    /// Whether it needs [`prepare_replay`].
+    const REPLAYS_ALARMS: bool = true;
+
     /// Its alarms CORRUPT, read linearizably.
     async fn fences(&self) -> Result<Vec<u64>, Failure>;
     /// Raises or disarms one. A request to disarm is sent only once.
@@ -88,23 +91,25 @@ pub(crate) async fn release(standby: &impl Standby, source: &impl Source) -> Res
         let attempt = found as u32;
         if found == fence(standby, attempt) && standby.state().has_cancelled(attempt) {
             source.set_fence(found, false).await?;
-            tracing::info!("disarmed the alarm of a cancelled promotion in etcd");
+            tracing::info!("lifted the fence of a cancelled promotion");
         }
     }
     Ok(())
 }
 
 /// Carries out the promotion that has begun. After a failure, call [`record`].
-pub(crate) async fn promote(standby: &impl Standby, source: &impl Source) -> Result<(), Failure> {
+pub(crate) async fn promote<S: Source>(standby: &impl Standby, source: &S) -> Result<(), Failure> {
     let attempt = standby.state().attempts;
     let own = fence(standby, attempt);
-    prepare_replay(standby, source, own).await?;
+    if S::REPLAYS_ALARMS {
+        prepare_replay(standby, source, own).await?;
+    }
     source.set_fence(own, true).await?;
     check_fences(standby.id(), attempt, &source.fences().await?)?;
     let revision = source.equalize().await?;
     if !source.fences().await?.contains(&own) {
         return Err(Failure::Trouble(
-            "somebody has disarmed the alarm that stops etcd's writes".to_owned(),
+            "somebody has lifted the fence that stops the source's writes".to_owned(),
         ));
     }
     standby.apply(Step::Promote(attempt, revision)).await

@@ -52,7 +52,7 @@ pub async fn snapshot(options: &StandbyOptions, out: &mut impl Write) -> Result<
     saved.map_err(|error| describe(&error))
 }
 
-fn connect(options: &StandbyOptions) -> Result<Client, Error> {
+pub(crate) fn connect(options: &StandbyOptions) -> Result<Client, Error> {
     let client = Options {
         endpoints: options.endpoints.clone(),
         timeout: TIMEOUT,

@@ -13,5 +13,6 @@ pub mod console;
 pub mod gateway;
 pub mod guard;
 mod hosts;
+mod login;
 mod released;
 pub mod rest;

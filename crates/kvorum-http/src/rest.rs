@@ -10,6 +10,7 @@ mod health;
 mod table;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
@@ -36,7 +37,7 @@ use crate::bodies::{Failed, discard_body};
 use crate::compat::{dist_kv, raft_kv, raft_kv_store};
 use crate::gateway::{Gateway, asks_for_websocket, method_of};
 use crate::hosts::host_of;
-use crate::{certificate, console};
+use crate::{certificate, console, login};
 
 /// The REST API of a member. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -61,7 +62,12 @@ impl Rest for RestApi {
         let inner = self.0.clone();
         Box::pin(async move {
             let method = request.method().clone();
-            inner.core.metrics.rest(&method, route(&inner, request)).await
+            let is_from_console = login::is_from_console(request.headers());
+            let response = inner.core.metrics.rest(&method, route(&inner, request)).await;
+            match is_from_console {
+                true => login::without_challenge(response),
+                false => response,
+            }
         })
     }
 
@@ -174,6 +180,17 @@ fn page(core: &Core, request: &Request<Incoming>, path: &str) -> Response<Body> 
     })
 }
 
+/// Waits until this member has caught up after its start. Refuses a write at a standby.
+async fn admit(core: &Core, endpoint: Endpoint, deadline: Instant) -> Result<(), Status> {
+    if endpoint.needs_state() && !core.handle.is_ready_for(Readiness::LocalOnly) {
+        core.handle.ready_for(Readiness::LocalOnly, deadline).await?;
+    }
+    if endpoint.writes_keys() && core.handle.state().is_following() {
+        core.handle.refuse_as_standby(deadline).await?;
+    }
+    Ok(())
+}
+
 async fn answer(
     core: &Core,
     endpoint: Endpoint,
@@ -185,14 +202,13 @@ async fn answer(
         answer.unwrap_or_else(dist_kv::Failure::into_response)
     };
     let query = request.uri().query().unwrap_or("").to_owned();
-    if endpoint.needs_state() && !core.handle.is_ready_for(Readiness::LocalOnly) {
-        let deadline = core.handle.deadline(timeout_of(request.headers()));
-        if let Err(refused) = core.handle.ready_for(Readiness::LocalOnly, deadline).await {
-            return match endpoint.answers_in_text() {
-                true => in_text(Err(Failed::from(refused).into())),
-                false => in_json(Err(refused.into())),
-            };
-        }
+    let deadline = core.handle.deadline(timeout_of(request.headers()));
+    if let Err(refused) = admit(core, endpoint, deadline).await {
+        discard_body(request).await;
+        return match endpoint.answers_in_text() {
+            true => in_text(Err(Failed::from(refused).into())),
+            false => in_json(Err(refused.into())),
+        };
     }
     match endpoint {
         Endpoint::KvGet => in_json(raft_kv::rest_get(core, &request, parameter).await),

@@ -69,6 +69,9 @@ pub(crate) const SESSIONS_BY_PROCESS: u32 = 7;
 /// restore with an old flag, could leave keys that no request can name.
 pub(crate) const KEY_LIMIT_ONLY_RISES: u32 = 7;
 
+/// From this level on, a cluster can be a [site](crate::site). Earlier versions ignore its orders.
+pub const SITES: u32 = 7;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

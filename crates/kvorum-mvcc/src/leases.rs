@@ -125,6 +125,17 @@ impl Leases {
         self.leases.get(&id).is_some_and(|lease| lease.keys.is_empty())
     }
 
+    /// Whether there is no lease.
+    pub fn is_empty(&self) -> bool {
+        self.leases.is_empty()
+    }
+
+    /// Reports all leases as gone, and keeps them. [`Leases::begin_anew`] undoes that.
+    pub fn hide(&mut self) {
+        self.changes
+            .extend(self.leases.keys().map(|id| LeaseChange::Revoked(*id)));
+    }
+
     /// Reports all leases as granted now, with their whole TTL.
     pub fn begin_anew(&mut self, writes: &mut Vec<Write>) {
         for Lease { record, .. } in self.leases.values_mut() {

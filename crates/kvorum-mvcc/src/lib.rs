@@ -34,6 +34,7 @@ mod records;
 mod released;
 mod samples;
 mod sessions;
+pub mod site;
 mod snapshot;
 mod state;
 mod term_marks;
@@ -42,7 +43,7 @@ mod timeline;
 pub mod watch;
 
 pub use auth::{AuthChange, AuthState};
-pub use features::FEATURE_LEVEL;
+pub use features::{FEATURE_LEVEL, SITES};
 pub use join_tokens::{JoinToken, JoinTokens};
 pub use keys::Metadata;
 pub use kvorum_store::work::walk_at_most;

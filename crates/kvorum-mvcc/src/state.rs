@@ -9,7 +9,8 @@
 //! m a | alarm | member → nothing: an alarm that stands
 //! m j | id → a join token
 //! m o | kind → a note
-//! m f, m p → the state of a standby of etcd
+//! m f, m p, m q → the state of a standby (see `follow`)
+//! m i, m k → the chain of a site (see `site::chain`)
 //! m h → samples of time and revision
 //! m w, m r → the wall times of revisions (see `timeline`)
 //! m t → runs of terms of the applied entries

@@ -12,6 +12,7 @@
 //! Invariants: marks ascend strictly in revision and in time. They are a function of the applied entries.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -22,7 +23,7 @@ use crate::layout::{META, corrupt};
 use crate::records::{Fields, Write, id_key, prefixed};
 
 const OFFSET_KEY: Bytes = Bytes::from_static(&[META, b'w']);
-const MARK: u8 = b'r';
+pub(crate) const MARK: u8 = b'r';
 /// Revisions within one such interval share a mark, in ms.
 const RESOLUTION_MS: u64 = 10;
 /// Behind so many newer marks, one mark is kept for each interval of so many ms.
@@ -50,6 +51,18 @@ impl Times {
         let marks = self.marks();
         let after = marks.partition_point(|mark| mark.revision <= revision);
         Some(marks[after.checked_sub(1)?].time_ms)
+    }
+
+    /// The time of the first of these revisions, and of each later one whose time differs.
+    pub fn between(&self, revisions: RangeInclusive<Revision>) -> Vec<(Revision, u64)> {
+        let (first, marks) = (*revisions.start(), self.marks());
+        let after = marks.partition_point(|mark| mark.revision <= first);
+        let times = marks
+            .range(after.saturating_sub(1)..)
+            .map(|mark| (mark.revision.max(first), mark.time_ms));
+        times
+            .take_while(|(revision, _)| revisions.contains(revision))
+            .collect()
     }
 
     /// The newest revision at a time, or `Revision::MAX` after the last mark; `None` if that is not known.
@@ -117,10 +130,26 @@ impl Timeline {
     /// An entry of cluster time `time_ms` has made a revision.
     #[inline]
     pub fn note(&mut self, revision: Revision, time_ms: u64, compacted: Revision, writes: &mut Vec<Write>) {
-        if let Some(offset_ms) = self.offset_ms
-            && let time_ms = time_ms.wrapping_add_signed(offset_ms)
-            && time_ms >= self.due_ms
-        {
+        if let Some(offset_ms) = self.offset_ms {
+            self.note_at(
+                revision,
+                time_ms.wrapping_add_signed(offset_ms),
+                compacted,
+                writes,
+            );
+        }
+    }
+
+    /// A revision was made at this wall time.
+    #[inline]
+    pub fn note_at(
+        &mut self,
+        revision: Revision,
+        time_ms: u64,
+        compacted: Revision,
+        writes: &mut Vec<Write>,
+    ) {
+        if time_ms >= self.due_ms {
             self.add(Mark { revision, time_ms }, compacted, writes);
         }
     }

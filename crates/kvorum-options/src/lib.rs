@@ -331,7 +331,7 @@ pub struct MemberOptions {
     pub formation: FormationOptions,
     /// The continuous backup, and the scrub.
     pub backup: BackupOptions,
-    /// The running etcd that the cluster copies, if it is a standby.
+    /// The running etcd or the other site that the cluster copies, if it is a standby.
     pub standby: StandbyOptions,
 }
 
@@ -512,7 +512,7 @@ impl MemberOptions {
         self.validate_member()?;
         self.backup.validate()?;
         self.roster()?;
-        self.standby.validate()
+        self.standby.validate(&self.client_urls())
     }
 
     fn validate_member(&self) -> Result<(), OptionsError> {

@@ -1,4 +1,4 @@
-//! Options of a standby: a cluster that copies a running etcd, its source, until it is promoted.
+//! Options of a standby: a cluster that copies its source, a running etcd or another site, until it is promoted.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub struct StandbyOptions {
     pub endpoints: Vec<String>,
     /// The certificates for them.
     pub tls: kvorum_tls::ClientOptions,
-    /// A user with the role `root`, if authentication is on and no certificate names one.
+    /// A user that may copy the source, if authentication is on and no certificate names one.
     pub user: Option<SourceUser>,
     /// The quota of an etcd 3.4 or 3.5 whose client URLs do not serve `/metrics`.
     pub quota_bytes: Option<u64>,
@@ -24,7 +24,7 @@ impl StandbyOptions {
         !self.endpoints.is_empty()
     }
 
-    pub(crate) fn validate(&self) -> Result<(), OptionsError> {
+    pub(crate) fn validate(&self, own_urls: &[String]) -> Result<(), OptionsError> {
         if !self.is_on() {
             // With a forgotten `standby-of`, the member would found an empty cluster that takes writes.
             let given = [
@@ -36,6 +36,12 @@ impl StandbyOptions {
             ];
             return refuse_first(&given, "needs standby-of; set that, or remove it");
         }
+        let address = |url: &str| self.tls.endpoint(url).map(|(_, address)| address.to_owned());
+        let is_own = |url: &String| own_urls.iter().any(|own| address(own) == address(url));
+        require(!self.endpoints.iter().all(is_own), || {
+            "standby-of names this member itself; give the client URLs of the cluster that it is to copy"
+                .to_owned()
+        })?;
         require(
             self.tls.cert_file.is_some() == self.tls.key_file.is_some(),
             || "standby-cert and standby-key need each other; set both, or neither".to_owned(),

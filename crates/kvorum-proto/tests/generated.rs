@@ -22,6 +22,7 @@ const FILES: &[&str] = &[
     "kvorum/v1/inspect.proto",
     "kvorum/v1/discovery.proto",
     "kvorum/v1/settings.proto",
+    "kvorum/v1/site.proto",
     "grpc/health/v1/health.proto",
 ];
 

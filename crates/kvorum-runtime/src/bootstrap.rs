@@ -42,6 +42,7 @@ use crate::directory::{Directory, incarnation, others, refuse_any_content};
 use crate::ending::{End, ServeError, StartError};
 use crate::listeners::ClientListener;
 use crate::member::{Member, PeerSetup};
+use crate::threads::standby::has_copy;
 
 /// One start of a member.
 pub(crate) struct Bootstrap<'a> {
@@ -86,6 +87,10 @@ impl Bootstrap<'_> {
                 member.stop();
                 return Err(ServeError::Removed);
             }
+            Err(End::Stranger(why)) => {
+                member.stop();
+                return Err(StartError::directory(self.options, why).into());
+            }
             // The caller finds the reason, and ends the member.
             Err(_) => Vec::new(),
         };
@@ -103,6 +108,7 @@ impl Bootstrap<'_> {
                     self.options.initial_cluster = names::learn(self.options, &mut self.context)?;
                     evidence.lacks_names = false;
                 }
+                Step::AskSource => evidence.source = Some(standby::ask_source(self.options, &self.context)?),
                 Step::Listen => {
                     if evidence.wish == Wish::Standby {
                         // The copy comes next, and may take long.
@@ -183,15 +189,28 @@ impl Bootstrap<'_> {
             .discovery
             .map_or_else(|| others(self.options), Discovery::others);
         runtime.block_on(member.look_for_rivals(others, stopped))?;
-        if let Some((discovery, lobby)) = self.discovery.zip(lobby) {
+        if let Some((discovery, lobby)) = self.discovery.zip(lobby.as_ref()) {
             runtime.block_on(discovery.formed(
-                &lobby,
+                lobby,
                 self.context.calls.clone(),
                 member,
                 stopped,
                 self.report,
             ))?;
         }
+        // With one port for both, a member that has joined can get its data only while it serves.
+        let can_wait = !self.options.shares_peer_port() || member.is_sole_voter();
+        if self.options.standby.is_on() && can_wait && !has_copy(&member.handle) {
+            match &lobby {
+                Some(lobby) => lobby.wait_for(
+                    "this standby has not received its first copy; see its log",
+                    self.report,
+                ),
+                None => self.context.close_client_ports(),
+            }
+            runtime.block_on(member.wait_for_copy(self.options, stopped))?;
+        }
+        drop(lobby);
         if self.options.serve_when_voter && !member.is_voter() {
             self.context.close_client_ports();
             runtime.block_on(member.wait_for_vote(stopped))?;
@@ -241,10 +260,13 @@ fn refused(options: &MemberOptions, refusal: Refusal) -> StartError {
                 .unwrap_or_else(|| StartError::directory(options, why.to_owned()))
         }
         Refusal::StandbyOfSeveral => StartError::other(
-            "a standby begins with one member; remove --initial-cluster, and add the others with `kvorum member add`",
+            "a standby of etcd begins with one member; remove --initial-cluster, and add the others with `kvorum member add`",
+        ),
+        Refusal::StandbyWithOnePort => StartError::other(
+            "a standby that begins with several members needs a port for peers; give --listen-peer another one than --listen-client",
         ),
         Refusal::StandbyWithStoreElsewhere => StartError::other(
-            "a standby begins with its store in --data-dir; remove --store-dir, and move the store after the first start",
+            "a standby of etcd begins with its store in --data-dir; remove --store-dir, and move the store after the first start",
         ),
         Refusal::StandbyExists(caller) => StartError::Other(format!(
             "cannot begin a new standby: {} is empty, but member {} of a running cluster expects this member; mount its disk, or \

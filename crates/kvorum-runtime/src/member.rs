@@ -44,6 +44,7 @@ use crate::peers::service::{self as peer_service, PeerService};
 use crate::threads::apply::ApplyWork;
 use crate::threads::inbox::InputSender;
 use crate::threads::log::LogWork;
+use crate::threads::standby;
 
 /// How long a stopping member waits for its threads.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,7 +61,7 @@ pub(super) struct Member {
     net: PeerNet,
     watch: WatchHandle,
     wanted: Option<Arc<Wanted>>,
-    pub(super) standby: Option<Arc<Standby>>,
+    pub(super) standby: Arc<Standby>,
     backup: Option<RunningBackup>,
     reporter: Arc<Reporter>,
     metrics: Arc<Metrics>,
@@ -104,7 +105,8 @@ impl Member {
             initial_members: Arc::new(initial_members_by_id(options)),
             wanted: self.wanted.clone(),
             backup: self.reporter.backup.clone(),
-            source: self.standby.as_ref().map(|standby| Arc::new(standby.source())),
+            source: Some(Arc::new(self.standby.source())),
+            sites: Some(self.standby.sites()),
             defragment: Arc::new(move || Box::pin(defragmented(apply_work.clone()))),
             jwt,
             reporter: self.reporter.clone(),
@@ -200,6 +202,10 @@ impl Member {
         status.configuration.voters.contains(&status.id)
     }
 
+    pub(super) fn is_sole_voter(&self) -> bool {
+        self.is_voter() && self.handle.status().configuration.voters.len() == 1
+    }
+
     pub(super) async fn wait_for_vote(&self, stopped: &watch::Receiver<bool>) -> Result<(), End> {
         tracing::info!("waiting to become a voter before serving clients");
         self.unless_ended(until(|| self.is_voter()), stopped).await
@@ -212,6 +218,21 @@ impl Member {
             status.configuration.contains(status.id) && self.handle.is_ready() && self.handle.leader() != 0
         };
         self.unless_ended(until(has_data), stopped).await
+    }
+
+    /// Waits until a standby has its first copy. An empty store would look like one whose keys were deleted, and would have no users.
+    pub(super) async fn wait_for_copy(
+        &self,
+        options: &MemberOptions,
+        stopped: &watch::Receiver<bool>,
+    ) -> Result<(), End> {
+        tracing::info!("waiting for the first copy before serving clients");
+        tokio::select! {
+            waited = self.unless_ended(until(|| standby::has_copy(&self.handle)), stopped) => waited,
+            // The threads of the client port deliver the replica's answers later on.
+            () = self.port.pending().dispatch(0) => unreachable!("the dispatcher does not end"),
+            why = standby::run(options, &self.standby, &self.handle) => Err(End::Stranger(why)),
+        }
     }
 
     /// Waits for `work`. Fails if the member is asked to stop first, or has ended by then.

@@ -132,7 +132,7 @@ pub fn run_member(
             _ = stopped.wait_for(|stopped| *stopped) => End::Stopped,
             end = member.ended() => end,
             () = removal => End::Removed,
-            why = standby::run(&options, member.standby.clone(), &member.handle) => End::Stranger(why),
+            why = standby::run(&options, &member.standby, &member.handle) => End::Stranger(why),
         }
     });
     if end == End::Removed && discovery.is_some() {

@@ -124,6 +124,9 @@ impl EtcdLease {
             .ask_lease(LeaseAsk::KeepAlive, id, deadline)
             .await?;
         let ttl = answer.ttl_s;
+        if ttl <= 0 {
+            self.core.confirm_lease_ended(id, deadline).await?;
+        }
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
     }
 
@@ -148,6 +151,9 @@ impl EtcdLease {
             .handle
             .ask_lease(LeaseAsk::TimeToLive, id, context.deadline)
             .await?;
+        if answer.ttl_s < 0 {
+            self.core.confirm_lease_ended(id, context.deadline).await?;
+        }
         let mut response = pb::LeaseTimeToLiveResponse {
             header: None,
             id,

@@ -1,11 +1,12 @@
 //! The service `kvorum.v1.Follow`: shows the state of a standby, and begins its promotion.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
 use kvorum_api::rpc;
 use kvorum_mvcc::follow::{Phase, Step};
+use kvorum_mvcc::site::Role;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{FollowPhase, FollowRequest, FollowResponse};
 use tonic::{Request, Response, Status};
@@ -18,8 +19,10 @@ const BEHIND_MS_MAX: u64 = 5000;
 const CHECK_METADATA: &str = "kvorum-check";
 /// How often a waiting check looks whether this member can still carry it out.
 const CHECK_POLL: Duration = Duration::from_millis(200);
+/// How long a promotion waits for a site that has just become a standby, or has just elected a leader.
+const SETTLING: Duration = Duration::from_secs(2);
 const NO_SPACE: &str = "this cluster has reached its quota or filled a disk, so it would refuse writes; raise its quota, or compact \
-                        etcd and run `kvorum defrag`";
+                        the source and run `kvorum defrag`";
 
 #[derive(Clone, Debug)]
 pub(crate) struct FollowService(pub Core);
@@ -86,27 +89,39 @@ impl FollowService {
         self.0.require_token(context, Subject::Nothing)?;
         self.0.require_admin(context, Subject::Nothing).await?;
         self.0.barrier(context).await?;
-        let state = self.response();
         let handle = &self.0.handle;
-        let is_compared = handle
-            .state()
-            .following()
-            .is_some_and(|following| following.contact.term == handle.term());
+        let following = || handle.state().following().unwrap_or_default();
+        let is_compared = || following().contact.term == handle.term();
+        let role = || following().site.as_ref().map(|site| site.role);
+        let until = context.deadline.min(Instant::now() + SETTLING);
+        while matches!(role(), Some(Role::Sealed { .. } | Role::Standby))
+            && !is_compared()
+            && Instant::now() < until
+        {
+            tokio::time::sleep(CHECK_POLL / 10).await;
+        }
+        let state = self.response();
         let why = match state.phase() {
             FollowPhase::Promoting | FollowPhase::Promoted => return Ok(None),
             FollowPhase::None => {
                 "this cluster is no standby; for a learner, use `kvorum member promote`".to_owned()
             }
             FollowPhase::Stopped => format!("this cluster has stopped copying: {}", state.why),
+            _ if role().is_some_and(|role| role != Role::Standby) => {
+                "this cluster is no standby at the moment; see `kvorum status`".to_owned()
+            }
+            _ if !state.trouble.is_empty() && role().is_some() => {
+                format!("{}; if the source is lost, use `kvorum promote --force`", state.trouble)
+            }
             _ if !state.trouble.is_empty() => state.trouble,
-            _ if !is_compared => {
-                "the leader has not checked etcd's history yet; try again when `kvorum status` shows a new lag"
+            _ if !is_compared() => {
+                "the leader has not checked the source's history yet; try again when `kvorum status` shows a new lag"
                     .to_owned()
             }
             _ if state.lag_ms.max(state.contact_age_ms) > BEHIND_MS_MAX => {
-                "this cluster is behind etcd; try again when `kvorum status` shows no lag".to_owned()
+                "this cluster is behind its source; try again when `kvorum status` shows no lag".to_owned()
             }
-_ if self.0.lacks_space() => NO_SPACE.to_owned(),
+            _ if self.0.lacks_space() => NO_SPACE.to_owned(),
             _ => return Ok(Some(Step::Begin(state.promotions + 1))),
         };
         Err(refusal(&why))
@@ -114,7 +129,11 @@ _ if self.0.lacks_space() => NO_SPACE.to_owned(),
 
     fn response(&self) -> FollowResponse {
         let state = self.0.handle.state();
-        let Some(following) = state.following() else {
+        // The first writer among sites has never been a standby.
+        let Some(following) = state
+            .following()
+            .filter(|following| following.is_active() || following.attempts > 0)
+        else {
             return FollowResponse::default();
         };
         let phase = match following.phase {

@@ -53,6 +53,15 @@ async fn check(core: &Core, context: &Context, request: &SetSettingsRequest) -> 
     core.require_admin(context, Subject::Nothing).await?;
     core.barrier(context).await?;
     let changes = changes(core.handle.state().cluster().settings, request)?;
+    let state = core.handle.state();
+    if !changes.is_empty()
+        && state.is_following()
+        && state
+            .following()
+            .is_some_and(|following| following.site.is_some())
+    {
+        return Err(core.handle.standby_refusal());
+    }
     // An older version could not take the change back.
     if !changes.is_empty() && is_upgrading(core) {
         return Err(Status::failed_precondition(

@@ -41,6 +41,8 @@ pub fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
         .service(follow(FollowService(core())).message_bytes_max(bytes_max))
         .service(crate::discovery::service(core()).message_bytes_max(bytes_max))
         .service(crate::settings::service(core()).message_bytes_max(bytes_max))
+        .service(crate::site::service(core()).message_bytes_max(bytes_max))
+        .service(crate::replication::service(core()).message_bytes_max(bytes_max))
         .service(crate::inspect::service(core()).message_bytes_max(bytes_max))
         .service(health(HealthService::of(core())).message_bytes_max(bytes_max))
 }

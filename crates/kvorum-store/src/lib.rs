@@ -178,6 +178,19 @@ pub trait Store: Send + Sync + 'static {
         self.write(Batch { writes, mark: 0 })?;
         self.maintain()
     }
+
+    /// An empty store that can take this one's place. Until its [`Store::succeed`] returns, a crash leaves this one.
+    fn successor(&self) -> Result<Self, StoreError>
+    where
+        Self: Sized,
+    {
+        Err(StoreError::Io("this engine cannot be replaced".to_owned()))
+    }
+
+    /// Makes a [`Store::successor`] durable, and the store that a restart finds. It has the entries up to `last`.
+    fn succeed(&self, _last: lsm::InstallRecord) -> Result<(), StoreError> {
+        self.flush()
+    }
 }
 
 /// A consistent picture of a [`Store`]; later writes never show in it.

@@ -225,6 +225,10 @@ fn visible(versions: &[Version], seq: u64) -> Option<Bytes> {
 impl Store for MemStore {
     type View = MemView;
 
+    fn successor(&self) -> Result<MemStore, StoreError> {
+        Ok(MemStore::new())
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let records = self.shared.records();
         Ok(records.get(key, records.seq))

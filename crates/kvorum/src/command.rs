@@ -78,6 +78,8 @@ commands! {
         Backup(backup::BackupArgs) => backup::run,
         Snapshot(snapshot::SnapshotArgs) => snapshot::run,
         Restore(restore::RestoreArgs) => restore::run,
+        Promote(promote::PromoteArgs) => promote::run,
+        Standby(standby::StandbyArgs) => standby::run,
         Compact(compact::CompactArgs) => compact::run,
         Defrag(defrag::DefragArgs) => defrag::run,
         Alarm(alarm::AlarmArgs) => alarm::run,
@@ -92,7 +94,6 @@ commands! {
         Etcd(etcd::EtcdArgs) => etcd::run,
         Etcdctl(etcdctl::EtcdctlArgs) => etcdctl::run,
         Etcdutl(etcdutl::EtcdutlArgs) => etcdutl::run,
-        Promote(promote::PromoteArgs) => promote::run,
         Choose(choose::ChooseArgs) => choose::run,
         Unswap(unswap::UnswapArgs) => unswap::run,
     }

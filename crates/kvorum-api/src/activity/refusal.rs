@@ -64,7 +64,7 @@ states! {
     Shedding: "shedding", "far behind";
     /// It cannot write the audit log, and must not serve without it.
     AuditFailing: "audit-failing", "the audit log fails";
-    /// Its cluster is a standby that can no longer copy etcd.
+    /// Its cluster is a standby that can no longer copy its source.
     StandbyStopped: "standby-stopped", "the standby has stopped";
 }
 

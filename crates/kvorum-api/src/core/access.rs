@@ -223,6 +223,16 @@ impl Core {
         }
     }
 
+    /// Refuses callers that are no administrators and have none of these roles. The audit log counts the request as a read.
+    pub async fn require_any_role(&self, context: &Context, roles: &[&str]) -> Result<(), Status> {
+        let check = |auth: &AuthState, caller: Option<&Caller>| match caller {
+            Some(caller) if roles.iter().any(|role| auth.has_role(&caller.user, role)) => Ok(()),
+            caller => auth.check_admin(caller),
+        };
+        let passed = self.permit(context, Subject::Nothing, check).await;
+        passed.map(drop).map_err(|error| status_of(&error))
+    }
+
     /// The user's name for log messages; `None` while authentication is off, or if the request has no credentials.
     ///
     /// # Errors

@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use kvorum_model::{Alarm, Revision};
 use kvorum_mvcc::follow::{Following, Phase};
+use kvorum_mvcc::site::{Role, Site};
 use kvorum_proto::Outcome;
 use tokio::sync::oneshot;
 use tonic::Status;
 
 use crate::core::Core;
+use crate::core::site::site_name;
 use crate::grpc::context::Context;
 use crate::replica::handle::ReplicaHandle;
 
@@ -64,18 +66,47 @@ impl StandbyChecks {
 }
 
 impl ReplicaHandle {
-    /// Fails if the cluster is a standby. Call this only if [`crate::replica::local::LocalState::is_following`].
+    /// Fails if the cluster is a standby. It costs a read barrier, so hot paths first ask [`crate::replica::local::LocalState::is_following`].
     pub async fn refuse_as_standby(&self, deadline: Instant) -> Result<(), Status> {
         // The promotion may be committed, and not yet applied here.
-        let refusal = match self.read_barrier(deadline).await {
-            Ok(()) if !self.state().is_following() => return Ok(()),
-            Ok(()) => Status::failed_precondition(
-                "kvorum: this cluster is a standby of etcd and serves only reads and watches; send the request to etcd, or run \
-                 `kvorum promote`",
-            ),
-            Err(error) => error.into(),
+        match self.read_barrier(deadline).await {
+            Ok(()) if !self.state().is_following() => Ok(()),
+            Ok(()) => Err(self.standby_refusal()),
+            Err(error) => Err(Outcome::NotApplied.mark(error.into())),
+        }
+    }
+
+    /// The error for a write at a cluster that takes none. It says where writes go.
+    #[cold]
+    pub fn standby_refusal(&self) -> Status {
+        let following = self.state().following();
+        let text = match following.as_ref().and_then(|following| following.site.as_ref()) {
+            Some(site) => format!("kvorum: {}", elsewhere(site)),
+            None => "kvorum: this cluster is a standby of etcd and serves only reads and watches; send the request to etcd, or \
+                     run `kvorum promote`"
+                .to_owned(),
         };
-        Err(Outcome::NotApplied.mark(refusal))
+        Outcome::NotApplied.mark(Status::failed_precondition(text))
+    }
+}
+
+/// What a site is instead of the writer, and where writes go.
+fn elsewhere(site: &Site) -> String {
+    let writer = site_name(site.writer, site.writer_urls());
+    match site.role {
+        Role::Writer => {
+            "this cluster took no writes for a moment, because of a switch that was cancelled; try again"
+                .to_owned()
+        }
+        Role::Sealed { .. } => {
+            format!("this cluster is handing over, and takes no writes; they go to {writer}")
+        }
+        Role::Standby => {
+            format!("this cluster is a standby, and serves only reads and watches; writes go to {writer}")
+        }
+        Role::Fenced { .. } => {
+            format!("this cluster is fenced, because another one has replaced it; writes go to {writer}")
+        }
     }
 }
 
@@ -84,6 +115,27 @@ impl Core {
     pub fn lacks_space(&self) -> bool {
         !self.is_within_quota(super::RECORD_OVERHEAD_BYTES)
             || self.alarms().iter().any(|(alarm, _)| *alarm == Alarm::NoSpace)
+    }
+
+    /// Fails if the leader may only have missed a lease because its site has stopped taking writes. The lease then lives on
+    /// at the next writer, and its holder must not be told that it has ended.
+    pub async fn confirm_lease_ended(&self, id: i64, deadline: Instant) -> Result<(), Status> {
+        let state = self.handle.state().clone();
+        if state.following().is_none() {
+            return Ok(());
+        }
+        self.handle.refuse_as_standby(deadline).await?;
+        let exists = move || {
+            state
+                .inspector()
+                .is_some_and(|inspector| inspector.has_lease(id) == Ok(true))
+        };
+        match self.reads.on_thread(exists).await? {
+            true => Err(Status::unavailable(
+                "kvorum: this cluster has just changed its role; try again",
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Waits until this member has all changes that the source has acknowledged. A linearizable read of keys calls this after
@@ -104,6 +156,15 @@ impl Core {
                 if following.phase == Phase::Stopped {
                     return Err(following.why.clone());
                 }
+                match following.site.as_ref().map(|site| site.role) {
+                    Some(Role::Fenced { .. }) => return Err(String::new()),
+                    // The switch ends in a moment, one way or the other.
+                    Some(Role::Sealed { .. }) => {
+                        tokio::time::sleep(POLL).await;
+                        continue;
+                    }
+                    _ => {}
+                }
                 // Equal revisions mean equal data only while the leader knows that the source was not restored.
                 let is_verified =
                     following.contact.trouble.is_empty() && following.contact.term == self.handle.term();
@@ -120,13 +181,24 @@ impl Core {
         let reached = reached.unwrap_or_else(|_| {
             Err(match state.following() {
                 Some(following) if !following.contact.trouble.is_empty() => following.contact.trouble.clone(),
-                _ => "etcd did not answer, is too far ahead, or is being compared".to_owned(),
+                _ => "its source did not answer, is too far ahead, or is being compared".to_owned(),
             })
         });
         reached.map_err(|why| {
-            Status::unavailable(format!(
-                "kvorum: this cluster is a standby of etcd, and may lack its newest writes: {why}; a serializable read still works"
-            ))
+            let text = |why| format!("kvorum: {why}; a serializable read still works");
+            match state
+                .following()
+                .as_ref()
+                .and_then(|following| following.site.as_ref())
+            {
+                Some(site) if matches!(site.role, Role::Fenced { .. }) => {
+                    Status::failed_precondition(text(elsewhere(site)))
+                }
+                Some(site) if site.role != Role::Standby => Status::unavailable(text(elsewhere(site))),
+                _ => Status::unavailable(text(format!(
+                    "this cluster is a standby, and may lack the newest writes: {why}"
+                ))),
+            }
         })
     }
 }

@@ -117,6 +117,8 @@ const KVORUM: &str = "kvorum.v1.Kvorum";
 const UPGRADE: &str = "kvorum.v1.Upgrade";
 const SETTINGS: &str = "kvorum.v1.Settings";
 const FOLLOW: &str = "kvorum.v1.Follow";
+const SITE: &str = "kvorum.v1.Site";
+const REPLICATION: &str = "kvorum.v1.Replication";
 const DISCOVERY: &str = "kvorum.v1.Discovery";
 const INSPECT: &str = "kvorum.v1.Inspect";
 const KV_STORE: &str = "kv.KVStore";
@@ -210,7 +212,14 @@ pub static METHODS: &[MethodInfo] = &[
     write(SETTINGS, "Set", Admin),
 
     read(FOLLOW, "Status", User),
-    write(FOLLOW, "Promote", Admin),
+    write(FOLLOW, "Promote", Admin).traced(Untimed),
+
+    read(SITE, "Status", User).start(AtOnce).traced(Traced::No).gateway(&["kvorum/site"]),
+    write(SITE, "Change", Admin).traced(Untimed),
+
+    read(REPLICATION, "Call", Admin).leader(EachCall).audited(ByContent).traced(Traced::No),
+    read(REPLICATION, "Pull", Admin).shape(ServerStream).traced(Traced::No),
+    operate(REPLICATION, "Snapshot", Admin).shape(ServerStream),
 
     read(DISCOVERY, "Found", Anyone).audited(Never).start(Always),
     write(DISCOVERY, "Resize", Admin),

@@ -108,6 +108,7 @@ impl From<&Core> for Current {
             wanted: core.handle.wanted().cloned().map(Arc::new),
             backup: reporter.backup.clone(),
             source: Some(Arc::new(core.source())),
+            sites: None,
             defragment: core.operations.defragment.clone(),
             jwt: core.operations.jwt.clone(),
             reporter: Arc::new(reporter),

@@ -9,6 +9,7 @@ use kvorum_model::{Alarm, Error, KeyRange, RangeRequest, RangeResponse, Revision
 use kvorum_mvcc::exchange::Contents;
 use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::inspect::Inspector;
+use kvorum_mvcc::site::Feed;
 use kvorum_mvcc::{
     AuthState, ClusterState, KeyspaceHash, LeaseRecord, Listing, Measure, Page, ReadError, ReadView, Reader,
     Reserve, SnapshotReader, Store, StoreError, Unread, View,
@@ -214,6 +215,11 @@ pub trait LocalState: Send + Sync {
     fn following(&self) -> Option<Arc<Following>> {
         None
     }
+
+    /// The current state, for copying between sites; `None` if this state cannot keep a view open.
+    fn feed(&self) -> Option<Box<dyn Feed>> {
+        None
+    }
 }
 
 /// Runs `ask` on a new read view of the store. Retries up to twice with a fresh view on `ViewExpired`, which means that
@@ -387,6 +393,10 @@ impl<S: Store> LocalState for Reader<S> {
 
     fn following(&self) -> Option<Arc<Following>> {
         self.view().following()
+    }
+
+    fn feed(&self) -> Option<Box<dyn Feed>> {
+        Some(Box::new(self.view()))
     }
 }
 

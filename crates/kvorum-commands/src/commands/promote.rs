@@ -1,33 +1,46 @@
-//! `promote`: lets a standby take over from etcd.
+//! `promote`: lets a standby take over from its source.
 
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
-use kvorum_client::proto::v1::{FollowPhase, FollowResponse};
+use kvorum_client::proto::v1::{
+    FollowPhase, FollowResponse, SiteAction, SiteChangeRequest, SiteRelation, SiteRole, SiteStatus,
+};
 use kvorum_client::{Client, Error};
 
-use crate::{ClientArgs, Output, TIMEOUT, run_client, standby};
+use crate::{ClientArgs, LONG_TIMEOUT, Output, TIMEOUT, run_client, site, standby};
 
 const POLL: Duration = Duration::from_millis(20);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// A leader reports each second. After so long without a report, it does not work on the promotion.
 const SILENCE_MS: u64 = 15_000;
+/// How long the command waits for the former writer to confirm the switch.
+const CONFIRMATION: Duration = Duration::from_secs(3);
 /// The default time limit of `--check`, which waits for a hash on both sides.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Let a standby take over from etcd
+/// Let a standby take over from its source
 #[derive(Args)]
-#[command(before_help = example(&["kvorum promote --endpoints 10.0.0.4:2379"]))]
+#[command(before_help = example(&["kvorum promote --endpoints 10.0.0.4:2379", "kvorum promote --force"]))]
 #[command(
-    after_help = "Stops etcd's writes with an alarm, copies the last changes, and compares HashKV. If that fails, etcd takes \
-                  writes again. The promotion goes on if this command is interrupted."
+    after_help = "Stops the source's writes, copies the last changes, and compares the two. If that fails, the source takes writes \
+                  again. A source of kvorum then becomes the standby. The promotion goes on if this command is interrupted."
 )]
 pub struct PromoteArgs {
-    /// Only compare HashKV and check the quotas. One member of etcd applies no write while it hashes
-    #[arg(long)]
+    /// Only check what a promotion needs. A member of etcd applies no write while it computes HashKV for that
+    #[arg(long, group = "way")]
     check: bool,
+    /// Take over from a kvorum that is lost, without its last writes
+    #[arg(long, group = "way")]
+    force: bool,
+    /// Become an independent copy of a kvorum, as for a drill. The source goes on
+    #[arg(long, group = "way")]
+    detach: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -36,43 +49,104 @@ pub struct PromoteArgs {
 ///
 /// # Errors
 /// The promotion is refused or cancelled, or its result is unknown.
-pub fn run(PromoteArgs { check, client: args }: PromoteArgs) -> Result<(), Failure> {
-    run_client(args.clone(), async {
-        let client = args.client(TIMEOUT)?;
-        if check {
-            let leader = leader(&args, &client)
-                .await?
-                .with_timeout(args.timeout.unwrap_or(CHECK_TIMEOUT));
-            return print(&args, &leader.standby_check().await.map_err(refusal)?);
+pub fn run(args: PromoteArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), async {
+        if args.force || args.detach {
+            return force(&args).await;
         }
-        let unknown = |why: &dyn std::fmt::Display| {
-            let text = format!(
-                "{why}; etcd may refuse writes until this cluster works again; `kvorum status` then shows the result"
-            );
-            Failure::new(Code::Unknown, text)
-        };
-        let mut state = client.follow_promote().await.map_err(refusal)?;
-        let (attempt, mut reported) = (state.promotions, Instant::now());
-        // Another member may answer that has not applied the beginning yet.
-        while state.phase() == FollowPhase::Promoting || state.promotions < attempt {
-            if state.contact_age_ms > SILENCE_MS {
-                return Err(unknown(&"no leader carries out the promotion"));
-            }
-            if reported.elapsed() >= REPORT_INTERVAL {
-                reported = Instant::now();
-                eprintln!("still copying and comparing, at revision {}", state.revision);
-            }
-            tokio::time::sleep(POLL).await;
-            state = client.follow_status().await.map_err(|error| unknown(&error))?;
+        let client = args.client.client(TIMEOUT)?;
+        if args.check {
+            let leader = leader(&args.client, &client).await?;
+            let leader = leader.with_timeout(args.client.timeout.unwrap_or(CHECK_TIMEOUT));
+            let state = leader.standby_check().await.map_err(refusal)?;
+            return print(&args.client, &leader, &state).await;
         }
-        if state.phase() != FollowPhase::Promoted {
-            return Err(Failure::error(format!(
-                "the promotion was cancelled: {}; this cluster lets etcd take writes again as soon as it reaches it",
-                state.why
-            )));
-        }
-        print(&args, &state)
+        print(&args.client, &client, &switch(&client).await?).await
     })
+}
+
+async fn switch(client: &Client) -> Result<FollowResponse, Failure> {
+    let unknown = |why: &dyn std::fmt::Display| {
+        let text = format!(
+            "{why}; the source may refuse writes until this cluster works again; `kvorum status` then shows the result"
+        );
+        Failure::new(Code::Unknown, text)
+    };
+    let mut state = client.follow_promote().await.map_err(refusal)?;
+    let (attempt, mut reported) = (state.promotions, Instant::now());
+    // Another member may answer that has not applied the beginning yet.
+    while state.phase() == FollowPhase::Promoting || state.promotions < attempt {
+        if state.contact_age_ms > SILENCE_MS {
+            return Err(unknown(&"no leader carries out the promotion"));
+        }
+        if reported.elapsed() >= REPORT_INTERVAL {
+            reported = Instant::now();
+            eprintln!("still copying and comparing, at revision {}", state.revision);
+        }
+        tokio::time::sleep(POLL).await;
+        state = client.follow_status().await.map_err(|error| unknown(&error))?;
+    }
+    match state.phase() {
+        FollowPhase::Promoted => Ok(state),
+        _ => Err(Failure::error(format!(
+            "the promotion was cancelled: {}; this cluster lets the source take writes again as soon as it reaches it",
+            state.why
+        ))),
+    }
+}
+
+async fn force(args: &PromoteArgs) -> Result<(), Failure> {
+    let client = args.client.client(LONG_TIMEOUT)?;
+    let action = if args.detach {
+        SiteAction::Detach
+    } else {
+        SiteAction::Force
+    };
+    let mut request = SiteChangeRequest {
+        action: action.into(),
+        dry_run: true,
+        promotions: client.site_status().await?.promotions,
+        ..SiteChangeRequest::default()
+    };
+    let before = client.change_site(request).await?;
+    if before.role() == SiteRole::Writer {
+        eprintln!("nothing to do: this cluster is no standby");
+        return site::print(&args.client, &before);
+    }
+    let question = if args.detach {
+        "Detach this cluster?"
+    } else {
+        "Force the switch?"
+    };
+    site::confirm(&cost(&before, args.detach), question, args.yes).await?;
+    request.dry_run = false;
+    let mut after = client.change_site(request).await?;
+    after.complete_ms = before.complete_ms;
+    site::print(&args.client, &after)
+}
+
+/// What the operator must know before a switch without the source.
+fn cost(before: &SiteStatus, is_detached: bool) -> String {
+    let writer = site::writer(before);
+    let is_replaced = before.complete_ms == 0;
+    let data = match is_replaced {
+        true => format!("This cluster was replaced by {writer}, and has none of its writes."),
+        false => format!(
+            "This cluster has all writes before {}, at revision {}. Later writes of {writer} may be missing.",
+            site::completeness(before),
+            before.revision
+        ),
+    };
+    let old_site = match is_replaced {
+        _ if is_detached => "This cluster will never copy or fence that site again.",
+        true => "If that site returns, BOTH TAKE WRITES until you choose one. Keep the clients away from it.",
+        false => {
+            "If that site still runs, BOTH TAKE WRITES until this one reaches it. Stop it, or keep the clients away from it."
+        }
+    };
+    format!(
+        "{data}\nRevisions jump by more than a billion, the history is dropped, and watchers start over.\n{old_site}"
+    )
 }
 
 fn refusal(error: Error) -> Failure {
@@ -121,7 +195,28 @@ async fn leader(args: &ClientArgs, client: &Client) -> Result<Client, Failure> {
     ))
 }
 
-fn print(args: &ClientArgs, state: &FollowResponse) -> Result<(), Failure> {
+async fn print(args: &ClientArgs, client: &Client, state: &FollowResponse) -> Result<(), Failure> {
+    let site = client
+        .site_status()
+        .await
+        .ok()
+        .filter(|site| site.role() != SiteRole::None);
+    if let Some(mut site) = site {
+        let until = Instant::now() + CONFIRMATION;
+        let is_settled = |site: &SiteStatus| {
+            state.phase() != FollowPhase::Promoted
+                || site.role() == SiteRole::Writer
+                    && site
+                        .others
+                        .iter()
+                        .all(|other| other.relation() != SiteRelation::Replaced)
+        };
+        while !is_settled(&site) && Instant::now() < until {
+            tokio::time::sleep(POLL).await;
+            site = client.site_status().await.unwrap_or(site);
+        }
+        return site::print(args, &site);
+    }
     let mut out = Output::start();
     match args.json() {
         true => out.json(&standby::to_json(state))?,

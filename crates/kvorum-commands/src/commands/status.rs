@@ -34,7 +34,7 @@ type Commits = BTreeMap<bytes::Bytes, u64>;
 #[derive(Args)]
 #[command(before_help = example(&["kvorum status --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379"]))]
 #[command(
-    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, has met another history, or is a standby that has stopped."
+    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, has met another history, is a standby that has stopped, or is fenced."
 )]
 pub struct StatusArgs {
     /// Show the given endpoints only, not all members
@@ -191,6 +191,23 @@ async fn standby(answers: &[Answer], clients: &[Client]) -> Option<(usize, v1::F
     (state.phase() != v1::FollowPhase::None).then_some((position, state))
 }
 
+/// The state of a site, and the position of the member that has applied most. Older versions are no site.
+async fn site(answers: &[Answer], clients: &[Client]) -> Option<(usize, v1::SiteStatus)> {
+    let applied = |position: &usize| {
+        answers[*position]
+            .status
+            .as_ref()
+            .ok()
+            .map(|status| status.applied_index)
+    };
+    let position = (0..answers.len())
+        .rev()
+        .max_by_key(applied)
+        .filter(|position| applied(position).is_some())?;
+    let state = clients[position].site_status().await.ok()?;
+    (state.role() != v1::SiteRole::None).then_some((position, state))
+}
+
 /// The backup as each member sees it that has one, with the position of its answer.
 async fn backups(answers: &[Answer], clients: &[Client]) -> Vec<(usize, v1::BackupStatus)> {
     let positions = (0..answers.len()).filter(|position| answers[*position].status.is_ok());
@@ -240,7 +257,11 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         clients.push(client);
     }
     let commits = commits(&answers);
-    let standby = standby(&answers, &clients).await;
+    let site = site(&answers, &clients).await;
+    let standby = match site {
+        Some(_) => None,
+        None => standby(&answers, &clients).await,
+    };
     let backups = backups(&answers, &clients).await;
     confirm_lag(&mut answers, clients, &commits).await;
     let mut out = Output::start();
@@ -248,6 +269,9 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         let mut lines: Vec<Value> = answers.iter().map(to_json).collect();
         if let Some((position, state)) = &standby {
             lines[*position]["follow"] = crate::standby::to_json(state);
+        }
+        if let Some((position, state)) = &site {
+            lines[*position]["site"] = crate::site::to_json(state);
         }
         for (position, backup) in &backups {
             lines[*position]["backup"] = crate::commands::backup::to_json(backup);
@@ -258,6 +282,9 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         std::io::Write::write_all(&mut out, table.as_bytes())?;
         if let Some((_, state)) = &standby {
             out.line(crate::standby::describe(state).as_bytes())?;
+        }
+        if let Some((_, state)) = &site {
+            out.line(crate::site::describe(state).as_bytes())?;
         }
         let backups = backups.iter().map(|(_, backup)| backup);
         // A failure on any member comes before the freshest view.
@@ -297,7 +324,8 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
             .as_ref()
             .is_ok_and(|status| !status.majority_contact)
     };
-    let has_stopped = standby.is_some_and(|(_, state)| state.phase() == v1::FollowPhase::Stopped);
+    let has_stopped = standby.is_some_and(|(_, state)| state.phase() == v1::FollowPhase::Stopped)
+        || site.is_some_and(|(_, state)| state.is_stopped || state.role() == v1::SiteRole::Fenced);
     let has_rival = answered(&answers).any(|status| Refusal::OtherHistory.reported_in(status).is_some());
     match has_stopped || has_rival || answers.iter().any(is_cut_off) {
         true => Err(Failure::new(Code::Unavailable, "")),

@@ -54,7 +54,8 @@ impl Session<'_> {
     /// Fails if the source cannot be fenced.
     pub(super) async fn check_source(&self) -> Result<Reachable, Failure> {
         if self.etcd.is_kvorum().await {
-            let why = "the source is kvorum, which cannot be compared while it is fenced; add members to it, or restore its snapshot";
+            let why = "the source is a kvorum that was older than 0.4.0 when this standby began; finish its upgrade, and begin a new \
+                       standby with empty directories";
             return Err(Failure::Trouble(why.to_owned()));
         }
         let members = self.etcd.members().await?;

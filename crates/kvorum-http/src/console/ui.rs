@@ -172,7 +172,14 @@ impl Ui {
 impl Rest for Ui {
     fn call(&self, request: Request<Incoming>) -> Answering {
         let ui = self.clone();
-        Box::pin(async move { ui.answer(request).await })
+        Box::pin(async move {
+            let is_from_console = crate::login::is_from_console(request.headers());
+            let response = ui.answer(request).await;
+            match is_from_console {
+                true => crate::login::without_challenge(response),
+                false => response,
+            }
+        })
     }
 }
 

@@ -172,7 +172,8 @@ async fn linearizable_read(core: &Core) -> Result<(), String> {
     let confirmed = core.handle.read_barrier(deadline).await;
     confirmed.map_err(|error| error.to_string())?;
     match core.handle.state().following() {
-        Some(following) if following.phase == follow::Phase::Stopped => {
+        // A site stays ready, because the commands that repair it must reach it.
+        Some(following) if following.phase == follow::Phase::Stopped && following.site.is_none() => {
             Err(format!("stopped copying etcd: {}", following.why))
         }
         _ => Ok(()),

@@ -57,6 +57,12 @@ impl Endpoint {
         )
     }
 
+    /// Whether the endpoint changes keys. False for the JSON gateway, as above.
+    pub(super) fn writes_keys(self) -> bool {
+        use Endpoint::*;
+        matches!(self, KvSet | KvDelete | KeyCreate | KeyDelete | Batch)
+    }
+
     /// Whether the endpoint supports cross-origin requests, which the console and raft-kv's web UI need.
     pub(super) fn is_for_pages(self) -> bool {
         use Endpoint::*;

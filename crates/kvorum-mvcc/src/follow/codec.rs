@@ -4,11 +4,14 @@ use bytes::{BufMut, Bytes};
 use kvorum_model::{Event, EventKind, KeyValue, Secret};
 use kvorum_store::StoreError;
 
-use super::{Contact, Following, Phase, Proof, Step};
+use super::{Completion, Contact, Following, Phase, Proof, SiteStep, Step};
 use crate::auth::{put_permissions, read_permissions};
 use crate::exchange::{Account, Accounts};
 use crate::layout::corrupt;
 use crate::records::{Fields, put_bytes, put_count};
+use crate::site::codec::Coded;
+use crate::site::{Card, Changes, Order, Site};
+use crate::state::Settings;
 
 const CHANGES: u8 = 1;
 const LEASES: u8 = 2;
@@ -20,6 +23,12 @@ const PROOF: u8 = 7;
 const STOP: u8 = 8;
 const BEGIN: u8 = 9;
 const PROMOTE: u8 = 10;
+const ORDER: u8 = 11;
+const ADOPT: u8 = 12;
+const COPY: u8 = 13;
+const COMPLETE: u8 = 14;
+const STAGE: u8 = 15;
+const INSTALL: u8 = 16;
 /// In the order of their numbers.
 const PHASES: [Phase; 4] = [
     Phase::Following,
@@ -60,7 +69,21 @@ impl Part {
 
     /// Whether this is a whole [`Step::Begin`].
     pub fn begins(&self) -> bool {
-        self.is_first && self.is_last && self.piece.first() == Some(&BEGIN)
+        self.is_whole(BEGIN)
+    }
+
+    /// Whether this is a whole [`Step::Order`].
+    pub fn orders(&self) -> bool {
+        self.is_whole(ORDER)
+    }
+
+    /// Whether this is a whole [`SiteStep::Install`].
+    pub fn installs(&self) -> bool {
+        self.is_whole(INSTALL)
+    }
+
+    fn is_whole(&self, kind: u8) -> bool {
+        self.is_first && self.is_last && self.piece.first() == Some(&kind)
     }
 }
 
@@ -113,6 +136,11 @@ impl Step {
                 out.put_u32_le(*attempt);
                 out.put_i64_le(*revision);
             }
+            Step::Order(order) => {
+                out.push(ORDER);
+                order.put(out);
+            }
+            Step::Site(step) => step.put(out),
         }
         std::mem::take(out).into()
     }
@@ -142,9 +170,67 @@ impl Step {
             STOP => Step::Stop(fields.text()?),
             BEGIN => Step::Begin(fields.u32()?),
             PROMOTE => Step::Promote(fields.u32()?, fields.i64()?),
-            _ => return Err(corrupt("the kind of a standby's step")),
+            ORDER => Step::Order(Order::read(fields)?),
+            kind => Step::Site(SiteStep::read(kind, fields)?),
         };
         fields.end().map(|()| step)
+    }
+}
+
+impl SiteStep {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            SiteStep::Adopt(card) => {
+                out.push(ADOPT);
+                card.put(out);
+            }
+            SiteStep::Copy(changes) => {
+                out.push(COPY);
+                changes.put(out);
+            }
+            SiteStep::Complete(completion) => {
+                out.push(COMPLETE);
+                out.put_u64_le(completion.unix_ms);
+                out.put_u64_le(completion.lag_ms);
+                out.put_u64_le(completion.term);
+                out.put_i64_le(completion.revision);
+                out.put_u64_le(completion.chain);
+                out.put_u64_le(completion.keys);
+                out.put_i64_le(completion.compacted);
+                completion.settings.put(out);
+            }
+            SiteStep::Stage(number, piece) => {
+                out.push(STAGE);
+                out.put_u64_le(*number);
+                put_bytes(out, piece);
+            }
+            SiteStep::Install { unix_ms } => {
+                out.push(INSTALL);
+                out.put_u64_le(*unix_ms);
+            }
+        }
+    }
+
+    fn read(kind: u8, fields: &mut Fields<'_>) -> Result<SiteStep, StoreError> {
+        Ok(match kind {
+            ADOPT => SiteStep::Adopt(Card::read(fields)?),
+            COPY => SiteStep::Copy(Changes::read(fields)?),
+            COMPLETE => SiteStep::Complete(Completion {
+                unix_ms: fields.u64()?,
+                lag_ms: fields.u64()?,
+                term: fields.u64()?,
+                revision: fields.i64()?,
+                chain: fields.u64()?,
+                keys: fields.u64()?,
+                compacted: fields.i64()?,
+                settings: Settings::read(fields)?,
+            }),
+            STAGE => SiteStep::Stage(fields.u64()?, fields.bytes()?),
+            INSTALL => SiteStep::Install {
+                unix_ms: fields.u64()?,
+            },
+            _ => return Err(corrupt("the kind of a standby's step")),
+        })
     }
 }
 
@@ -166,10 +252,11 @@ impl Following {
         out.put_u64_le(self.proof.time_ms);
         out.put_i64_le(self.proof.revision);
         out.put_u32_le(self.proof.hash);
+        self.site.iter().for_each(|site| site.put(&mut out));
         out.into()
     }
 
-    pub(super) fn decode(record: &[u8]) -> Result<Following, StoreError> {
+    pub(crate) fn decode(record: &[u8]) -> Result<Following, StoreError> {
         let mut fields = Fields(record);
         let unknown = || corrupt("the phase of a standby");
         let following = Following {
@@ -191,26 +278,29 @@ impl Following {
                 revision: fields.i64()?,
                 hash: fields.u32()?,
             },
+            site: (!fields.0.is_empty())
+                .then(|| Site::read(&mut fields))
+                .transpose()?,
         };
         fields.end().map(|()| following)
     }
 }
 
-fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
+pub(crate) fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
     put_count(out, items.len());
     items.iter().for_each(|item| put(out, item));
 }
 
-fn put_lease(out: &mut Vec<u8>, (id, ttl_s): &(i64, i64)) {
+pub(crate) fn put_lease(out: &mut Vec<u8>, (id, ttl_s): &(i64, i64)) {
     out.put_i64_le(*id);
     out.put_i64_le(*ttl_s);
 }
 
-fn read_lease(fields: &mut Fields<'_>) -> Result<(i64, i64), StoreError> {
+pub(crate) fn read_lease(fields: &mut Fields<'_>) -> Result<(i64, i64), StoreError> {
     Ok((fields.i64()?, fields.i64()?))
 }
 
-fn put_event(out: &mut Vec<u8>, Event { kind, kv, .. }: &Event) {
+pub(crate) fn put_event(out: &mut Vec<u8>, Event { kind, kv, .. }: &Event) {
     out.push(u8::from(*kind == EventKind::Put));
     out.put_i64_le(kv.mod_revision);
     put_bytes(out, &kv.key);
@@ -222,7 +312,7 @@ fn put_event(out: &mut Vec<u8>, Event { kind, kv, .. }: &Event) {
     }
 }
 
-fn read_event(fields: &mut Fields<'_>) -> Result<Event, StoreError> {
+pub(crate) fn read_event(fields: &mut Fields<'_>) -> Result<Event, StoreError> {
     let (is_put, mut kv) = (fields.u8()? != 0, KeyValue::default());
     (kv.mod_revision, kv.key) = (fields.i64()?, fields.bytes()?);
     if is_put {
@@ -234,7 +324,7 @@ fn read_event(fields: &mut Fields<'_>) -> Result<Event, StoreError> {
     Ok(Event { kind, kv, prev_kv })
 }
 
-fn put_accounts(out: &mut Vec<u8>, accounts: &Accounts) {
+pub(crate) fn put_accounts(out: &mut Vec<u8>, accounts: &Accounts) {
     out.push(u8::from(accounts.is_enabled));
     out.put_u64_le(accounts.revision);
     put_list(out, &accounts.users, |out, user| {
@@ -248,7 +338,7 @@ fn put_accounts(out: &mut Vec<u8>, accounts: &Accounts) {
     });
 }
 
-fn read_accounts(fields: &mut Fields<'_>) -> Result<Accounts, StoreError> {
+pub(crate) fn read_accounts(fields: &mut Fields<'_>) -> Result<Accounts, StoreError> {
     Ok(Accounts {
         is_enabled: fields.u8()? != 0,
         revision: fields.u64()?,

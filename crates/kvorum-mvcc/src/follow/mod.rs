@@ -1,4 +1,4 @@
-//! The replicated state of a standby of a running etcd, its *source*, and the steps that change it.
+//! The replicated state of a standby, and the steps that change it. Its *source* is a running etcd, or another [site](crate::site).
 //!
 //! Until its promotion, such a cluster changes its keys, leases, history and users only by [`Step`]s. The leader learns them from
 //! the source (`kvorum-follow`). `docs/design/standby.md` explains the protocol.
@@ -6,9 +6,10 @@
 //! ```text
 //! m f          → Following
 //! m p | number → a part of a step whose last part has not come yet
+//! m q | number → a piece of a snapshot that is not installed yet
 //! ```
 
-mod codec;
+pub(crate) mod codec;
 
 use bytes::Bytes;
 use kvorum_model::{Event, Revision};
@@ -18,9 +19,12 @@ pub(crate) use self::codec::Part;
 use crate::exchange::Accounts;
 use crate::layout::META;
 use crate::records::{Write, id_key, prefixed};
+use crate::site::{Card, Changes, Order, Site};
+use crate::state::Settings;
 
-const FOLLOWING_KEY: Bytes = Bytes::from_static(&[META, b'f']);
+pub(crate) const FOLLOWING_KEY: Bytes = Bytes::from_static(&[META, b'f']);
 const PART: u8 = b'p';
+pub(crate) const PIECE: u8 = b'q';
 
 /// How far a standby has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,9 +35,9 @@ pub enum Phase {
     Following,
     /// It may have fenced the source, and is about to take over.
     Promoting,
-    /// It takes writes, as any cluster does. This is final.
+    /// It takes writes, as any cluster does. Only a site can become a standby again.
     Promoted,
-    /// It can neither follow nor be promoted. This is final.
+    /// It can neither follow nor be promoted. Only an order to a site ends this.
     Stopped,
 }
 
@@ -77,7 +81,7 @@ pub struct Following {
     pub phase: Phase,
     /// The number of promotions that were begun.
     pub attempts: u32,
-    /// The number of applied parts of steps, without those of [`Step::Begin`].
+    /// The number of applied parts of steps, without those that count at any sequence. An order that changes a site's role adds one.
     pub sequence: u64,
     /// Why the standby has stopped, or why its last promotion was cancelled.
     pub why: String,
@@ -85,6 +89,8 @@ pub struct Following {
     pub contact: Contact,
     /// The last proof.
     pub proof: Proof,
+    /// Set in a cluster that shares its store with other clusters of kvorum. Its writer is in the phase [`Phase::Promoted`].
+    pub site: Option<Site>,
 }
 
 impl Following {
@@ -163,6 +169,49 @@ pub enum Step {
     Begin(u32),
     /// Ends the promotion with this number: the source is fenced at this revision, and equal.
     Promote(u32, Revision),
+    /// A step of a site that copies another one.
+    Site(SiteStep),
+    /// Any member may propose this, at any sequence.
+    Order(Order),
+}
+
+/// The steps that only a site takes. They count from feature level 7 on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SiteStep {
+    /// The source describes itself so. A standby with revisions that the source has abandoned is fenced instead.
+    Adopt(Card),
+    /// The next revisions of the source. Stops the standby unless they go on from its history.
+    Copy(Changes),
+    /// The standby has all that the source had at one moment. Stops it unless the two are equal.
+    Complete(Completion),
+    /// The next piece of a snapshot of the source. The number 0 begins a new one.
+    Stage(u64, Bytes),
+    /// Replaces keys, history, leases and users by those of the staged snapshot.
+    Install {
+        /// The snapshot was asked for at this Unix time, in ms.
+        unix_ms: u64,
+    },
+}
+
+/// The state of the source at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Completion {
+    /// The source was asked at this Unix time, in ms.
+    pub unix_ms: u64,
+    /// How long the standby took to reach that state, in ms.
+    pub lag_ms: u64,
+    /// The source's term of Raft.
+    pub term: u64,
+    /// Its revision.
+    pub revision: Revision,
+    /// The hash of its chain.
+    pub chain: u64,
+    /// The number of its keys.
+    pub keys: u64,
+    /// Its last compaction.
+    pub compacted: Revision,
+    /// Its settings.
+    pub settings: Settings,
 }
 
 impl Step {

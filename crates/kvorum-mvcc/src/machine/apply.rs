@@ -18,11 +18,13 @@ use crate::features::{
     JOIN_TOKENS_APPLIED, KEY_LIMIT_ONLY_RISES, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_BY_PROCESS,
     SESSIONS_MAKE_ROOM, TERMS_KNOWN, TERMS_MARKED, asked_level,
 };
+use crate::follow::Part;
 use crate::join_tokens::JoinTokens;
 use crate::outcome::outline;
 use crate::read::ReadError;
 use crate::records::Write;
 use crate::sessions::{Admission, Ran};
+use crate::site::chain::Chain;
 use crate::state::{CONFIGURATION_KEY, STATE_KEY};
 
 /// An answer that is to be read from history once its batch is published.
@@ -134,7 +136,8 @@ impl<S: Store> StateMachine<S> {
         }
         let reads_batch = !self.core.cluster.has(READS_NOT_REPLICATED)
             && command.is_some_and(|command| reads_above(command, self.core.view_revision));
-        if reads_batch || self.core.room.is_write_due() && self.core.has_space(&self.store)? {
+        let installs = decoded.as_ref().is_some_and(|decoded| installs(&decoded.content));
+        if reads_batch || installs || self.core.room.is_write_due() && self.core.has_space(&self.store)? {
             self.write_batch()?;
             self.core.renew_view(&self.store);
         }
@@ -198,7 +201,10 @@ impl<S: Store> StateMachine<S> {
             to_read.extend(before.map(|before| ToRead { at, command, before }));
         }
         replies.push(applied);
-        Ok(())
+        match core.install_due.take() {
+            Some(unix_ms) => self.install(unix_ms),
+            None => Ok(()),
+        }
     }
 
     /// Moves the replies that lack records to [`StateMachine::take_unread`]. Without a memory limit, completes them.
@@ -231,7 +237,7 @@ impl<S: Store> StateMachine<S> {
     }
 
     /// Notes that the store's state record is that of the current state.
-    fn note_mark(&mut self) {
+    pub(super) fn note_mark(&mut self) {
         let core = &mut self.core;
         core.mark_for_parts = core.cluster.has(REVISIONS_IN_PARTS).then_some(core.state.index);
     }
@@ -241,6 +247,9 @@ impl<S: Store> StateMachine<S> {
         let core = &mut self.core;
         core.writes
             .push((STATE_KEY, Some(core.state.encode(core.cluster.feature_level))));
+        if core.chain.is_some() {
+            core.writes.push(Chain::record(core.chain));
+        }
         let writes = std::mem::take(&mut core.writes);
         self.store.write(Batch {
             writes,
@@ -250,6 +259,12 @@ impl<S: Store> StateMachine<S> {
         self.note_mark();
         Ok(())
     }
+}
+
+/// Whether an entry replaces the store, and so needs all entries before it there.
+#[inline]
+fn installs(content: &Content) -> bool {
+    matches!(content, Content::StandbyPart(part) if Part::decode(part).is_ok_and(|part| part.installs()))
 }
 
 /// Whether a transaction names a revision that the store's view may not hold yet.

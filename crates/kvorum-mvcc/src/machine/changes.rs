@@ -248,6 +248,9 @@ impl<V: View> Core<V> {
             Some(gathering) => gathering.note(&written.data.0, write),
             None => self.shared.keys.note(write, &mut self.life_changes),
         }
+        if let Some(chain) = &mut self.chain {
+            chain.add(kind, &written.kv);
+        }
         self.prefetched.remove(&kv.key);
         self.recent_writes += 1;
         let key: Bytes = written.kv.key.clone();
@@ -291,10 +294,23 @@ impl<V: View> Core<V> {
         if self.next.changes == 0 {
             return;
         }
-        self.state.revision += 1;
         let state = &self.state;
-        self.timeline
-            .note(state.revision, state.time_ms, state.compacted, &mut self.writes);
+        self.timeline.note(
+            state.revision + 1,
+            state.time_ms,
+            state.compacted,
+            &mut self.writes,
+        );
+        self.close_revision();
+    }
+
+    /// Like [`Core::finish_revision`] for at least one change, but gives the revision no time.
+    #[inline]
+    pub(super) fn close_revision(&mut self) {
+        self.state.revision += 1;
+        if let Some(chain) = &mut self.chain {
+            chain.end_revision(self.state.revision, &mut self.writes);
+        }
         self.events.push(RevisionEvents {
             revision: self.state.revision,
             events: self.next.events.drain(..).collect(),

@@ -27,6 +27,7 @@ use crate::leases::{LeaseRecord, Leases};
 use crate::read::{Shared, newest};
 use crate::samples::Samples;
 use crate::sessions::Sessions;
+use crate::site::chain::Chain;
 use crate::state::{ClusterState, State};
 use crate::term_marks::TermMarks;
 use crate::terms::Terms;
@@ -61,6 +62,10 @@ pub(super) struct Core<V> {
     pub leases: Leases,
     pub following: Option<Arc<Following>>,
     pub parts: Parts,
+    /// Only in a site that has data.
+    pub chain: Option<Chain>,
+    /// The present entry installs the snapshot that was asked for at this Unix time, in ms.
+    pub install_due: Option<u64>,
     pub pending: BTreeMap<Bytes, Head>,
     /// Keys that were searched for the current batch. A key is removed when it is written.
     pub prefetched: BTreeMap<Bytes, Prefetched>,
@@ -105,6 +110,8 @@ impl<V: View> Core<V> {
             leases: Leases::default(),
             following: None,
             parts: Parts::default(),
+            chain: None,
+            install_due: None,
             pending: BTreeMap::new(),
             prefetched: BTreeMap::new(),
             recent_writes: 0,

@@ -15,12 +15,14 @@ use kvorum_model::{
 use kvorum_store::{Store, StoreError, View};
 
 use super::core::Core;
+use crate::features::SITES;
 use crate::follow::{Contact, Following, Part, Phase, Proof, Step};
 use crate::leases::LeaseRecord;
 use crate::read::ReadError;
+use crate::site::{Reign, Role};
 
 /// The result of a step that does not count: another one came first, or it is malformed.
-const IGNORED: Result<Reply, Error> = Err(Error::SessionExpired);
+pub(super) const IGNORED: Result<Reply, Error> = Err(Error::SessionExpired);
 
 /// Whether a command changes what a standby takes from its source.
 pub(super) fn changes_data(command: &Command) -> bool {
@@ -38,6 +40,14 @@ pub(super) fn changes_data(command: &Command) -> bool {
     }
 }
 
+fn takes_steps(following: &Following) -> bool {
+    matches!(following.phase, Phase::Following | Phase::Promoting)
+        && following
+            .site
+            .as_ref()
+            .is_none_or(|site| site.role == Role::Standby)
+}
+
 impl<V: View> Core<V> {
     /// Whether this cluster follows a source, and is not promoted.
     pub(super) fn is_following(&self) -> bool {
@@ -52,13 +62,24 @@ impl<V: View> Core<V> {
         store: &impl Store<View = V>,
         part: &Bytes,
     ) -> Result<Result<Reply, Error>, StoreError> {
-        let following = self
-            .following
-            .as_deref()
-            .filter(|following| matches!(following.phase, Phase::Following | Phase::Promoting));
-        let (Some(mut following), Ok(part)) = (following.cloned(), Part::decode(part)) else {
+        let Ok(part) = Part::decode(part) else {
             return Ok(IGNORED);
         };
+        if part.orders() && self.cluster.has(SITES) {
+            return Ok(match Step::decode(&part.piece) {
+                Ok(Step::Order(order)) => self.order(&order),
+                _ => IGNORED,
+            });
+        }
+        let Some(mut following) = self
+            .following
+            .as_deref()
+            .filter(|following| takes_steps(following))
+            .cloned()
+        else {
+            return Ok(IGNORED);
+        };
+        let lease_changes = self.leases.changes.len();
         let step = if part.begins() {
             Some(part.piece)
         } else if part.after == following.sequence {
@@ -72,7 +93,7 @@ impl<V: View> Core<V> {
             Some(Ok(step)) => self.step(store, &mut following, step)?,
             Some(Err(_)) => false,
         };
-        self.leases.changes.clear();
+        self.leases.changes.truncate(lease_changes);
         if following.phase == Phase::Promoted {
             self.leases.begin_anew(&mut self.writes);
         }
@@ -91,19 +112,10 @@ impl<V: View> Core<V> {
         let time_ms = self.state.time_ms;
         match step {
             Step::Changes { leases, events } => {
-                for (id, ttl_s) in leases {
-                    if !self.leases.contains(id) {
-                        self.copy_lease(id, ttl_s);
-                    }
-                }
-                for revision in events.chunk_by(|one, next| one.kv.mod_revision == next.kv.mod_revision) {
-                    if let Some(why) = self.misfit(revision)? {
-                        (following.phase, following.why) = (Phase::Stopped, why);
-                        return Ok(false);
-                    }
-                    self.copy_revision(store, revision)?;
-                }
+                return self.copy_changes(store, following, &leases, &events, None);
             }
+            Step::Site(step) => return self.site_step(store, following, step),
+            Step::Order(_) => return Ok(false),
             Step::Leases { granted, ended } => {
                 granted
                     .into_iter()
@@ -158,6 +170,50 @@ impl<V: View> Core<V> {
                     return Ok(false);
                 }
                 following.phase = Phase::Promoted;
+                if let Some(site) = &mut following.site {
+                    let reign = Reign {
+                        id: Reign::id_of(self.site_id(), attempt),
+                        branch: revision,
+                    };
+                    site.begin_reign(reign, false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns whether all revisions fit. Without the source's `times`, they get the time of this entry.
+    pub(super) fn copy_changes(
+        &mut self,
+        store: &impl Store<View = V>,
+        following: &mut Following,
+        leases: &[(i64, i64)],
+        events: &[Event],
+        times: Option<&[(Revision, u64)]>,
+    ) -> Result<bool, StoreError> {
+        for &(id, ttl_s) in leases {
+            if !self.leases.contains(id) {
+                self.copy_lease(id, ttl_s);
+            }
+        }
+        for revision in events.chunk_by(|one, next| one.kv.mod_revision == next.kv.mod_revision) {
+            if let Some(why) = self.misfit(revision)? {
+                (following.phase, following.why) = (Phase::Stopped, why);
+                return Ok(false);
+            }
+            self.copy_events(store, revision)?;
+            let Some(times) = times else {
+                self.finish_revision();
+                continue;
+            };
+            self.close_revision();
+            if let Ok(at) = times.binary_search_by_key(&self.state.revision, |(revision, _)| *revision) {
+                self.timeline.note_at(
+                    self.state.revision,
+                    times[at].1,
+                    self.state.compacted,
+                    &mut self.writes,
+                );
             }
         }
         Ok(true)
@@ -216,7 +272,7 @@ impl<V: View> Core<V> {
         Ok(None)
     }
 
-    fn copy_revision(&mut self, store: &impl Store<View = V>, events: &[Event]) -> Result<(), StoreError> {
+    fn copy_events(&mut self, store: &impl Store<View = V>, events: &[Event]) -> Result<(), StoreError> {
         for Event { kind, kv, .. } in events {
             let copied = match kind {
                 EventKind::Put => {
@@ -241,7 +297,6 @@ impl<V: View> Core<V> {
                 Err(error) => unreachable!("the revision was checked: {error}"),
             }
         }
-        self.finish_revision();
         Ok(())
     }
 

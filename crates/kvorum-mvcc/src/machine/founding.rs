@@ -8,6 +8,8 @@ use kvorum_store::{Batch, Store, StoreError};
 
 use super::StateMachine;
 use crate::follow::Following;
+use crate::records::Write;
+use crate::site::chain::{Chain, checkpoint_key, checkpoints};
 use crate::state::{CONFIGURATION_KEY, ClusterState, STATE_KEY};
 
 /// What a new cluster begins with, beside the keys, history, leases, users and sessions of the old one.
@@ -62,6 +64,7 @@ impl<S: Store> StateMachine<S> {
         writes.push((CONFIGURATION_KEY, Some(founding.configuration.clone())));
         writes.push(Following::record(founding.following.as_ref()));
         self.core.parts.take(&mut writes);
+        self.forget_site(&mut writes)?;
         self.core.following = founding.following.clone().map(Arc::new);
         let state = &mut self.core.state;
         if founding.revision_bump != 0 {
@@ -77,6 +80,22 @@ impl<S: Store> StateMachine<S> {
         self.store.write(Batch { writes, mark })?;
         self.cluster_version += 1;
         self.publish();
+        Ok(())
+    }
+
+    /// A restored cluster has a history of its own, which no standby of the old one may continue.
+    fn forget_site(&mut self, writes: &mut Vec<Write>) -> Result<(), StoreError> {
+        let following = self.core.following.as_deref();
+        let Some(mut site) = following.and_then(|following| following.site.clone()) else {
+            return Ok(());
+        };
+        self.core.drop_staged(&mut site);
+        writes.append(&mut self.core.writes);
+        self.core.chain = None;
+        writes.push(Chain::record(None));
+        for checkpoint in checkpoints(&self.store.view(), 0) {
+            writes.push((checkpoint_key(checkpoint?.revision), None));
+        }
         Ok(())
     }
 }

@@ -16,11 +16,13 @@ mod digest;
 mod follow;
 mod founding;
 mod gaps;
+mod install;
 mod parts;
 mod prefetch;
 mod ranges;
 mod removal;
 mod room;
+mod site;
 mod skip;
 mod tally;
 #[cfg(test)]
@@ -48,6 +50,7 @@ use crate::leases::{LeaseChange, LeaseRecord, Leases};
 use crate::read::{Published, Reader, Shared};
 use crate::samples::Samples;
 use crate::sessions::Sessions;
+use crate::site::chain::Chain;
 use crate::state::{
     CONFIGURATION_KEY, ClusterState, FORMAT, SAMPLES_KEY, STATE_KEY, State, StateError, TERMS_KEY,
 };
@@ -336,6 +339,7 @@ impl<S: Store> StateMachine<S> {
         });
         let core = Core {
             view_revision: state.revision,
+            chain: Chain::load(&view)?,
             view,
             state,
             configuration,
@@ -445,7 +449,7 @@ impl<S: Store> StateMachine<S> {
         self.core.sessions.len()
     }
 
-    /// All leases that this cluster must expire, by ID. A standby of etcd has none.
+    /// All leases that this cluster must expire, by ID. A standby has none.
     pub fn leases(&self) -> Vec<LeaseRecord> {
         match self.core.is_following() {
             true => Vec::new(),

@@ -15,6 +15,7 @@ use kvorum_store::{StoreError, View};
 
 use crate::layout::{data_key, history_key, read_change};
 use crate::records::Fields;
+use crate::site::chain::{checkpoint_key, checkpoints};
 use crate::state::REMOVAL_KEY;
 
 /// Most records of one step, whatever the rate limit allows.
@@ -140,6 +141,12 @@ impl Removal {
             if change.kind == EventKind::Delete && change.main <= deletions_forgotten {
                 step.writes.push((data_key(&change.key, change.main), None));
                 step.versions += 1;
+            }
+        }
+        for checkpoint in checkpoints(view, from.main) {
+            match checkpoint?.revision {
+                revision if revision <= step.next.main => step.writes.push((checkpoint_key(revision), None)),
+                _ => break,
             }
         }
         // In the store the mark never passes the target's first change: a restart knows no target.

@@ -140,6 +140,27 @@ impl<S: Store> ReadView<S> {
         Ok((page(events, self.revision().max(through))?, None))
     }
 
+    /// The events of these revisions, which are not compacted. `None` if they take more than `bytes_max`.
+    pub(crate) fn all_changes(
+        &self,
+        revisions: RangeInclusive<Revision>,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<Event>>, StoreError> {
+        let from = Bound::Included(history_key(*revisions.start(), 0));
+        let to = Bound::Excluded(history_key(revisions.end() + 1, 0));
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for item in self.store_view().range(from, to) {
+            let (key, record) = item?;
+            let event = self.request_event(read_change(&key, &record)?, false)?;
+            bytes += event.bytes();
+            if bytes > bytes_max {
+                return Ok(None);
+            }
+            events.push(event);
+        }
+        read_all(events).map(Some)
+    }
+
     /// The wanted events among some changes of one revision, until they take `bytes_max`, and the number of the next change.
     pub(crate) fn changes(
         &self,

@@ -53,9 +53,9 @@ impl Discovery {
         let Some(roster) = options.roster().map_err(StartError::other)? else {
             return Ok(None);
         };
-        if options.standby.is_on() || options.etcd.identity.is_some() {
+        if options.etcd.identity.is_some() {
             return Err(StartError::other(
-                "discover works neither with --standby-of nor with etcd's flags; set it after the move",
+                "discover does not work with etcd's flags; set it after the move",
             ));
         }
         if roster.size % 2 == 0 {

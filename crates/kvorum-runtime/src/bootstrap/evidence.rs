@@ -45,9 +45,11 @@ pub(super) fn gather(options: &MemberOptions, discovers: bool) -> Evidence {
         on_disk,
         wish,
         calling: Calling::Unknown,
+        source: None,
         listens_before_founding: !options.listen_before_founding.is_zero(),
         lacks_names: lacks_state && !options.unnamed_founders.is_empty(),
         has_other_initial_members: options.initial_cluster.len() + options.unnamed_founders.len() > 1,
+        shares_peer_port: options.shares_peer_port(),
         has_store_elsewhere: options.store_dir.is_some(),
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! What is on the disk outranks the options: options that found, copy or join count only for a directory without data.
 
+use kvorum_follow::SourceKind;
+
 /// What the data directory holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum OnDisk {
@@ -55,10 +57,13 @@ pub(super) struct Evidence {
     pub(super) on_disk: OnDisk,
     pub(super) wish: Wish,
     pub(super) calling: Calling,
+    /// What `--standby-of` leads to, once the member has asked.
+    pub(super) source: Option<SourceKind>,
     pub(super) listens_before_founding: bool,
     /// The options list an initial member only by address, and no state has its name.
     pub(super) lacks_names: bool,
     pub(super) has_other_initial_members: bool,
+    pub(super) shares_peer_port: bool,
     pub(super) has_store_elsewhere: bool,
 }
 
@@ -71,7 +76,7 @@ pub(super) enum Origin {
     Etcd,
     /// Whatever [`kvorum_node::discovery`] decides.
     Lobby,
-    /// A snapshot of the cluster that this one is to copy.
+    /// A snapshot of the etcd that this cluster is to copy. A standby of kvorum is founded empty, and filled through its log.
     Standby,
     /// A cluster to which an administrator has added the member.
     Announced,
@@ -86,6 +91,8 @@ pub(super) enum Origin {
 pub(super) enum Refusal {
     NoWish,
     StandbyOfSeveral,
+    /// Its members could not meet while the client port waits for the first copy.
+    StandbyWithOnePort,
     StandbyWithStoreElsewhere,
     /// The first member of a standby keeps its flags when it loses its disk, and would found a second one.
     StandbyExists(Caller),
@@ -98,6 +105,8 @@ pub(super) enum Step {
     LearnNames,
     /// Listen for calls of a running cluster, and choose again.
     Listen,
+    /// Ask the source what it is, and choose again.
+    AskSource,
     Take(Origin),
     Refuse(Refusal),
 }
@@ -128,12 +137,22 @@ fn found(evidence: &Evidence) -> Step {
 }
 
 fn begin_standby(evidence: &Evidence) -> Step {
-    match &evidence.calling {
-        _ if evidence.has_other_initial_members => Step::Refuse(Refusal::StandbyOfSeveral),
-        _ if evidence.has_store_elsewhere => Step::Refuse(Refusal::StandbyWithStoreElsewhere),
-        Calling::Unknown => Step::Listen,
-        Calling::Nobody => Step::Take(Origin::Standby),
-        Calling::Member(caller) => Step::Refuse(Refusal::StandbyExists(caller.clone())),
+    let is_alone = !evidence.has_other_initial_members;
+    // A member that has lost its disk must get back while the source is gone, so it listens first.
+    match (&evidence.calling, evidence.source) {
+        (Calling::Unknown, _) if is_alone || evidence.listens_before_founding => Step::Listen,
+        (Calling::Member(caller), _) if is_alone => Step::Refuse(Refusal::StandbyExists(caller.clone())),
+        (Calling::Member(caller), _) => Step::Take(Origin::Admission(Some(caller.clone()))),
+        (_, None) => Step::AskSource,
+        (_, Some(SourceKind::Etcd)) if !is_alone => Step::Refuse(Refusal::StandbyOfSeveral),
+        (_, Some(SourceKind::Etcd)) if evidence.has_store_elsewhere => {
+            Step::Refuse(Refusal::StandbyWithStoreElsewhere)
+        }
+        (_, Some(SourceKind::Etcd)) => Step::Take(Origin::Standby),
+        _ if !is_alone && evidence.shares_peer_port => Step::Refuse(Refusal::StandbyWithOnePort),
+        _ if evidence.lacks_names => Step::LearnNames,
+        _ if evidence.on_disk == OnDisk::Identity => Step::Take(Origin::Own),
+        _ => Step::Take(Origin::Initial),
     }
 }
 
@@ -157,7 +176,7 @@ mod tests {
             Wish::Found,
         ] {
             for calling in [Calling::Unknown, Calling::Nobody, Calling::Member(caller.clone())] {
-                all.extend((0..16).map(|bits| Evidence {
+                all.extend((0..96).map(|bits: usize| Evidence {
                     on_disk,
                     wish,
                     calling: calling.clone(),
@@ -165,6 +184,8 @@ mod tests {
                     lacks_names: bits & 2 != 0,
                     has_other_initial_members: bits & 4 != 0,
                     has_store_elsewhere: bits & 8 != 0,
+                    shares_peer_port: bits & 16 != 0,
+                    source: [None, Some(SourceKind::Etcd), Some(SourceKind::Site)][bits / 32],
                 }));
             }
         }
@@ -193,6 +214,7 @@ mod tests {
                 Step::Take(Origin::Initial) => !matches!(evidence.calling, Calling::Member(_)),
                 Step::Take(Origin::Own) => false,
                 Step::Listen => evidence.calling == Calling::Unknown,
+                Step::AskSource => evidence.source.is_none(),
                 Step::LearnNames => evidence.lacks_names,
                 _ => true,
             };

@@ -1,8 +1,9 @@
-//! Fills the empty directory of the first member of a standby from a snapshot of its source.
+//! Finds out what the source of a new standby is. If it is etcd, fills the empty directory of the first member from its snapshot.
 
 use std::io;
 use std::time::{Duration, Instant};
 
+use kvorum_follow::SourceKind;
 use kvorum_options::MemberOptions;
 
 use crate::bootstrap::context::StartContext;
@@ -10,6 +11,15 @@ use crate::bootstrap::restore::{RestoreOptions, Source, discard_partial, restore
 use crate::ending::StartError;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+
+pub(super) fn ask_source(
+    options: &MemberOptions,
+    context: &StartContext<'_>,
+) -> Result<SourceKind, StartError> {
+    let source = &options.standby;
+    let kind = context.unless_stopped(kvorum_follow::source_kind(source))?;
+    kind.map_err(|why| StartError::Other(format!("cannot copy {}: {why}", source.endpoints.join(","))))
+}
 
 /// Creates the data directory from a snapshot of the source.
 pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -> Result<(), StartError> {

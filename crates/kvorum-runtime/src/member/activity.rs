@@ -45,6 +45,7 @@ pub(super) fn show_refusals(metrics: &Arc<Metrics>, reporter: &Arc<Reporter>) {
             && let Some(reporter) = reporter.upgrade()
         {
             Refusal::render(&reporter.status(&metrics), page);
+            kvorum_api::core::site::render(&reporter.handle.site_status(), page);
         }
     });
 }

@@ -429,7 +429,7 @@ fn run_threads(
     watch_driver: WatchDriver<LsmStore>,
     network: Network,
     backup: Option<RunningBackup>,
-    standby: Option<Arc<Standby>>,
+    standby: Arc<Standby>,
 ) -> Result<Member, ServeError> {
     let Recovered {
         directory,

@@ -1,10 +1,11 @@
-//! The thread on which a standby copies the changes of its source.
+//! The thread on which a standby copies the changes of its source, and on which a site calls the others.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_follow::Standby;
+use kvorum_mvcc::site::Site;
 use kvorum_options::standby::StandbyOptions;
 use kvorum_options::{MemberOptions, OptionsError};
 use tokio::runtime::Builder;
@@ -14,39 +15,45 @@ use crate::ending::StartError;
 
 const READY_POLL: Duration = Duration::from_millis(100);
 
-/// `None` without `--standby-of`.
-pub(crate) fn open(
-    options: &MemberOptions,
-    handle: &ReplicaHandle,
-) -> Result<Option<Arc<Standby>>, StartError> {
-    if !options.standby.is_on() {
-        return Ok(None);
-    }
+pub(crate) fn open(options: &MemberOptions, handle: &ReplicaHandle) -> Result<Arc<Standby>, StartError> {
     let standby = Standby::new(handle.clone(), options.standby.clone()).map_err(StartError::Other)?;
-    Ok(Some(Arc::new(standby)))
+    Ok(Arc::new(standby))
 }
 
-/// Copies on a thread of its own until this future is dropped. Returns only if the member cannot copy, with the reason.
-pub(crate) async fn run(
-    options: &MemberOptions,
-    standby: Option<Arc<Standby>>,
-    handle: &ReplicaHandle,
-) -> String {
-    let Some(standby) = standby else {
+/// Does the member's part in a standby or site, until this future is dropped. Returns only if it cannot, with the reason.
+pub(crate) async fn run(options: &MemberOptions, standby: &Arc<Standby>, handle: &ReplicaHandle) -> String {
+    if options.standby.is_on()
+        && let Err(why) = on_own_thread(options, standby.clone()).await
+    {
+        return why;
+    }
+    // Most clusters never become a site, and need no thread.
+    while !is_site_with_data(handle) {
         // As the leader, this member would neither copy nor remove a fence. It knows that only when it has caught up.
-        while !handle.is_ready() || handle.state().is_following() {
-            let state = handle.state();
-            if state.is_following()
-                && handle.read_barrier(handle.deadline(None)).await.is_ok()
-                && state.is_following()
-            {
-                return "its cluster is a standby of etcd and is not promoted; start it with --standby-of"
-                    .to_owned();
-            }
-            tokio::time::sleep(READY_POLL).await;
+        let lacks_source = || handle.state().is_following() && !is_site_with_data(handle);
+        if lacks_source() && handle.read_barrier(handle.deadline(None)).await.is_ok() && lacks_source() {
+            return "its cluster is a standby and is not promoted; start it with --standby-of".to_owned();
         }
-        return std::future::pending().await;
-    };
+        tokio::time::sleep(READY_POLL).await;
+    }
+    match on_own_thread(options, standby.clone()).await {
+        Ok(()) => unreachable!("the work for a site does not end"),
+        Err(why) => why,
+    }
+}
+
+fn is_site_with_data(handle: &ReplicaHandle) -> bool {
+    let following = handle.state().following();
+    following.is_some_and(|following| following.site.as_ref().is_some_and(Site::has_data))
+}
+
+/// Whether a member with `--standby-of` has data that it may serve.
+pub(crate) fn has_copy(handle: &ReplicaHandle) -> bool {
+    let following = handle.state().following();
+    following.is_some_and(|following| following.site.as_ref().is_none_or(Site::has_data))
+}
+
+async fn on_own_thread(options: &MemberOptions, standby: Arc<Standby>) -> Result<(), String> {
     let scratch = options.data_dir.clone();
     let (mut failure, failed) = oneshot::channel();
     let copy = move || {
@@ -64,13 +71,10 @@ pub(crate) async fn run(
         let _ = failure.send(ended.unwrap_or_else(|error| Err(error.to_string())));
     };
     if let Err(error) = std::thread::Builder::new().name("standby".to_owned()).spawn(copy) {
-        return format!("cannot start a thread: {error}");
+        return Err(format!("cannot start a thread: {error}"));
     }
-    match failed.await {
-        Ok(Ok(())) => std::future::pending().await,
-        Ok(Err(why)) => why,
-        Err(_) => "copying etcd has panicked; the message is above".to_owned(),
-    }
+    let panicked = |_| Err("copying the source has panicked; the message is above".to_owned());
+    failed.await.unwrap_or_else(panicked)
 }
 
 /// Checks the form of the endpoints, and reads the certificates. Does not call the source.

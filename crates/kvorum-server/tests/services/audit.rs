@@ -20,7 +20,7 @@ use crate::replica::{Server, Setting, Trouble, wait_until};
 use crate::rest::send;
 
 /// Methods whose requests have a line only if they are denied.
-const READS: [&str; 22] = [
+const READS: [&str; 25] = [
     "etcdserverpb.KV/Range",
     "etcdserverpb.KV/RangeStream",
     "etcdserverpb.Lease/LeaseTimeToLive",
@@ -36,6 +36,10 @@ const READS: [&str; 22] = [
     "kvorum.v1.Upgrade/Status",
     "kvorum.v1.Follow/Status",
     "kvorum.v1.Settings/Get",
+    "kvorum.v1.Site/Status",
+    // Without an order it only describes the site.
+    "kvorum.v1.Replication/Call",
+    "kvorum.v1.Replication/Pull",
     "kv.KVStore/Get",
     "kv.KVStore/GetClusterStatus",
     "kv_pb.KVService/Get",

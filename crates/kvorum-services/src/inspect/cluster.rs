@@ -76,6 +76,7 @@ pub(super) async fn checkup(
         now_ms: now_ms(),
         is_auth_enabled: core.handle.state().auth().is_enabled(),
         is_following: core.handle.state().is_following(),
+        site: core.handle.site_status(),
         election_timeout_ms: status.cluster.election_timeout_ms,
         joining: records
             .filter(|record| record.promote_when_ready)

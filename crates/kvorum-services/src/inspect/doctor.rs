@@ -3,13 +3,14 @@
 mod backup;
 mod copies;
 mod refusals;
+mod sites;
 
 use kvorum_api::activity::{LOW_DISK, Refusal, SET_ASIDE};
 use kvorum_metrics::rounded_size;
 use kvorum_model::Alarm;
 use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};
 use kvorum_proto::kvorum::v1::member_report::Reach;
-use kvorum_proto::kvorum::v1::{Finding, MemberReport, Role, StatusResponse, Suffrage};
+use kvorum_proto::kvorum::v1::{Finding, MemberReport, Role, SiteStatus, StatusResponse, Suffrage};
 
 const FSYNC_P50_MAX_US: u64 = 50_000;
 const FSYNC_P99_MAX_US: u64 = 1_000_000;
@@ -35,6 +36,7 @@ pub(super) struct Cluster<'a> {
     pub now_ms: u64,
     pub is_auth_enabled: bool,
     pub is_following: bool,
+    pub site: SiteStatus,
     pub election_timeout_ms: u64,
     /// The learners that become voters by themselves.
     pub joining: Vec<u64>,
@@ -98,7 +100,11 @@ impl Cluster<'_> {
             backup::stale(self.reports),
             backup::unverified(self.reports),
         ];
-        let mut findings: Vec<Finding> = of_cluster.into_iter().flatten().collect();
+        let mut findings: Vec<Finding> = of_cluster
+            .into_iter()
+            .chain(sites::findings(&self.site))
+            .flatten()
+            .collect();
         for report in self.reports {
             let of_member = match &report.status {
                 Some(status) => vec![

@@ -446,7 +446,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "Standby of etcd",
+        "Standby",
         &[
             "standby-of",
             "standby-cacert",
@@ -1215,19 +1215,19 @@ pub(super) static TABLE: &[Setting] = &[
     list!(
         "standby-of",
         "URLS",
-        "Copy the etcd with these client URLs, and serve only reads and watches until `kvorum promote`",
+        "Copy the kvorum or etcd with these client URLs, and serve only reads and watches until `kvorum promote`",
         serve.standby.endpoints
     ),
     optional_path!(
         "standby-cacert",
         "FILE",
-        "CA certificates that verify etcd",
+        "CA certificates that verify the source",
         serve.standby.tls.ca_file
     ),
     optional_path!(
         "standby-cert",
         "FILE",
-        "Client certificate for etcd",
+        "Client certificate for the source",
         serve.standby.tls.cert_file
     ),
     optional_path!(
@@ -1240,8 +1240,8 @@ pub(super) static TABLE: &[Setting] = &[
         "standby-user",
         "NAME[:PASSWORD]",
         Secret,
-        "A user of etcd with the role root; `kvorum config` does not print it. Other users of this machine can see a \
-         password in a flag, but not in KVORUM_STANDBY_USER",
+        "A user of the source with the role root, or in kvorum with kvorum:copy or kvorum:fence; `kvorum config` does not print it. \
+         Other users of this machine can see a password in a flag, but not in KVORUM_STANDBY_USER",
         serve.standby.user,
         |_| String::new(),
         |text: &str| (!text.is_empty()).then(|| source_user(text)).transpose()

@@ -429,6 +429,14 @@ impl LsmStore {
 impl Store for LsmStore {
     type View = LsmView;
 
+    fn successor(&self) -> Result<LsmStore, StoreError> {
+        Ok(Installer::begin(self.shared.home.dir(), self.shared.options.clone())?.into_store())
+    }
+
+    fn succeed(&self, last: InstallRecord) -> Result<(), StoreError> {
+        self.make_current(last)
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         if key.is_empty() {
             return Ok(None);

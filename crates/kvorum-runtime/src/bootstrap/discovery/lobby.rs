@@ -103,7 +103,7 @@ impl Lobby {
     }
 
     /// Tells clients, the log and the supervisor why the member waits.
-    pub(super) fn wait_for(&self, why: &str, report: Report<'_>) {
+    pub(crate) fn wait_for(&self, why: &str, report: Report<'_>) {
         let mut state = self.desk.state();
         if !without_revisions(&state.waits_for).eq(without_revisions(why)) {
             state.unlogged_since = Some(Instant::now());

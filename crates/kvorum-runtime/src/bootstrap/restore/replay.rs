@@ -105,7 +105,7 @@ impl Replay {
         let (index, revision) = (self.driver.applied().index, self.machine().revision());
         match stop {
             Stop::Revision(wanted) if revision > wanted => Err(ErrorKind::Invalid.because(format!(
-                "revision {wanted} was copied from etcd together with others; restore revision {revision}"
+                "revision {wanted} was copied from the source together with others; restore revision {revision}"
             ))),
             Stop::Revision(wanted) if revision < wanted => {
                 Err(ErrorKind::Damaged.because(format!("the changes end at revision {revision}")))
@@ -123,7 +123,7 @@ impl Replay {
         let (index, revision) = (self.driver.applied().index, self.machine().revision());
         let entries_max = match stop {
             Stop::Index(last) => last.saturating_sub(index) as usize,
-            // An entry makes at most one revision.
+            // Other entries than a standby's make at most one revision.
             Stop::Revision(last) => (last - revision).max(0) as usize,
             _ => usize::MAX,
         };
@@ -149,6 +149,10 @@ impl Replay {
             }
             (self.offset_ms, bytes) = (offset_ms, bytes + entry.data.len());
             batch.extend(self.pending.pop_front());
+            // An entry of a standby can make many revisions.
+            if matches!(content, Some(Content::StandbyPart(_))) {
+                break;
+            }
         }
         if batch.is_empty() {
             return Ok(false);

@@ -77,8 +77,8 @@ fn of_state(state: Refusal, name: &str, line: &str) -> Option<Finding> {
             "kvorum status",
         ),
         Refusal::StandbyStopped => critical(
-            "no longer copies etcd, and refuses linearizable reads",
-            "Keep the clients on etcd, and start a new standby with empty directories.",
+            "no longer copies its source, and refuses linearizable reads",
+            "It may have writes that the source has lost. Begin a new standby; for one of kvorum, run `kvorum standby rejoin`.",
             "kvorum status",
         ),
         Refusal::CatchingUp => found(

@@ -118,6 +118,12 @@ const WITHOUT_KEYS: &[(&str, &str, &str)] = &[
     ),
     ("administers the cluster", "kvorum.v1.Settings", "Get Set"),
     ("administers the cluster", "kvorum.v1.Follow", "Status Promote"),
+    ("administers the cluster", "kvorum.v1.Site", "Status Change"),
+    (
+        "is for other sites",
+        "kvorum.v1.Replication",
+        "Call Pull Snapshot",
+    ),
     ("administers the cluster", "kvorum.v1.Discovery", "Found Resize"),
     (
         "returns only the ID of a session",

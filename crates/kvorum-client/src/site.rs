@@ -1,0 +1,93 @@
+//! Sites: clusters with the same store, of which one takes the writes. Members of version 0.3.0 and older do not have these methods.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+use tonic::{Request, Streaming};
+
+use crate::endpoint::Unreachable;
+use crate::proto::v1::replication_client::ReplicationClient;
+use crate::proto::v1::{SiteBytes, SiteChangeRequest, SiteStatus, SiteStatusRequest};
+use crate::snapshot::failed;
+use crate::{Client, Error};
+
+impl Client {
+    /// The role of this cluster among its sites, and the lag of a standby, as the answering member knows them.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn site_status(&self) -> Result<SiteStatus, Error> {
+        let send = || self.read("/kvorum.v1.Site/Status", SiteStatusRequest {});
+        self.at_a_server_since("0.4.0", send).await
+    }
+
+    /// Forces a switch, or repairs what one has left. [`Client::follow_promote`] begins a planned switch.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the action does not fit the state of the sites. The call may be repeated.
+    pub async fn change_site(&self, request: SiteChangeRequest) -> Result<SiteStatus, Error> {
+        let send = || self.admin("/kvorum.v1.Site/Change", request);
+        self.at_a_server_since("0.4.0", send).await
+    }
+
+    /// `Replication/Call`, for kvorum's own members.
+    #[doc(hidden)]
+    pub async fn call_site(&self, bytes: Bytes) -> Result<Bytes, Error> {
+        let answer: SiteBytes = self
+            .read("/kvorum.v1.Replication/Call", SiteBytes { bytes })
+            .await?;
+        Ok(answer.bytes)
+    }
+
+    /// `Replication/Pull` for a wish, or else `Replication/Snapshot`, for kvorum's own members. It is not repeated.
+    #[doc(hidden)]
+    pub async fn pull_site(&self, wish: Option<Bytes>) -> Result<Pieces, Error> {
+        let (_, endpoint) = self.inner.endpoints.preferred();
+        let channel = endpoint.channel(self.attempt_timeout()).await;
+        let channel = channel.map_err(Unreachable::into_error)?;
+        let is_pull = wish.is_some();
+        let mut request = Request::new(SiteBytes {
+            bytes: wish.unwrap_or_default(),
+        });
+        let signed = self.sign(&channel, self.attempt_timeout(), &mut request).await;
+        signed.map_err(|status| failed(&status))?;
+        let mut client = ReplicationClient::new(channel);
+        let open = async {
+            match is_pull {
+                true => client.pull(request).await,
+                false => client.snapshot(request).await,
+            }
+        };
+        let answer = timeout(self.timeout, open)
+            .await
+            .map_err(|_| silence(self.timeout))?;
+        Ok(Pieces {
+            stream: answer.map_err(|status| failed(&status))?.into_inner(),
+            patience: self.timeout,
+        })
+    }
+}
+
+/// The answer of [`Client::pull_site`]. It may take any time, as long as it makes progress.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Pieces {
+    stream: Streaming<SiteBytes>,
+    patience: Duration,
+}
+
+impl Pieces {
+    /// `None` after the last piece.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        let message = timeout(self.patience, self.stream.message()).await;
+        let piece = message.map_err(|_| silence(self.patience))?;
+        Ok(piece.map_err(|status| failed(&status))?.map(|piece| piece.bytes))
+    }
+}
+
+fn silence(patience: Duration) -> Error {
+    Error::Unavailable {
+        message: format!("no answer within {patience:?}"),
+    }
+}

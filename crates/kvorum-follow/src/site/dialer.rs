@@ -1,0 +1,265 @@
+//! The calls to other sites.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use kvorum_api::core::site::{Silence, Unanswered};
+use kvorum_client::{Bytes, Client, Code, Error, Pieces};
+use kvorum_mvcc::site::{Call, Card, Page, Wish};
+use kvorum_options::standby::StandbyOptions;
+
+use super::copier::Remote;
+use crate::Failure;
+use crate::source::connect;
+
+/// After so long without progress, another member is tried. A switch that waits for it is cancelled.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// For a question that another one waits for.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Calls each member by itself, because the URLs may lead to several sites. It keeps the connections that work.
+pub(crate) struct Dialer {
+    options: StandbyOptions,
+    timeout: Duration,
+    members: Mutex<BTreeMap<String, Member>>,
+    /// The URL at which [`Dialer::find`] has last succeeded.
+    found: Mutex<Option<String>>,
+}
+
+/// A member of another site.
+#[derive(Clone)]
+pub(crate) struct Member {
+    client: Client,
+    url: String,
+    /// Whether the URL is in `--standby-of`.
+    is_given: bool,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no panic while held")
+}
+
+impl Dialer {
+    pub fn new(options: &StandbyOptions) -> Dialer {
+        Dialer {
+            options: options.clone(),
+            timeout: TIMEOUT,
+            members: Mutex::default(),
+            found: Mutex::default(),
+        }
+    }
+
+    /// What the members at `urls` and in `--standby-of` say about their sites now.
+    pub async fn probe(options: &StandbyOptions, urls: &[String]) -> Vec<Result<Card, Unanswered>> {
+        let dialer = Dialer {
+            timeout: PROBE_TIMEOUT,
+            ..Dialer::new(options)
+        };
+        let urls = dialer.urls(urls);
+        join_all(urls.iter().map(|url| dialer.call(url, Call::Describe))).await
+    }
+
+    /// `--standby-of`, and then the `advertised` URLs. With TLS, none of those may take the password elsewhere in plaintext.
+    pub fn urls(&self, advertised: &[String]) -> Vec<String> {
+        let is_secure = |url: &String| {
+            self.options
+                .tls
+                .endpoint(url)
+                .is_some_and(|(is_secure, _)| is_secure)
+        };
+        let needs_tls = self.options.endpoints.iter().any(is_secure);
+        let mut urls = self.options.endpoints.clone();
+        for url in advertised {
+            if !urls.contains(url) && (is_secure(url) || !needs_tls) {
+                urls.push(url.clone());
+            }
+        }
+        urls
+    }
+
+    pub async fn call(&self, url: &str, call: Call) -> Result<Card, Unanswered> {
+        let fences = call.fences();
+        let member = self.member(url)?;
+        // After a failure, the certificates are read again.
+        member.ask(call).await.map_err(|error| {
+            lock(&self.members).remove(url);
+            unanswered(url, fences, &error)
+        })
+    }
+
+    /// The first member whose card `check` accepts. Otherwise fails with the reason that tells most.
+    pub async fn find(
+        &self,
+        advertised: &[String],
+        check: impl Fn(&Card) -> Result<(), Failure>,
+    ) -> Result<(Member, Card), Unanswered> {
+        let urls = self.urls(advertised);
+        let last = lock(&self.found).clone().filter(|url| urls.contains(url));
+        if let Some(url) = last
+            && let Ok(card) = self.call(&url, Call::Describe).await
+            && check(&card).is_ok()
+        {
+            return Ok((self.member(&url)?, card));
+        }
+        self.forget_found();
+        let ask = |(at, url)| async move { (at, self.call(url, Call::Describe).await) };
+        let mut answers: FuturesUnordered<_> = urls.iter().map(String::as_str).enumerate().map(ask).collect();
+        let mut failures = BTreeMap::new();
+        while let Some((at, answer)) = answers.next().await {
+            let failure = match answer.map(|card| (check(&card), card)) {
+                Ok((Ok(()), card)) => {
+                    *lock(&self.found) = Some(urls[at].clone());
+                    return Ok((self.member(&urls[at])?, card));
+                }
+                Ok((Err(failure), _)) => Unanswered {
+                    why: failure.to_string(),
+                    kind: Silence::Refusing,
+                },
+                Err(failure) => failure,
+            };
+            failures.insert((std::cmp::Reverse(failure.kind), at), failure);
+        }
+        Err(failures.into_values().next().unwrap_or_else(|| Unanswered {
+            why: "no address of the source is known; start this cluster's members with --standby-of"
+                .to_owned(),
+            kind: Silence::Absent,
+        }))
+    }
+
+    /// Lets the next [`Dialer::find`] ask all members at once.
+    pub fn forget_found(&self) {
+        if let Some(url) = lock(&self.found).take() {
+            lock(&self.members).remove(&url);
+        }
+    }
+
+    fn member(&self, url: &str) -> Result<Member, Unanswered> {
+        if let Some(member) = lock(&self.members).get(url) {
+            return Ok(member.clone());
+        }
+        let mut options = self.options.clone();
+        options.endpoints = vec![url.to_owned()];
+        let client = connect(&options).map_err(|error| unanswered(url, false, &error))?;
+        let member = Member {
+            client: client.with_timeout(self.timeout),
+            url: url.to_owned(),
+            is_given: self.options.endpoints.iter().any(|given| given == url),
+        };
+        lock(&self.members).insert(url.to_owned(), member.clone());
+        Ok(member)
+    }
+}
+
+fn unanswered(url: &str, fences: bool, error: &Error) -> Unanswered {
+    let role = if fences { "kvorum:fence" } else { "kvorum:copy" };
+    let (kind, why) = match error {
+        Error::Rejected {
+            code: Code::Unimplemented,
+            ..
+        } => (
+            Silence::NoSite,
+            format!("{url} is etcd, or a kvorum whose upgrade to 0.4.0 is not finished"),
+        ),
+        Error::Rejected {
+            code: Code::PermissionDenied,
+            ..
+        } => (
+            Silence::Refusing,
+            format!("{url} refuses this site's user; grant it the role {role}"),
+        ),
+        Error::Rejected { code, message }
+            if *code == Code::Unauthenticated || message.contains("authentication failed") =>
+        {
+            let advice =
+                "give a user and its password in --standby-user, or its certificate in --standby-cert";
+            (
+                Silence::Refusing,
+                format!("{url} has authentication on, and refuses this site; {advice}"),
+            )
+        }
+        error => {
+            let text = error.to_string();
+            let host = url.split_once("://").map_or(url, |(_, host)| host);
+            let text = text.strip_prefix("kvorum: ").unwrap_or(&text);
+            let has_place = text.contains(host) || matches!(error, Error::Rejected { .. });
+            (
+                Silence::Absent,
+                if has_place {
+                    text.to_owned()
+                } else {
+                    format!("{url}: {text}")
+                },
+            )
+        }
+    };
+    Unanswered { why, kind }
+}
+
+impl Member {
+    async fn ask(&self, call: Call) -> Result<Card, Error> {
+        let bytes = self.client.call_site(call.encode()).await?;
+        Ok(self.located(Card::decode(&bytes).ok_or_else(unreadable)?))
+    }
+
+    /// Adds the URL that an operator has given, because the advertised ones may not lead there from here.
+    fn located(&self, mut card: Card) -> Card {
+        let host = |url: &str| url.rsplit("://").next().map(str::to_owned);
+        if self.is_given && card.urls.iter().all(|url| host(url) != host(&self.url)) {
+            card.urls.insert(0, self.url.clone());
+        }
+        card
+    }
+
+    async fn pull(&self, wish: Option<Bytes>) -> Result<Pieces, Error> {
+        match self.client.pull_site(wish.clone()).await {
+            // The token may have expired. A call renews it.
+            Err(Error::Rejected { .. }) => {
+                self.ask(Call::Describe).await?;
+                self.client.pull_site(wish).await
+            }
+            opened => opened,
+        }
+    }
+
+    fn trouble(&self, error: &Error) -> Failure {
+        Failure::Trouble(unanswered(&self.url, false, error).why)
+    }
+}
+
+impl Remote for Member {
+    async fn call(&self, call: Call) -> Result<Card, Failure> {
+        let fences = call.fences();
+        let answer = self.ask(call).await;
+        answer.map_err(|error| Failure::Trouble(unanswered(&self.url, fences, &error).why))
+    }
+
+    async fn page(&self, wish: Wish) -> Result<Page, Failure> {
+        let receive = async {
+            let mut pieces = self.pull(Some(wish.encode())).await?;
+            let mut bytes = Vec::new();
+            while let Some(piece) = pieces.next().await? {
+                bytes.extend_from_slice(&piece);
+            }
+            Page::decode(&bytes).ok_or_else(unreadable)
+        };
+        let mut page = receive.await.map_err(|error| self.trouble(&error))?;
+        page.card = self.located(page.card);
+        Ok(page)
+    }
+
+    async fn snapshot(&self, mut take: impl AsyncFnMut(Bytes) -> Result<(), Failure>) -> Result<(), Failure> {
+        let mut pieces = self.pull(None).await.map_err(|error| self.trouble(&error))?;
+        while let Some(piece) = pieces.next().await.map_err(|error| self.trouble(&error))? {
+            take(piece).await?;
+        }
+        Ok(())
+    }
+}
+
+fn unreadable() -> Error {
+    Error::Protocol("this version cannot read it; upgrade the standby before its source".to_owned())
+}

@@ -1,0 +1,219 @@
+//! Replaces a site's keys, history, leases and users by a snapshot of its source. The members stay.
+//!
+//! The snapshot comes through the log, in pieces. Each member then builds a second store from them, and switches to it with one
+//! entry. Until then the old data is served, and can be promoted. After a crash in between, the entry is applied again.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use kvorum_store::lsm::InstallRecord;
+use kvorum_store::{Batch, Store, StoreError, View};
+
+use super::{Fatal, StateMachine};
+use crate::auth::AuthChange;
+use crate::events::RevisionEvents;
+use crate::follow::{FOLLOWING_KEY, Following, PIECE};
+use crate::layout::{META, SESSION};
+use crate::records::{id_key, prefixed};
+use crate::site::chain::{CHAIN, CHECKPOINT};
+use crate::site::{Kinship, Site};
+use crate::snapshot::{FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, frame_bytes};
+use crate::state::{REMOVAL_KEY, SAMPLES_KEY, STATE_KEY};
+use crate::timeline::MARK;
+
+/// The site's own records move in batches of this size.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// A snapshot whose data is in a new store.
+struct Loaded {
+    header: SnapshotHeader,
+    /// The state of the source.
+    following: Following,
+    site: Site,
+}
+
+/// Why a snapshot is not installed.
+enum Failure {
+    /// The same on all members.
+    Refused(String),
+    Store(StoreError),
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Failure {
+        Failure::Store(error)
+    }
+}
+
+impl From<SnapshotError> for Failure {
+    fn from(error: SnapshotError) -> Failure {
+        Failure::Refused(error.to_string())
+    }
+}
+
+/// Whether all sites have the same record under this key. The others belong to one cluster.
+fn is_shared(key: &[u8]) -> bool {
+    match key {
+        [META, kind, ..] => matches!(*kind, CHAIN | CHECKPOINT | MARK) || *key == *REMOVAL_KEY,
+        _ => key.first() != Some(&SESSION),
+    }
+}
+
+impl<S: Store> StateMachine<S> {
+    /// Completes the entry that asked for the installation. All entries before it are in the store.
+    pub(super) fn install(&mut self, unix_ms: u64) -> Result<(), Fatal> {
+        let mut following = Following::clone(self.core.following.as_ref().expect("only a site installs"));
+        let mut site = following.site.take().expect("only a site installs");
+        let store = self.store.successor()?;
+        let loaded = match self.load(&store, &site) {
+            Ok(loaded) => loaded,
+            Err(Failure::Store(error)) => return Err(error.into()),
+            Err(Failure::Refused(why)) => {
+                self.core.drop_staged(&mut site);
+                following.contact.trouble = format!("cannot install the source's snapshot: {why}");
+                following.site = Some(site);
+                self.core.writes.push(Following::record(Some(&following)));
+                self.core.following = Some(Arc::new(following));
+                return Ok(());
+            }
+        };
+        let state = &mut self.core.state;
+        // A watcher must not go on from a revision that the source never had.
+        let abandoned = if site.replaced_by != 0 {
+            state.revision + 1
+        } else {
+            0
+        };
+        state.compacted = loaded.header.compacted.max(abandoned).min(loaded.header.revision);
+        state.revision = loaded.header.revision;
+        state.live_keys = loaded.header.live_keys;
+        following.contact.trouble.clear();
+        following.bump = loaded.following.bump;
+        following.site = Some(Site {
+            lineage: loaded.site.lineage,
+            writer: loaded.site.writer,
+            complete_ms: unix_ms,
+            writer_term: loaded.header.term,
+            staged: 0,
+            replaced_by: 0,
+            ..site
+        });
+        self.core.writes.push(Following::record(Some(&following)));
+        self.move_own_records(&store)?;
+        store.succeed(InstallRecord {
+            index: self.core.state.index,
+            term: self.core.state.term,
+        })?;
+        self.switch_to(store)
+    }
+
+    /// Fills `store` with the shared records of the staged snapshot.
+    fn load(&self, store: &S, site: &Site) -> Result<Loaded, Failure> {
+        store.allow_level(self.core.cluster.feature_level);
+        let mut check = SnapshotCheck::default();
+        let mut unread = BytesMut::new();
+        let mut source = None;
+        for number in 0..site.staged {
+            let piece = self.store.get(&id_key(PIECE, number))?;
+            unread.extend_from_slice(&piece.unwrap_or_default());
+            while unread.len() >= FRAME_HEADER_BYTES && unread.len() >= frame_bytes(&unread)? {
+                let mut records = check.push(unread.split_to(frame_bytes(&unread)?).freeze())?;
+                if let Some((_, record)) = records.iter().find(|(key, _)| *key == FOLLOWING_KEY) {
+                    source = Following::decode(record).ok();
+                }
+                records.retain(|(key, _)| is_shared(key));
+                store.ingest(records)?;
+            }
+        }
+        let header = check.header().filter(|_| check.is_complete());
+        let header = header.ok_or(SnapshotError::Incomplete)?.clone();
+        let mut following = source.unwrap_or_default();
+        let refusal = |why: &str| Failure::Refused(why.to_owned());
+        let loaded = Loaded {
+            site: following.site.take().ok_or_else(|| refusal("it is of no site"))?,
+            following,
+            header,
+        };
+        self.objection(site, &loaded)
+            .map_or(Ok(loaded), |why| Err(refusal(why)))
+    }
+
+    /// Why this snapshot must not replace the site's data, which may be the only copy of some writes.
+    fn objection(&self, site: &Site, loaded: &Loaded) -> Option<&'static str> {
+        let revision = self.core.state.revision;
+        let is_allowed = !site.has_data() || site.replaced_by == loaded.site.writer;
+        let goes_on = site.replaced_by == 0
+            && match site.lineage.kinship(&loaded.site.lineage) {
+                Kinship::Same => true,
+                Kinship::Later { branch } => revision <= branch,
+                _ => false,
+            };
+        if loaded.header.feature_level > self.core.cluster.feature_level {
+            Some("the source has a higher feature level; upgrade this cluster")
+        } else if loaded.following.is_active() {
+            Some("the source takes no writes")
+        } else if !is_allowed && !goes_on {
+            Some("it does not go on from this cluster's data")
+        } else if site.has_data() && revision > 1 && loaded.header.revision <= revision {
+            Some("its revision is not above this cluster's")
+        } else {
+            None
+        }
+    }
+
+    /// Gives the new store the members, sessions and position of this cluster, after the present entry.
+    fn move_own_records(&mut self, store: &S) -> Result<(), StoreError> {
+        let core = &mut self.core;
+        let mark = core.state.index;
+        let view = self.store.view();
+        // The pieces are as large as the store, and are not read again.
+        let between = |from: &[u8], to: &[u8]| {
+            view.range(
+                Bound::Included(Bytes::copy_from_slice(from)),
+                Bound::Excluded(Bytes::copy_from_slice(to)),
+            )
+        };
+        let own = between(&[META], &[META, PIECE])
+            .chain(between(&[META, PIECE + 1], &[META + 1]))
+            .chain(prefixed(&view, &[SESSION]));
+        let mut writes = Vec::new();
+        let mut bytes = 0;
+        for item in own {
+            let (key, record) = item?;
+            if !is_shared(&key) {
+                bytes += key.len() + record.len();
+                writes.push((key, Some(record)));
+            }
+            if bytes >= BATCH_BYTES {
+                bytes = 0;
+                let writes = std::mem::take(&mut writes);
+                store.write(Batch { writes, mark })?;
+                store.maintain()?;
+            }
+        }
+        writes.append(&mut core.writes);
+        // They name revisions of the old data.
+        writes.push((SAMPLES_KEY, None));
+        writes.push((STATE_KEY, Some(core.state.encode(core.cluster.feature_level))));
+        store.write(Batch { writes, mark })
+    }
+
+    fn switch_to(&mut self, store: S) -> Result<(), Fatal> {
+        let opened = StateMachine::open(store, self.options.clone());
+        let machine = opened.map_err(|error| StoreError::Corrupt(error.to_string()))?;
+        let lease_changes = std::mem::take(&mut self.core.leases.changes);
+        self.replace(machine);
+        self.stopped = true;
+        self.note_mark();
+        let core = &mut self.core;
+        core.leases.changes = lease_changes;
+        core.auth_changes.push(AuthChange::AllTokensEnd);
+        // Watchers read what lies between from the new history, or learn that it is compacted.
+        core.events.push(RevisionEvents {
+            revision: core.state.revision,
+            events: Default::default(),
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,241 @@
+//! What a source reads for its standby. It keeps no state about the standby, so any member can answer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_model::{Alarm, Error, Event, Revision};
+use kvorum_store::Store;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::chain::{Chain, Checkpoint, checkpoints};
+use super::{Card, Role, SiteId};
+use crate::exchange::Accounts;
+use crate::follow::Following;
+use crate::read::{ReadError, ReadView};
+use crate::state::Settings;
+
+/// A page ends at this checkpoint after the standby's revision, or else at the newest revision.
+const CHECKPOINTS_PER_PAGE: usize = 4;
+/// Both sides hold a page in memory, and a revision is never divided. A snapshot takes the place of a larger one.
+const PAGE_BYTES_MAX: usize = if cfg!(test) { 64 << 10 } else { 128 << 20 };
+
+/// What a standby has, and so asks for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Wish {
+    /// Its revision.
+    pub revision: Revision,
+    /// The revision of its users and roles.
+    pub auth_revision: u64,
+    /// Whether it has authentication on. That takes no revision.
+    pub is_auth_enabled: bool,
+    /// A hash of its leases, if it wants the [`Rest`]. That costs both sides a look at each lease.
+    pub leases: Option<u64>,
+}
+
+/// The answer to a [`Wish`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Page {
+    /// The source.
+    pub card: Card,
+    /// Its next revisions.
+    pub progress: Progress,
+    /// Its users and roles, if the standby has others.
+    pub accounts: Option<Accounts>,
+    /// Only if it was wanted, and the page ends at the newest revision.
+    pub rest: Option<Rest>,
+}
+
+/// How a standby gets on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// With these changes, of which there may be none.
+    Changes(Changes),
+    /// Only with a snapshot.
+    Gap,
+    /// Not at all: it has revisions that the source lacks, or the source is none.
+    None,
+}
+
+/// Whole revisions, in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// ID and TTL of each lease that an event names. The TTL of an ended one is 0.
+    pub leases: Vec<(i64, i64)>,
+    /// The events.
+    pub events: Vec<Event>,
+    /// The Unix time in ms of a revision, and of the following ones without an item.
+    pub times: Vec<(Revision, u64)>,
+    /// The hash of the chain after the last event.
+    pub chain: u64,
+}
+
+/// What makes a copy complete, beside its changes and users.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rest {
+    /// ID and TTL of all leases, if the standby has others.
+    pub leases: Option<Vec<(i64, i64)>>,
+    /// The last compaction.
+    pub compacted: Revision,
+    /// The number of keys.
+    pub keys: u64,
+    /// The settings of the cluster.
+    pub settings: Settings,
+}
+
+/// One state of a site, without the type of its store. Like a view, it should be dropped soon.
+pub trait Feed: Send {
+    /// The state of the standby or site; `None` if the cluster has never been one.
+    fn following(&self) -> Option<Arc<Following>>;
+    /// This site's card; cheap.
+    fn card(&self) -> Card;
+    /// The hash of its chain, if it has one.
+    fn chain(&self) -> Result<Option<u64>, ReadError>;
+    /// ID and TTL of all leases, in order.
+    fn ttls(&self) -> Result<Vec<(i64, i64)>, ReadError>;
+    /// What this standby asks for.
+    fn wish(&self, wants_rest: bool) -> Result<Wish, ReadError>;
+    /// What this source answers.
+    fn page(&self, wish: &Wish) -> Result<Page, ReadError>;
+    /// Gives each frame of a snapshot to `send`, as long as that returns true.
+    fn frames(&self, send: &mut dyn FnMut(Bytes) -> bool) -> Result<(), ReadError>;
+}
+
+impl<S: Store> Feed for ReadView<S> {
+    fn following(&self) -> Option<Arc<Following>> {
+        ReadView::following(self)
+    }
+
+    fn card(&self) -> Card {
+        let cluster = self.cluster();
+        let members = cluster.members.values();
+        let mut card = Card {
+            id: cluster.uuid as SiteId,
+            urls: members.flat_map(|member| member.client_urls.clone()).collect(),
+            revision: self.revision(),
+            term: self.applied().0,
+            feature_level: cluster.feature_level,
+            ..Card::default()
+        };
+        let Some(following) = ReadView::following(self) else {
+            return card;
+        };
+        match &following.site {
+            Some(site) => {
+                card.role = site.role;
+                card.lineage = site.lineage.clone();
+                card.writer = site.writer;
+                card.others.clone_from(&site.others);
+            }
+            None if following.is_active() => card.role = Role::Standby,
+            None => {}
+        }
+        card
+    }
+
+    fn chain(&self) -> Result<Option<u64>, ReadError> {
+        Ok(Chain::load(&self.shared().0.view)?.map(|chain| chain.hash))
+    }
+
+    fn ttls(&self) -> Result<Vec<(i64, i64)>, ReadError> {
+        Ok(self
+            .leases()?
+            .iter()
+            .map(|lease| (lease.id, lease.ttl_s))
+            .collect())
+    }
+
+    fn wish(&self, wants_rest: bool) -> Result<Wish, ReadError> {
+        let auth = self.auth();
+        Ok(Wish {
+            revision: self.revision(),
+            auth_revision: auth.revision(),
+            is_auth_enabled: auth.is_enabled(),
+            leases: wants_rest
+                .then(|| self.ttls())
+                .transpose()?
+                .map(|ttls| hash_of(&ttls)),
+        })
+    }
+
+    fn page(&self, wish: &Wish) -> Result<Page, ReadError> {
+        refuse_if_corrupt(self)?;
+        let card = self.card();
+        let (auth, view) = (self.auth(), &self.shared().0.view);
+        let has_accounts = wish.auth_revision == auth.revision() && wish.is_auth_enabled == auth.is_enabled();
+        let mut page = Page {
+            progress: Progress::None,
+            accounts: (!has_accounts).then(|| auth.accounts()),
+            rest: None,
+            card,
+        };
+        let chain = Chain::load(view)?;
+        let Some(chain) = chain.filter(|_| page.card.role.is_source() && wish.revision <= self.revision())
+        else {
+            return Ok(page);
+        };
+        let newest = Checkpoint {
+            revision: self.revision(),
+            hash: chain.hash,
+        };
+        let end = checkpoints(view, wish.revision.max(0) + 1).nth(CHECKPOINTS_PER_PAGE - 1);
+        let end = end.transpose()?.unwrap_or(newest);
+        page.progress = changes(self, wish.revision, end)?.map_or(Progress::Gap, Progress::Changes);
+        if let Some(known) = wish.leases.filter(|_| end.revision == newest.revision) {
+            page.rest = Some(Rest {
+                leases: Some(self.ttls()?).filter(|ttls| hash_of(ttls) != known),
+                compacted: self.compacted(),
+                keys: self.live_keys(),
+                settings: self.cluster().settings,
+            });
+        }
+        Ok(page)
+    }
+
+    fn frames(&self, send: &mut dyn FnMut(Bytes) -> bool) -> Result<(), ReadError> {
+        refuse_if_corrupt(self)?;
+        let mut snapshot = self.snapshot();
+        while snapshot.next_frame()?.is_some_and(&mut *send) {
+            snapshot.renew();
+        }
+        Ok(())
+    }
+}
+
+fn refuse_if_corrupt<S: Store>(view: &ReadView<S>) -> Result<(), Error> {
+    match view.has_alarm(Alarm::Corrupt) {
+        true => Err(Error::Corrupt),
+        false => Ok(()),
+    }
+}
+
+/// The changes after a revision, up to `end`. `None` if they are compacted, or too large.
+fn changes<S: Store>(
+    view: &ReadView<S>,
+    after: Revision,
+    end: Checkpoint,
+) -> Result<Option<Changes>, ReadError> {
+    // A compaction also removes the deletions at its own revision.
+    if after < view.compacted() {
+        return Ok(None);
+    }
+    let Some(events) = view.all_changes(after + 1..=end.revision, PAGE_BYTES_MAX)? else {
+        return Ok(None);
+    };
+    let named: BTreeSet<i64> = events.iter().map(|event| event.kv.lease).collect();
+    let mut leases = Vec::new();
+    for id in named.into_iter().filter(|id| *id != 0) {
+        leases.push((id, view.lease(id)?.map_or(0, |lease| lease.ttl_s)));
+    }
+    Ok(Some(Changes {
+        leases,
+        events,
+        times: view.shared().0.times.between(after + 1..=end.revision),
+        chain: end.hash,
+    }))
+}
+
+fn hash_of(ttls: &[(i64, i64)]) -> u64 {
+    let numbers = ttls.iter().flat_map(|(id, ttl_s)| [id, ttl_s]);
+    xxh3_64(&Vec::from_iter(numbers.flat_map(|number| number.to_le_bytes())))
+}

@@ -1,0 +1,98 @@
+//! Findings about the role of a cluster among its sites.
+
+use kvorum_api::core::site::site_name;
+use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
+use kvorum_proto::kvorum::v1::{Finding, OtherSite, SiteRelation, SiteRole, SiteStatus};
+
+use super::{finding, span};
+
+/// As in `deploy/alerts.yaml`.
+const LAG_MAX_MS: u64 = 10_000;
+/// A planned switch takes less.
+const SEALED_MAX_MS: u64 = 5000;
+
+pub(super) fn findings(site: &SiteStatus) -> Vec<Option<Finding>> {
+    let writer = site.others.iter().find(|other| other.id == site.writer);
+    let writer = site_name(site.writer, writer.map_or(&[], |other| &other.urls));
+    match site.role() {
+        SiteRole::None => Vec::new(),
+        SiteRole::Writer => site.others.iter().map(of_other).collect(),
+        SiteRole::Standby => vec![lag(site, &writer)],
+        SiteRole::Sealed if site.now_ms.saturating_sub(site.complete_ms) < SEALED_MAX_MS => Vec::new(),
+        SiteRole::Sealed => vec![finding(
+            "site-sealed",
+            Critical,
+            [
+                "This cluster takes no writes.",
+                &format!("It has stopped them for a switch to {writer}, and has not heard how that ended."),
+                "Bring that site back, or repair the link. If it is lost for good, run `kvorum promote --force` here.",
+                "kvorum status",
+            ],
+        )],
+        SiteRole::Fenced => vec![finding(
+            "site-fenced",
+            Critical,
+            [
+                "This cluster is fenced, and takes no writes.",
+                &format!(
+                    "It was replaced by {writer}, which lacks its changes after revision {}.",
+                    site.branch
+                ),
+                "Move the clients. Export the changes that you need, and then run `kvorum standby rejoin`.",
+                "kvorum standby changes",
+            ],
+        )],
+    }
+}
+
+/// A stopped standby has a finding of its own.
+fn lag(site: &SiteStatus, writer: &str) -> Option<Finding> {
+    if site.is_stopped || site.lag_ms <= LAG_MAX_MS {
+        return None;
+    }
+    let cause = match site.trouble.as_str() {
+        _ if site.awaits_snapshot && site.trouble.is_empty() => "It copies a new snapshot.".to_owned(),
+        "" => "The link or this cluster's disks are too slow for the writes.".to_owned(),
+        trouble => format!("It cannot copy: {trouble}."),
+    };
+    finding(
+        "standby-lag",
+        Warning,
+        [
+            &format!("This standby is {} behind {writer}.", span(site.lag_ms)),
+            &cause,
+            "A forced switch would lose the writes of that time. The standby catches up by itself when it can.",
+            "kvorum status",
+        ],
+    )
+}
+
+fn of_other(other: &OtherSite) -> Option<Finding> {
+    let name = site_name(other.id, &other.urls);
+    match other.relation() {
+        SiteRelation::Replaced => finding(
+            "old-site-unfenced",
+            Warning,
+            [
+                &format!("The former writer, {name}, may still take writes."),
+                "It has not answered since the switch, or this cluster's user lacks the role kvorum:fence there.",
+                &format!(
+                    "Keep clients away from it. It is fenced when it answers. If it is gone for good, run `kvorum standby forget {:08x}`.",
+                    other.id
+                ),
+                "kvorum status",
+            ],
+        ),
+        SiteRelation::Rival => finding(
+            "rival-site",
+            Critical,
+            [
+                &format!("Both this cluster and {name} take writes."),
+                "Both were promoted from the same source, and their data differs from then on.",
+                "Choose one, and move all clients there. At the other one, run `kvorum standby yield`.",
+                "kvorum status",
+            ],
+        ),
+        SiteRelation::Settled | SiteRelation::Unknown => None,
+    }
+}

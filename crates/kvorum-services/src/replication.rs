@@ -1,0 +1,164 @@
+//! The service `kvorum.v1.Replication`: what other sites ask of this one. Each answer is from a state that a leader has confirmed.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::Stream;
+use kvorum_api::activity::now_ms;
+use kvorum_api::audit::Subject;
+use kvorum_api::core::Core;
+use kvorum_api::core::access::reads::state_status;
+use kvorum_api::core::site::site_name;
+use kvorum_api::grpc::service::Service;
+use kvorum_api::rpc;
+use kvorum_mvcc::SITES;
+use kvorum_mvcc::site::{Call, Card, Feed, Order, Wish};
+use kvorum_proto::kvorum::v1::SiteBytes;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Status};
+
+use crate::Context;
+
+/// Beside `root`, users with this role may copy everything, also the hashes of passwords.
+const COPY_ROLE: &str = "kvorum:copy";
+/// Users with this role may copy, and may stop the writes for a switch.
+const FENCE_ROLE: &str = "kvorum:fence";
+/// The size of a message of a stream.
+const PIECE_BYTES: usize = 256 << 10;
+/// Pieces of a snapshot that may wait for the standby.
+const PIECES_AHEAD: usize = 8;
+/// How long a pull waits for a new revision, and how often it looks for one. Writes do no work for a waiting pull.
+const WAIT: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(10);
+
+type Piece = Result<SiteBytes, Status>;
+
+pub(crate) fn service(core: Core) -> Service<Core> {
+    Service::new("kvorum.v1.Replication", core)
+        .unary("Call", |core, request| {
+            Box::pin(core.counted(rpc!("Replication/Call"), call(core, request)))
+        })
+        .stream("Pull", |core, request| {
+            Box::pin(core.streamed(rpc!("Replication/Pull"), false, pull(core, request)))
+        })
+        .stream("Snapshot", |core, request| {
+            Box::pin(core.streamed(rpc!("Replication/Snapshot"), false, snapshot(core, request)))
+        })
+}
+
+async fn call(core: &Core, request: Request<SiteBytes>) -> Result<SiteBytes, Status> {
+    let context = Context::of(&request, &core.handle)?;
+    let call = Call::decode(&request.get_ref().bytes);
+    // First, because a site that refuses the caller counts as one with a leader.
+    core.barrier(&context).await?;
+    require_right(core, &context, call.as_ref().is_some_and(Call::fences)).await?;
+    let call = call.ok_or_else(malformed)?;
+    if let Call::Rehearse(caller) = &call {
+        rehearse(core, caller).await?;
+    }
+    if let Some(order) = call.order(now_ms()) {
+        obey(core, &context, order).await?;
+    }
+    Ok(SiteBytes {
+        bytes: feed(core)?.card().encode(),
+    })
+}
+
+async fn obey(core: &Core, context: &Context, order: Order) -> Result<(), Status> {
+    let feed = feed(core)?;
+    let (card, following) = (feed.card(), feed.following());
+    drop(feed);
+    let is_news = match following.as_ref().and_then(|following| following.site.as_ref()) {
+        Some(site) => site.is_changed_by(&order, card.id, card.revision),
+        None => matches!(order, Order::Enrol(_)),
+    };
+    if is_news {
+        core.obey(context, order).await?;
+    }
+    Ok(())
+}
+
+/// Fails unless this member can copy from the caller, as it must after a switch.
+async fn rehearse(core: &Core, caller: &Card) -> Result<(), Status> {
+    let answers = crate::site::ask(core, caller.urls.clone()).await;
+    if answers.iter().flatten().any(|card| card.id == caller.id) {
+        return Ok(());
+    }
+    let failures = answers.into_iter().filter_map(Result::err);
+    let why = failures.max_by_key(|failure| failure.kind);
+    Err(Status::failed_precondition(format!(
+        "kvorum: the source could not become the standby of {}: {}; start its members with --standby-of and the other \
+         --standby-… flags for that site",
+        site_name(caller.id, &caller.urls),
+        why.map_or("another cluster answers there".to_owned(), |failure| failure.why),
+    )))
+}
+
+async fn pull(core: &Core, request: Request<SiteBytes>) -> Result<impl Stream<Item = Piece> + use<>, Status> {
+    let context = Context::of(&request, &core.handle)?;
+    require_right(core, &context, false).await?;
+    let wish = Wish::decode(&request.get_ref().bytes).ok_or_else(malformed)?;
+    let until = context.deadline.min(Instant::now() + WAIT);
+    while wish.leases.is_none()
+        && core.handle.state().facts().revision <= wish.revision
+        && Instant::now() < until
+    {
+        tokio::time::sleep(POLL).await;
+    }
+    core.barrier(&context).await?;
+    let feed = feed(core)?;
+    let page = core
+        .reads
+        .on_thread(move || feed.page(&wish).map(|page| page.encode()));
+    let page = page.await?.map_err(|error| state_status(error.into()))?;
+    Ok(futures_util::stream::iter(pieces(page)))
+}
+
+async fn snapshot(core: &Core, request: Request<SiteBytes>) -> Result<ReceiverStream<Piece>, Status> {
+    let context = Context::of(&request, &core.handle)?;
+    require_right(core, &context, false).await?;
+    core.barrier(&context).await?;
+    let feed = feed(core)?;
+    let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
+    tokio::task::spawn_blocking(move || {
+        // A send fails if the standby has disconnected.
+        let mut send = |frame| pieces(frame).all(|piece| sender.blocking_send(piece).is_ok());
+        if let Err(error) = feed.frames(&mut send) {
+            let _ = sender.blocking_send(Err(state_status(error.into())));
+        }
+    });
+    Ok(ReceiverStream::new(receiver))
+}
+
+fn pieces(mut rest: Bytes) -> impl Iterator<Item = Piece> {
+    std::iter::from_fn(move || {
+        let bytes = rest.split_to(rest.len().min(PIECE_BYTES));
+        (!bytes.is_empty()).then_some(Ok(SiteBytes { bytes }))
+    })
+}
+
+async fn require_right(core: &Core, context: &Context, fences: bool) -> Result<(), Status> {
+    core.require_token(context, Subject::Nothing)?;
+    let roles: &[&str] = if fences {
+        &[FENCE_ROLE]
+    } else {
+        &[FENCE_ROLE, COPY_ROLE]
+    };
+    core.require_any_role(context, roles).await
+}
+
+fn feed(core: &Core) -> Result<Box<dyn Feed>, Status> {
+    let state = core.handle.state();
+    // The same code as from a version without this service.
+    let feed = state.feed().filter(|_| state.cluster().feature_level >= SITES);
+    feed.ok_or_else(|| {
+        Status::unimplemented(
+            "kvorum: this cluster cannot have a standby that takes over; see `kvorum upgrade status`",
+        )
+    })
+}
+
+fn malformed() -> Status {
+    Status::invalid_argument("kvorum: the request is not from a site, or from one of a later version")
+}

@@ -1,0 +1,241 @@
+//! The service `kvorum.v1.Site`: shows a site, forces a switch, and repairs what one has left.
+
+use kvorum_api::activity::now_ms;
+use kvorum_api::audit::Subject;
+use kvorum_api::core::Core;
+use kvorum_api::core::site::{Silence, Unanswered, site_name};
+use kvorum_api::grpc::service::Service;
+use kvorum_api::rpc;
+use kvorum_mvcc::follow::{Following, Phase};
+use kvorum_mvcc::site::{Card, Kinship, Order, Relation, Role, Site, SiteId};
+use kvorum_proto::Outcome;
+use kvorum_proto::kvorum::v1::{OtherSite, SiteAction, SiteChangeRequest, SiteStatus, SiteStatusRequest};
+use tonic::{Request, Status};
+
+use crate::Context;
+
+pub(crate) fn service(core: Core) -> Service<Core> {
+    Service::new("kvorum.v1.Site", core)
+        .unary("Status", |core, request| {
+            Box::pin(core.counted(rpc!("Site/Status"), status(core, request)))
+        })
+        .unary("Change", |core, request| {
+            Box::pin(core.counted(rpc!("Site/Change"), change(core, request)))
+        })
+}
+
+async fn status(core: &Core, request: Request<SiteStatusRequest>) -> Result<SiteStatus, Status> {
+    let context = Context::of(&request, &core.handle)?;
+    core.require_observer(&context).await?;
+    Ok(core.handle.site_status())
+}
+
+async fn change(core: &Core, request: Request<SiteChangeRequest>) -> Result<SiteStatus, Status> {
+    let context = Context::of(&request, &core.handle)?;
+    let request = request.into_inner();
+    let order = check(core, &context, request).await;
+    let Some(order) = order.map_err(|status| Outcome::NotApplied.mark(status))? else {
+        return Ok(core.handle.site_status());
+    };
+    if request.dry_run {
+        return Ok(preview(core, order));
+    }
+    let is_force = matches!(order, Order::Force { .. });
+    // Asking a site that is gone has taken much of the request's time.
+    let has_changed = core.handle.order(order, core.handle.deadline(None)).await?;
+    if is_force && !has_changed && core.handle.state().is_following() {
+        let why = "the site has changed meanwhile; see `kvorum status`, and try again";
+        return Err(Outcome::NotApplied.mark(refusal(why)));
+    }
+    tracing::warn!(action = ?request.action(), "an operator has changed this site");
+    Ok(core.handle.site_status())
+}
+
+/// The status, with the writer that the order would choose.
+fn preview(core: &Core, order: Order) -> SiteStatus {
+    let mut status = core.handle.site_status();
+    if let Order::Yield { rival: card, .. } | Order::Rejoin(card) = order {
+        status.writer = card.id;
+        status.others.retain(|other| other.id != card.id);
+        status.others.push(OtherSite {
+            id: card.id,
+            urls: card.urls,
+            ..OtherSite::default()
+        });
+    }
+    status
+}
+
+/// The order for a request; `None` if it is carried out already.
+async fn check(core: &Core, context: &Context, request: SiteChangeRequest) -> Result<Option<Order>, Status> {
+    core.require_token(context, Subject::Nothing)?;
+    core.require_admin(context, Subject::Nothing).await?;
+    core.barrier(context).await?;
+    let following = core.handle.state().following().unwrap_or_default();
+    let Some(site) = &following.site else {
+        return Err(refusal(match following.source != 0 && following.is_active() {
+            true => {
+                "this cluster copies its source through etcd's API; to use its data without the source, stop a member and \
+                     run `kvorum restore` with its directory"
+            }
+            false => "this cluster is no standby of kvorum, and has none; check --endpoints",
+        }));
+    };
+    let order = match request.action() {
+        SiteAction::Force | SiteAction::Detach => force(core, &following, site, request).await,
+        SiteAction::Yield => yield_to_rival(core, site, request.other).await,
+        SiteAction::Rejoin => rejoin(core, &following, site, request.other).await.map(Some),
+        SiteAction::Forget => forget(site, request.other),
+        SiteAction::None => {
+            return Err(Status::invalid_argument(
+                "kvorum: the request names no known action",
+            ));
+        }
+    };
+    order.map_err(|why| refusal(&why))
+}
+
+async fn force(
+    core: &Core,
+    following: &Following,
+    site: &Site,
+    request: SiteChangeRequest,
+) -> Result<Option<Order>, String> {
+    if site.role == Role::Writer {
+        return Ok(None);
+    }
+    if following.phase == Phase::Promoting || following.attempts != request.promotions {
+        return Err("another switch has begun; see `kvorum status`".to_owned());
+    }
+    if !site.has_data() {
+        return Err("this standby has not received its first copy".to_owned());
+    }
+    let is_detached = request.action() == SiteAction::Detach;
+    if !is_detached {
+        let answers = ask(core, site.writer_urls().to_vec()).await;
+        if let Some(why) = answers
+            .iter()
+            .find_map(|answer| objection(site, own_id(core), answer))
+        {
+            return Err(format!(
+                "cannot force a switch: {why}; for an independent copy, use `kvorum promote --detach`"
+            ));
+        }
+    }
+    Ok(Some(Order::Force {
+        attempt: request.promotions.saturating_add(1),
+        unix_ms: now_ms(),
+        is_detached,
+    }))
+}
+
+/// Why an answer shows that the writer is not lost.
+fn objection(site: &Site, own: SiteId, answer: &Result<Card, Unanswered>) -> Option<String> {
+    let card = match answer {
+        Ok(card) if card.id != own => card,
+        Err(failure) if failure.kind == Silence::Refusing => {
+            return Some(format!("the source has a leader, but {}", failure.why));
+        }
+        _ => return None,
+    };
+    let name = site_name(card.id, &card.urls);
+    let is_related = site.lineage.kinship(&card.lineage) != Kinship::Unrelated;
+    match site.role {
+        Role::Sealed { .. } => {
+            is_related.then(|| format!("{name} answers with a leader, and will end its switch"))
+        }
+        _ => card
+            .role
+            .is_source()
+            .then(|| format!("{name} answers with a leader, so switch without --force")),
+    }
+}
+
+async fn yield_to_rival(core: &Core, site: &Site, chosen: SiteId) -> Result<Option<Order>, String> {
+    if matches!(site.role, Role::Fenced { .. }) {
+        return Ok(None);
+    }
+    let rivals = site
+        .others
+        .iter()
+        .filter(|other| matches!(other.relation, Relation::Rival { .. }));
+    let rivals: Vec<_> = rivals.filter(|_| site.role == Role::Writer).collect();
+    if rivals.is_empty() {
+        return Err(
+            "this site has no rival; to hand over to a standby, run `kvorum promote` there".to_owned(),
+        );
+    }
+    // Otherwise both might yield.
+    let urls = rivals.iter().flat_map(|rival| rival.urls.clone()).collect();
+    let is_meant =
+        |card: &Card| rivals.iter().any(|rival| rival.id == card.id) && [0, card.id].contains(&chosen);
+    Ok(Some(Order::Yield {
+        rival: find_writer(core, urls, is_meant).await?,
+        unix_ms: now_ms(),
+    }))
+}
+
+async fn rejoin(core: &Core, following: &Following, site: &Site, chosen: SiteId) -> Result<Order, String> {
+    if site.role.is_source() || following.phase == Phase::Promoting {
+        return Err("only a fenced site or a standby can rejoin; see `kvorum status`".to_owned());
+    }
+    let is_meant = |card: &Card| [0, card.id].contains(&chosen);
+    let writer = find_writer(core, site.writer_urls().to_vec(), is_meant).await?;
+    let revision = core.handle.state().facts().revision;
+    if revision > 1 && writer.revision <= revision {
+        return Err(format!(
+            "{} is at revision {}, not above this cluster's {revision}, and revisions never go back; keep these directories, and \
+             start the members with empty ones",
+            site_name(writer.id, &writer.urls),
+            writer.revision
+        ));
+    }
+    Ok(Order::Rejoin(writer))
+}
+
+fn forget(site: &Site, id: SiteId) -> Result<Option<Order>, String> {
+    match site.role {
+        Role::Writer if site.others.iter().any(|other| other.id == id) => Ok(Some(Order::Forget(id))),
+        Role::Writer => Err(format!(
+            "this site does not know a site {id:08x}; `kvorum standby list` shows the others"
+        )),
+        _ => Err("only the site that takes the writes can forget another one".to_owned()),
+    }
+}
+
+async fn find_writer(
+    core: &Core,
+    urls: Vec<String>,
+    is_meant: impl Fn(&Card) -> bool,
+) -> Result<Card, String> {
+    let answers = ask(core, urls).await;
+    let is_writer = |card: &&Card| card.role == Role::Writer && card.id != own_id(core) && is_meant(card);
+    if let Some(card) = answers.iter().flatten().find(is_writer) {
+        return Ok(card.clone());
+    }
+    let failures = answers.into_iter().filter_map(Result::err);
+    let why = failures.max_by_key(|failure| failure.kind);
+    Err(format!(
+        "cannot reach the site that takes the writes: {}; check --standby-of and the other --standby-… flags of this cluster's members",
+        why.map_or("none of those that answer does".to_owned(), |failure| failure.why)
+    ))
+}
+
+/// What the members at `urls` and in `--standby-of` say about their sites.
+pub(crate) async fn ask(core: &Core, urls: Vec<String>) -> Vec<Result<Card, Unanswered>> {
+    match &core.sites {
+        Some(ask) => ask(urls).await,
+        None => vec![Err(Unanswered {
+            why: "this member cannot call other sites".to_owned(),
+            kind: Silence::Refusing,
+        })],
+    }
+}
+
+fn own_id(core: &Core) -> SiteId {
+    core.handle.state().cluster().uuid as SiteId
+}
+
+fn refusal(why: &str) -> Status {
+    Status::failed_precondition(format!("kvorum: {why}"))
+}
