@@ -343,6 +343,27 @@ fn a_lost_owner_is_not_replaced_in_the_backup_of_another_history() {
 }
 
 #[test]
+fn after_a_repair_no_revision_before_the_new_base_is_reported() {
+    for mut world in worlds() {
+        world.cut_newest("bases/");
+        world.fail_verification();
+        let wall_ms = world.cluster().wall_ms;
+        for _ in 0..40 {
+            if world.bases() == 2 {
+                break;
+            }
+            world.now += Duration::from_secs(1);
+            world.running.get_mut(&2).unwrap().1.poll(world.now, wall_ms);
+            // The base has this write, and the changes do not.
+            world.write();
+            world.running.get_mut(&2).unwrap().2.poll(world.now);
+        }
+        assert_eq!(world.bases(), 2);
+        assert_eq!(world.status(2).revision, Some(world.newest()));
+    }
+}
+
+#[test]
 fn any_member_stores_the_rest_at_its_stop_without_a_leader_or_says_why_not() {
     for (id, is_away) in [(1, false), (2, false), (2, true)] {
         for mut world in worlds() {

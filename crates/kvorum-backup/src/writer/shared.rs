@@ -72,6 +72,16 @@ impl State {
         self.restorable_index = 0;
     }
 
+    /// A base may be ahead of the stored changes. If it has replaced a damaged one, their last revision may be lost.
+    fn revision(&self) -> Option<i64> {
+        let ledger = self.tip.as_ref().map(|tip| &tip.ledger);
+        let base = ledger
+            .filter(|ledger| !ledger.doubted.is_empty())
+            .and_then(|ledger| ledger.base);
+        let of_base = base.map_or(0, |stored| stored.base.point.revision);
+        self.status.revision.map(|revision| revision.max(of_base))
+    }
+
     fn damage(&self) -> Option<String> {
         let tip = self.tip.as_ref()?;
         let failure = self.notice.failure(tip);
@@ -142,7 +152,7 @@ impl Shared {
         let damage = state.damage();
         Status {
             writer: state.status.writer.clone(),
-            revision: state.status.revision.filter(|_| !is_refused && damage.is_none()),
+            revision: state.revision().filter(|_| !is_refused && damage.is_none()),
             age: state.status.age + state.aged_at.elapsed(),
             verified_ms: state.notice.verified_ms,
             error: error.map(Error::to_string),
