@@ -14,6 +14,7 @@ import { Access } from "./views/access.js";
 import { Keys } from "./views/keys.js";
 import { Login, LoginAgain } from "./views/login.js";
 import { Overview } from "./views/overview.js";
+import { writerNotice } from "./views/overview/sites.js";
 import { Raft } from "./views/raft.js";
 import { Settings } from "./views/settings.js";
 
@@ -82,6 +83,7 @@ function Body({ View }) {
     ${hasNoLeader() && View !== Raft &&
       notice("bad", html`<strong>The cluster has no leader.</strong> Writes fail until a majority of the members
       ${" "}can reach each other. ${limit}`)}
+    ${writerNotice()}
     <${View} key=${state.epoch} params=${currentRoute().params} />`;
 }
 

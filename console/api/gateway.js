@@ -7,7 +7,7 @@ import { endpoints, isReadOnly, state, update } from "./state.js";
 
 /** @type {Set<{ base: string, controller: AbortController }>} */
 const runningReads = new Set();
-/** @type {Map<string, number>} Until when a base is taken to run a version without the Inspect calls. */
+/** @type {Map<string, number>} By base and path: until when the member is taken to lack that call of kvorum's own. */
 const olderUntil = new Map();
 /** How long, in ms. The member may be upgraded while the page is open. */
 const OLDER_FOR = 30000;
@@ -44,9 +44,8 @@ export function abandonReads(base) {
  * @param {AbortSignal} [signal]
  */
 async function callOne(base, path, options, signal) {
-  const isInspect = path.startsWith("kvorum/");
-  if (isInspect && (olderUntil.get(base) ?? 0) > Date.now())
-    throw new CallError("unsupported", "the member is too old");
+  const id = `${base} ${path}`;
+  if ((olderUntil.get(id) ?? 0) > Date.now()) throw new CallError("unsupported", "the member is too old");
   const read = { base, controller: new AbortController() };
   const cancel = () => read.controller.abort();
   if (!options.isWrite) runningReads.add(read);
@@ -54,8 +53,8 @@ async function callOne(base, path, options, signal) {
   try {
     return await call(base, `/v3/${path}`, { ...options, controller: read.controller });
   } catch (error) {
-    if (isInspect && error instanceof CallError && error.failure === "unsupported") {
-      olderUntil.set(base, Date.now() + OLDER_FOR);
+    if (path.startsWith("kvorum/") && error instanceof CallError && error.failure === "unsupported") {
+      olderUntil.set(id, Date.now() + OLDER_FOR);
     }
     throw error;
   } finally {

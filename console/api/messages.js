@@ -113,3 +113,10 @@ export const Report = {
 };
 export const Finding = { code: "", severity: "", member: "", problem: "", cause: "", advice: "", command: "" };
 export const Checkup = { member_id: ID, now_ms: 0, members: [Report], findings: [Finding], is_auth_enabled: FLAG };
+
+// kvorum.v1.Site.
+
+export const Site = {
+  role: "", id: 0, writer: 0, others: [{ id: 0, urls: [""], relation: "" }], lag_ms: 0, trouble: "", is_stopped: FLAG,
+  awaits_snapshot: FLAG, branch: 0,
+};

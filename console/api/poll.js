@@ -1,10 +1,10 @@
 // The page's one refresh timer, and what it always asks for: the member list, a probe of each member, a checkup,
-// and the user's rights.
+// the state of the site, and the user's rights.
 
 import { members, needsLogin, noteBalancer } from "./cluster.js";
 import { abandonReads, read } from "./gateway.js";
 import { CallError, call, failureOf, messageOf, probe } from "./member.js";
-import { Checkup, decode } from "./messages.js";
+import { Checkup, Site, decode } from "./messages.js";
 import { ALL_KEYS, writableBy } from "./rights.js";
 import { useCertificate } from "./session.js";
 import { endpoints, refreshes, state, update } from "./state.js";
@@ -122,6 +122,19 @@ async function checkUpCutOff(base, isCurrent) {
   update();
 }
 
+/**
+ * After a failure the last answer stays, so that a standby does not offer writes meanwhile.
+ * @param {() => boolean} isCurrent
+ */
+async function readSite(isCurrent) {
+  try {
+    const site = await read("kvorum/site", {}, Site);
+    if (isCurrent() && (site.role || state.site)) update({ site: site.role ? site : null });
+  } catch (error) {
+    if (isCurrent() && state.site && failureOf(error) === "unsupported") update({ site: null });
+  }
+}
+
 /** The audit log records each call about users and roles, so a page that nobody uses makes none. */
 const areRightsOutdated = () => location.hash !== rightsRead.hash && Date.now() - rightsRead.at >= RIGHTS_EVERY;
 
@@ -152,6 +165,7 @@ function poll() {
   if (state.config.demo) alone("demo", readDemo);
   if (needsLogin()) return;
   alone(`checkup ${state.view}`, checkUp);
+  alone("site", readSite);
   if (state.session && areRightsOutdated()) alone("rights", readRights);
   for (const { base, probe, report } of state.view === "raft" ? members() : []) {
     if (base === null || !probe?.metrics || report?.reach !== "UNREACHABLE") continue;

@@ -4,7 +4,7 @@ import { prefixEnd } from "../lib/bytes.js";
 import { read } from "./gateway.js";
 import { isStatusToken } from "./member.js";
 import { Permits, Role, Roles } from "./messages.js";
-import { isReadOnly, state } from "./state.js";
+import { isReadOnly, state, writesGoElsewhere } from "./state.js";
 
 /**
  * @typedef {{ start: string, end: string }} Span the keys from `start` up to, but without, `end`
@@ -44,7 +44,7 @@ export async function writableBy(user) {
 
 /** Nothing until the rights of a user are known, so that no button shows and then goes. */
 function writable() {
-  if (isReadOnly() || isStatusToken(state.session?.token)) return [];
+  if (isReadOnly() || writesGoElsewhere() || isStatusToken(state.session?.token)) return [];
   if (!state.session || state.checkup?.is_auth_enabled === false) return ALL_KEYS;
   return state.rights?.user === state.session.user ? state.rights.writable : [];
 }

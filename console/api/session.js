@@ -16,7 +16,7 @@ function become(session, isSameUser) {
   if (!isSameUser) forgetTimeline();
   const forgotten = isSameUser
     ? {}
-    : { epoch: state.epoch + 1, wasOpen: false, checkup: null, checkupError: null, rights: null };
+    : { epoch: state.epoch + 1, wasOpen: false, checkup: null, checkupError: null, rights: null, site: null };
   update({ session, isLoginWanted: false, probes: new Map(), ...forgotten });
   refreshes.send("now");
 }

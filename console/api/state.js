@@ -71,6 +71,8 @@ export const state = {
   checkup: null,
   /** @type {unknown} Why there is no checkup. */
   checkupError: null,
+  /** @type {typeof import("./messages.js").Site | null} `null` unless the cluster is one of several sites. */
+  site: null,
   /** @type {Map<string, string>} In `kvorum demo`: what was done to each member. */
   demo: new Map(),
   /** @type {{ member: string, message: string } | null} In `kvorum demo`: what a client saw of the last disturbance. */
@@ -98,3 +100,6 @@ export function endpoints() {
 }
 
 export const isReadOnly = () => Boolean(state.config?.read_only || state.settings.readOnly);
+
+/** The cluster is a standby, or is sealed or fenced. */
+export const writesGoElsewhere = () => state.site !== null && state.site.role !== "SITE_ROLE_WRITER";

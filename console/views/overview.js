@@ -3,7 +3,7 @@
 import { members } from "../api/cluster.js";
 import { read } from "../api/gateway.js";
 import { List } from "../api/messages.js";
-import { state } from "../api/state.js";
+import { state, writesGoElsewhere } from "../api/state.js";
 import { SAMPLE_MS } from "../api/timeline.js";
 import { count, duration, rounded, size } from "../lib/format.js";
 import { html } from "../ui/html.js";
@@ -14,6 +14,7 @@ import { Charts, clusterSamples } from "./overview/charts.js";
 import { Events } from "./overview/events.js";
 import { Findings } from "./overview/findings.js";
 import { Members } from "./overview/members.js";
+import { Sites } from "./overview/sites.js";
 import { Top } from "./overview/top.js";
 
 /**
@@ -63,7 +64,7 @@ function Tiles() {
   const counted = reports.length < all ? `on ${reports.length} of ${all} members` : "on all members";
   const quota = fullest.quota_bytes;
   return html`
-    ${newest.keys === 0 && !isHidden && notice("info", html`<div class="bar">
+    ${newest.keys === 0 && !isHidden && !writesGoElsewhere() && notice("info", html`<div class="bar">
       <span>The store is empty. <a href="#/keys">Create a key</a>${isDemo() ? ", or start with some data:" : "."}</span>
         ${sampleButton()}</div>`)}
     <dl class="tiles">
@@ -80,11 +81,12 @@ function Tiles() {
 }
 
 export function Overview() {
-  const { checkup, checkupError } = state;
+  const { checkup, checkupError, site } = state;
   const missing = checkupError ? unavailable(checkupError, "findings, charts and events") : skeleton();
   return html`
     <${Tiles} />
     ${checkup && html`<${Findings} findings=${checkup.findings} />`}
+    ${site && html`<${Sites} site=${site} />`}
     <${Members} all=${members()} />
     ${checkup ? html`<${Charts} now=${checkup.now_ms} />` : html`<${Card} title="Health and load">${missing}<//>`}
     ${checkup && html`<div class="columns"><${Top} /><${Events} /></div>`}`;

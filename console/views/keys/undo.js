@@ -1,7 +1,7 @@
 // Takes the keys below a prefix back to an earlier moment: first the plan, then the writes.
 
 import { actionOf, checkMembersKeepLeased, describeMoment, momentOf, undo } from "../../api/history.js";
-import { isReadOnly, refreshes } from "../../api/state.js";
+import { isReadOnly, refreshes, writesGoElsewhere } from "../../api/state.js";
 import { fromText, toText } from "../../lib/bytes.js";
 import { count, plural } from "../../lib/format.js";
 import { go, link } from "../../lib/route.js";
@@ -10,6 +10,8 @@ import { Component, changed, html, submitted } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
 import { badge, empty, field, keyText, notice, table, writeFailure } from "../../ui/parts.js";
 import { preview } from "./changes.js";
+
+const mayApply = () => !isReadOnly() && !writesGoElsewhere();
 
 /**
  * @typedef {import("../../api/history.js").UndoResult} UndoResult
@@ -137,14 +139,14 @@ class Plan extends Component {
       <div class="bar spread plan">
         <p><strong>${plural(wanted, "key")} to revert</strong>${parts && ` (${parts})`},
           ${" "}${count(totalOf(plan) - wanted)} to keep</p>
-        ${conflicts > 0 && !isReadOnly() && html`
+        ${conflicts > 0 && mayApply() && html`
           <label class="check"><input type="checkbox" name="force" checked=${force} disabled=${progress !== undefined}
             onChange=${changed(({ checked }) => this.setState({ force: checked }))} />
               Also overwrite ${plural(conflicts, "conflict")}</label>`}
         ${progress !== undefined
           ? html`<progress aria-label="Progress" max=${totalOf(plan)} value=${progress} />
               <button type="button" onClick=${() => this.controller.abort()}>Stop</button>`
-          : !isReadOnly() && html`<button type="button" class="danger" disabled=${!wanted} onClick=${this.apply}>
+          : mayApply() && html`<button type="button" class="danger" disabled=${!wanted} onClick=${this.apply}>
             Revert ${plural(wanted, "key")}</button>`}
       </div>
       ${stepTable([...plan.others, ...plan.reverts].map((step) =>
@@ -209,7 +211,7 @@ export class Undo extends Component {
         ? loaded({ id: [round, includeLeased], what: "the plan", every: 0, load }, ({ first, last, job, plan }) => html`
             <p class="note">
               Back to ${describeMoment(first)}${last && `, undoing the changes up to ${describeMoment(last)}`}.</p>
-            ${(plan.hasLeased || includeLeased) && !isReadOnly() && html`
+            ${(plan.hasLeased || includeLeased) && mayApply() && html`
               <label class="check"><input type="checkbox" name="leased" checked=${includeLeased}
                 onChange=${changed(({ checked }) => this.setState({ includeLeased: checked }))} />
                   Include keys with a live lease, such as held locks</label>`}

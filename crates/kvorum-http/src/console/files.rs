@@ -83,6 +83,7 @@ pub(super) const FILES: &[(&str, &[u8])] = files![
     "views/overview/events.js",
     "views/overview/findings.js",
     "views/overview/members.js",
+    "views/overview/sites.js",
     "views/overview/top.js",
     "views/raft.js",
     "views/raft/elections.js",
