@@ -166,6 +166,49 @@ groups:
           summary: The backup has not been verified for more than a week, or never.
           action: Run kvorum backup verify, and schedule it.
 
+      - alert: KvorumStandbyLag
+        expr: max by (job) (kvorum_standby_lag_seconds{job="raft-kv-store"}) > 10
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The standby is {{ $value | humanizeDuration }} behind; a forced switch would lose the writes of that time."
+          action: kvorum doctor names the cause.
+
+      - alert: KvorumSiteSealed
+        expr: max by (job) (kvorum_site_role{job="raft-kv-store", role="sealed"}) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: This site has stopped its writes for a switch that has not ended.
+          action: Repair the other site or the link. If that site is lost for good, run kvorum promote --force here.
+
+      - alert: KvorumSiteFenced
+        expr: max by (job) (kvorum_site_role{job="raft-kv-store", role="fenced"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: Another site has replaced this one, and may lack some of its writes.
+          action: Move the clients, export with kvorum standby changes, and run kvorum standby rejoin.
+
+      - alert: KvorumRivalSite
+        expr: max by (job) (kvorum_site_others{job="raft-kv-store", relation="rival"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Another site takes writes beside this one.
+          action: Move all clients to one of them, and run kvorum standby yield at the other.
+
+      - alert: KvorumOldSiteUnfenced
+        expr: max by (job) (kvorum_site_others{job="raft-kv-store", relation="replaced"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The former writer is not fenced, and may still take writes.
+          action: Keep clients away from it. If it is gone for good, run kvorum standby forget.
+
       - alert: KvorumMemberCannotCatchUp
         expr: increase(kvorum_catch_up_failures_total{job="raft-kv-store"}[30m]) > 0
         labels:

@@ -349,3 +349,80 @@ tests:
             exp_annotations:
               summary: The backup has not been verified for more than a week, or never.
               action: Run kvorum backup verify, and schedule it.
+
+  - name: a standby that lags for a moment, then by 10 s, then for long
+    interval: 10s
+    input_series:
+      - {series: 'kvorum_standby_lag_seconds{job="raft-kv-store", instance="a"}', values: 30x2 10x14 45x12}
+      - {series: 'kvorum_standby_lag_seconds{job="raft-kv-store", instance="b"}', values: 0x17 44x12}
+    alert_rule_test:
+      - {alertname: KvorumStandbyLag, eval_time: 20s}
+      - {alertname: KvorumStandbyLag, eval_time: 170s}
+      - alertname: KvorumStandbyLag
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, severity: warning}
+            exp_annotations:
+              summary: The standby is 45s behind; a forced switch would lose the writes of that time.
+              action: kvorum doctor names the cause.
+
+  - name: a planned switch, and later one that does not end
+    interval: 10s
+    input_series:
+      - {series: 'kvorum_site_role{job="raft-kv-store", instance="a", role="sealed"}', values: 0 1 0x9 1x12}
+      - {series: 'kvorum_site_role{job="raft-kv-store", instance="a", role="standby"}', values: 0 0 1x9 0x12}
+    alert_rule_test:
+      - {alertname: KvorumSiteSealed, eval_time: 10s}
+      - {alertname: KvorumSiteSealed, eval_time: 100s}
+      - alertname: KvorumSiteSealed
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, severity: critical}
+            exp_annotations:
+              summary: This site has stopped its writes for a switch that has not ended.
+              action: Repair the other site or the link. If that site is lost for good, run kvorum promote --force here.
+
+  - name: a writer that is fenced
+    interval: 10s
+    input_series:
+      - {series: 'kvorum_site_role{job="raft-kv-store", instance="a", role="writer"}', values: 1x8 0x6}
+      - {series: 'kvorum_site_role{job="raft-kv-store", instance="a", role="fenced"}', values: 0x8 1x6}
+    alert_rule_test:
+      - {alertname: KvorumSiteFenced, eval_time: 1m}
+      - alertname: KvorumSiteFenced
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, severity: critical}
+            exp_annotations:
+              summary: Another site has replaced this one, and may lack some of its writes.
+              action: Move the clients, export with kvorum standby changes, and run kvorum standby rejoin.
+
+  - name: a forced switch that later meets a rival
+    interval: 10s
+    input_series:
+      - {series: 'kvorum_site_others{job="raft-kv-store", instance="a", relation="replaced"}', values: 1x15}
+      - {series: 'kvorum_site_others{job="raft-kv-store", instance="a", relation="rival"}', values: 0x8 1x6}
+    alert_rule_test:
+      - {alertname: KvorumRivalSite, eval_time: 1m}
+      - alertname: KvorumRivalSite
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, severity: critical}
+            exp_annotations:
+              summary: Another site takes writes beside this one.
+              action: Move all clients to one of them, and run kvorum standby yield at the other.
+
+  - name: a former writer that confirms a switch, and later one that does not
+    interval: 10s
+    input_series:
+      - {series: 'kvorum_site_others{job="raft-kv-store", instance="a", relation="replaced"}', values: 0 1 0x9 1x12}
+    alert_rule_test:
+      - {alertname: KvorumOldSiteUnfenced, eval_time: 10s}
+      - {alertname: KvorumOldSiteUnfenced, eval_time: 100s}
+      - alertname: KvorumOldSiteUnfenced
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, severity: warning}
+            exp_annotations:
+              summary: The former writer is not fenced, and may still take writes.
+              action: Keep clients away from it. If it is gone for good, run kvorum standby forget.
