@@ -207,6 +207,10 @@ fn advice_on(words: &str) -> Option<&'static str> {
             "grant it: `kvorum user grant-role root root`",
         ),
     ];
+    // Such an error is about a call between sites, which no option of this command changes.
+    if words.contains("--standby-") {
+        return None;
+    }
     let found = ADVICE.iter().find(|(text, _)| words.contains(text));
     found.map(|(_, advice)| *advice)
 }
@@ -231,6 +235,9 @@ impl From<Error> for Failure {
         let message = error.to_string();
         match error {
             Error::Unknown { .. } => Failure::new(Code::Unknown, message).advise(READ_BACK),
+            Error::Unavailable { .. } if message.ends_with("a serializable read still works") => {
+                Failure::new(Code::Unavailable, message)
+            }
             Error::Unavailable { .. } => Failure::new(Code::Unavailable, message)
                 .advise("check --endpoints, and make sure that a majority of the members is running"),
             Error::Config(_) => Failure::usage(message),

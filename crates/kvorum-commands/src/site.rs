@@ -108,6 +108,17 @@ pub(crate) fn print(args: &ClientArgs, site: &SiteStatus) -> Result<(), Failure>
     out.end()
 }
 
+/// For `--if-writable`: a refusal because another site takes the writes is no failure. That site's changes arrive by copying.
+pub(crate) fn unless_elsewhere(result: Result<(), Failure>, is_accepted: bool) -> Result<(), Failure> {
+    match result {
+        Err(refusal) if is_accepted && refusal.to_string().contains(" go to site ") => {
+            eprintln!("nothing was changed: {refusal}");
+            Ok(())
+        }
+        result => result,
+    }
+}
+
 /// Says what a change costs, and fails unless the user accepts that.
 pub(crate) async fn confirm(cost: &str, question: &str, is_accepted: bool) -> Result<(), Failure> {
     eprintln!("{cost}");

@@ -161,9 +161,9 @@ impl Standby {
     /// The way on which requests ask other sites for their state.
     pub fn sites(&self) -> Arc<AskSites> {
         let options = self.options.clone();
-        Arc::new(move |urls| {
+        Arc::new(move |question| {
             let options = options.clone();
-            Box::pin(async move { Dialer::probe(&options, &urls).await })
+            Box::pin(async move { Dialer::probe(&options, question).await })
         })
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_api::replica::local::LocalState;
-use kvorum_mvcc::follow::{Following, Step};
+use kvorum_mvcc::follow::{Following, SiteStep, Step};
 use tokio::sync::Mutex;
 
 use crate::Failure;
@@ -53,7 +53,12 @@ impl Standby for Log {
         let (handle, mut known) = (self.handle.clone(), self.sequence.clone().lock_owned().await);
         let proposals = async move {
             let mut sequence = known.take()?;
-            for part in step.parts(sequence, PART_BYTES.min(handle.limits().request_bytes_max)) {
+            let part_bytes = match step {
+                // It counts only in one part, and is small.
+                Step::Site(SiteStep::Install(_)) => PART_BYTES,
+                _ => PART_BYTES.min(handle.limits().request_bytes_max),
+            };
+            for part in step.parts(sequence, part_bytes) {
                 let applied = handle.follow(&part, handle.deadline(None)).await;
                 let applied = applied
                     .inspect_err(|error| tracing::warn!(%error, "cannot store what the source has sent"));

@@ -8,7 +8,7 @@ use kvorum_api::activity::now_ms;
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::state_status;
-use kvorum_api::core::site::site_name;
+use kvorum_api::core::site::Question;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::rpc;
 use kvorum_mvcc::SITES;
@@ -31,6 +31,8 @@ const PIECES_AHEAD: usize = 8;
 /// How long a pull waits for a new revision, and how often it looks for one. Writes do no work for a waiting pull.
 const WAIT: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(10);
+/// Less than the caller waits, so that it learns the cause.
+const REHEARSAL: Duration = Duration::from_secs(2);
 
 type Piece = Result<SiteBytes, Status>;
 
@@ -81,17 +83,25 @@ async fn obey(core: &Core, context: &Context, order: Order) -> Result<(), Status
 
 /// Fails unless this member can copy from the caller, as it must after a switch.
 async fn rehearse(core: &Core, caller: &Card) -> Result<(), Status> {
-    let answers = crate::site::ask(core, caller.urls.clone()).await;
-    if answers.iter().flatten().any(|card| card.id == caller.id) {
+    let id = caller.id;
+    let question = Question {
+        urls: caller.urls.clone(),
+        patience: REHEARSAL,
+        is_enough: Box::new(move |card| card.id == id),
+    };
+    let answers = crate::site::answers_to(core, question).await;
+    if answers.iter().flatten().any(|card| card.id == id) {
         return Ok(());
     }
     let failures = answers.into_iter().filter_map(Result::err);
     let why = failures.max_by_key(|failure| failure.kind);
+    let why = why.map_or("another cluster answers at its URLs".to_owned(), |failure| {
+        failure.why
+    });
+    // The advice in `why` is for a standby, and would mislead the operator here.
+    let cause = why.split("; ").next().unwrap_or_default();
     Err(Status::failed_precondition(format!(
-        "kvorum: the source could not become the standby of {}: {}; start its members with --standby-of and the other \
-         --standby-… flags for that site",
-        site_name(caller.id, &caller.urls),
-        why.map_or("another cluster answers there".to_owned(), |failure| failure.why),
+        "kvorum: the source could not become the standby afterwards: {cause}; give its members the --standby-… flags for this site"
     )))
 }
 
@@ -110,7 +120,7 @@ async fn pull(core: &Core, request: Request<SiteBytes>) -> Result<impl Stream<It
     let feed = feed(core)?;
     let page = core
         .reads
-        .on_thread(move || feed.page(&wish).map(|page| page.encode()));
+        .on_thread(move || feed.answer(&wish).map(|page| page.encode()));
     let page = page.await?.map_err(|error| state_status(error.into()))?;
     Ok(futures_util::stream::iter(pieces(page)))
 }

@@ -1,18 +1,25 @@
 //! The service `kvorum.v1.Site`: shows a site, forces a switch, and repairs what one has left.
 
+use std::time::Duration;
+
 use kvorum_api::activity::now_ms;
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
-use kvorum_api::core::site::{Silence, Unanswered, site_name};
+use kvorum_api::core::site::{Question, Silence, Unanswered, site_name};
 use kvorum_api::grpc::service::Service;
 use kvorum_api::rpc;
 use kvorum_mvcc::follow::{Following, Phase};
 use kvorum_mvcc::site::{Card, Kinship, Order, Relation, Role, Site, SiteId};
 use kvorum_proto::Outcome;
-use kvorum_proto::kvorum::v1::{OtherSite, SiteAction, SiteChangeRequest, SiteStatus, SiteStatusRequest};
+use kvorum_proto::kvorum::v1::{
+    OtherSite, SiteAction, SiteChangeRequest, SiteRelation, SiteStatus, SiteStatusRequest,
+};
 use tonic::{Request, Status};
 
 use crate::Context;
+
+/// A site that has not answered after this time counts as lost. It is longer than an election.
+const PATIENCE: Duration = Duration::from_secs(4);
 
 pub(crate) fn service(core: Core) -> Service<Core> {
     Service::new("kvorum.v1.Site", core)
@@ -38,7 +45,7 @@ async fn change(core: &Core, request: Request<SiteChangeRequest>) -> Result<Site
         return Ok(core.handle.site_status());
     };
     if request.dry_run {
-        return Ok(preview(core, order));
+        return Ok(preview(core, order).await);
     }
     let is_force = matches!(order, Order::Force { .. });
     // Asking a site that is gone has taken much of the request's time.
@@ -51,9 +58,36 @@ async fn change(core: &Core, request: Request<SiteChangeRequest>) -> Result<Site
     Ok(core.handle.site_status())
 }
 
-/// The status, with the writer that the order would choose.
-fn preview(core: &Core, order: Order) -> SiteStatus {
+/// The status, with the writer that the order would choose, or the rivals that it would make.
+async fn preview(core: &Core, order: Order) -> SiteStatus {
     let mut status = core.handle.site_status();
+    let mut third: Vec<_> = status
+        .others
+        .iter_mut()
+        .filter(|other| other.id != status.writer)
+        .collect();
+    if matches!(
+        order,
+        Order::Force {
+            is_detached: false,
+            ..
+        }
+    ) && !third.is_empty()
+    {
+        let answers = ask(core, third.iter().flat_map(|other| other.urls.clone()).collect()).await;
+        let following = core.handle.state().following().unwrap_or_default();
+        let lineage = following
+            .site
+            .as_ref()
+            .map(|site| site.lineage.clone())
+            .unwrap_or_default();
+        let is_rival =
+            |card: &&Card| card.role == Role::Writer && lineage.kinship(&card.lineage) != Kinship::Unrelated;
+        for rival in answers.iter().flatten().filter(is_rival) {
+            let known = third.iter_mut().filter(|other| other.id == rival.id);
+            known.for_each(|other| other.set_relation(SiteRelation::Rival));
+        }
+    }
     if let Order::Yield { rival: card, .. } | Order::Rejoin(card) = order {
         status.writer = card.id;
         status.others.retain(|other| other.id != card.id);
@@ -222,9 +256,18 @@ async fn find_writer(
 }
 
 /// What the members at `urls` and in `--standby-of` say about their sites.
-pub(crate) async fn ask(core: &Core, urls: Vec<String>) -> Vec<Result<Card, Unanswered>> {
+async fn ask(core: &Core, urls: Vec<String>) -> Vec<Result<Card, Unanswered>> {
+    let question = Question {
+        urls,
+        patience: PATIENCE,
+        is_enough: Box::new(|_| false),
+    };
+    answers_to(core, question).await
+}
+
+pub(crate) async fn answers_to(core: &Core, question: Question) -> Vec<Result<Card, Unanswered>> {
     match &core.sites {
-        Some(ask) => ask(urls).await,
+        Some(ask) => ask(question).await,
         None => vec![Err(Unanswered {
             why: "this member cannot call other sites".to_owned(),
             kind: Silence::Refusing,

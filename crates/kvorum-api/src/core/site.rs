@@ -1,7 +1,7 @@
 //! What a member tells about its [site](kvorum_mvcc::site), and how it reaches the others.
 
 use std::pin::Pin;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use kvorum_metrics::Exposition;
 use kvorum_mvcc::follow::{Phase, Step};
@@ -40,10 +40,20 @@ pub enum Silence {
     Refusing,
 }
 
-/// The answer of each address.
+/// Whom to ask, beside the members in `--standby-of`, and for how long.
+pub struct Question {
+    /// The URLs of members.
+    pub urls: Vec<String>,
+    /// How long each may take.
+    pub patience: Duration,
+    /// After such an answer, nobody waits for the others.
+    pub is_enough: Box<dyn Fn(&Card) -> bool + Send + Sync>,
+}
+
+/// The answers that have come.
 pub type Cards = Pin<Box<dyn Future<Output = Vec<Result<Card, Unanswered>>> + Send>>;
-/// Asks the members at these URLs, and those in `--standby-of`, to describe their site.
-pub type AskSites = dyn Fn(Vec<String>) -> Cards + Send + Sync;
+/// Asks members to describe their sites.
+pub type AskSites = dyn Fn(Question) -> Cards + Send + Sync;
 
 /// A site for people: its ID, and some of its URLs.
 pub fn site_name(id: SiteId, urls: &[String]) -> String {

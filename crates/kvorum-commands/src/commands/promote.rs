@@ -6,7 +6,7 @@ use clap::Args;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_client::proto::v1::{
-    FollowPhase, FollowResponse, SiteAction, SiteChangeRequest, SiteRelation, SiteRole, SiteStatus,
+    FollowPhase, FollowResponse, OtherSite, SiteAction, SiteChangeRequest, SiteRelation, SiteRole, SiteStatus,
 };
 use kvorum_client::{Client, Error};
 
@@ -72,7 +72,10 @@ async fn switch(client: &Client) -> Result<FollowResponse, Failure> {
         );
         Failure::new(Code::Unknown, text)
     };
-    let mut state = client.follow_promote().await.map_err(refusal)?;
+    let mut state = match client.follow_promote().await {
+        Err(Error::Unknown { message }) => return Err(unknown(&message)),
+        begun => begun.map_err(refusal)?,
+    };
     let (attempt, mut reported) = (state.promotions, Instant::now());
     // Another member may answer that has not applied the beginning yet.
     while state.phase() == FollowPhase::Promoting || state.promotions < attempt {
@@ -89,7 +92,7 @@ async fn switch(client: &Client) -> Result<FollowResponse, Failure> {
     match state.phase() {
         FollowPhase::Promoted => Ok(state),
         _ => Err(Failure::error(format!(
-            "the promotion was cancelled: {}; this cluster lets the source take writes again as soon as it reaches it",
+            "the promotion was cancelled: {}; if it had stopped the source's writes, this cluster lets them go on as soon as it reaches it",
             state.why
         ))),
     }
@@ -144,8 +147,16 @@ fn cost(before: &SiteStatus, is_detached: bool) -> String {
             "If that site still runs, BOTH TAKE WRITES until this one reaches it. Stop it, or keep the clients away from it."
         }
     };
+    let is_writer = |other: &&OtherSite| !is_detached && other.relation() == SiteRelation::Rival;
+    let rivals = before.others.iter().filter(is_writer).map(|rival| {
+        format!(
+            "\nANOTHER SITE TAKES THE WRITES ALREADY: {}. To copy it instead, name it in --standby-of.",
+            site::name(rival)
+        )
+    });
+    let rivals: String = rivals.collect();
     format!(
-        "{data}\nRevisions jump by more than a billion, the history is dropped, and watchers start over.\n{old_site}"
+        "{data}\nRevisions jump by more than a billion, the history is dropped, and watchers start over.\n{old_site}{rivals}"
     )
 }
 

@@ -7,14 +7,16 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::units::{bare_duration_warning, format_duration, format_size, parse_duration_in, parse_size};
 use kvorum_client::proto::v1::moment_request::Moment;
-use kvorum_client::proto::v1::{MomentRequest, SetSettingsRequest, SettingsResponse, SharedSettings};
+use kvorum_client::proto::v1::{
+    MomentRequest, SetSettingsRequest, SettingsResponse, SharedSettings, SiteRole,
+};
 use kvorum_client::{Client, Code, Error};
 use serde_json::json;
 
 use crate::inspect::{guard, words};
 use crate::patience::{Patience, Setback};
 use crate::table::aligned_left_from;
-use crate::{ClientArgs, Output, TIMEOUT, run_client};
+use crate::{ClientArgs, Output, TIMEOUT, run_client, site};
 
 /// An upgrade may take a day to finish.
 const UPGRADE_POLL: Duration = Duration::from_secs(2);
@@ -48,6 +50,9 @@ struct SetArgs {
     /// Shorten the history without asking
     #[arg(short, long)]
     yes: bool,
+    /// Succeed without a change if another site takes the writes
+    #[arg(long)]
+    if_writable: bool,
     #[command(flatten)]
     patience: Option<Patience>,
     #[command(flatten)]
@@ -86,6 +91,14 @@ async fn set(args: SetArgs) -> Result<(), Failure> {
         current
     })
     .await?;
+    // Before the question, whose answer would not matter.
+    if args.if_writable {
+        let status = client.site_status().await?;
+        if !matches!(status.role(), SiteRole::None | SiteRole::Writer) {
+            eprintln!("nothing was changed: writes go to {}", site::writer(&status));
+            return Ok(());
+        }
+    }
     let mut request = SetSettingsRequest {
         settings: Some(wanted),
         shortens_history_ms: None,
@@ -239,7 +252,9 @@ fn notes(response: &SettingsResponse) -> Vec<String> {
         ));
     }
     if response.is_standby {
-        notes.push("The cluster is a standby. Until it is promoted, it compacts when etcd does.".to_owned());
+        notes.push(
+            "The cluster is a standby. Until it is promoted, it compacts when its source does.".to_owned(),
+        );
     }
     if response.is_upgrading {
         notes.push(

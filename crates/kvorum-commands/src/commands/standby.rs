@@ -5,7 +5,9 @@ mod changes;
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_client::proto::v1::{SiteAction, SiteChangeRequest, SiteRelation, SiteRole, SiteStatus};
+use kvorum_client::proto::v1::{
+    OtherSite, SiteAction, SiteChangeRequest, SiteRelation, SiteRole, SiteStatus,
+};
 
 use self::changes::ChangesArgs;
 use crate::table::aligned_left_from;
@@ -32,7 +34,7 @@ enum Action {
     Rejoin(Asked),
     /// Fence this site in favour of a rival that takes writes, too
     Yield(Asked),
-    /// Stop trying to fence a site that is gone for good
+    /// Forget a site that is gone for good, or was detached
     Forget {
         /// ID of the site
         #[arg(value_parser = parse_id)]
@@ -88,7 +90,7 @@ async fn list(args: ClientArgs) -> Result<(), Failure> {
     for other in &status.others {
         let state = match other.relation() {
             _ if other.id == status.writer => "writer",
-            SiteRelation::Settled => "takes no writes",
+            SiteRelation::Settled => "standby, when last seen",
             SiteRelation::Unknown => "unknown",
             SiteRelation::Replaced => "not fenced yet",
             SiteRelation::Rival => "rival",
@@ -113,7 +115,12 @@ async fn change(asked: Asked, action: SiteAction, other: u32) -> Result<(), Fail
         ..SiteChangeRequest::default()
     };
     let planned = client.change_site(request).await?;
-    confirm(&planned, action, asked.yes).await?;
+    let is_harmless = |site: &OtherSite| {
+        site.id == other && matches!(site.relation(), SiteRelation::Settled | SiteRelation::Unknown)
+    };
+    if !planned.others.iter().any(is_harmless) {
+        confirm(&planned, action, asked.yes).await?;
+    }
     request.dry_run = false;
     if action != SiteAction::Forget {
         request.other = planned.writer;
@@ -132,7 +139,10 @@ async fn confirm(planned: &SiteStatus, action: SiteAction, yes: bool) -> Result<
             "Drop this cluster's data?",
         ),
         SiteAction::Yield => (
-            format!("This cluster will take no more writes, in favour of {writer}. It keeps its data."),
+            format!(
+                "This cluster will take no more writes, in favour of {writer}. It keeps its data. To become a standby later, it \
+                 needs empty directories if its revision is not below that site's."
+            ),
             "Fence this cluster?",
         ),
         _ => (

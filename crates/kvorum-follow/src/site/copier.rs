@@ -7,7 +7,7 @@ use kvorum_api::core::site::site_name;
 use kvorum_client::Bytes;
 use kvorum_model::Revision;
 use kvorum_mvcc::ReadError;
-use kvorum_mvcc::follow::{Completion, SiteStep, Step};
+use kvorum_mvcc::follow::{Completion, Provenance, SiteStep, Step};
 use kvorum_mvcc::site::{Call, Card, Feed, Kinship, Page, Progress, Reign, Role, Seal, Site, SiteId, Wish};
 
 use crate::Failure;
@@ -214,6 +214,8 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
 
     /// Replaces the standby's data by a snapshot.
     pub async fn copy_snapshot(&self) -> Result<(), Failure> {
+        let card = self.remote.call(Call::Describe).await?;
+        self.check(&card)?;
         let unix_ms = self.own.now_ms();
         let (mut number, mut bytes) = (0, 0);
         let stage = async |piece: Bytes| {
@@ -224,7 +226,8 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
             self.apply(SiteStep::Stage(number - 1, piece)).await
         };
         self.remote.snapshot(stage).await?;
-        self.apply(SiteStep::Install { unix_ms }).await?;
+        self.apply(SiteStep::Install(Provenance { card, unix_ms }))
+            .await?;
         match self.own.state().contact.trouble.as_str() {
             "" => Ok(()),
             trouble => Err(Failure::Trouble(trouble.to_owned())),

@@ -5,9 +5,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use kvorum_api::core::site::{Silence, Unanswered};
+use kvorum_api::core::site::{Question, Silence, Unanswered};
 use kvorum_client::{Bytes, Client, Code, Error, Pieces};
 use kvorum_mvcc::site::{Call, Card, Page, Wish};
 use kvorum_options::standby::StandbyOptions;
@@ -18,8 +17,6 @@ use crate::source::connect;
 
 /// After so long without progress, another member is tried. A switch that waits for it is cancelled.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// For a question that another one waits for.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Calls each member by itself, because the URLs may lead to several sites. It keeps the connections that work.
 pub(crate) struct Dialer {
@@ -53,14 +50,24 @@ impl Dialer {
         }
     }
 
-    /// What the members at `urls` and in `--standby-of` say about their sites now.
-    pub async fn probe(options: &StandbyOptions, urls: &[String]) -> Vec<Result<Card, Unanswered>> {
+    /// Asks on new connections.
+    pub async fn probe(options: &StandbyOptions, question: Question) -> Vec<Result<Card, Unanswered>> {
         let dialer = Dialer {
-            timeout: PROBE_TIMEOUT,
+            timeout: question.patience,
             ..Dialer::new(options)
         };
-        let urls = dialer.urls(urls);
-        join_all(urls.iter().map(|url| dialer.call(url, Call::Describe))).await
+        let urls = dialer.urls(&question.urls);
+        let mut calls: FuturesUnordered<_> =
+            urls.iter().map(|url| dialer.call(url, Call::Describe)).collect();
+        let mut answers = Vec::new();
+        while let Some(answer) = calls.next().await {
+            let is_enough = answer.as_ref().is_ok_and(&question.is_enough);
+            answers.push(answer);
+            if is_enough {
+                break;
+            }
+        }
+        answers
     }
 
     /// `--standby-of`, and then the `advertised` URLs. With TLS, none of those may take the password elsewhere in plaintext.

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes};
 use kvorum_model::{Event, EventKind, KeyValue, Secret};
 use kvorum_store::StoreError;
 
-use super::{Completion, Contact, Following, Phase, Proof, SiteStep, Step};
+use super::{Completion, Contact, Following, Phase, Proof, Provenance, SiteStep, Step};
 use crate::auth::{put_permissions, read_permissions};
 use crate::exchange::{Account, Accounts};
 use crate::layout::corrupt;
@@ -204,8 +204,9 @@ impl SiteStep {
                 out.put_u64_le(*number);
                 put_bytes(out, piece);
             }
-            SiteStep::Install { unix_ms } => {
+            SiteStep::Install(Provenance { card, unix_ms }) => {
                 out.push(INSTALL);
+                card.put(out);
                 out.put_u64_le(*unix_ms);
             }
         }
@@ -226,9 +227,10 @@ impl SiteStep {
                 settings: Settings::read(fields)?,
             }),
             STAGE => SiteStep::Stage(fields.u64()?, fields.bytes()?),
-            INSTALL => SiteStep::Install {
+            INSTALL => SiteStep::Install(Provenance {
+                card: Card::read(fields)?,
                 unix_ms: fields.u64()?,
-            },
+            }),
             _ => return Err(corrupt("the kind of a standby's step")),
         })
     }

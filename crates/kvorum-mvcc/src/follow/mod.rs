@@ -187,10 +187,16 @@ pub enum SiteStep {
     /// The next piece of a snapshot of the source. The number 0 begins a new one.
     Stage(u64, Bytes),
     /// Replaces keys, history, leases and users by those of the staged snapshot.
-    Install {
-        /// The snapshot was asked for at this Unix time, in ms.
-        unix_ms: u64,
-    },
+    Install(Provenance),
+}
+
+/// Where a snapshot is from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Provenance {
+    /// The source, right before the snapshot. A site that is forced right after it must know whom to fence.
+    pub card: Card,
+    /// The snapshot was asked for at this Unix time, in ms.
+    pub unix_ms: u64,
 }
 
 /// The state of the source at one moment.

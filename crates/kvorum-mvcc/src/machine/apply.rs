@@ -201,9 +201,9 @@ impl<S: Store> StateMachine<S> {
             to_read.extend(before.map(|before| ToRead { at, command, before }));
         }
         replies.push(applied);
-        match core.install_due.take() {
-            Some(unix_ms) => self.install(unix_ms),
-            None => Ok(()),
+        match installs {
+            true => self.install(),
+            false => Ok(()),
         }
     }
 

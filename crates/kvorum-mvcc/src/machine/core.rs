@@ -19,7 +19,7 @@ use crate::auth::{AuthChange, AuthState};
 use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
 use crate::events::RevisionEvents;
 use crate::features::COMPACTION_FORGETS_DELETIONS;
-use crate::follow::{Following, Parts};
+use crate::follow::{Following, Parts, Provenance};
 use crate::inspect::replaced::Sampler;
 use crate::keys::{Gathering, Metadata, Waiting};
 use crate::layout::{read_record, split_data_key};
@@ -64,8 +64,8 @@ pub(super) struct Core<V> {
     pub parts: Parts,
     /// Only in a site that has data.
     pub chain: Option<Chain>,
-    /// The present entry installs the snapshot that was asked for at this Unix time, in ms.
-    pub install_due: Option<u64>,
+    /// Set while the present entry installs a snapshot.
+    pub install_due: Option<Box<Provenance>>,
     pub pending: BTreeMap<Bytes, Head>,
     /// Keys that were searched for the current batch. A key is removed when it is written.
     pub prefetched: BTreeMap<Bytes, Prefetched>,

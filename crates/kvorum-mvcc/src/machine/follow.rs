@@ -16,7 +16,7 @@ use kvorum_store::{Store, StoreError, View};
 
 use super::core::Core;
 use crate::features::SITES;
-use crate::follow::{Contact, Following, Part, Phase, Proof, Step};
+use crate::follow::{Contact, Following, Part, Phase, Proof, SiteStep, Step};
 use crate::leases::LeaseRecord;
 use crate::read::ReadError;
 use crate::site::{Reign, Role};
@@ -79,6 +79,7 @@ impl<V: View> Core<V> {
         else {
             return Ok(IGNORED);
         };
+        let installs = part.installs();
         let lease_changes = self.leases.changes.len();
         let step = if part.begins() {
             Some(part.piece)
@@ -90,6 +91,8 @@ impl<V: View> Core<V> {
         };
         let counts = match step.map(|step| Step::decode(&step)) {
             None => true,
+            // The applier must see it coming, to write all earlier entries first.
+            Some(Ok(Step::Site(SiteStep::Install(_)))) if !installs => false,
             Some(Ok(step)) => self.step(store, &mut following, step)?,
             Some(Err(_)) => false,
         };

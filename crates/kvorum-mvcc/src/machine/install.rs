@@ -62,7 +62,11 @@ fn is_shared(key: &[u8]) -> bool {
 
 impl<S: Store> StateMachine<S> {
     /// Completes the entry that asked for the installation. All entries before it are in the store.
-    pub(super) fn install(&mut self, unix_ms: u64) -> Result<(), Fatal> {
+    pub(super) fn install(&mut self) -> Result<(), Fatal> {
+        // The entry may have been out of sequence.
+        let Some(provenance) = self.core.install_due.take() else {
+            return Ok(());
+        };
         let mut following = Following::clone(self.core.following.as_ref().expect("only a site installs"));
         let mut site = following.site.take().expect("only a site installs");
         let store = self.store.successor()?;
@@ -89,11 +93,12 @@ impl<S: Store> StateMachine<S> {
         state.revision = loaded.header.revision;
         state.live_keys = loaded.header.live_keys;
         following.contact.trouble.clear();
+        site.adopt(&provenance.card, self.core.site_id());
         following.bump = loaded.following.bump;
         following.site = Some(Site {
             lineage: loaded.site.lineage,
             writer: loaded.site.writer,
-            complete_ms: unix_ms,
+            complete_ms: provenance.unix_ms,
             writer_term: loaded.header.term,
             staged: 0,
             replaced_by: 0,

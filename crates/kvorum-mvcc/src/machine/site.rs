@@ -157,7 +157,7 @@ impl<V: View> Core<V> {
                 site.staged += 1;
                 self.writes.push((id_key(PIECE, number), Some(piece)));
             }
-            (SiteStep::Install { unix_ms }, _) => self.install_due = Some(unix_ms),
+            (SiteStep::Install(provenance), _) => self.install_due = Some(Box::new(provenance)),
             (_, None) => return Ok(false),
             (SiteStep::Adopt(card), Some(_)) => match site.lineage.kinship(&card.lineage) {
                 Kinship::Later { branch } if self.state.revision > branch => {

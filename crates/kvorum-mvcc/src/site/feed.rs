@@ -96,7 +96,7 @@ pub trait Feed: Send {
     /// What this standby asks for.
     fn wish(&self, wants_rest: bool) -> Result<Wish, ReadError>;
     /// What this source answers.
-    fn page(&self, wish: &Wish) -> Result<Page, ReadError>;
+    fn answer(&self, wish: &Wish) -> Result<Page, ReadError>;
     /// Gives each frame of a snapshot to `send`, as long as that returns true.
     fn frames(&self, send: &mut dyn FnMut(Bytes) -> bool) -> Result<(), ReadError>;
 }
@@ -158,7 +158,7 @@ impl<S: Store> Feed for ReadView<S> {
         })
     }
 
-    fn page(&self, wish: &Wish) -> Result<Page, ReadError> {
+    fn answer(&self, wish: &Wish) -> Result<Page, ReadError> {
         refuse_if_corrupt(self)?;
         let card = self.card();
         let (auth, view) = (self.auth(), &self.shared().0.view);

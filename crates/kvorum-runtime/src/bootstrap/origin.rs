@@ -138,11 +138,9 @@ fn found(evidence: &Evidence) -> Step {
 
 fn begin_standby(evidence: &Evidence) -> Step {
     let is_alone = !evidence.has_other_initial_members;
-    // A member that has lost its disk must get back while the source is gone, so it listens first.
     match (&evidence.calling, evidence.source) {
         (Calling::Unknown, _) if is_alone || evidence.listens_before_founding => Step::Listen,
-        (Calling::Member(caller), _) if is_alone => Step::Refuse(Refusal::StandbyExists(caller.clone())),
-        (Calling::Member(caller), _) => Step::Take(Origin::Admission(Some(caller.clone()))),
+        (Calling::Member(caller), _) => Step::Refuse(Refusal::StandbyExists(caller.clone())),
         (_, None) => Step::AskSource,
         (_, Some(SourceKind::Etcd)) if !is_alone => Step::Refuse(Refusal::StandbyOfSeveral),
         (_, Some(SourceKind::Etcd)) if evidence.has_store_elsewhere => {

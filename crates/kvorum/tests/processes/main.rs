@@ -56,6 +56,7 @@ mod restore;
 mod rust_client;
 mod settings;
 mod sick;
+mod sites;
 mod stop;
 mod strangers;
 mod surfaces;

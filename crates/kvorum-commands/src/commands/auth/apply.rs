@@ -15,7 +15,7 @@ use serde_json::json;
 
 use self::file::{Accounts, ROOT, User};
 use crate::patience::Patience;
-use crate::{ClientArgs, Output, TIMEOUT};
+use crate::{ClientArgs, Output, TIMEOUT, site};
 
 #[derive(Args)]
 #[command(
@@ -25,6 +25,9 @@ use crate::{ClientArgs, Output, TIMEOUT};
 pub(crate) struct ApplyArgs {
     /// TOML file with the tables [users.NAME] and [roles.NAME]
     file: PathBuf,
+    /// Succeed without a change if another site takes the writes
+    #[arg(long)]
+    if_writable: bool,
     #[command(flatten)]
     patience: Patience,
     #[command(flatten)]
@@ -67,6 +70,7 @@ pub(crate) async fn apply(args: &ApplyArgs, client: &Client) -> Result<(), Failu
         args.client.user.is_none() && failure.to_string().contains("authentication failed")
     };
     let advice = "if the file has a new password for root, give the old one with --user";
+    let applied = site::unless_elsewhere(applied, args.if_writable);
     out.end().and(applied.map_err(|failure| {
         if is_login(&failure) {
             failure.advise(advice)

@@ -14,6 +14,7 @@ mod readers;
 mod released;
 mod rules;
 mod sessions;
+mod site;
 mod store_reads;
 mod upgrade;
 

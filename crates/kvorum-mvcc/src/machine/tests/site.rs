@@ -1,0 +1,282 @@
+//! Sites as pairs of state machines. `kvorum-follow` simulates the switches.
+
+use kvorum_model::{Error, Setting};
+
+use super::*;
+use crate::follow::{Following, Phase, Provenance, SiteStep, Step};
+use crate::site::{Card, Feed, Order, Progress, Reign, Seal};
+use crate::{ApplyOutcome, FEATURE_LEVEL, Founding, LeaseChange, Store};
+
+type Machine = StateMachine<MemStore>;
+
+fn entry_of(machine: &Machine, ahead: u64, content: Content) -> ApplyEntry {
+    ApplyEntry {
+        index: machine.applied().1 + 1 + ahead,
+        term: 1,
+        payload: Payload::Command(LogEntry::new(Origin::default(), content).encode()),
+    }
+}
+
+fn commit(machine: &mut Machine, content: impl Into<Content>) -> ApplyOutcome {
+    machine.apply(&[entry_of(machine, 0, content.into())]).unwrap()
+}
+
+fn state(machine: &Machine) -> Following {
+    Following::clone(&machine.reader().view().following().unwrap_or_default())
+}
+
+fn part(step: Step, sequence: u64) -> Content {
+    Content::StandbyPart(step.parts(sequence, usize::MAX).remove(0))
+}
+
+fn step(machine: &mut Machine, step: SiteStep) -> ApplyOutcome {
+    commit(machine, part(Step::Site(step), state(machine).sequence))
+}
+
+fn order(machine: &mut Machine, order: Order) -> ApplyOutcome {
+    commit(machine, part(Step::Order(order), 0))
+}
+
+fn cluster(uuid: u128, level: u32) -> Machine {
+    let mut machine = open(MemStore::lazy());
+    let election_timeout_ms = 1000;
+    commit(
+        &mut machine,
+        Command::ClusterInit {
+            uuid,
+            election_timeout_ms,
+        },
+    );
+    commit(
+        &mut machine,
+        Command::ClusterSetting(Setting::FeatureLevel(level)),
+    );
+    machine
+}
+
+fn write(machine: &mut Machine, key: &str, bytes: usize) -> ApplyOutcome {
+    let put = kvorum_model::PutRequest {
+        key: key.to_owned().into(),
+        value: vec![7; bytes].into(),
+        ..Default::default()
+    };
+    commit(machine, Command::Put(put))
+}
+
+fn snapshot(source: &Machine) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut keep = |frame: Bytes| {
+        bytes.extend(frame);
+        true
+    };
+    source.reader().view().frames(&mut keep).unwrap();
+    bytes
+}
+
+fn installation() -> SiteStep {
+    let card = Card {
+        id: 1,
+        ..Card::default()
+    };
+    SiteStep::Install(Provenance { card, unix_ms: 1000 })
+}
+
+fn install(standby: &mut Machine, snapshot: Vec<u8>) -> ApplyOutcome {
+    step(standby, SiteStep::Stage(0, snapshot.into()));
+    step(standby, installation())
+}
+
+/// A writer with a key and a lease, and its standby.
+fn pair() -> (Machine, Machine) {
+    let (mut source, mut standby) = (cluster(1, FEATURE_LEVEL), cluster(2, FEATURE_LEVEL));
+    write(&mut source, "first", 1);
+    commit(&mut source, Command::LeaseGrant { id: 5, ttl_s: 60 });
+    order(&mut standby, Order::Attach);
+    order(&mut source, Order::Enrol(standby.reader().view().card()));
+    install(&mut standby, snapshot(&source));
+    (source, standby)
+}
+
+fn next(source: &Machine, standby: &Machine) -> Progress {
+    let wish = standby.reader().view().wish(false).unwrap();
+    source.reader().view().answer(&wish).unwrap().progress
+}
+
+fn copy_page(source: &Machine, standby: &mut Machine) {
+    let Progress::Changes(changes) = next(source, standby) else {
+        panic!("no changes");
+    };
+    step(standby, SiteStep::Copy(changes));
+}
+
+fn copy_of(machine: &Machine) -> Machine {
+    machine.store().flush().unwrap();
+    open(machine.store().crash())
+}
+
+#[test]
+fn pages_end_at_checkpoints_and_give_the_same_history_with_its_times() {
+    let (mut source, mut standby) = pair();
+    commit(&mut source, Content::WallClock { unix_ms: 5000 });
+    commit(&mut standby, Content::WallClock { unix_ms: 9000 });
+    for number in 0..100 {
+        write(&mut source, &format!("key{}", number % 7), 100);
+    }
+    let mut pages = 0;
+    while standby.revision() < source.revision() {
+        copy_page(&source, &mut standby);
+        standby = copy_of(&standby);
+        pages += 1;
+    }
+    assert!(pages > 5, "{pages}");
+    let [ours, theirs] = [&standby, &source].map(|machine| machine.reader().view());
+    assert_eq!(ours.hash_kv(0).unwrap(), theirs.hash_kv(0).unwrap());
+    assert_eq!(crate::inspect::Inspector::new(ours).time_of(50), Some(5000));
+
+    let revision = source.revision();
+    commit(&mut source, Command::Compact(revision));
+    while source.remove_now().unwrap() {}
+    assert_eq!(
+        crate::site::chain::checkpoints(&source.store().view(), 0).count(),
+        0
+    );
+}
+
+#[test]
+fn no_change_of_another_history_is_applied() {
+    let (mut source, mut standby) = pair();
+    let mut old_disk = copy_of(&source);
+    write(&mut source, "key", 1);
+    copy_page(&source, &mut standby);
+    assert_eq!(next(&old_disk, &standby), Progress::None);
+    // Only a value differs, so each later change would fit.
+    write(&mut old_disk, "key", 2);
+    write(&mut old_disk, "later", 1);
+    copy_page(&old_disk, &mut standby);
+    assert_eq!(state(&standby).phase, Phase::Stopped);
+    assert_eq!(standby.revision(), source.revision());
+}
+
+#[test]
+fn compacted_or_huge_revisions_need_a_snapshot_which_keeps_the_cluster() {
+    let (mut source, mut standby) = pair();
+    write(&mut source, "huge", 100_000);
+    assert_eq!(next(&source, &standby), Progress::Gap);
+    install(&mut standby, snapshot(&source));
+    write(&mut source, "key", 1);
+    let revision = source.revision();
+    commit(&mut source, Command::Compact(revision));
+    assert_eq!(next(&source, &standby), Progress::Gap);
+
+    // One member applies all of it as one batch, and another one entry by entry.
+    let mut other = copy_of(&standby);
+    let sequence = state(&standby).sequence;
+    let contents = [
+        Command::Register.into(),
+        part(Step::Site(SiteStep::Stage(0, snapshot(&source).into())), sequence),
+        part(Step::Site(installation()), sequence + 1),
+        Command::Register.into(),
+    ];
+    let entries = (0..)
+        .zip(&contents)
+        .map(|(ahead, content)| entry_of(&other, ahead, content.clone()));
+    let outcome = other.apply(&entries.collect::<Vec<_>>()).unwrap();
+    assert_eq!(
+        outcome.events.last().map(|events| events.revision),
+        Some(revision)
+    );
+    for content in contents {
+        commit(&mut standby, content);
+    }
+    let standby = copy_of(&standby);
+    assert_eq!(
+        (standby.digest(), standby.applied()),
+        (other.digest(), other.applied())
+    );
+    assert_eq!((standby.cluster().uuid, standby.sessions()), (2, 2));
+    let [ours, theirs] = [&standby, &source].map(|machine| machine.reader().view());
+    assert_eq!(ours.hash_kv(0).unwrap(), theirs.hash_kv(0).unwrap());
+    assert_eq!(ours.ttls().unwrap(), [(5, 60)]);
+}
+
+#[test]
+fn snapshot_that_is_cut_or_of_another_store_replaces_nothing() {
+    let (mut source, mut standby) = pair();
+    let mut stranger = cluster(3, FEATURE_LEVEL);
+    order(&mut stranger, Order::Enrol(standby.reader().view().card()));
+    for machine in [&mut source, &mut stranger] {
+        write(machine, "a", 1);
+        write(machine, "b", 1);
+    }
+    let whole = snapshot(&source);
+    for (bytes, why) in [
+        (whole[..whole.len() - 1].to_vec(), "incomplete"),
+        (snapshot(&stranger), "does not go on"),
+    ] {
+        install(&mut standby, bytes);
+        assert!(
+            state(&standby).contact.trouble.contains(why),
+            "{:?}",
+            state(&standby)
+        );
+        assert_eq!(standby.revision(), 2);
+    }
+}
+
+#[test]
+fn only_the_writer_has_leases_writes_and_compactions() {
+    let (mut source, standby) = pair();
+    assert!(standby.leases().is_empty());
+    let seal = Seal {
+        reign: Reign::id_of(1, 0),
+        successor: Reign::id_of(2, 1),
+    };
+    let sealed = order(&mut source, Order::Seal { seal, unix_ms: 0 });
+    assert_eq!(sealed.leases, [LeaseChange::Revoked(5)]);
+    assert_eq!(
+        write(&mut source, "key", 1).replies[0].result,
+        Err(Error::PermissionDenied)
+    );
+    assert_eq!(
+        commit(&mut source, Command::Compact(2)).replies[0].result,
+        Err(Error::PermissionDenied)
+    );
+    let unsealed = order(&mut source, Order::Unseal(seal));
+    assert!(matches!(unsealed.leases[..], [LeaseChange::Granted(lease)] if lease.id == 5));
+}
+
+#[test]
+fn forced_site_jumps_by_the_time_since_its_last_contact_and_only_once() {
+    let (_, mut standby) = pair();
+    let force = Order::Force {
+        attempt: 1,
+        unix_ms: 1000 + 60_000,
+        is_detached: false,
+    };
+    for _ in 0..2 {
+        order(&mut standby, force.clone());
+        assert_eq!(standby.revision(), 2 + 1_060_000_000);
+    }
+    assert_eq!(standby.compacted(), standby.revision());
+    assert_eq!(standby.leases().len(), 1);
+}
+
+#[test]
+fn old_levels_data_and_restores_make_no_site() {
+    let mut old = cluster(1, 6);
+    order(&mut old, Order::Attach);
+    let mut used = cluster(1, FEATURE_LEVEL);
+    commit(&mut used, Command::LeaseGrant { id: 5, ttl_s: 60 });
+    order(&mut used, Order::Attach);
+    let (mut restored, _) = pair();
+    write(&mut restored, "key", 2000);
+    restored.found(&Founding::default()).unwrap();
+    for machine in [old, used, copy_of(&restored)] {
+        let view = machine.reader().view();
+        assert_eq!((view.following(), view.chain().unwrap()), (None, None));
+        assert_eq!(
+            crate::site::chain::checkpoints(&machine.store().view(), 0).count(),
+            0
+        );
+    }
+}

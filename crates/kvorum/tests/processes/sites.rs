@@ -1,0 +1,376 @@
+//! A standby of another kvorum, and the switches between the two. `tools/regions/run` does that at random, over a slow link.
+
+use std::path::Path;
+
+use kvorum_client::proto::v1::{SiteRelation, SiteRole, SiteStatus};
+use kvorum_client::{Error, WatchItem, WatchOptions};
+
+use crate::cluster::{Cluster, Member, PATIENCE, turn};
+use crate::program::{Ran, eventually, try_run};
+
+const NO_WAIT: &str = "--listen-before-founding=0s";
+
+fn scratch() -> tempfile::TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
+}
+
+async fn at(member: &Member, words: &str) -> Ran {
+    let args: Vec<&str> = words.split(' ').chain(["--endpoints", &member.client]).collect();
+    try_run(&args).await
+}
+
+async fn done(member: &Member, words: &str) -> Ran {
+    let ran = at(member, words).await;
+    assert_eq!(ran.code, Some(0), "{words}: {ran:?}");
+    ran
+}
+
+async fn writer(dir: &Path, settings: &[&str]) -> Member {
+    let mut member = Member::new("a", dir, settings);
+    member.start();
+    member.wait_for_status().await;
+    done(&member, "put key 1").await;
+    member
+}
+
+fn new_standby(name: &str, dir: &Path, source: &Member, settings: &[&str]) -> Member {
+    let mut member = Member::new(name, dir, settings);
+    member
+        .settings
+        .extend([format!("--standby-of={}", source.client), NO_WAIT.to_owned()]);
+    member
+}
+
+async fn standby(name: &str, dir: &Path, source: &Member) -> Member {
+    let mut member = new_standby(name, dir, source, &[]);
+    member.start();
+    caught_up(&member, source).await;
+    member
+}
+
+async fn until(member: &Member, what: &str, holds: impl Fn(&SiteStatus) -> bool) -> SiteStatus {
+    eventually(what, PATIENCE, async || {
+        member.client().site_status().await.ok().filter(&holds)
+    })
+    .await
+}
+
+async fn caught_up(standby: &Member, source: &Member) {
+    let revision = source.status().await.unwrap().revision;
+    let is_equal = |site: &SiteStatus| {
+        site.equal_revision == revision && site.trouble.is_empty() && !site.awaits_snapshot
+    };
+    until(standby, "the standby has caught up", is_equal).await;
+}
+
+async fn finds(member: &Member, code: &str) {
+    eventually(code, PATIENCE, async || {
+        let ran = at(member, "doctor").await;
+        (ran.code == Some(1) && ran.stdout.contains(code)).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn planned_switch_keeps_revisions_leases_and_watches_and_goes_back() {
+    let mut home = Cluster::start(3, &["--history=3h"]).await;
+    let lease = home.members[0].client().lease_grant(600, 0).await.unwrap().id;
+    let mut away: Vec<Member> = ["b1", "b2", "b3"]
+        .map(|name| new_standby(name, home.dir.path(), &home.members[0], &[]))
+        .into();
+    let peers: Vec<String> = away
+        .iter()
+        .map(|member| format!("{}={}", member.name, member.peer))
+        .collect();
+    for member in &mut away {
+        member
+            .settings
+            .push(format!("--initial-cluster={}", peers.join(",")));
+        member.start();
+    }
+    caught_up(&away[0], &home.members[0]).await;
+    let mut watcher = home.members[1].client().watch(WatchOptions {
+        key: "key".into(),
+        start_revision: 2,
+        ..WatchOptions::default()
+    });
+    let mut revisions = Vec::new();
+    for (from, to) in [(&home.members[0], &away[1]), (&away[2], &home.members[2])] {
+        revisions.push(
+            from.client()
+                .put("key", "before")
+                .await
+                .unwrap()
+                .header
+                .unwrap()
+                .revision,
+        );
+        at(to, "promote --force --yes")
+            .await
+            .failed(1, &["answers with a leader"]);
+        assert!(done(to, "promote").await.stdout.ends_with("takes the writes.\n"));
+        revisions.push(
+            to.client()
+                .put("key", "after")
+                .await
+                .unwrap()
+                .header
+                .unwrap()
+                .revision,
+        );
+        assert_eq!(done(from, "get key").await.stdout, "after\n");
+        at(from, "put key refused")
+            .await
+            .failed(1, &["writes go to", &to.client]);
+        from.client().lease_keep_alive(lease).await.unwrap_err();
+        assert_eq!(to.client().lease_keep_alive(lease).await.unwrap().ttl, 600);
+        assert!(done(to, "settings").await.stdout.contains("3h"));
+    }
+    at(&away[0], "settings set history 9h")
+        .await
+        .failed(1, &["writes go to"]);
+    done(&away[0], "settings set history 9h --if-writable").await;
+    assert_eq!(revisions, [2, 3, 4, 5]);
+    let mut seen = Vec::new();
+    while seen.len() < revisions.len() {
+        if let WatchItem::Events(events) = watcher.next().await.unwrap() {
+            seen.extend(events.into_iter().map(|event| event.kv.unwrap().mod_revision));
+        }
+    }
+    assert_eq!(seen, revisions);
+
+    // A member that has lost its disk begins no second standby.
+    away[2].kill().await;
+    std::fs::remove_dir_all(&away[2].data_dir).unwrap();
+    away[2].settings.retain(|setting| setting != NO_WAIT);
+    let refused = away[2].refused(&["--listen-before-founding=30s"]).await;
+    refused.failed(1, &["kvorum member replace b3"]);
+    home.check_agreement().await;
+}
+
+#[tokio::test]
+async fn forced_switch_fences_the_old_site_which_lists_its_changes_and_rejoins() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut old = writer(dir.path(), &[]).await;
+    done(&old, "put gone 1").await;
+    let mut new = standby("b", dir.path(), &old).await;
+    new.kill().await;
+    for words in ["put lost 2", "del gone"] {
+        done(&old, words).await;
+    }
+    old.kill().await;
+    // The site keeps the address of its source.
+    new.settings.clear();
+    new.start();
+    new.wait_for_status().await;
+    let mut watcher = new.client().watch(WatchOptions {
+        key: "key".into(),
+        ..WatchOptions::default()
+    });
+    watcher.next().await.unwrap();
+    let asked = at(&new, "promote --force").await;
+    assert!(
+        asked.code == Some(2) && asked.stderr.contains("has all writes before"),
+        "{asked:?}"
+    );
+    done(&new, "promote --force --yes").await;
+    assert!(
+        new.client()
+            .put("key", "2")
+            .await
+            .unwrap()
+            .header
+            .unwrap()
+            .revision
+            > 1_000_000_000
+    );
+    assert!(matches!(watcher.next().await, Err(Error::Compacted { .. })));
+    finds(&new, "old-site-unfenced").await;
+
+    old.start();
+    until(&old, "the old site is fenced", |site| {
+        site.role() == SiteRole::Fenced
+    })
+    .await;
+    at(&old, "put key 3").await.failed(1, &["fenced", &new.client]);
+    at(&old, "get key").await.failed(1, &["fenced"]);
+    finds(&old, "site-fenced").await;
+    let file = dir.path().join("lost");
+    let listed = done(&old, &format!("standby changes --export {}", file.display())).await;
+    assert_eq!(listed.stdout, "4\tPUT\tlost\n5\tDELETE\tgone\n");
+    done(&new, &format!("import {}", file.display())).await;
+    done(&old, "standby rejoin --yes").await;
+    caught_up(&old, &new).await;
+    old.kill().await;
+    old.start();
+    caught_up(&old, &new).await;
+    assert_eq!(old.local_records("").await, new.local_records("").await);
+    done(&old, "promote").await;
+    assert_eq!(done(&old, "get lost").await.stdout, "2\n");
+}
+
+#[tokio::test]
+async fn rivals_go_on_until_one_yields_and_a_drill_fences_nobody() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut source = writer(dir.path(), &[]).await;
+    let (one, other, drill) = tokio::join!(
+        standby("b", dir.path(), &source),
+        standby("c", dir.path(), &source),
+        standby("d", dir.path(), &source)
+    );
+    new_standby("e", dir.path(), &one, &[])
+        .refused(&[])
+        .await
+        .failed(1, &["takes no writes", &source.client]);
+    let itself = Member::new("f", dir.path(), &[]);
+    itself
+        .refused(&["--standby-of", &itself.client])
+        .await
+        .failed(2, &["names this member itself"]);
+    done(&drill, "promote --detach --yes").await;
+    for member in [&drill, &source] {
+        done(member, "put key 2").await;
+    }
+    tokio::join!(caught_up(&one, &source), caught_up(&other, &source));
+    source.kill().await;
+    done(&one, "promote --force --yes").await;
+    let warning = done(&other, "promote --force --yes").await.stderr;
+    assert!(
+        warning.contains("ALREADY") && warning.contains(&one.client),
+        "{warning}"
+    );
+    for member in [&one, &other] {
+        finds(member, "rival-site").await;
+        done(member, "put key 3").await;
+    }
+    done(&other, "standby yield --yes").await;
+    assert!(
+        done(&other, "standby changes")
+            .await
+            .stdout
+            .ends_with("PUT\tkey\n")
+    );
+    let has_no_rival = |site: &SiteStatus| {
+        site.others
+            .iter()
+            .all(|other| other.relation() != SiteRelation::Rival)
+    };
+    until(&one, "the rival is gone", has_no_rival).await;
+    at(&one, "standby yield --yes").await.failed(1, &["no rival"]);
+    done(&drill, "put key 4").await;
+}
+
+#[tokio::test]
+async fn standby_takes_a_new_snapshot_after_a_long_outage_and_its_backup_restores() {
+    let (_turn, dir) = (turn().await, scratch());
+    let source = writer(dir.path(), &[]).await;
+    let location = dir.path().join("backup");
+    std::fs::create_dir(&location).unwrap();
+    let mut copy = new_standby(
+        "b",
+        dir.path(),
+        &source,
+        &[&format!("--backup-to={}", location.display())],
+    );
+    copy.start();
+    caught_up(&copy, &source).await;
+    copy.terminate();
+    copy.ended(PATIENCE).await;
+    for words in ["del key", "put other 1", "compact 4"] {
+        done(&source, words).await;
+    }
+    copy.start();
+    caught_up(&copy, &source).await;
+    done(&source, "put last 1").await;
+    caught_up(&copy, &source).await;
+    copy.terminate();
+    copy.ended(PATIENCE).await;
+
+    let mut restored = Member::new("c", dir.path(), &[]);
+    let paths = [&location, &restored.data_dir].map(|path| path.to_str().unwrap());
+    let cluster = format!("--initial-cluster=c={}", restored.peer);
+    crate::program::run(&[
+        "restore",
+        paths[0],
+        "--data-dir",
+        paths[1],
+        "--name=c",
+        &cluster,
+        "--keep-revisions",
+    ])
+    .await;
+    restored.start();
+    restored.wait_for_status().await;
+    assert_eq!(restored.local_records("").await, source.local_records("").await);
+    done(&restored, "put key 2").await;
+}
+
+#[tokio::test]
+async fn standby_keeps_its_data_when_its_source_is_replaced() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut source = writer(dir.path(), &[]).await;
+    let copy = standby("b", dir.path(), &source).await;
+    source.kill().await;
+    source.data_dir = dir.path().join("empty");
+    source.start();
+    source.wait_for_status().await;
+    until(&copy, "the standby notices", |site| {
+        site.trouble.contains("another store")
+    })
+    .await;
+    at(&copy, "standby rejoin --yes")
+        .await
+        .failed(1, &["never go back"]);
+    for words in ["put new 1", "put new 2"] {
+        done(&source, words).await;
+    }
+    assert_eq!(done(&copy, "get key --serializable").await.stdout, "1\n");
+    done(&copy, "standby rejoin --yes").await;
+    caught_up(&copy, &source).await;
+    assert_eq!(copy.local_records("").await, source.local_records("").await);
+}
+
+#[tokio::test]
+async fn copying_and_fencing_are_two_rights() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut source = writer(dir.path(), &["--bcrypt-cost=4"]).await;
+    for words in [
+        "user add root:secret",
+        "user grant-role root root",
+        "user add site:secret",
+        "role add kvorum:copy",
+        "role add kvorum:fence",
+        "auth enable",
+    ] {
+        done(&source, words).await;
+    }
+    let root = |words: &str| format!("{words} --user root:secret");
+    let mut copy = new_standby("b", dir.path(), &source, &["--standby-user=site:secret"]);
+    copy.refused(&[])
+        .await
+        .failed(1, &["grant it the role kvorum:copy"]);
+    done(&source, &root("user grant-role site kvorum:copy")).await;
+    copy.start();
+    let promotion = async |member: &Member, words: &str| {
+        eventually(words, PATIENCE, async || {
+            let ran = at(member, &root("promote")).await;
+            (ran.stderr.contains(words) || ran.stdout.contains(words)).then_some(())
+        })
+        .await;
+    };
+    promotion(&copy, "grant it the role kvorum:fence").await;
+    assert_ne!(at(&copy, "get key").await.code, Some(0));
+    done(&source, &root("user grant-role site kvorum:fence")).await;
+    promotion(&copy, "could not become the standby").await;
+    done(&source, &root("put key 2")).await;
+
+    source.kill().await;
+    source.settings.extend([
+        format!("--standby-of={}", copy.client),
+        "--standby-user=site:secret".to_owned(),
+    ]);
+    source.start();
+    promotion(&copy, "takes the writes").await;
+    done(&copy, &root("put key 3")).await;
+    assert_eq!(done(&source, &root("get key")).await.stdout, "3\n");
+}
