@@ -8,32 +8,17 @@ import contextlib
 import http.client
 import json
 import random
-import subprocess
 import time
 from dataclasses import dataclass
 from typing import Any
 
 from common import Cluster, Etcd, EtcdRef, Kvorum, fail
+from namespaces import prepare_namespaces, run
 
-# All processes and links end with the command.
-ISOLATED = [
-    "setpriv",
-    "--pdeathsig=KILL",
-    "unshare",
-    "--map-root-user",
-    "--net",
-    "--pid",
-    "--mount-proc",
-    "--kill-child",
-]
 # Reserved for documentation (RFC 5737).
 CLIENT_NET = "192.0.2"
 PEER_NET = "198.51.100"
 PATIENCE = 90.0
-
-
-def run(command: str) -> str:
-    return subprocess.run(command.split(), check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
 @dataclass
@@ -46,9 +31,7 @@ class Status:
 
 class Hosts(Cluster):
     def prepare(self) -> None:
-        # `ip netns` keeps its names there.
-        run("mount --no-mtab -t tmpfs none /run")
-        run("ip link set lo up")
+        prepare_namespaces()
         super().prepare()
         for bridge in ("clients", "peers"):
             run(f"ip link add {bridge} up type bridge")

@@ -19,15 +19,15 @@ class NotYet(Exception):
     """A request or a condition failed, and may succeed later."""
 
 
-def eventually(expectation: str, attempt: Callable[[], T], pause_s: float = 0.05) -> T:
+def eventually(expectation: str, attempt: Callable[[], T], pause_s: float = 0.05, patience_s: float = PATIENCE_S) -> T:
     """Repeats `attempt` while it raises `NotYet`. The pauses grow, because polling takes time from the members."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + patience_s
     while True:
         try:
             return attempt()
         except NotYet as reason:
             if time.monotonic() > deadline:
-                raise Violation(f"expected within {PATIENCE_S:.0f} s that {expectation}, but: {reason}") from None
+                raise Violation(f"expected within {patience_s:.0f} s that {expectation}, but: {reason}") from None
         time.sleep(pause_s)
         pause_s = min(pause_s * 1.25, 1.0)
 
