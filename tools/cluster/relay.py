@@ -6,6 +6,7 @@ import socket
 import threading
 from collections.abc import Callable
 from enum import Enum
+from functools import partial
 
 CHUNK_BYTES = 256 << 10
 # With CHUNK_BYTES, this limits what is under way in one direction of a connection.
@@ -37,7 +38,7 @@ class Link:
     def relay(self, target: Callable[[], str], port: int = 0) -> str:
         """Returns a new HOST:PORT. Each connection to it leads to the HOST:PORT that `target` names at that time."""
         listener = socket.create_server((self._host, port))
-        server = asyncio.start_server(lambda *near: self._serve(target(), *near), sock=listener, limit=CHUNK_BYTES)
+        server = asyncio.start_server(partial(self._serve, target), sock=listener, limit=CHUNK_BYTES)
         asyncio.run_coroutine_threadsafe(server, self._loop).result()
         return f"{self._host}:{listener.getsockname()[1]}"
 
@@ -59,13 +60,15 @@ class Link:
             for connection in self._connections:
                 connection.transport.abort()
 
-    async def _serve(self, target: str, near_reader: asyncio.StreamReader, near: asyncio.StreamWriter) -> None:
+    async def _serve(
+        self, target: Callable[[], str], near_reader: asyncio.StreamReader, near: asyncio.StreamWriter
+    ) -> None:
         ends = [near]
         self._connections.add(near)
         try:
             if self._cut is Cut.RESET:
                 return
-            host, _, port = target.rpartition(":")
+            host, _, port = target().rpartition(":")
             far_reader, far = await asyncio.open_connection(host, int(port), limit=CHUNK_BYTES)
             ends.append(far)
             self._connections.add(far)

@@ -5,7 +5,7 @@ import time
 from functools import partial
 
 import rules
-from clients import Client, Keeper, Locker, Roamer, Writer
+from actors import Client, Keeper, Locker, Roamer, Writer
 from connection import ALL_KEYS, Json, Refused, encode
 from ledger import LEASED, Change, Ledger, State, Write, era, state_of
 from sites import Site

@@ -16,10 +16,10 @@ def check_one_store(writes: list[Write]) -> None:
         if one.change.revision == other.change.revision:
             raise Violation(f"two writes have the same revision: {one} and {other}")
     by_time = sorted(writes, key=lambda write: write.acknowledged)
-    highest = list(itertools.accumulate(by_time, lambda *two: max(two, key=lambda write: write.change.revision)))
+    highest = list(itertools.accumulate((write.change.revision for write in by_time), max))
     for write in writes:
         earlier = bisect.bisect_left(by_time, write.sent, key=lambda write: write.acknowledged)
-        if earlier and highest[earlier - 1].change.revision > write.change.revision:
+        if earlier and highest[earlier - 1] > write.change.revision:
             raise Violation(f"the revision falls from {highest[earlier - 1]} to {write}")
 
 

@@ -2,16 +2,34 @@
 
 import json
 import time
+from contextlib import suppress
 
 from audit import Audit
 from ledger import era
-from sites import finish, role_of
-from waiting import Violation
+from sites import ROUND_TRIP_S, finish, role_of
+from waiting import NotYet, Violation, within
 from world import World
 
 # About the time of a planned switch, so that faults meet each of its stages.
 SWITCH_S = 0.6
+SEAL_S = 3.0
 OUTAGE_S = 2.5
+
+
+def reach_any_stage(world: World) -> None:
+    """Chooses a moment of a planned switch. The seal is brief, so on a busy machine chance alone would miss it."""
+
+    def has_stopped_writes() -> bool:
+        with suppress(NotYet):
+            return role_of(world.writer.call(0, "kvorum/site", {})) != "writer"
+        return False
+
+    if world.chance(0.4):
+        world.linger(SWITCH_S)
+    elif within(SEAL_S, has_stopped_writes, 0.01):
+        world.note("  the source has stopped its writes")
+        world.counts["faults after the seal"] += 1
+        world.linger(2 * ROUND_TRIP_S)
 
 
 def planned(world: World, audit: Audit) -> None:
@@ -24,7 +42,10 @@ def planned(world: World, audit: Audit) -> None:
             world.mend()
     world.note("  kvorum promote")
     command = target.begin("promote")
-    for _ in range(world.random.choice([0, 1, 1, 1, 1, 2, 2])):
+    if world.chance(0.9):
+        reach_any_stage(world)
+        world.disturb()
+    if world.chance(0.3):
         world.linger(SWITCH_S)
         world.disturb()
     if world.chance(0.1):
@@ -43,10 +64,10 @@ def planned(world: World, audit: Audit) -> None:
 
 def lose_writer(world: World) -> None:
     """A site that is cut off goes on writing."""
-    if world.chance(0.2):
+    if world.chance(0.25):
         world.note("  kvorum promote")
         command = world.standby.begin("promote")
-        world.linger(SWITCH_S)
+        reach_any_stage(world)
         world.cut()
         command.kill()
         finish(command)

@@ -3,7 +3,7 @@
 import time
 from dataclasses import dataclass, field
 
-from clients import Client
+from actors import Client
 from connection import ALL_KEYS, Json
 from ledger import Change, Ledger, State, apply, era, record, state_of
 from sites import Site

@@ -1,0 +1,226 @@
+"""A real API server of Kubernetes goes through both kinds of switch. It reaches the writer through a relay."""
+
+import http.client
+import itertools
+import json
+import sys
+import threading
+import time
+from contextlib import suppress
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.path += [str(ROOT), str(ROOT / "deploy/helm/test")]
+
+from connection import Json, decode, encode
+from relay import Cut, Link
+from waiting import NotYet, Violation, eventually
+from world import World
+
+from deploy.helm.test.control_plane import Api, ApiError
+
+OBJECTS = "/api/v1/namespaces/default/configmaps"
+KEYS = "/registry/configmaps/default/"
+STORE_PORT = 2379
+START_S = 600
+PAUSE_S = 0.05
+FAILURES = (ApiError, OSError, http.client.HTTPException)
+
+# The resource version of each object, by name.
+Versions = dict[str, int]
+
+
+class ApiServer(Api):
+    def _start(self, *command: str) -> None:
+        """The relay takes the place of the store."""
+        if command[0] == "kube-apiserver":
+            super()._start(*command)
+
+    def ask(self, method: str, path: str, body: Json | None = None) -> Json:
+        try:
+            return self.call(method, path, body)
+        except FAILURES as error:
+            raise NotYet(str(error)) from None
+
+
+def version(item: Json) -> int:
+    return int(item["metadata"]["resourceVersion"])
+
+
+def versions(listed: Json) -> Versions:
+    return {item["metadata"]["name"]: version(item) for item in listed["items"]}
+
+
+class Informer:
+    """Mirrors the objects as a controller does. It lists again only when the API server ends a watch with an error."""
+
+    def __init__(self, api: ApiServer) -> None:
+        self._api = api
+        self.objects: Versions = {}
+        self.lists = 0
+        self.repeated: list[Json] = []
+        self._version = 0
+        threading.Thread(target=self._run, daemon=True).start()
+
+    def _run(self) -> None:
+        while True:
+            with suppress(*FAILURES):
+                self._follow()
+            time.sleep(PAUSE_S)
+
+    def _follow(self) -> None:
+        if not self._version:
+            listed = self._api.call("GET", OBJECTS)
+            self.objects, self._version = versions(listed), version(listed)
+            self.lists += 1
+        with self._api.open("GET", f"{OBJECTS}?watch=true&resourceVersion={self._version}") as response:
+            if response.status != 200:
+                raise ApiError(response.status, "the watch is refused")
+            for line in response:
+                event = json.loads(line)
+                if event["type"] == "ERROR":
+                    self._version = 0
+                    return
+                if version(event["object"]) <= self._version:
+                    self.repeated.append(event)
+                self._version = version(event["object"])
+                name = event["object"]["metadata"]["name"]
+                others = {other: found for other, found in self.objects.items() if other != name}
+                self.objects = others if event["type"] == "DELETED" else others | {name: self._version}
+
+
+class Creator:
+    """Creates objects all the time, except while a caller holds `pause`."""
+
+    def __init__(self, api: ApiServer) -> None:
+        self._api = api
+        self.pause = threading.Lock()
+        self.created: Versions = {}
+        self.acknowledged: dict[str, float] = {}
+        threading.Thread(target=self._run, daemon=True).start()
+
+    def _run(self) -> None:
+        for number in itertools.count():
+            with self.pause, suppress(*FAILURES):
+                name = f"object-{number}"
+                self.created[name] = version(self._api.call("POST", OBJECTS, {"metadata": {"name": name}}))
+                self.acknowledged[name] = time.time()
+            time.sleep(PAUSE_S)
+
+    def wait_for_more(self) -> None:
+        goal = len(self.created) + 20
+
+        def has_more() -> None:
+            if len(self.created) < goal:
+                raise NotYet(f"{goal - len(self.created)} are missing")
+
+        eventually("the API server creates objects", has_more)
+
+
+class Trial:
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self._target = world.writer
+        self._relay = Link("127.0.0.1", 0.0)
+        self._relay.relay(lambda: self._target.client(0), STORE_PORT)
+        self.api = ApiServer(world.root / "kubernetes")
+        namespace = "/api/v1/namespaces/default"
+        eventually("the API server starts", lambda: self.api.ask("GET", namespace), patience_s=START_S)
+        self.informer = Informer(self.api)
+        self.creator = Creator(self.api)
+        # The objects that the test has deleted, or that a forced switch has lost.
+        self._gone: set[str] = set()
+
+    def repoint(self) -> None:
+        self._target = self.world.writer
+        self._relay.cut(Cut.RESET)
+        self._relay.mend()
+
+    def _stored(self) -> Versions:
+        request = {"key": encode(KEYS), "range_end": encode(KEYS + "~"), "keys_only": True}
+        rows = self.world.writer.call(0, "kv/range", request).get("kvs", [])
+        return {decode(row["key"]).removeprefix(KEYS): int(row["mod_revision"]) for row in rows}
+
+    def check(self) -> None:
+        """The store has what was acknowledged, and each kind of list and the informer agree with the store."""
+        self.world.wait_for_roles()
+        self.creator.wait_for_more()
+        with self.creator.pause:
+            stored = eventually("the writer serves", self._stored)
+            for name, created in self.creator.created.items():
+                if stored.get(name) != (None if name in self._gone else created):
+                    raise Violation(f"{name} was created at {created}, and the store has {stored.get(name)}")
+            order = list(self.creator.created.values())
+            if order != sorted(set(order)):
+                raise Violation(f"the resource versions do not grow: {order}")
+            listed = versions(eventually("the API server lists", lambda: self.api.ask("GET", OBJECTS)))
+            if listed != stored:
+                raise Violation(f"a consistent list differs from the store in {listed.items() ^ stored.items()}")
+
+            def caches_agree() -> None:
+                cached = versions(self.api.ask("GET", f"{OBJECTS}?resourceVersion=0"))
+                for name, found in (("the watch cache", cached), ("the informer", self.informer.objects)):
+                    if found != stored:
+                        raise NotYet(f"{name} differs in {found.items() ^ stored.items()}")
+
+            eventually("the caches agree with the store", caches_agree)
+        if self.informer.repeated:
+            raise Violation(f"a watch goes back: {self.informer.repeated[0]}")
+
+    def planned(self) -> None:
+        lists = self.informer.lists
+        self.world.standby.insist("promote")
+        self.world.swap_roles()
+        self.repoint()
+        self.check()
+        if self.informer.lists != lists:
+            raise Violation("a planned switch makes the informer list again")
+
+    def forced(self) -> None:
+        """The API server goes on with the old site for a while, so its cache has changes that the new one lacks."""
+        world, old, lists = self.world, self.world.writer, self.informer.lists
+        world.link.cut(Cut.SILENT)
+        revived = next(name for name in list(self.creator.created) if name not in self._gone)
+        self.api.call("DELETE", f"{OBJECTS}/{revived}")
+        self.creator.wait_for_more()
+        outcome = world.standby.insist("promote", "--force", "--yes", "--output=json")
+        complete_at = json.loads(outcome.stdout)["complete_ms"] / 1000
+        world.swap_roles()
+        with self.creator.pause:
+            lost = self.creator.created.keys() - eventually("the writer serves", self._stored).keys() - self._gone
+            self.repoint()
+        if early := [name for name in lost if self.creator.acknowledged[name] < complete_at]:
+            raise Violation(f"the new writer claims all writes before {complete_at}, and lacks {early}")
+        self._gone |= lost
+        world.link.mend()
+        old.wait_for_role("fenced")
+        rows = map(json.loads, old.insist("standby", "changes", "--output=json").stdout.splitlines())
+        changes = {row["key"].removeprefix(KEYS): row["deleted"] for row in rows if row["key"].startswith(KEYS)}
+        if changes != dict.fromkeys(lost, False) | {revived: True}:
+            raise Violation(f"{sorted(lost)} and the deletion of {revived} are lost, and the site lists {changes}")
+        old.insist("standby", "rejoin", "--yes")
+        self.check()
+        if self.informer.lists == lists:
+            raise Violation("after a forced switch, the informer has not listed again")
+        self._check_update(revived)
+        world.counts["objects lost by force"] += len(lost)
+
+    def _check_update(self, name: str) -> None:
+        """An object from before the switch takes an update at its resource version, and only one."""
+        item = self.api.call("GET", f"{OBJECTS}/{name}")
+        self.api.call("PUT", f"{OBJECTS}/{name}", item | {"data": {"update": "first"}})
+        if self.api.try_call("PUT", f"{OBJECTS}/{name}", item | {"data": {"update": "second"}}):
+            raise Violation(f"{name} takes an update at an old resource version")
+        self.api.call("DELETE", f"{OBJECTS}/{name}")
+        self._gone.add(name)
+
+
+def play(world: World, planned_count: int, forced_count: int) -> None:
+    trial = Trial(world)
+    trial.check()
+    for number, switch in enumerate([trial.planned] * planned_count + [trial.forced] * forced_count, 1):
+        world.note(f"switch {number}: {switch.__name__}, to {world.standby.name}")
+        switch()
+        world.counts[f"{switch.__name__} switches"] += 1
+    trial.check()
+    world.counts.update({"objects": len(trial.creator.created), "lists of the informer": trial.informer.lists})
