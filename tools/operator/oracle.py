@@ -1,7 +1,7 @@
 """The account of acknowledged writes, and the judgement of answers and files.
 
 A write is *owed* while the cluster must serve it, and *kept* while some disk must have it. Each acknowledged write begins
-as both. Only the test's own acts end that: `go_back_to` for the first, and `release` for the second.
+as both. Only the test's own acts end that: `go_back_to` for the first, and `release` or `give_up` for the second.
 """
 
 import os
@@ -73,6 +73,11 @@ class Oracle:
         last_copies -= absent(last_copies, doomed)
         with self._lock:
             self.kept -= last_copies
+
+    def give_up(self, exported: frozenset[Write]) -> None:
+        """The operator has exported these writes, and lets kvorum replace the store that has them."""
+        with self._lock:
+            self.kept -= exported
 
     def check_files(self, writes: AbstractSet[Write]) -> None:
         def search() -> None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 import membership
 import moving
 import recovery
+import regions
 import volumes
 from checks import check, check_logs
 from cluster import Kind
@@ -38,13 +39,26 @@ def table(world: World) -> list[Step]:
     ]
     if not has_majority:
         return recoveries
-    return [
-        *recoveries,
+    # These keep the history and the addresses, so a standby can go on.
+    routine = [
         Step(membership.stop, 5, bool(cluster.started)),
         Step(membership.kill, 5, bool(cluster.started)),
         Step(membership.start, 20, cluster.voting != cluster.intact),
         Step(membership.restart_all, 5),
         Step(membership.replace, 3 if cluster.intact == cluster.members else 12, size >= 3),
+    ]
+    if standby := world.other_site:
+        return [
+            *routine,
+            Step(regions.switch_sites, 15),
+            Step(regions.force_switch, 10),
+            Step(regions.restart_standby, 5),
+            Step(regions.lose_disk_of_standby, 8, not standby.kind.has_etcd_flags),
+            Step(regions.delete_standby, 12),
+        ]
+    return [
+        *recoveries,
+        *routine,
         Step(membership.change_address, 8 if is_etcd else 3),
         Step(membership.start_former_member, 2, is_kvorum and bool(membership.former_members(world))),
         Step(membership.switch_to_discover, 1, kind is Kind.LISTED),
@@ -67,6 +81,7 @@ def table(world: World) -> list[Step]:
         Step(moving.unswap_without_etcd_files, 2, kind is Kind.ETCD_FLAGS),
         Step(moving.start_etcd_by_mistake, 3, kind is Kind.ETCD_FLAGS),
         Step(moving.go_back_to_etcd, 3 if kind is Kind.ETCD_FLAGS else 0.5, is_kvorum),
+        Step(regions.begin_standby, 3, is_kvorum and not world.is_0_3),
     ]
 
 
@@ -89,6 +104,7 @@ def play(world: World, steps: int, favored: str | None) -> None:
         append(journal, f"step {number}: {step.act.__name__}")
         step.act(world)
         check(world)
+        regions.check_standby(world)
         check_logs(world)
         assert world.writer.is_alive()
     append(journal, "at the end, all members serve after a restart")

@@ -62,6 +62,8 @@ class World:
         self.cluster = self.new_cluster(kind, machines, machines[: self.random.choice([1, 3])])
         # Machines outside the cluster that clients also try.
         self.standby: list[Machine] = []
+        # A standby of kvorum. All of its members run between two steps.
+        self.other_site: Cluster | None = None
         self.writer = Writer(self.oracle, self._client_ports)
 
     def _client_ports(self) -> list[int]:
