@@ -1,6 +1,7 @@
 """Planned and forced switches, with faults at random moments."""
 
 import json
+import subprocess
 import time
 from contextlib import suppress
 
@@ -12,11 +13,11 @@ from world import World
 
 # About the time of a planned switch, so that faults meet each of its stages.
 SWITCH_S = 0.6
-SEAL_S = 3.0
+SEAL_S = 20.0
 OUTAGE_S = 2.5
 
 
-def reach_any_stage(world: World) -> None:
+def reach_any_stage(world: World, command: subprocess.Popen[str]) -> None:
     """Chooses a moment of a planned switch. The seal is brief, so on a busy machine chance alone would miss it."""
 
     def has_stopped_writes() -> bool:
@@ -26,7 +27,9 @@ def reach_any_stage(world: World) -> None:
 
     if world.chance(0.4):
         world.linger(SWITCH_S)
-    elif within(SEAL_S, has_stopped_writes, 0.01):
+    elif (
+        within(SEAL_S, lambda: command.poll() is not None or has_stopped_writes(), 0.02) and command.returncode is None
+    ):
         world.note("  the source has stopped its writes")
         world.counts["faults after the seal"] += 1
         world.linger(2 * ROUND_TRIP_S)
@@ -43,7 +46,7 @@ def planned(world: World, audit: Audit) -> None:
     world.note("  kvorum promote")
     command = target.begin("promote")
     if world.chance(0.9):
-        reach_any_stage(world)
+        reach_any_stage(world, command)
         world.disturb()
     if world.chance(0.3):
         world.linger(SWITCH_S)
@@ -67,7 +70,7 @@ def lose_writer(world: World) -> None:
     if world.chance(0.25):
         world.note("  kvorum promote")
         command = world.standby.begin("promote")
-        reach_any_stage(world)
+        reach_any_stage(world, command)
         world.cut()
         command.kill()
         finish(command)
@@ -92,7 +95,7 @@ def forced(world: World, audit: Audit) -> None:
     world.note("  kvorum promote --force")
     outcome = new.insist("promote", "--force", "--yes", "--output=json")
     complete_at = json.loads(outcome.stdout)["complete_ms"] / 1000
-    world.note(f"  {outcome.stderr.splitlines()[0]}")
+    world.note(f"  {outcome.stderr}")
     world.swap_roles()
     is_forced = era(audit.wait_for_write(new).change.revision) > old_era
     if not is_forced and "nothing to do" not in outcome.stderr:
