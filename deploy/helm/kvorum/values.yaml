@@ -85,6 +85,22 @@ initialSnapshot:
   # Added to the revision; drops the history. Set 1000000000 if clients have seen later revisions than the snapshot.
   revisionBump: 0
 
+# The other site of a pair in two regions. A new release with these values becomes its standby. Only then give them to
+# the first release too, so that `kvorum promote` can switch. A switch changes no value. See the README.
+standby:
+  # Client URLs of the other site, such as [https://kvorum.west.example:2379].
+  of: []
+  # A user with the role kvorum:fence, and {name: SECRET, key: KEY} with its password.
+  user: ""
+  passwordSecret: {}
+  # A Secret with the ca.crt that verifies the other site.
+  caSecret: ""
+  # A Secret with tls.crt and tls.key, if the other site demands a client certificate.
+  certSecret: ""
+  # Added to `egress` of the network policy.
+  egress:
+    - ports: [{port: 2379}]
+
 # A Secret has tls.crt, tls.key and ca.crt. Its certificate must be valid for servers and clients, and for the name
 # *.FULLNAME-headless.NAMESPACE.svc.CLUSTERDOMAIN, so that it fits any number of members. Renewals need no restart.
 tls:
@@ -134,6 +150,8 @@ service:
   annotations: {}
   # The networks that a LoadBalancer admits. Default: all. networkPolicy.clients must admit them too.
   loadBalancerSourceRanges: []
+  # URLs at which other sites and their clients reach this one. Members advertise them beside their own.
+  externalUrls: []
 
 # The console, at HOST/console/. The Ingress leads to the whole HTTP API, so turn auth on. Add the controller to
 # networkPolicy.clients. With tls.client, the controller needs its own annotation for a backend with TLS.
@@ -145,7 +163,7 @@ ingress:
   # A Secret with the certificate for the host.
   tlsSecret: ""
 
-# Only members reach the peer port, and members reach only each other, DNS and the backup.
+# Only members reach the peer port, and members reach only each other, DNS, the backup and the other site.
 networkPolicy:
   enabled: true
   # Sources, as in `from` of a NetworkPolicy. An empty list admits all. Default: the pods of this namespace.

@@ -15,6 +15,7 @@ import lives
 import rendering
 import settings
 import shared_settings
+import sites
 import syncs
 import upgrades
 from common import crashes, expect, run
@@ -25,7 +26,14 @@ from release import Release
 
 SCENARIOS: dict[str, Callable[[Release], None]] = {
     scenario.__name__.replace("_", "-"): scenario
-    for scenario in (*lives.SCENARIOS, *accidents.SCENARIOS, *syncs.SCENARIOS, *shared_settings.SCENARIOS, kubeadm)
+    for scenario in (
+        *lives.SCENARIOS,
+        *accidents.SCENARIOS,
+        *syncs.SCENARIOS,
+        *shared_settings.SCENARIOS,
+        *sites.SCENARIOS,
+        kubeadm,
+    )
 }
 # Tests in which no pod runs.
 CHECKS: dict[str, Callable[[Api], None]] = {

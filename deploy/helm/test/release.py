@@ -46,10 +46,10 @@ class Release:
     def helm(self, *arguments: str | Path, values: Json | None = None) -> subprocess.CompletedProcess[str]:
         return helm(self.api, "--namespace", self.namespace, *arguments, values=values)
 
-    def install(self, values: Json | None = None, wait: bool = True, chart: Path = CHART) -> str:
+    def install(self, values: Json | None = None, wait: bool = True, chart: Path = CHART, hooks: bool = True) -> str:
         """Returns the notes."""
-        waiting = ["--wait", "--timeout=2m"] if wait else []
-        return output(self.helm("install", NAME, chart, *waiting, values=values))
+        options = (["--wait", "--timeout=2m"] if wait else []) + ([] if hooks else ["--no-hooks"])
+        return output(self.helm("install", NAME, chart, *options, values=values))
 
     def upgrade(self, values: Json, wait: bool = True) -> str:
         waiting = ["--wait"] if wait else []

@@ -18,6 +18,8 @@ PEER = {"tls": {"peer": ISSUER}}
 ROOT_USER = ON | {"rootPasswordSecret": {"name": "root", "key": "password"}}
 INGRESS = ON | {"host": "kv.example"}
 RANGES = {"loadBalancerSourceRanges": ["192.0.2.0/24"]}
+OTHER_SITE = {"of": ["https://west.example:2379"]}
+SITE_USER = {"user": "site", "passwordSecret": {"name": "site", "key": "password"}}
 CORS = "--cors=https://other.example,https://kv.example"
 
 # By the name of the release.
@@ -63,6 +65,12 @@ ACCEPTED: dict[str, Json] = {
             "s3": {"existingSecret": "s3", "serviceAccountName": "default"},
         },
         "initialBackup": {"from": "s3://backups/old", "at": 3_000_000_000},
+    },
+    "standby": {
+        "replicas": 1,
+        "standby": OTHER_SITE | SITE_USER | {"caSecret": "west", "certSecret": "site"},
+        "service": {"externalUrls": ["https://east.example:2379"]},
+        "auth": ROOT_USER,
     },
     "exposed": {
         "replicas": 4,
@@ -110,6 +118,10 @@ REFUSED: list[tuple[Json, str]] = [
     ({"podCount": 2}, "cannot run 3 members in 2 pods"),
     ({"clusterSize": 5}, "cannot run 5 members in 3 pods"),
     ({"ingress": ON}, "set ingress.host"),
+    ({"standby": {"of": ["west.example"]}}, "standby"),
+    ({"standby": SITE_USER}, "set standby.of"),
+    ({"standby": OTHER_SITE | {"user": "site"}}, "need each other"),
+    ({"standby": OTHER_SITE | SITE_USER}, "its Jobs must log in"),
 ]
 
 # Values, and a part of each warning.
@@ -123,6 +135,7 @@ WARNED: list[tuple[Json, list[str]]] = [
     (SYNCED | {"service": BALANCER | {"loadBalancerSourceRanges": ["0.0.0.0/0"]}}, ["LoadBalancer is open"]),
     (SYNCED | {"service": BALANCER, "auth": ROOT_USER}, ["LoadBalancer has no TLS"]),
     (SYNCED | {"service": BALANCER | RANGES}, []),
+    (SYNCED | {"standby": OTHER_SITE}, ["neither copy nor fence"]),
     (SYNCED | {"ingress": INGRESS}, ["Ingress is open", "Add the ingress controller"]),
 ]
 

@@ -73,6 +73,7 @@ spec:
         {{- end }}
         {{- end }}
         {{- include "kvorum.backupArgs" . | indent 8 }}
+        {{- include "kvorum.standbyArgs" . | indent 8 }}
         {{- include "kvorum.settingsArgs" . | indent 8 }}
       {{- with .Values.backup.s3.existingSecret }}
       envFrom:
@@ -90,6 +91,7 @@ spec:
           value: {{ include "kvorum.scheme" . }}://$(POD_NAME).{{ $domain }}:2379
         {{- include "kvorum.clientTlsEnv" . | indent 8 }}
         {{- include "kvorum.backupEnv" . | indent 8 }}
+        {{- include "kvorum.standbyEnv" . | indent 8 }}
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -97,7 +99,7 @@ spec:
         - {name: client, containerPort: 2379}
         - {name: peer, containerPort: 2380}
         - {name: metrics, containerPort: 2381}
-      # A start replays at most the log since the last flush.
+      # A start replays at most the log since the last flush. A new standby is alive during its first copy.
       startupProbe:
         httpGet: {path: /livez, port: metrics}
         periodSeconds: 1
@@ -128,6 +130,7 @@ spec:
         - {name: initial-snapshot, mountPath: /snapshot}
         {{- end }}
         {{- include "kvorum.backupMounts" . | indent 8 }}
+        {{- include "kvorum.standbyMounts" . | indent 8 }}
         # Snapshots in etcd's format and `backup verify` need temporary space.
         - {name: tmp, mountPath: /tmp}
         {{- with .Values.extraVolumeMounts }}
@@ -140,6 +143,7 @@ spec:
       secret: {secretName: {{ include "kvorum.peerSecret" . | quote }}, defaultMode: 288} # 0440
     {{- include "kvorum.clientTlsVolume" . | indent 4 }}
     {{- include "kvorum.backupVolumes" . | indent 4 }}
+    {{- include "kvorum.standbyVolumes" . | indent 4 }}
     {{- if .Values.initialSnapshot.path }}
     - name: initial-snapshot
       {{- toYaml .Values.initialSnapshot.volume | nindent 6 }}

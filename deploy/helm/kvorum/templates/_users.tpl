@@ -32,6 +32,7 @@ permissions = [
 {{- end -}}
 {{- end -}}
 {{- $args := list "auth" "apply" "/users/users.toml" "--wait" (include "kvorum.wait" .) -}}
+{{- $args = include "kvorum.writerFlags" . | fromJsonArray | concat $args -}}
 {{- $mounts := list (dict "name" "users" "mountPath" "/users" "readOnly" true) -}}
 {{ include "kvorum.jobContainer" (dict "root" . "name" "users" "args" $args "env" $passwords "mounts" $mounts) }}
 {{- end }}

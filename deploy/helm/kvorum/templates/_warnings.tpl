@@ -48,6 +48,9 @@ The {{ $service.type }} is open: anyone who reaches it can read and delete all k
 The {{ $service.type }} has no TLS: passwords and values travel in plaintext. Set tls.client.
 {{- end }}
 {{- end }}
+{{- if and (include "kvorum.hasOtherSite" .) .Values.networkPolicy.enabled (eq (toJson .Values.networkPolicy.clients) `[{"podSelector":{}}]`) }}
+The network policy admits only this namespace, so the other site can neither copy nor fence this one. Add it to networkPolicy.clients.
+{{- end }}
 {{- if $ingress.enabled }}
 {{- if not .Values.auth.enabled }}
 The Ingress is open: anyone who reaches it can read and delete all keys. Set auth.enabled, or a login in ingress.annotations.

@@ -67,3 +67,21 @@
 {{- fail (printf "cannot start from a snapshot or a backup: the claims %s-%s-N of an earlier installation exist (delete them, set another storage.name, or clear initialSnapshot.path and initialBackup.from to go on with their data)" .Values.storage.name (include "kvorum.fullname" .)) }}
 {{- end }}
 {{- end }}
+
+{{- with .Values.standby }}
+{{- if and (not .of) (or .user .caSecret .certSecret) }}
+{{- fail "standby.user, caSecret and certSecret have no effect without the other site: set standby.of" }}
+{{- end }}
+{{- if ne (empty .user) (empty .passwordSecret) }}
+{{- fail "standby.user and standby.passwordSecret need each other: set both, or neither" }}
+{{- end }}
+{{- if and .of $.Values.auth.enabled (not $.Values.auth.rootPasswordSecret) }}
+{{- if not (lookup "v1" "Secret" $.Release.Namespace (printf "%s-root" (include "kvorum.fullname" $))) }}
+{{- fail "a standby copies the users, so a generated password would not work: set auth.rootPasswordSecret to the other site's password" }}
+{{- end }}
+{{- end }}
+{{- /* Without root's password, no Job could change the size. */}}
+{{- if and .user (not $.Values.auth.enabled) }}
+{{- fail "a standby copies the users, and its Jobs must log in: set auth.enabled and auth.rootPasswordSecret" }}
+{{- end }}
+{{- end }}

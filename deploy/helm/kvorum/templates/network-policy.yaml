@@ -45,4 +45,10 @@ spec:
     {{- if and (include "kvorum.usesS3" .) .Values.backup.s3.egress }}
     {{- toYaml .Values.backup.s3.egress | nindent 4 }}
     {{- end }}
+    {{- if include "kvorum.hasOtherSite" . }}
+    {{- /* The default is repeated for `--reuse-values`. */}}
+    {{- with dig "egress" (fromJsonArray `[{"ports": [{"port": 2379}]}]`) .Values.standby }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+    {{- end }}
 {{- end }}

@@ -8,6 +8,7 @@ kvorum is finished, and must hold up nothing meanwhile: it is no hook, and no pa
 {{- if not (kindIs "invalid" $value) }}
 {{- $text := include "kvorum.settingText" $value }}
 {{- $args := list "settings" "set" $name $text "--wait" "2d" }}
+{{- $args = include "kvorum.writerFlags" $ | fromJsonArray | concat $args }}
 {{- if and (eq $name "history") $.Values.allowShorterHistory }}
 {{- $args = append $args "--yes" }}
 {{- end }}
