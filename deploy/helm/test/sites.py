@@ -6,7 +6,9 @@ from release import METRICS_PORT, NAME, Release
 
 PASSWORD = "p$(a)ss: word"
 SITE_PASSWORD = {"name": "passwords", "key": "site"}
-SHARED: Json = QUICK | {
+SHARED: Json = {
+    # A debug build needs up to a second for each login at the default cost.
+    "settings": QUICK["settings"] | {"bcrypt-cost": 4},
     "tls": {"client": {"existingSecret": "tls", "requireCertificate": True}},
     "networkPolicy": {"clients": []},
     "auth": {
