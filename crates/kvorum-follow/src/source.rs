@@ -52,11 +52,15 @@ pub async fn snapshot(options: &StandbyOptions, out: &mut impl Write) -> Result<
     saved.map_err(|error| describe(&error))
 }
 
-pub(crate) fn connect(options: &StandbyOptions) -> Result<Client, Error> {
+fn connect(options: &StandbyOptions) -> Result<Client, Error> {
+    connect_with(options, TIMEOUT / 2)
+}
+
+pub(crate) fn connect_with(options: &StandbyOptions, attempt_timeout: Duration) -> Result<Client, Error> {
     let client = Options {
         endpoints: options.endpoints.clone(),
         timeout: TIMEOUT,
-        attempt_timeout: TIMEOUT / 2,
+        attempt_timeout,
         sessions: false,
         credentials: options.user.clone().map(|user| Credentials {
             user: user.name,

@@ -17,6 +17,7 @@ mod certificates;
 mod connections;
 mod etcd_files;
 mod requests;
+mod site;
 mod standby;
 mod stored;
 mod text;
@@ -72,6 +73,7 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
         stored::TARGETS,
         backup::TARGETS,
         etcd_files::TARGETS,
+        site::TARGETS,
         standby::TARGETS,
         text::TARGETS,
     ]

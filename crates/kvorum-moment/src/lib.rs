@@ -43,7 +43,7 @@ pub fn parse(text: &str, now: OffsetDateTime) -> Result<Written, String> {
     let is_zone = |word: &&str| word.contains('/') && word.split('/').all(is_name);
     if let Some(zone) = text.split_whitespace().find(is_zone) {
         return Err(format!(
-            "`{zone}` cannot be part of a time; write its offset, or set TZ={zone}"
+            "`{zone}` is not a known time zone within a time; write its offset, or set TZ={zone}"
         ));
     }
     let text = text.to_ascii_lowercase();

@@ -32,7 +32,7 @@ const PIECES_AHEAD: usize = 8;
 const WAIT: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(10);
 /// Less than the caller waits, so that it learns the cause.
-const REHEARSAL: Duration = Duration::from_secs(2);
+const REHEARSAL: Duration = Duration::from_secs(5);
 
 type Piece = Result<SiteBytes, Status>;
 

@@ -13,10 +13,12 @@ use kvorum_options::standby::StandbyOptions;
 
 use super::copier::Remote;
 use crate::Failure;
-use crate::source::connect;
+use crate::source::connect_with;
 
 /// After so long without progress, another member is tried. A switch that waits for it is cancelled.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// For a rehearsal, in which the source connects to this site and logs in.
+const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Calls each member by itself, because the URLs may lead to several sites. It keeps the connections that work.
 pub(crate) struct Dialer {
@@ -150,7 +152,9 @@ impl Dialer {
         }
         let mut options = self.options.clone();
         options.endpoints = vec![url.to_owned()];
-        let client = connect(&options).map_err(|error| unanswered(url, false, &error))?;
+        // There is no other endpoint, so one attempt may take all of a call's time.
+        let client =
+            connect_with(&options, REHEARSAL_TIMEOUT).map_err(|error| unanswered(url, false, &error))?;
         let member = Member {
             client: client.with_timeout(self.timeout),
             url: url.to_owned(),
@@ -208,15 +212,21 @@ fn unanswered(url: &str, fences: bool, error: &Error) -> Unanswered {
 
 impl Member {
     async fn ask(&self, call: Call) -> Result<Card, Error> {
-        let bytes = self.client.call_site(call.encode()).await?;
+        let client = match call {
+            Call::Rehearse(_) => self.client.with_timeout(REHEARSAL_TIMEOUT),
+            _ => self.client.clone(),
+        };
+        let bytes = client.call_site(call.encode()).await?;
         Ok(self.located(Card::decode(&bytes).ok_or_else(unreadable)?))
     }
 
-    /// Adds the URL that an operator has given, because the advertised ones may not lead there from here.
+    /// Puts the URL that an operator has given first, because the advertised ones may not lead there from here.
     fn located(&self, mut card: Card) -> Card {
         let host = |url: &str| url.rsplit("://").next().map(str::to_owned);
-        if self.is_given && card.urls.iter().all(|url| host(url) != host(&self.url)) {
-            card.urls.insert(0, self.url.clone());
+        if self.is_given {
+            let advertised = card.urls.iter().position(|url| host(url) == host(&self.url));
+            let url = advertised.map_or_else(|| self.url.clone(), |at| card.urls.remove(at));
+            card.urls.insert(0, url);
         }
         card
     }

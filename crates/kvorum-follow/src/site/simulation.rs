@@ -76,7 +76,9 @@ fn simulate(seed: u64, switches: Switches, bug: Bug) -> Result<world::Tally, Str
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("KVORUM_SITE_SEEDS").map_or(40, |text| text.parse().unwrap())
+    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let first = number("KVORUM_SITE_FIRST_SEED", 0);
+    first..first + number("KVORUM_SITE_SEEDS", 40)
 }
 
 fn tally(switches: Switches) -> world::Tally {

@@ -174,11 +174,7 @@ impl<V: View> Core<V> {
                 }
                 following.phase = Phase::Promoted;
                 if let Some(site) = &mut following.site {
-                    let reign = Reign {
-                        id: Reign::id_of(self.site_id(), attempt),
-                        branch: revision,
-                    };
-                    site.begin_reign(reign, false);
+                    site.begin_reign(Reign::id_of(self.site_id(), attempt), revision, false);
                 }
             }
         }

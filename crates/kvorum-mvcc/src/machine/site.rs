@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use kvorum_model::{Error, Reply, limits};
+use kvorum_model::{Error, Reply, Revision, limits};
 use kvorum_store::{Store, StoreError, View};
 
 use super::core::Core;
@@ -16,6 +16,9 @@ use crate::records::id_key;
 use crate::site::chain::Chain;
 use crate::site::{Kinship, OTHER_HISTORY, Order, Reign, Role, Site, SiteId};
 use crate::state::Settings;
+
+/// What another site claims must not use up the revisions.
+const FLOOR_MAX: Revision = 1 << 61;
 
 impl<V: View> Core<V> {
     pub(super) fn site_id(&self) -> SiteId {
@@ -90,11 +93,7 @@ impl<V: View> Core<V> {
             _ if self.cluster.uuid == 0 => return None,
             Order::Attach if is_empty => site.role = Role::Standby,
             Order::Enrol(card) if !following.is_active() && card.id != self.site_id() => {
-                let reign = Reign {
-                    id: Reign::id_of(self.site_id(), following.attempts),
-                    branch: 0,
-                };
-                site.begin_reign(reign, false);
+                site.begin_reign(Reign::id_of(self.site_id(), following.attempts), 0, false);
                 self.chain = Some(Chain::default());
             }
             _ => return None,
@@ -112,13 +111,10 @@ impl<V: View> Core<V> {
             site.lineage.push(Reign {
                 id: successor,
                 branch,
+                since_ms: site.complete_ms,
             });
         }
-        self.state.revision = self
-            .state
-            .revision
-            .max(site.floor)
-            .saturating_add(site.jump(unix_ms));
+        self.state.revision = self.state.revision.max(site.floor.min(FLOOR_MAX)) + site.jump(unix_ms);
         // Nothing may follow from a revision of the old writer, so watchers must start over.
         self.compact(self.state.revision).expect("the revision has grown");
         self.events.push(RevisionEvents {
@@ -130,7 +126,7 @@ impl<V: View> Core<V> {
             *site = Site::default();
         }
         let id = Reign::id_of(self.site_id(), following.attempts);
-        site.begin_reign(Reign { id, branch }, true);
+        site.begin_reign(id, branch, true);
     }
 
     /// Returns whether the step took effect as a whole.

@@ -87,6 +87,7 @@ impl Coded for Lineage {
         put_list(out, &self.0, |out, reign| {
             out.put_u64_le(reign.id);
             out.put_i64_le(reign.branch);
+            out.put_u64_le(reign.since_ms);
         });
     }
 
@@ -96,6 +97,7 @@ impl Coded for Lineage {
             lineage.push(Reign {
                 id: fields.u64()?,
                 branch: fields.i64()?,
+                since_ms: fields.u64()?,
             });
         }
         Ok(lineage)

@@ -14,6 +14,8 @@ pub struct Reign {
     pub id: u64,
     /// The last revision that the site had from the reign before.
     pub branch: Revision,
+    /// It began after this Unix time, in ms.
+    pub since_ms: u64,
 }
 
 impl Reign {
@@ -85,6 +87,11 @@ impl Lineage {
         }
     }
 
+    /// The reigns that `other` lacks.
+    pub(super) fn beyond(&self, other: &Lineage) -> impl Iterator<Item = &Reign> {
+        self.0.iter().rev().take_while(|reign| !other.contains(reign.id))
+    }
+
     /// The lowest branch of the reigns after this one. A lagging standby that is forced may branch before its source did.
     fn branch_after(&self, id: u64) -> Option<Revision> {
         let later = self.0.iter().rev().take_while(|reign| reign.id != id);
@@ -99,7 +106,11 @@ mod tests {
     fn lineage(reigns: &[(u64, Revision)]) -> Lineage {
         let mut lineage = Lineage::default();
         for &(id, branch) in reigns {
-            lineage.push(Reign { id, branch });
+            lineage.push(Reign {
+                id,
+                branch,
+                since_ms: 0,
+            });
         }
         lineage
     }

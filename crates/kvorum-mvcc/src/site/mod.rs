@@ -302,6 +302,7 @@ impl Site {
                     self.lineage.push(Reign {
                         id: successor,
                         branch: revision,
+                        since_ms: self.complete_ms,
                     });
                 }
                 self.role = Role::Standby;
@@ -353,6 +354,9 @@ impl Site {
             self.writer_term = 0;
         }
         if self.lineage != card.lineage {
+            // A forced site may have taken writes while this one still copied the old writer.
+            let starts = card.lineage.beyond(&self.lineage).map(|reign| reign.since_ms);
+            self.complete_ms = starts.fold(self.complete_ms, u64::min);
             self.lineage = card.lineage.clone();
             self.floor = self.floor.max(card.revision);
         }
@@ -365,7 +369,7 @@ impl Site {
     }
 
     /// Becomes the writer. The last one must now be told.
-    pub(crate) fn begin_reign(&mut self, reign: Reign, is_forced: bool) {
+    pub(crate) fn begin_reign(&mut self, id: u64, branch: Revision, is_forced: bool) {
         for other in &mut self.others {
             if other.id == self.writer {
                 other.relation = Relation::Replaced;
@@ -373,9 +377,13 @@ impl Site {
                 other.relation = Relation::Unknown;
             }
         }
-        self.lineage.push(reign);
+        self.lineage.push(Reign {
+            id,
+            branch,
+            since_ms: self.complete_ms,
+        });
         self.role = Role::Writer;
-        self.writer = Reign::site_of(reign.id);
+        self.writer = Reign::site_of(id);
         self.replaced_by = 0;
     }
 

@@ -237,7 +237,11 @@ impl World {
     fn continued(&self, site: usize, caller: &Card, branch: Revision) -> Lineage {
         let mut lineage = self.site(site).lineage;
         let id = caller.lineage.head();
-        lineage.push(Reign { id, branch });
+        lineage.push(Reign {
+            id,
+            branch,
+            since_ms: 0,
+        });
         lineage
     }
 

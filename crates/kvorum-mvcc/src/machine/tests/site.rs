@@ -262,6 +262,24 @@ fn forced_site_jumps_by_the_time_since_its_last_contact_and_only_once() {
 }
 
 #[test]
+fn standby_that_turns_to_a_forced_site_lacks_its_writes_since_the_force() {
+    let (source, mut forced) = pair();
+    let mut late = cluster(3, FEATURE_LEVEL);
+    order(&mut late, Order::Attach);
+    step(&mut late, SiteStep::Stage(0, snapshot(&source).into()));
+    let card = source.reader().view().card();
+    step(&mut late, SiteStep::Install(Provenance { card, unix_ms: 9000 }));
+    let force = Order::Force {
+        attempt: 1,
+        unix_ms: 2000,
+        is_detached: false,
+    };
+    order(&mut forced, force);
+    step(&mut late, SiteStep::Adopt(forced.reader().view().card()));
+    assert_eq!(state(&late).site.unwrap().complete_ms, 1000);
+}
+
+#[test]
 fn old_levels_data_and_restores_make_no_site() {
     let mut old = cluster(1, 6);
     order(&mut old, Order::Attach);

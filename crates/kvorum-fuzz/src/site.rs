@@ -1,0 +1,168 @@
+//! What sites send each other, and the orders and steps that follow from it.
+
+use kvorum_model::{Command, Content, LogEntry, Origin, PutRequest, Setting};
+use kvorum_mvcc::follow::{Provenance, SiteStep, Step};
+use kvorum_mvcc::site::{Call, Card, Feed, Order, Page, Progress, Reign, Seal, Wish};
+use kvorum_mvcc::{FEATURE_LEVEL, MemStore, Options, StateMachine, Store};
+
+use crate::Target;
+use crate::stored::apply;
+
+pub(crate) const TARGETS: &[Target] = &[
+    Target {
+        name: "site-call",
+        examples: calls,
+        check: call,
+        rounds: 1000,
+    },
+    Target {
+        name: "site-page",
+        examples: || vec![source().reader().view().answer(&WISH).unwrap().encode().to_vec()],
+        check: page,
+        rounds: 1000,
+    },
+];
+
+const WISH: Wish = Wish {
+    revision: 1,
+    auth_revision: 0,
+    is_auth_enabled: false,
+    leases: Some(0),
+};
+
+type Machine = StateMachine<MemStore>;
+
+fn commit(machine: &mut Machine, content: Content) {
+    apply(machine, &LogEntry::new(Origin::default(), content).encode());
+}
+
+fn step(machine: &mut Machine, step: Step) {
+    let sequence = machine
+        .reader()
+        .view()
+        .following()
+        .map_or(0, |following| following.sequence);
+    commit(
+        machine,
+        Content::StandbyPart(step.parts(sequence, usize::MAX).remove(0)),
+    );
+}
+
+fn cluster(uuid: u128) -> Machine {
+    let mut machine = StateMachine::open(MemStore::new(), Options::default()).unwrap();
+    let name = Command::ClusterInit {
+        uuid,
+        election_timeout_ms: 1000,
+    };
+    commit(&mut machine, name.into());
+    commit(
+        &mut machine,
+        Command::ClusterSetting(Setting::FeatureLevel(FEATURE_LEVEL)).into(),
+    );
+    machine
+}
+
+fn caller() -> Card {
+    Card {
+        id: 2,
+        urls: vec!["http://b:2379".to_owned()],
+        ..Card::default()
+    }
+}
+
+fn empty_source() -> Machine {
+    let mut machine = cluster(1);
+    step(&mut machine, Step::Order(Order::Enrol(caller())));
+    machine
+}
+
+fn source() -> Machine {
+    let mut machine = empty_source();
+    let put = PutRequest {
+        key: "key".into(),
+        value: "value".into(),
+        ..PutRequest::default()
+    };
+    commit(&mut machine, Command::Put(put).into());
+    machine
+}
+
+fn calls() -> Vec<Vec<u8>> {
+    let seal = Seal {
+        reign: Reign::id_of(1, 0),
+        successor: Reign::id_of(2, 1),
+    };
+    let mut successor = caller();
+    for id in [seal.reign, seal.successor] {
+        successor.lineage.push(Reign {
+            id,
+            branch: 1,
+            since_ms: 0,
+        });
+    }
+    let calls = [
+        Call::Describe,
+        Call::Enrol(caller()),
+        Call::Seal(seal),
+        Call::Announce(successor),
+    ];
+    calls.iter().map(|call| call.encode().to_vec()).collect()
+}
+
+fn call(input: &[u8]) -> bool {
+    let mut machine = source();
+    if let Some(wish) = Wish::decode(input) {
+        machine.reader().view().answer(&wish).unwrap();
+    }
+    let Some(call) = Call::decode(input) else {
+        return false;
+    };
+    if let Some(order) = call.order(1) {
+        step(&mut machine, Step::Order(order));
+    }
+    force_and_reopen(machine);
+    true
+}
+
+fn page(input: &[u8]) -> bool {
+    let Some(page) = Page::decode(input) else {
+        return false;
+    };
+    let (mut standby, source) = (cluster(2), empty_source().reader().view());
+    step(&mut standby, Step::Order(Order::Attach));
+    let mut number = 0;
+    let mut stage = |frame| {
+        step(&mut standby, Step::Site(SiteStep::Stage(number, frame)));
+        number += 1;
+        true
+    };
+    source.frames(&mut stage).unwrap();
+    let card = source.card();
+    step(
+        &mut standby,
+        Step::Site(SiteStep::Install(Provenance { card, unix_ms: 1 })),
+    );
+    step(&mut standby, Step::Site(SiteStep::Adopt(page.card)));
+    if let Progress::Changes(changes) = page.progress {
+        step(&mut standby, Step::Site(SiteStep::Copy(changes)));
+    }
+    force_and_reopen(standby);
+    true
+}
+
+/// Whatever another site has said, this one can take over, and its store opens again with the same state.
+fn force_and_reopen(mut machine: Machine) {
+    let force = Order::Force {
+        attempt: 1,
+        unix_ms: 2,
+        is_detached: false,
+    };
+    step(&mut machine, Step::Order(force));
+    assert!(!machine.reader().is_following());
+    machine.store().flush().unwrap();
+    let opened = StateMachine::open(machine.store().crash(), Options::default()).unwrap();
+    assert_eq!(
+        opened.reader().view().following(),
+        machine.reader().view().following()
+    );
+}
