@@ -51,10 +51,10 @@ def table(world: World) -> list[Step]:
         return [
             *routine,
             Step(regions.switch_sites, 15),
-            Step(regions.force_switch, 10),
+            Step(regions.force_switch, 7),
             Step(regions.restart_standby, 5),
             Step(regions.lose_disk_of_standby, 8, not standby.kind.has_etcd_flags),
-            Step(regions.delete_standby, 12),
+            Step(regions.delete_standby, 20),
         ]
     return [
         *recoveries,
@@ -81,7 +81,7 @@ def table(world: World) -> list[Step]:
         Step(moving.unswap_without_etcd_files, 2, kind is Kind.ETCD_FLAGS),
         Step(moving.start_etcd_by_mistake, 3, kind is Kind.ETCD_FLAGS),
         Step(moving.go_back_to_etcd, 3 if kind is Kind.ETCD_FLAGS else 0.5, is_kvorum),
-        Step(regions.begin_standby, 3, is_kvorum and not world.is_0_3),
+        Step(regions.begin_standby, 2, is_kvorum and not world.is_0_3),
     ]
 
 
