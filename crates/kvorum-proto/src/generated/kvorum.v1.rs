@@ -7951,7 +7951,7 @@ pub struct SiteStatus {
     pub revision: i64,
     #[prost(int64, tag = "6")]
     pub compacted: i64,
-    /// Of a standby: it has all writes that the writer acknowledged before this Unix time.
+    /// Of a standby: it has all writes that the writer acknowledged before this Unix time; 0 while it rejoins.
     #[prost(uint64, tag = "7")]
     pub complete_ms: u64,
     /// Of a standby: how far it is behind the writer. It grows while the writer does not answer.
