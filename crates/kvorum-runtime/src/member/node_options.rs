@@ -36,7 +36,9 @@ pub(crate) fn node_options(
         uncommitted_bytes_max: 64 * MIB,
         cache_bytes_max: options.memory_parts().log_tail,
         apply_bytes_max: 4 * MIB,
-        entry_bytes_max: options.request_bytes_max + 64 * 1024,
+        // The log writes an entry in one piece, and stops the member at a larger one.
+        entry_bytes_max: (options.request_bytes_max + 64 * 1024)
+            .min(kvorum_wal::Options::default().batch_bytes_max - 1024),
         promote_lag_bytes: MIB as u64,
         retain_bytes_max: options.log_bytes_max as u64,
     };

@@ -215,7 +215,9 @@ impl Wiring {
         let handle_options = HandleOptions {
             shards: workers,
             requests_max: options.requests_max,
-            request_bytes_max: options.request_bytes_max,
+            request_bytes_max: options
+                .request_bytes_max
+                .min(kvorum_wal::Options::default().batch_bytes_max),
             txn_ops_max: options.etcd.txn_ops_max,
             request_timeout: options.request_limit(),
             auth: options.auth,

@@ -95,3 +95,14 @@ async fn a_member_gets_no_huge_pages() {
     let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.members[0].pid())).unwrap();
     assert!(status.contains("THP_enabled:\t0"), "{status}");
 }
+
+#[tokio::test]
+async fn write_that_the_log_cannot_take_is_refused_whatever_the_flag_allows() {
+    let cluster = crate::cluster::Cluster::start(1, &["--request-bytes-max=32MiB"]).await;
+    let client = cluster.members[0].client();
+    for bytes in [20 << 20, (16 << 20) - 32] {
+        let refusal = client.put("key", vec![0; bytes]).await.unwrap_err();
+        assert!(refusal.to_string().contains("large"), "{refusal}");
+    }
+    client.put("key", vec![0; (16 << 20) - 4096]).await.unwrap();
+}
