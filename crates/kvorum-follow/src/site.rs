@@ -41,6 +41,8 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(300);
 const FOUNDING: Duration = Duration::from_secs(10);
 /// How often the writer calls a site that it cannot fence.
 const RIVAL_INTERVAL: Duration = Duration::from_secs(2);
+/// How often it asks the sites that took no writes at their last answer.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a new standby finds at `--standby-of`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,6 +139,7 @@ impl Leader<'_> {
     pub async fn run(&self) -> Infallible {
         let mut told = Told::default();
         let mut known_role = None;
+        let mut survey_at = Instant::now();
         loop {
             let role = self.site().role;
             if known_role.replace(role) != Some(role) {
@@ -144,6 +147,12 @@ impl Leader<'_> {
             }
             let work = async {
                 match role {
+                    // Only a site that was promoted has replaced another.
+                    Role::Writer if self.following().attempts > 0 && Instant::now() >= survey_at => {
+                        // Side by side, because fencing must not wait for sites that are gone.
+                        tokio::join!(self.survey(), self.call_others(&mut told));
+                        survey_at = Instant::now() + SURVEY_INTERVAL;
+                    }
                     Role::Writer => self.call_others(&mut told).await,
                     Role::Standby if self.following().phase != Phase::Stopped => self.copy(&mut told).await,
                     _ => sleep(PAUSE).await,
@@ -204,6 +213,19 @@ impl Leader<'_> {
             // If this is lost, the next answer says the same.
             let _ = self.handle.order(order, self.handle.deadline(None)).await;
         }
+    }
+
+    /// Asks the settled sites whether they still are. On old disks, a former writer takes writes again.
+    async fn survey(&self) {
+        let others = self.site().others.into_iter();
+        let settled = others.filter(|other| other.relation == Relation::Settled);
+        let advertised: Vec<String> = settled.flat_map(|other| other.urls).collect();
+        let ask = async |url: &String| {
+            if let Ok(answer) = self.dialer.call(url, Call::Describe).await {
+                self.note(answer).await;
+            }
+        };
+        join_all(self.dialer.urls(&advertised).iter().map(ask)).await;
     }
 
     /// Calls each site once that may take writes.

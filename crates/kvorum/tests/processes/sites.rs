@@ -210,6 +210,36 @@ async fn forced_switch_fences_the_old_site_which_lists_its_changes_and_rejoins()
 }
 
 #[tokio::test]
+async fn former_writer_on_an_old_disk_is_fenced() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut old = writer(dir.path(), &[]).await;
+    let new = standby("b", dir.path(), &old).await;
+    old.kill().await;
+    let copy = dir.path().join("copy");
+    let copied = std::process::Command::new("cp")
+        .arg("-a")
+        .args([&old.data_dir, &copy])
+        .status();
+    assert!(copied.unwrap().success());
+    old.start();
+    eventually("the switch succeeds", PATIENCE, async || {
+        at(&new, "promote")
+            .await
+            .stdout
+            .ends_with("takes the writes.\n")
+            .then_some(())
+    })
+    .await;
+    old.kill().await;
+    old.data_dir = copy;
+    old.start();
+    until(&old, "the old disk is fenced", |site| {
+        site.role() == SiteRole::Fenced
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn rivals_go_on_until_one_yields_and_a_drill_fences_nobody() {
     let (_turn, dir) = (turn().await, scratch());
     let mut source = writer(dir.path(), &[]).await;

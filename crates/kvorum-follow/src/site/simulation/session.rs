@@ -40,12 +40,12 @@ impl Session {
         };
         match site.role {
             Role::Writer => {
-                let is_pending = |other: &kvorum_mvcc::site::Other| {
-                    other.id == id_of(self.other) && other.relation != Relation::Settled
+                let call = match site.others.iter().find(|other| other.id == id_of(self.other)) {
+                    Some(other) if other.relation != Relation::Settled => Call::Announce(self.feed().card()),
+                    Some(_) if self.state().attempts > 0 => Call::Describe,
+                    _ => return,
                 };
-                if site.others.iter().any(is_pending)
-                    && let Ok(answer) = self.call(Call::Announce(self.feed().card())).await
-                {
+                if let Ok(answer) = self.call(call).await {
                     self.note(answer).await;
                 }
             }

@@ -78,7 +78,8 @@ fn of_state(state: Refusal, name: &str, line: &str) -> Option<Finding> {
         ),
         Refusal::StandbyStopped => critical(
             "no longer copies its source, and refuses linearizable reads",
-            "It may have writes that the source has lost. Begin a new standby; for one of kvorum, run `kvorum standby rejoin`.",
+            "Save a snapshot: it may have writes that the source has lost. Then begin a new standby; for one of kvorum, run \
+             `kvorum standby rejoin`.",
             "kvorum status",
         ),
         Refusal::CatchingUp => found(
