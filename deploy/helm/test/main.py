@@ -15,8 +15,8 @@ import lives
 import rendering
 import settings
 import shared_settings
-import sites
 import syncs
+import two_sites
 import upgrades
 from common import crashes, expect, run
 from control_plane import Api
@@ -31,7 +31,7 @@ SCENARIOS: dict[str, Callable[[Release], None]] = {
         *accidents.SCENARIOS,
         *syncs.SCENARIOS,
         *shared_settings.SCENARIOS,
-        *sites.SCENARIOS,
+        *two_sites.SCENARIOS,
         kubeadm,
     )
 }
