@@ -78,7 +78,7 @@ impl fmt::Display for Failure {
 pub struct Standby {
     handle: ReplicaHandle,
     options: StandbyOptions,
-    /// `None` without `--standby-of`.
+    /// For linearizable reads; `None` without `--standby-of`.
     etcd: Option<Etcd>,
 }
 
@@ -122,11 +122,12 @@ impl Standby {
             };
             match leader.run().await {}
         }
-        let etcd = self.etcd.as_ref().ok_or("a standby of etcd needs --standby-of")?;
+        // A connection ends with the thread that has made it, so this one must not share the client of the reads.
+        let etcd = Etcd::new(&self.options, &self.options.endpoints)?;
         let notes = SourceNotes::open(scratch);
         tokio::select! {
                 ended = run_sessions(handle, &self.options, &notes, scratch) => ended,
-                never = note_positions(handle, etcd, &notes) => match never {},
+                never = note_positions(handle, &etcd, &notes) => match never {},
         }
     }
 
