@@ -97,7 +97,7 @@ fn calls() -> Vec<Vec<u8>> {
         successor.lineage.push(Reign {
             id,
             branch: 1,
-            since_ms: 0,
+            ..Reign::default()
         });
     }
     let calls = [

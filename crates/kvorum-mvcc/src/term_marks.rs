@@ -33,8 +33,11 @@ pub(crate) struct TermMarks(Arc<Vec<TermMark>>);
 
 impl TermMarks {
     pub fn load(view: &impl View) -> Result<TermMarks, StoreError> {
-        let record = view.get(&TERM_MARKS_KEY)?.unwrap_or_default();
-        let mut fields = Fields(&record);
+        TermMarks::decode(&view.get(&TERM_MARKS_KEY)?.unwrap_or_default())
+    }
+
+    pub fn decode(record: &[u8]) -> Result<TermMarks, StoreError> {
+        let mut fields = Fields(record);
         let mut marks = Vec::new();
         while fields.end().is_err() {
             marks.push(TermMark {

@@ -58,9 +58,10 @@ async fn change(core: &Core, request: Request<SiteChangeRequest>) -> Result<Site
     Ok(core.handle.site_status())
 }
 
-/// The status, with the writer that the order would choose, or the rivals that it would make.
+/// The status, with the writer that the order would choose, or what a forced site would meet.
 async fn preview(core: &Core, order: Order) -> SiteStatus {
     let mut status = core.handle.site_status();
+    status.lacks_space = core.lacks_space();
     let mut third: Vec<_> = status
         .others
         .iter_mut()

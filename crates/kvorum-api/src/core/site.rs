@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_metrics::Exposition;
 use kvorum_mvcc::follow::{Phase, Step};
+pub use kvorum_mvcc::site::UNKNOWN_BRANCH;
 use kvorum_mvcc::site::{Card, Order, Relation, Role, SiteId};
 use kvorum_proto::kvorum::v1::{OtherSite, SiteRelation, SiteRole, SiteStatus};
 

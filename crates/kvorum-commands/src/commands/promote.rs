@@ -155,8 +155,14 @@ fn cost(before: &SiteStatus, is_detached: bool) -> String {
         )
     });
     let rivals: String = rivals.collect();
+    let space = match before.lacks_space {
+        true => {
+            "\nTHIS CLUSTER WILL REFUSE PUTS, because it has reached its quota or filled a disk; see `kvorum doctor`."
+        }
+        false => "",
+    };
     format!(
-        "{data}\nRevisions jump by more than a billion, the history is dropped, and watchers start over.\n{old_site}{rivals}"
+        "{data}\nRevisions jump by more than a billion, the history is dropped, and watchers start over.\n{old_site}{rivals}{space}"
     )
 }
 

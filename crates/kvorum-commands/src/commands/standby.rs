@@ -130,11 +130,15 @@ async fn change(asked: Asked, action: SiteAction, other: u32) -> Result<(), Fail
 
 async fn confirm(planned: &SiteStatus, action: SiteAction, yes: bool) -> Result<(), Failure> {
     let writer = site::writer(planned);
+    let way_to_keep = match planned.role() {
+        SiteRole::Fenced => "kvorum standby changes --export FILE",
+        _ => "kvorum snapshot save FILE",
+    };
     let (cost, question) = match action {
         SiteAction::Rejoin => (
             format!(
                 "All keys, leases and users of this cluster will be replaced by those of {writer}. What only this cluster has is \
-                 then LOST: export it first with `kvorum standby changes --export FILE`, or save a snapshot."
+                 then LOST: keep it first with `{way_to_keep}`."
             ),
             "Drop this cluster's data?",
         ),

@@ -13,8 +13,6 @@ use kvorum_mvcc::site::{Call, Card, Feed, Kinship, Page, Progress, Reign, Role, 
 use crate::Failure;
 use crate::promotion::{self, Source, Standby};
 
-/// `--force-new-cluster` raises the term by this.
-const FORCED_TERMS: u64 = 1000;
 const WAYS_OUT: &str =
     "keep this cluster's data with `kvorum promote --detach`, or drop it with `kvorum standby rejoin`";
 
@@ -123,15 +121,16 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
         self.adopt(&card).await?;
         let changes = match page.progress {
             Progress::Changes(changes) => changes,
-            Progress::Gap => return self.check_gap(&card).map(|()| Copied::Nothing),
+            Progress::Gap => return Ok(Copied::Nothing),
             Progress::None => {
                 return Err(Failure::Lost(format!(
-                    "the source no longer has revision {}, as after --force-new-cluster or a start on an old disk",
+                    "the source may have lost writes up to revision {}, as after --force-new-cluster or a start on an old disk",
                     wish.revision
                 )));
             }
         };
         let chain = changes.chain;
+        let position = changes.position;
         let revision = changes
             .events
             .last()
@@ -160,7 +159,7 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
         let completion = Completion {
             unix_ms: asked_ms,
             lag_ms: self.own.now_ms().saturating_sub(asked_ms),
-            term: card.term,
+            position,
             revision,
             chain,
             keys: rest.keys,
@@ -186,17 +185,6 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
                 promotion::release(self.own, self).await
             }
             _ => Ok(()),
-        }
-    }
-
-    /// The chain cannot vouch for compacted changes. The term shows whether the source may have lost writes that only this site has.
-    fn check_gap(&self, card: &Card) -> Result<(), Failure> {
-        let known = self.site().writer_term;
-        match known == 0 || (known..known + FORCED_TERMS).contains(&card.term) {
-            true => Ok(()),
-            false => Err(Failure::Lost(
-                "the source was forced anew or runs on an old disk, and has compacted the changes that would show a loss".to_owned(),
-            )),
         }
     }
 

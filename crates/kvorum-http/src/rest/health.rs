@@ -46,7 +46,8 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
     let mut failure = (core.handle.damage())
         .or_else(|| alarm.map(|name| format!("ALARM {name}")))
         .or_else(|| (status.leader == 0 && !is_local).then(|| "RAFT NO LEADER".to_owned()))
-        .or_else(|| local.err().map(|why| format!("RANGE ERROR:{why}")));
+        .or_else(|| local.err().map(|why| format!("RANGE ERROR:{why}")))
+        .or_else(|| stopped_standby(core).filter(|_| !is_local));
     if core.options.surfaces.health_as_etcd {
         if failure.is_none() && !is_local {
             let confirmed = linearizable_read(core).await;
@@ -74,6 +75,12 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
         StatusCode::SERVICE_UNAVAILABLE
     };
     json_response(code, &body)
+}
+
+/// Why this cluster copies its source no more.
+fn stopped_standby(core: &Core) -> Option<String> {
+    let following = core.handle.state().following()?;
+    (following.phase == follow::Phase::Stopped).then(|| format!("STANDBY STOPPED:{}", following.why))
 }
 
 /// Reads one key of this member's own state, to check that the store works.

@@ -10,7 +10,7 @@ use crate::exchange::{Account, Accounts};
 use crate::layout::corrupt;
 use crate::records::{Fields, put_bytes, put_count};
 use crate::site::codec::Coded;
-use crate::site::{Card, Changes, Order, Site};
+use crate::site::{Card, Changes, Order, Position, Site};
 use crate::state::Settings;
 
 const CHANGES: u8 = 1;
@@ -192,7 +192,7 @@ impl SiteStep {
                 out.push(COMPLETE);
                 out.put_u64_le(completion.unix_ms);
                 out.put_u64_le(completion.lag_ms);
-                out.put_u64_le(completion.term);
+                completion.position.put(out);
                 out.put_i64_le(completion.revision);
                 out.put_u64_le(completion.chain);
                 out.put_u64_le(completion.keys);
@@ -219,7 +219,7 @@ impl SiteStep {
             COMPLETE => SiteStep::Complete(Completion {
                 unix_ms: fields.u64()?,
                 lag_ms: fields.u64()?,
-                term: fields.u64()?,
+                position: Position::read(fields)?,
                 revision: fields.i64()?,
                 chain: fields.u64()?,
                 keys: fields.u64()?,

@@ -19,7 +19,7 @@ pub(crate) use self::codec::Part;
 use crate::exchange::Accounts;
 use crate::layout::META;
 use crate::records::{Write, id_key, prefixed};
-use crate::site::{Card, Changes, Order, Site};
+use crate::site::{Card, Changes, Order, Position, Site};
 use crate::state::Settings;
 
 pub(crate) const FOLLOWING_KEY: Bytes = Bytes::from_static(&[META, b'f']);
@@ -206,8 +206,8 @@ pub struct Completion {
     pub unix_ms: u64,
     /// How long the standby took to reach that state, in ms.
     pub lag_ms: u64,
-    /// The source's term of Raft.
-    pub term: u64,
+    /// The source's last applied entry.
+    pub position: Position,
     /// Its revision.
     pub revision: Revision,
     /// The hash of its chain.

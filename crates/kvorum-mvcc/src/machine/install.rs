@@ -17,9 +17,10 @@ use crate::follow::{FOLLOWING_KEY, Following, PIECE};
 use crate::layout::{META, SESSION};
 use crate::records::{id_key, prefixed};
 use crate::site::chain::{CHAIN, CHECKPOINT};
-use crate::site::{Kinship, Site};
+use crate::site::{Kinship, Position, Site};
 use crate::snapshot::{FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, frame_bytes};
-use crate::state::{REMOVAL_KEY, SAMPLES_KEY, STATE_KEY};
+use crate::state::{REMOVAL_KEY, SAMPLES_KEY, STATE_KEY, TERM_MARKS_KEY};
+use crate::term_marks::TermMarks;
 use crate::timeline::MARK;
 
 /// The site's own records move in batches of this size.
@@ -31,6 +32,7 @@ struct Loaded {
     /// The state of the source.
     following: Following,
     site: Site,
+    marks: TermMarks,
 }
 
 /// Why a snapshot is not installed.
@@ -95,11 +97,17 @@ impl<S: Store> StateMachine<S> {
         following.contact.trouble.clear();
         site.adopt(&provenance.card, self.core.site_id());
         following.bump = loaded.following.bump;
+        let copied = Position {
+            site: loaded.site.writer,
+            index: loaded.header.index,
+            term: loaded.header.term,
+            mark: loaded.marks.all().last().map_or(0, |mark| mark.hash),
+        };
         following.site = Some(Site {
             lineage: loaded.site.lineage,
             writer: loaded.site.writer,
             complete_ms: provenance.unix_ms,
-            writer_term: loaded.header.term,
+            copied,
             staged: 0,
             replaced_by: 0,
             ..site
@@ -119,13 +127,18 @@ impl<S: Store> StateMachine<S> {
         let mut check = SnapshotCheck::default();
         let mut unread = BytesMut::new();
         let mut source = None;
+        let mut marks = TermMarks::default();
         for number in 0..site.staged {
             let piece = self.store.get(&id_key(PIECE, number))?;
             unread.extend_from_slice(&piece.unwrap_or_default());
             while unread.len() >= FRAME_HEADER_BYTES && unread.len() >= frame_bytes(&unread)? {
                 let mut records = check.push(unread.split_to(frame_bytes(&unread)?).freeze())?;
-                if let Some((_, record)) = records.iter().find(|(key, _)| *key == FOLLOWING_KEY) {
-                    source = Following::decode(record).ok();
+                for (key, record) in &records {
+                    if *key == FOLLOWING_KEY {
+                        source = Following::decode(record).ok();
+                    } else if *key == TERM_MARKS_KEY {
+                        marks = TermMarks::decode(record).unwrap_or_default();
+                    }
                 }
                 records.retain(|(key, _)| is_shared(key));
                 store.ingest(records)?;
@@ -139,6 +152,7 @@ impl<S: Store> StateMachine<S> {
             site: following.site.take().ok_or_else(|| refusal("it is of no site"))?,
             following,
             header,
+            marks,
         };
         self.objection(site, &loaded)
             .map_or(Ok(loaded), |why| Err(refusal(why)))

@@ -14,7 +14,9 @@ use crate::events::RevisionEvents;
 use crate::follow::{Completion, Contact, Following, PIECE, Phase, Proof, SiteStep};
 use crate::records::id_key;
 use crate::site::chain::Chain;
-use crate::site::{Kinship, OTHER_HISTORY, Order, Reign, Role, Site, SiteId};
+use crate::site::{
+    Card, Kinship, OTHER_HISTORY, Order, Position, Reign, Role, Site, SiteId, Trail, UNKNOWN_BRANCH,
+};
 use crate::state::Settings;
 
 /// What another site claims must not use up the revisions.
@@ -57,6 +59,14 @@ impl<V: View> Core<V> {
             Order::Rejoin(_) if following.phase == Phase::Promoting => return IGNORED,
             _ => site.obey(order, self.site_id(), self.state.revision),
         }
+        if let (Order::Announce { card, .. }, Role::Fenced { .. }) = (order, site.role)
+            && old_role.is_some_and(Role::is_source)
+            && self.has_lost_branch(&site, card)
+        {
+            site.role = Role::Fenced {
+                branch: UNKNOWN_BRANCH,
+            };
+        }
         if Some(site.role) != old_role || matches!(order, Order::Rejoin(_)) && site.role == Role::Standby {
             following.phase = match site.role {
                 Role::Writer => Phase::Promoted,
@@ -82,6 +92,18 @@ impl<V: View> Core<V> {
         Ok(Reply::Done)
     }
 
+    /// Whether a successor has copied entries that this site has lost, as on old disks. It may have given their revisions out again.
+    fn has_lost_branch(&self, site: &Site, successor: &Card) -> bool {
+        let trail = Trail {
+            site: self.site_id(),
+            applied: self.state.index,
+            terms: &self.terms,
+            marks: self.term_marks.all(),
+        };
+        let mut later = successor.lineage.beyond(&site.lineage);
+        later.any(|reign| trail.lacks(reign.copied))
+    }
+
     /// The first state as a site, if this order makes the cluster one.
     fn new_site(&mut self, following: &Following, order: &Order) -> Option<Site> {
         let mut site = Site::default();
@@ -105,13 +127,18 @@ impl<V: View> Core<V> {
     fn force(&mut self, site: &mut Site, following: &Following, unix_ms: u64, is_detached: bool) {
         // A stopped standby does not know where its history has left the source's.
         let is_astray = following.phase == Phase::Stopped || site.replaced_by != 0;
-        let branch = if is_astray { 1 } else { self.state.revision };
+        let branch = if is_astray {
+            UNKNOWN_BRANCH
+        } else {
+            self.state.revision
+        };
         // The planned switch may have succeeded. That site must then be fenced.
         if let Role::Sealed { successor } = site.role {
             site.lineage.push(Reign {
                 id: successor,
                 branch,
                 since_ms: site.complete_ms,
+                copied: Position::default(),
             });
         }
         self.state.revision = self.state.revision.max(site.floor.min(FLOOR_MAX)) + site.jump(unix_ms);
@@ -170,6 +197,7 @@ impl<V: View> Core<V> {
                 if chain.after(&changes.events) != changes.chain {
                     return Ok(stop(following));
                 }
+                site.copied = changes.position;
                 return self.copy_changes(
                     store,
                     following,
@@ -186,7 +214,7 @@ impl<V: View> Core<V> {
                     return Ok(stop(following));
                 }
                 site.complete_ms = completion.unix_ms;
-                site.writer_term = completion.term;
+                site.copied = completion.position;
                 self.drop_staged(site);
                 self.complete(following, &completion);
             }

@@ -4,7 +4,8 @@ use bytes::{BufMut, Bytes};
 use kvorum_store::StoreError;
 
 use super::{
-    Call, Card, Changes, Lineage, Order, Other, Page, Progress, Reign, Relation, Rest, Role, Seal, Site, Wish,
+    Call, Card, Changes, Lineage, Order, Other, Page, Position, Progress, Reign, Relation, Rest, Role, Seal,
+    Site, Wish,
 };
 use crate::follow::codec::{
     put_accounts, put_event, put_lease, put_list, read_accounts, read_event, read_lease,
@@ -82,12 +83,31 @@ impl Coded for Role {
     }
 }
 
+impl Coded for Position {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u32_le(self.site);
+        out.put_u64_le(self.index);
+        out.put_u64_le(self.term);
+        out.put_u64_le(self.mark);
+    }
+
+    fn read(fields: &mut Fields<'_>) -> Result<Position, StoreError> {
+        Ok(Position {
+            site: fields.u32()?,
+            index: fields.u64()?,
+            term: fields.u64()?,
+            mark: fields.u64()?,
+        })
+    }
+}
+
 impl Coded for Lineage {
     fn put(&self, out: &mut Vec<u8>) {
         put_list(out, &self.0, |out, reign| {
             out.put_u64_le(reign.id);
             out.put_i64_le(reign.branch);
             out.put_u64_le(reign.since_ms);
+            reign.copied.put(out);
         });
     }
 
@@ -98,6 +118,7 @@ impl Coded for Lineage {
                 id: fields.u64()?,
                 branch: fields.i64()?,
                 since_ms: fields.u64()?,
+                copied: Position::read(fields)?,
             });
         }
         Ok(lineage)
@@ -141,7 +162,7 @@ impl Coded for Site {
         put_list(out, &self.others, |out, other| other.put(out));
         out.put_u64_le(self.complete_ms);
         out.put_i64_le(self.floor);
-        out.put_u64_le(self.writer_term);
+        self.copied.put(out);
         out.put_u64_le(self.staged);
         out.put_u32_le(self.replaced_by);
     }
@@ -154,7 +175,7 @@ impl Coded for Site {
             others: fields.list(Other::read)?,
             complete_ms: fields.u64()?,
             floor: fields.i64()?,
-            writer_term: fields.u64()?,
+            copied: Position::read(fields)?,
             staged: fields.u64()?,
             replaced_by: fields.u32()?,
         })
@@ -166,7 +187,6 @@ impl Coded for Card {
         out.put_u32_le(self.id);
         put_urls(out, &self.urls);
         out.put_i64_le(self.revision);
-        out.put_u64_le(self.term);
         out.put_u32_le(self.feature_level);
         self.role.put(out);
         self.lineage.put(out);
@@ -179,7 +199,6 @@ impl Coded for Card {
             id: fields.u32()?,
             urls: fields.list(Fields::text)?,
             revision: fields.i64()?,
-            term: fields.u64()?,
             feature_level: fields.u32()?,
             role: Role::read(fields)?,
             lineage: Lineage::read(fields)?,
@@ -303,6 +322,7 @@ impl Coded for Order {
 impl Coded for Wish {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_i64_le(self.revision);
+        self.copied.put(out);
         out.put_u64_le(self.auth_revision);
         out.push(u8::from(self.is_auth_enabled));
         put_option(out, self.leases.as_ref(), |out, hash| out.put_u64_le(*hash));
@@ -311,6 +331,7 @@ impl Coded for Wish {
     fn read(fields: &mut Fields<'_>) -> Result<Wish, StoreError> {
         Ok(Wish {
             revision: fields.i64()?,
+            copied: Position::read(fields)?,
             auth_revision: fields.u64()?,
             is_auth_enabled: fields.u8()? != 0,
             leases: read_option(fields, Fields::u64)?,
@@ -327,6 +348,7 @@ impl Coded for Changes {
             out.put_u64_le(*unix_ms);
         });
         out.put_u64_le(self.chain);
+        self.position.put(out);
     }
 
     fn read(fields: &mut Fields<'_>) -> Result<Changes, StoreError> {
@@ -335,6 +357,7 @@ impl Coded for Changes {
             events: fields.list(read_event)?,
             times: fields.list(|fields| Ok((fields.i64()?, fields.u64()?)))?,
             chain: fields.u64()?,
+            position: Position::read(fields)?,
         })
     }
 }

@@ -9,7 +9,7 @@ use kvorum_store::Store;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::chain::{Chain, Checkpoint, checkpoints};
-use super::{Card, Role, SiteId};
+use super::{Card, Position, Role, SiteId, Trail};
 use crate::exchange::Accounts;
 use crate::follow::Following;
 use crate::read::{ReadError, ReadView};
@@ -25,6 +25,8 @@ const PAGE_BYTES_MAX: usize = if cfg!(test) { 64 << 10 } else { 128 << 20 };
 pub struct Wish {
     /// Its revision.
     pub revision: Revision,
+    /// See [`super::Site::copied`].
+    pub copied: Position,
     /// The revision of its users and roles.
     pub auth_revision: u64,
     /// Whether it has authentication on. That takes no revision.
@@ -53,7 +55,7 @@ pub enum Progress {
     Changes(Changes),
     /// Only with a snapshot.
     Gap,
-    /// Not at all: it has revisions that the source lacks, or the source is none.
+    /// Not at all: it may have writes that the source has lost, or the source is none.
     None,
 }
 
@@ -68,6 +70,8 @@ pub struct Changes {
     pub times: Vec<(Revision, u64)>,
     /// The hash of the chain after the last event.
     pub chain: u64,
+    /// The source's last applied entry.
+    pub position: Position,
 }
 
 /// What makes a copy complete, beside its changes and users.
@@ -113,7 +117,6 @@ impl<S: Store> Feed for ReadView<S> {
             id: cluster.uuid as SiteId,
             urls: members.flat_map(|member| member.client_urls.clone()).collect(),
             revision: self.revision(),
-            term: self.applied().0,
             feature_level: cluster.feature_level,
             ..Card::default()
         };
@@ -147,8 +150,14 @@ impl<S: Store> Feed for ReadView<S> {
 
     fn wish(&self, wants_rest: bool) -> Result<Wish, ReadError> {
         let auth = self.auth();
+        let following = ReadView::following(self).unwrap_or_default();
         Ok(Wish {
             revision: self.revision(),
+            copied: following
+                .site
+                .as_ref()
+                .map(|site| site.copied)
+                .unwrap_or_default(),
             auth_revision: auth.revision(),
             is_auth_enabled: auth.is_enabled(),
             leases: wants_rest
@@ -180,7 +189,12 @@ impl<S: Store> Feed for ReadView<S> {
         };
         let end = checkpoints(view, wish.revision.max(0) + 1).nth(CHECKPOINTS_PER_PAGE - 1);
         let end = end.transpose()?.unwrap_or(newest);
-        page.progress = changes(self, wish.revision, end)?.map_or(Progress::Gap, Progress::Changes);
+        page.progress = match changes(self, wish.revision, end)? {
+            Some(changes) => Progress::Changes(changes),
+            // The chain cannot vouch for compacted changes, and a snapshot would replace the only copy of lost writes.
+            None if trail(self).lacks(wish.copied) => return Ok(page),
+            None => Progress::Gap,
+        };
         if let Some(known) = wish.leases.filter(|_| end.revision == newest.revision) {
             page.rest = Some(Rest {
                 leases: Some(self.ttls()?).filter(|ttls| hash_of(ttls) != known),
@@ -199,6 +213,15 @@ impl<S: Store> Feed for ReadView<S> {
             snapshot.renew();
         }
         Ok(())
+    }
+}
+
+fn trail<S: Store>(view: &ReadView<S>) -> Trail<'_> {
+    Trail {
+        site: view.cluster().uuid as SiteId,
+        applied: view.applied().1,
+        terms: view.terms(),
+        marks: view.term_marks(),
     }
 }
 
@@ -232,6 +255,7 @@ fn changes<S: Store>(
         events,
         times: view.shared().0.times.between(after + 1..=end.revision),
         chain: end.hash,
+        position: trail(view).end(),
     }))
 }
 

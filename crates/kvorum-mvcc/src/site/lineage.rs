@@ -2,13 +2,13 @@
 
 use kvorum_model::Revision;
 
-use super::SiteId;
+use super::{Position, SiteId};
 
 /// A site that has missed more switches than this counts as unrelated.
 const REIGNS_MAX: usize = 64;
 
 /// The time in which one site takes the writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reign {
     /// See [`Reign::id_of`].
     pub id: u64,
@@ -16,6 +16,8 @@ pub struct Reign {
     pub branch: Revision,
     /// It began after this Unix time, in ms.
     pub since_ms: u64,
+    /// Where the site before was at the branch. If that one has lost this position, the two part earlier.
+    pub copied: Position,
 }
 
 impl Reign {
@@ -88,7 +90,7 @@ impl Lineage {
     }
 
     /// The reigns that `other` lacks.
-    pub(super) fn beyond(&self, other: &Lineage) -> impl Iterator<Item = &Reign> {
+    pub(crate) fn beyond(&self, other: &Lineage) -> impl Iterator<Item = &Reign> {
         self.0.iter().rev().take_while(|reign| !other.contains(reign.id))
     }
 
@@ -109,7 +111,7 @@ mod tests {
             lineage.push(Reign {
                 id,
                 branch,
-                since_ms: 0,
+                ..Reign::default()
             });
         }
         lineage

@@ -7,11 +7,14 @@ pub(crate) mod chain;
 pub(crate) mod codec;
 mod feed;
 mod lineage;
+mod position;
 
 use kvorum_model::Revision;
 
 pub use self::feed::{Changes, Feed, Page, Progress, Rest, Wish};
 pub use self::lineage::{Kinship, Lineage, Reign};
+pub use self::position::Position;
+pub(crate) use self::position::Trail;
 
 /// The low bits of a cluster's UUID.
 pub type SiteId = u32;
@@ -19,6 +22,9 @@ pub type SiteId = u32;
 /// Why a standby stops whose chain is not the source's.
 pub const OTHER_HISTORY: &str =
     "the source has another history, as after --force-new-cluster or a start on an old disk";
+
+/// The branch of two sites that cannot tell where their histories part: the revision of the empty store.
+pub const UNKNOWN_BRANCH: Revision = 1;
 
 /// So many other sites are remembered, with so many URLs each, of this length.
 const OTHERS_MAX: usize = 16;
@@ -88,8 +94,8 @@ pub struct Site {
     pub complete_ms: u64,
     /// The highest revision that another writer has named. A forced switch goes on above it.
     pub floor: Revision,
-    /// The writer's term of Raft at `complete_ms`; 0 if it is not known.
-    pub writer_term: u64,
+    /// Where the source was when this site last copied from it.
+    pub copied: Position,
     /// The number of stored pieces of a snapshot.
     pub staged: u64,
     /// The site whose data an operator has allowed to replace this one's; 0 for none.
@@ -105,8 +111,6 @@ pub struct Card {
     pub urls: Vec<String>,
     /// Its revision.
     pub revision: Revision,
-    /// Its term of Raft.
-    pub term: u64,
     /// Its feature level.
     pub feature_level: u32,
     /// See [`Site::role`].
@@ -303,6 +307,7 @@ impl Site {
                         id: successor,
                         branch: revision,
                         since_ms: self.complete_ms,
+                        copied: Position::default(),
                     });
                 }
                 self.role = Role::Standby;
@@ -315,7 +320,6 @@ impl Site {
             Role::Standby | Role::Fenced { .. } => return,
         }
         self.writer = card.id;
-        self.writer_term = 0;
         self.floor = self.floor.max(card.revision);
     }
 
@@ -343,16 +347,12 @@ impl Site {
         let has_stepped_down = card.id == self.writer && !card.role.is_source();
         if has_stepped_down && !self.role.is_source() && card.writer != own {
             self.writer = card.writer;
-            self.writer_term = 0;
         }
     }
 
     /// Takes the view of the writer that this standby copies.
     pub fn adopt(&mut self, card: &Card, own: SiteId) {
-        if self.writer != card.id {
-            self.writer = card.id;
-            self.writer_term = 0;
-        }
+        self.writer = card.id;
         if self.lineage != card.lineage {
             // A forced site may have taken writes while this one still copied the old writer.
             let starts = card.lineage.beyond(&self.lineage).map(|reign| reign.since_ms);
@@ -381,6 +381,7 @@ impl Site {
             id,
             branch,
             since_ms: self.complete_ms,
+            copied: self.copied,
         });
         self.role = Role::Writer;
         self.writer = Reign::site_of(id);

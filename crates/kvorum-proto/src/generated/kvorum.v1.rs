@@ -7978,6 +7978,9 @@ pub struct SiteStatus {
     /// This member's clock, as a Unix time.
     #[prost(uint64, tag = "15")]
     pub now_ms: u64,
+    /// Only in the answer to a dry run: whether this cluster has reached its quota or filled a disk.
+    #[prost(bool, tag = "16")]
+    pub lacks_space: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SiteChangeRequest {

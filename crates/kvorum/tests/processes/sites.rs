@@ -1,6 +1,6 @@
 //! A standby of another kvorum, and the switches between the two. `tools/regions/run` does that at random, over a slow link.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kvorum_client::proto::v1::{SiteRelation, SiteRole, SiteStatus};
 use kvorum_client::{Error, WatchItem, WatchOptions};
@@ -209,18 +209,103 @@ async fn forced_switch_fences_the_old_site_which_lists_its_changes_and_rejoins()
     assert_eq!(done(&old, "get lost").await.stdout, "2\n");
 }
 
+/// Copies the directory of a stopped member.
+fn old_disk(member: &Member) -> PathBuf {
+    let copy = member.data_dir.with_extension("old");
+    let copied = std::process::Command::new("cp")
+        .arg("-a")
+        .args([&member.data_dir, &copy])
+        .status();
+    assert!(copied.unwrap().success());
+    copy
+}
+
+#[tokio::test]
+async fn standby_keeps_the_writes_that_its_source_has_lost_and_compacted() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut source = writer(dir.path(), &[]).await;
+    let mut copy = standby("b", dir.path(), &source).await;
+    source.kill().await;
+    let old = old_disk(&source);
+    source.start();
+    source.wait_for_status().await;
+    done(&source, "put lost 1").await;
+    caught_up(&copy, &source).await;
+    copy.kill().await;
+    source.kill().await;
+    source.data_dir = old;
+    source.start();
+    source.wait_for_status().await;
+    for words in ["put a 1", "put b 1", "put c 1", "compact 5"] {
+        done(&source, words).await;
+    }
+    copy.start();
+    until(&copy, "the standby stops", |site| site.is_stopped).await;
+    assert_eq!(done(&copy, "get lost --serializable").await.stdout, "1\n");
+    let (_, health) = crate::http::request("GET", &copy.client, "/health", b"")
+        .await
+        .unwrap();
+    assert!(health.contains("STANDBY STOPPED"), "{health}");
+    at(&copy, "standby rejoin").await.failed(2, &["snapshot save"]);
+}
+
+#[tokio::test]
+async fn undo_from_the_backup_crosses_a_forced_switch() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut source = writer(dir.path(), &[]).await;
+    let location = dir.path().join("backup");
+    std::fs::create_dir(&location).unwrap();
+    let backup_to = format!("--backup-to={}", location.display());
+    let mut new = new_standby("b", dir.path(), &source, &[&backup_to]);
+    new.start();
+    caught_up(&new, &source).await;
+    let verify = ["backup", "verify", location.to_str().unwrap()];
+    eventually("the backup has a base", PATIENCE, async || {
+        (try_run(&verify).await.code == Some(0)).then_some(())
+    })
+    .await;
+    for words in ["put app/kept 1", "del app/kept"] {
+        done(&source, words).await;
+        caught_up(&new, &source).await;
+    }
+    source.kill().await;
+    done(&new, "promote --force --yes").await;
+    done(&new, "put other 1").await;
+    done(
+        &new,
+        &format!("undo app/ --since 3 --yes --from {}", location.display()),
+    )
+    .await;
+    assert_eq!(done(&new, "get app/kept").await.stdout, "1\n");
+}
+
+#[tokio::test]
+async fn forced_switch_above_the_quota_warns() {
+    let (_turn, dir) = (turn().await, scratch());
+    let source = writer(dir.path(), &[]).await;
+    for key in ["a", "b", "c"] {
+        source.client().put(key, vec![7; 1 << 20]).await.unwrap();
+    }
+    let mut full = new_standby("b", dir.path(), &source, &["--quota-bytes=1MiB"]);
+    full.start();
+    caught_up(&full, &source).await;
+    for key in ["d", "e"] {
+        source.client().put(key, vec![7; 1 << 20]).await.unwrap();
+    }
+    eventually("the command warns", PATIENCE, async || {
+        let asked = at(&full, "promote --detach").await;
+        asked.stderr.contains("WILL REFUSE PUTS").then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn former_writer_on_an_old_disk_is_fenced() {
     let (_turn, dir) = (turn().await, scratch());
     let mut old = writer(dir.path(), &[]).await;
     let new = standby("b", dir.path(), &old).await;
     old.kill().await;
-    let copy = dir.path().join("copy");
-    let copied = std::process::Command::new("cp")
-        .arg("-a")
-        .args([&old.data_dir, &copy])
-        .status();
-    assert!(copied.unwrap().success());
+    let copy = old_disk(&old);
     old.start();
     eventually("the switch succeeds", PATIENCE, async || {
         at(&new, "promote")

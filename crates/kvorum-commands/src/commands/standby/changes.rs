@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use kvorum_api::core::site::UNKNOWN_BRANCH;
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::new_file::NewFile;
@@ -53,9 +54,11 @@ pub(super) async fn run(args: ChangesArgs) -> Result<(), Failure> {
     };
     let mut export = client.export(prefix_range(b""), site.revision, true);
     let mut puts = 0;
+    let mut leased = 0;
     while let Some(records) = export.next().await? {
         for kv in records.iter().filter(|kv| kv.mod_revision > site.branch) {
             puts += 1;
+            leased += u64::from(kv.lease != 0);
             show(kv.mod_revision, false, &kv.key)?;
             if let Some(file) = &mut file {
                 serde_json::to_writer(&mut *file, &ExportLine::new(&kv.key, &kv.value))
@@ -76,6 +79,17 @@ pub(super) async fn run(args: ChangesArgs) -> Result<(), Failure> {
         deleted.len(),
         site.branch
     );
+    if site.branch == UNKNOWN_BRANCH {
+        eprintln!(
+            "warning: the sites cannot tell where their histories part, so all keys are listed; compare them with the writer's"
+        );
+    }
+    if leased > 0 && args.export.is_some() {
+        eprintln!(
+            "warning: the file has {} with a lease, which an import would keep for ever; remove locks from it",
+            count(leased, "key")
+        );
+    }
     if site.compacted > site.branch {
         eprintln!(
             "warning: deletions up to revision {} are missing, because that history is compacted",

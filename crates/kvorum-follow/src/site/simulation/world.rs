@@ -240,7 +240,7 @@ impl World {
         lineage.push(Reign {
             id,
             branch,
-            since_ms: 0,
+            ..Reign::default()
         });
         lineage
     }

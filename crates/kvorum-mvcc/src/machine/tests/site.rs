@@ -4,7 +4,7 @@ use kvorum_model::{Error, Setting};
 
 use super::*;
 use crate::follow::{Following, Phase, Provenance, SiteStep, Step};
-use crate::site::{Card, Feed, Order, Progress, Reign, Seal};
+use crate::site::{Card, Feed, Order, Progress, Reign, Role, Seal, UNKNOWN_BRANCH};
 use crate::{ApplyOutcome, FEATURE_LEVEL, Founding, LeaseChange, Store};
 
 type Machine = StateMachine<MemStore>;
@@ -12,7 +12,7 @@ type Machine = StateMachine<MemStore>;
 fn entry_of(machine: &Machine, ahead: u64, content: Content) -> ApplyEntry {
     ApplyEntry {
         index: machine.applied().1 + 1 + ahead,
-        term: 1,
+        term: machine.applied().0.max(1),
         payload: Payload::Command(LogEntry::new(Origin::default(), content).encode()),
     }
 }
@@ -155,6 +155,73 @@ fn no_change_of_another_history_is_applied() {
     copy_page(&old_disk, &mut standby);
     assert_eq!(state(&standby).phase, Phase::Stopped);
     assert_eq!(standby.revision(), source.revision());
+}
+
+/// Begins the next term with a command of the process `boot`.
+fn elect(machine: &mut Machine, boot: u64) {
+    let origin = Origin {
+        boot,
+        ..Origin::default()
+    };
+    let entry = ApplyEntry {
+        index: machine.applied().1 + 1,
+        term: machine.applied().0 + 1,
+        payload: Payload::Command(LogEntry::new(origin, Content::WallClock { unix_ms: 1 }).encode()),
+    };
+    machine.apply(&[entry]).unwrap();
+}
+
+fn write_and_compact(machine: &mut Machine) {
+    for _ in 0..5 {
+        write(machine, "later", 1);
+    }
+    let revision = machine.revision();
+    commit(machine, Command::Compact(revision));
+}
+
+#[test]
+fn source_on_an_old_disk_offers_no_snapshot_in_place_of_the_writes_that_it_lost() {
+    // With an election before the lost write, both histories have the same terms at the same indexes.
+    for (has_election, by_snapshot) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (mut source, mut standby) = pair();
+        let mut old_disk = copy_of(&source);
+        if has_election {
+            elect(&mut source, 1);
+        }
+        write(&mut source, "lost", 1);
+        match by_snapshot {
+            true => drop(install(&mut standby, snapshot(&source))),
+            false => copy_page(&source, &mut standby),
+        }
+        elect(&mut old_disk, 2);
+        write_and_compact(&mut old_disk);
+        assert_eq!(next(&old_disk, &standby), Progress::None);
+
+        elect(&mut source, 3);
+        write_and_compact(&mut source);
+        assert_eq!(next(&source, &standby), Progress::Gap);
+    }
+}
+
+#[test]
+fn fenced_site_that_has_lost_its_branch_counts_all_keys_as_its_own() {
+    let (mut source, mut standby) = pair();
+    let mut old_disk = copy_of(&source);
+    write(&mut source, "copied", 1);
+    copy_page(&source, &mut standby);
+    let force = Order::Force {
+        attempt: 1,
+        unix_ms: 2000,
+        is_detached: false,
+    };
+    order(&mut standby, force);
+    for (site, branch) in [(&mut source, 3), (&mut old_disk, UNKNOWN_BRANCH)] {
+        elect(site, 1);
+        write(site, "only here", 1);
+        let card = standby.reader().view().card();
+        order(site, Order::Announce { card, unix_ms: 3000 });
+        assert_eq!(state(site).site.unwrap().role, Role::Fenced { branch });
+    }
 }
 
 #[test]

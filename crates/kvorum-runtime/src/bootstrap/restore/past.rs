@@ -62,15 +62,18 @@ impl Backup {
         let mut follow = |stop| -> Result<Point, Error> {
             let mut seen = reader.view().revision();
             while replay.step(stop, progress)? {
-                let changed = reader
-                    .view()
-                    .history(seen + 1, usize::MAX, usize::MAX, |key, _, revision| {
-                        if range.contains(key) {
-                            let fate = fates.entry(Bytes::copy_from_slice(key)).or_default();
-                            (fate.changes, fate.last) = (fate.changes.saturating_add(1), revision);
-                        }
-                        Wanted::No
-                    });
+                let view = reader.view();
+                if view.compacted() > seen {
+                    seen = cross_jump(&view, seen)?;
+                    continue;
+                }
+                let changed = view.history(seen + 1, usize::MAX, usize::MAX, |key, _, revision| {
+                    if range.contains(key) {
+                        let fate = fates.entry(Bytes::copy_from_slice(key)).or_default();
+                        (fate.changes, fate.last) = (fate.changes.saturating_add(1), revision);
+                    }
+                    Wanted::No
+                });
                 seen = changed.map_err(|error| ErrorKind::Target.because(error))?.through;
             }
             Ok(moment_of(&reader.view())?)
@@ -86,6 +89,19 @@ impl Backup {
             _replay: replay,
             _work: work,
         })
+    }
+}
+
+/// Passes an entry of a site that has dropped the history after `seen`. Returns the revision to go on from.
+fn cross_jump(view: &ReadView<LsmStore>, seen: Revision) -> Result<Revision, Error> {
+    match view.following().is_some_and(|following| following.is_active()) {
+        // A forced switch changes no key.
+        false => Ok(view.revision()),
+        true => Err(ErrorKind::Invalid.because(format!(
+            "this cluster has replaced its data by a snapshot of another site after revision {seen}, so its backup lacks the \
+             changes up to revision {}; choose a later moment, or restore this one beside the cluster",
+            view.revision()
+        ))),
     }
 }
 
