@@ -262,7 +262,7 @@ impl<V, const LEN_MAX: usize> Node<V, LEN_MAX> {
                 self.keys.prefix().clone_into(key);
                 for (at, value) in values.iter().enumerate().skip(rank) {
                     key.truncate(self.keys.prefix().len());
-                    key.extend_from_slice(self.keys.suffix(at));
+                    self.keys.push_suffix(at, key);
                     visit(key, value)?;
                 }
             }
