@@ -5,6 +5,7 @@
 //! sees part of a batch, because the batch's number is published only after its last write.
 
 use std::collections::VecDeque;
+use std::hint::black_box;
 use std::ops::{Bound, ControlFlow, Range};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -20,6 +21,7 @@ const PORTION_MAX: usize = 128;
 const PORTION_FIRST: usize = 4;
 /// Values of at least this size keep their own buffer instead of being copied.
 const LARGE_VALUE_BYTES: usize = 1024;
+const CACHE_LINE_BYTES: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Memtable {
@@ -111,6 +113,26 @@ impl Entries {
         bytes
     }
 
+    /// Brings versions and their values into the processor's cache. They lie in the order of their writes, so a range reads them
+    /// at random. In these short loops, the processor waits for many of them at once.
+    fn touch(&self, versions: impl Iterator<Item = u32> + Clone) {
+        let versions = versions.map(|at| &self.versions[at as usize]);
+        for version in versions.clone() {
+            black_box(version.buffer);
+        }
+        for version in versions {
+            let Some(value) = &version.value else { continue };
+            let buffer = &self.buffers[version.buffer as usize].1;
+            for at in value
+                .clone()
+                .step_by(CACHE_LINE_BYTES)
+                .take(LARGE_VALUE_BYTES / CACHE_LINE_BYTES)
+            {
+                black_box(buffer[at as usize]);
+            }
+        }
+    }
+
     /// Follows the versions of a key from `at` to the first one below `number`. Returns its number and value.
     fn visible(&self, mut at: u32, number: SeqNo) -> Option<(SeqNo, Option<Bytes>)> {
         loop {
@@ -190,13 +212,13 @@ impl MemRange {
                 if found.len() == count {
                     return ControlFlow::Break(());
                 }
-                found.push((
-                    keys.len()..keys.len() + key.len(),
-                    entries.visible(*newest, self.number),
-                ));
+                found.push((keys.len()..keys.len() + key.len(), *newest));
                 keys.extend_from_slice(key);
                 ControlFlow::Continue(())
             });
+        entries.touch(found.iter().map(|(_, newest)| *newest));
+        let visible = |(key, newest)| (key, entries.visible(newest, self.number));
+        let found: Vec<_> = found.into_iter().map(visible).collect();
         drop(entries);
         match found.as_slice() {
             [.., (last, _)] if is_front => self.from = successor(&keys[last.clone()]),
