@@ -1197,7 +1197,7 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     size!(
         "cache-bytes",
-        "Size of the store's block cache",
+        "Size of the store's cache of blocks and large values",
         serve.cache_bytes
     ),
     list!(

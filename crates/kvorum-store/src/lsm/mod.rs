@@ -67,6 +67,7 @@ pub use self::rebuild::damaged_files;
 pub use self::scrub::Scrub;
 use self::shape::Tables;
 pub use self::space::Footprint;
+use self::values::hot::HotValues;
 pub use self::view::LsmView;
 use self::view::Published;
 use self::workers::{Control, Structure};
@@ -95,7 +96,7 @@ pub struct Options {
     /// apply the same writes: with seeds of their own they do not all flush in the same moment, and a majority of
     /// them is not flushing. `None`: at that size.
     pub stagger: Option<u64>,
-    /// Memory for blocks of table files.
+    /// Memory for blocks of table files, and for large values that are read often.
     pub cache_bytes: u64,
     /// How long a view may be read after a batch, a flush or a compaction has superseded it.
     pub view_age_max: Duration,
@@ -250,7 +251,8 @@ impl LsmStore {
 
         let active = Arc::<Memtable>::default();
         let tables = Tables::capture(&tree)?;
-        let bare = Structure::new(active.clone(), tables.clone(), Arc::default());
+        let hot = Arc::new(HotValues::new(tree.tree_config().cache.clone()));
+        let bare = Structure::new(active.clone(), tables.clone(), Arc::default(), hot.clone());
         let mark = match bare.shape().get(MARK_KEY, SeqNo::MAX)? {
             None => 0,
             Some(bytes) => u64::from_le_bytes(
@@ -265,7 +267,7 @@ impl LsmStore {
             Some(stated) => stated.check_tree(&found)?,
             None => found.write(home.path())?,
         }
-        let structure = Structure::new(active.clone(), tables, found.open_values(&home.values()));
+        let structure = Structure::new(active.clone(), tables, found.open_values(&home.values()), hot);
         let (shape, next_value) = (structure.shape(), found.next_value);
         let next_file = found.values.iter().map(|file| file.id + 1).max().unwrap_or(0);
         home.remove_unfinished_pointers();

@@ -20,6 +20,7 @@ use lsm_tree::{AbstractTree, InternalValue, SeqNo, Slice, Table, Tree, UserKey, 
 
 use super::fault::{Fault, guarded, reading};
 use super::memtable::{MemRange, Memtable};
+use super::values::hot::HotValues;
 use super::values::{Pointer, Values};
 
 /// The newest entry of each key in key order, from both ends. Deletions are among them: they cost as much as others.
@@ -36,6 +37,7 @@ pub(super) struct Shape {
     pub(super) tables: Arc<Tables>,
     /// Has every value that the newest entries of `tables` point to.
     pub(super) values: Arc<Values>,
+    pub(super) hot: Arc<HotValues>,
 }
 
 /// The table files of one version of the tree.
@@ -123,7 +125,7 @@ impl Shape {
     /// The newest version of `key` below `number`.
     pub(super) fn get(&self, key: &[u8], number: SeqNo) -> Result<Option<Bytes>, Fault> {
         let read = |(stored, pointer)| match pointer {
-            Some(pointer) => self.values.read(pointer),
+            Some(pointer) => self.hot.get(pointer, || self.values.read(pointer)),
             None => Ok(stored),
         };
         self.find(key, number)?.map(read).transpose()

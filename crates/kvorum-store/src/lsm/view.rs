@@ -23,8 +23,8 @@ use super::fault::{Fault, reading};
 use super::graveyard::Graveyard;
 use super::layout::Generation;
 use super::shape::{Entries, Shape};
+use super::values::Pointer;
 use super::values::ahead::{ReadAhead, Reads};
-use super::values::{Pointer, Values};
 use crate::work;
 use crate::{LazyIter, LazyValue, StoreError, StoreItem, StoreIter, View};
 
@@ -271,7 +271,7 @@ impl View for LsmView {
                 (stored, None) => stored.into(),
                 (stored, Some(pointer)) => {
                     let offset = shape.values.request(pointer);
-                    unread(stored, offset, None, &shape.values, home.clone())
+                    unread(stored, offset, None, &shape, home.clone())
                 }
             }))
     }
@@ -375,7 +375,7 @@ impl LsmRange {
                         stored,
                         None,
                         Some(entries.reads()),
-                        &shape.values,
+                        shape,
                         self.state.home.clone(),
                     ),
                     _ => stored.into(),
@@ -407,13 +407,14 @@ fn unread(
     stored: Bytes,
     offset: Option<u64>,
     reads: Option<Arc<Reads>>,
-    values: &Values,
+    shape: &Shape,
     home: Arc<Generation>,
 ) -> LazyValue {
     let pointer = Pointer::decode(&stored).expect("only pointers have this type");
-    let file = values.file_of(pointer.number).cloned();
+    let file = shape.values.file_of(pointer.number).cloned();
+    let hot = shape.hot.clone();
     LazyValue::unread(Pointer::head(stored), pointer.value_bytes as usize, move || {
-        let value = file.and_then(|file| file.read(pointer, offset, reads.as_deref()));
+        let value = hot.get(pointer, || file?.read(pointer, offset, reads.as_deref()));
         Ok(value.inspect_err(|fault| home.note(fault))?)
     })
 }

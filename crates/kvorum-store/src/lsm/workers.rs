@@ -26,6 +26,7 @@ use super::memtable::{MemRange, Memtable};
 use super::shape::{Shape, Tables};
 use super::values::collect::{BYTES_MIN, Flushed, Goal, collect_loop};
 use super::values::file::{ValueFile, Writer};
+use super::values::hot::HotValues;
 use super::values::{Pointer, Values};
 use super::write_behind::WriteBehind;
 use super::{L0_RUNS_MAX, SEALED_MAX, Shared, lock, merges, shape};
@@ -68,15 +69,22 @@ pub(super) struct Structure {
     sealed: VecDeque<(Arc<Memtable>, u64)>,
     tables: Arc<Tables>,
     values: Arc<Values>,
+    hot: Arc<HotValues>,
 }
 
 impl Structure {
-    pub(super) fn new(active: Arc<Memtable>, tables: Arc<Tables>, values: Arc<Values>) -> Self {
+    pub(super) fn new(
+        active: Arc<Memtable>,
+        tables: Arc<Tables>,
+        values: Arc<Values>,
+        hot: Arc<HotValues>,
+    ) -> Self {
         Self {
             active,
             sealed: VecDeque::new(),
             tables,
             values,
+            hot,
         }
     }
 
@@ -96,6 +104,7 @@ impl Structure {
             memtables: std::iter::once(self.active.clone()).chain(sealed).collect(),
             tables: self.tables.clone(),
             values: self.values.clone(),
+            hot: self.hot.clone(),
         }
     }
 
