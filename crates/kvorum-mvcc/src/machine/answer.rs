@@ -94,8 +94,8 @@ impl<V: View> Core<V> {
             && self
                 .latest(key)
                 .is_some_and(|latest| latest.value_bytes > self.answer.kept_bytes_max)
-            && !self.pending.contains_key(key)
             && !self.shared.cache.contains(key, hash_of(key))
+            && !self.pending().contains_key(key)
     }
 
     /// Adds a record to the answer, without its value if there is no room for that.
@@ -196,7 +196,7 @@ impl<V: View> Core<V> {
 
     /// The value of a version that is in the store, or that is the newest one of its key.
     pub(super) fn value_of(&self, kv: &KeyValue) -> Result<Bytes, StoreError> {
-        if let Some(Head::Live(newest)) = self.pending.get(&kv.key)
+        if let Some(Head::Live(newest)) = self.pending().get(&kv.key)
             && newest.mod_revision == kv.mod_revision
         {
             return Ok(newest.value.clone());

@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use kvorum_model::{
     DeleteRangeRequest, DeleteRangeResponse, Error, Event, EventKind, KeyRange, KeyValue, LeaseProof,
     PutRequest, PutResponse, RangeRequest, Reply, Revision,
@@ -214,11 +213,12 @@ impl<V: View> Core<V> {
     fn write(&mut self, kind: EventKind, kv: &KeyValue, old: Head, with_previous: bool) {
         let (main, sub) = (self.state.revision + 1, self.next.changes);
         self.next.changes += 1;
+        assert!(old.prev(0) != main, "a key is written once per revision");
         let prev = old.prev(self.deletions_forgotten());
         let prev_kv = old.into_live();
         let lease_before = prev_kv.as_ref().map_or(0, |kv| kv.lease);
         let hash = hash_of(&kv.key);
-        let (written, head) = match kind {
+        let written = match kind {
             EventKind::Put => {
                 let written = write_put(kv, sub, prev);
                 if prev_kv.is_none() {
@@ -229,13 +229,12 @@ impl<V: View> Core<V> {
                         .get_mut()
                         .created(stored.slice(..stored.len() - REVISION_BYTES));
                 }
-                let head = Head::Live(written.kv.clone());
-                (written, head)
+                written
             }
             EventKind::Delete => {
                 assert!(prev_kv.is_some(), "only a key that is there is deleted");
                 self.state.live_keys -= 1;
-                (write_delete(&kv.key, main, sub, prev), Head::Deleted(main))
+                write_delete(&kv.key, main, sub, prev)
             }
         };
         let write = KeyWrite {
@@ -253,17 +252,15 @@ impl<V: View> Core<V> {
         }
         self.prefetched.remove(&kv.key);
         self.recent_writes += 1;
-        let key: Bytes = written.kv.key.clone();
-        self.shared.cache.update(&key, hash, &head);
+        let head = match kind {
+            EventKind::Put => Head::Live(written.kv.clone()),
+            EventKind::Delete => Head::Deleted(main),
+        };
+        self.shared.cache.update(&kv.key, hash, &head);
         if self.answer.is_read_later() {
             // The reader finds a version that is replaced, which it cannot cache. The next such request shall need no reader.
-            self.shared.cache.offer(&key, hash, &head, Revision::MAX);
+            self.shared.cache.offer(&kv.key, hash, &head, Revision::MAX);
         }
-        let before = self.pending.insert(key, head);
-        assert!(
-            before.is_none_or(|before| before.prev(0) != main),
-            "a key is written once per revision"
-        );
         self.writes.push((written.data.0, Some(written.data.1)));
         self.writes.push((written.history.0, Some(written.history.1)));
         self.leases

@@ -1,6 +1,6 @@
 //! The state between two batches, and the newest state of single keys in it.
 
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use super::answer::Answer;
 use super::changes::NextRevision;
 use super::digest::Digest;
 use super::gaps::Gaps;
+use super::pending::Pending;
 use super::prefetch::Prefetched;
 use super::room::Room;
 use super::tally::WorkTally;
@@ -33,13 +34,12 @@ use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Timeline;
 
-/// What the applier works on. `pending` holds the newest state of each key whose writes are in `writes` and not yet
-/// in the store; the store's view stands at `view_revision`.
+/// What the applier works on. `writes` are not in the store yet, whose view stands at `view_revision`.
 pub(super) struct Core<V> {
     pub shared: Arc<Shared<V>>,
     pub view: V,
     pub view_revision: Revision,
-    /// All keys of the store and of `pending`, once they are gathered.
+    /// All keys of the store and of `writes`, once they are gathered.
     pub filter: Option<Arc<KeyFilter>>,
     /// The filter that is being filled.
     pub next_filter: Option<KeyFilter>,
@@ -66,7 +66,7 @@ pub(super) struct Core<V> {
     pub chain: Option<Chain>,
     /// Set while the present entry installs a snapshot.
     pub install_due: Option<Box<Provenance>>,
-    pub pending: BTreeMap<Bytes, Head>,
+    pub pending: Pending,
     /// Keys that were searched for the current batch. A key is removed when it is written.
     pub prefetched: BTreeMap<Bytes, Prefetched>,
     /// The number of puts and deletions since the last step of the warm-up.
@@ -112,7 +112,7 @@ impl<V: View> Core<V> {
             parts: Parts::default(),
             chain: None,
             install_due: None,
-            pending: BTreeMap::new(),
+            pending: Pending::default(),
             prefetched: BTreeMap::new(),
             recent_writes: 0,
             gaps: RefCell::default(),
@@ -128,20 +128,31 @@ impl<V: View> Core<V> {
         }
     }
 
+    /// The newest state of each key in `writes`.
+    pub fn pending(&self) -> Ref<'_, BTreeMap<Bytes, Head>> {
+        self.pending.of(&self.writes)
+    }
+
     /// The newest state of a key.
     pub fn head(&self, key: &Bytes) -> Result<Head, StoreError> {
         let hash = hash_of(key);
         if let Some(head) = self.shared.cache.get(key, hash, Revision::MAX) {
             return Ok(head);
         }
-        if let Some(head) = self.pending.get(key) {
+        if self
+            .filter
+            .as_ref()
+            .is_some_and(|filter| !filter.may_contain(hash))
+        {
+            return Ok(Head::Absent);
+        }
+        if let Some(head) = self.pending().get(key) {
             return Ok(head.clone());
         }
         if let Some(Prefetched::Missing(head)) = self.prefetched.get(key) {
             return Ok(head.clone());
         }
-        let (filter, indexed) = (self.filter.as_deref(), || self.latest(key));
-        let version = newest(&self.view, key, Revision::MAX, hash, filter, indexed)?;
+        let version = newest(&self.view, key, Revision::MAX, hash, None, || self.latest(key))?;
         cached_head(&self.shared.cache, key, hash, version)
     }
 

@@ -18,6 +18,7 @@ mod founding;
 mod gaps;
 mod install;
 mod parts;
+mod pending;
 mod prefetch;
 mod ranges;
 mod removal;

@@ -41,8 +41,10 @@ impl<V: View> Core<V> {
         match (unindexed, at) {
             (None, _) => Ok(()),
             (Some(rest), None) => {
-                let pending = self.pending.range(rest.key.clone()..);
-                let pending = pending.take_while(|(key, _)| rest.contains(key));
+                let heads = self.pending();
+                let pending = heads
+                    .range(rest.key.clone()..)
+                    .take_while(|(key, _)| rest.contains(key));
                 let over = pending.map(|(key, head)| Ok((key.clone(), head.clone().into_live())));
                 let stored =
                     |visit: &mut Visit<'_>| visit_all(LiveScan::new(&self.view, &self.gaps, &rest), visit);
