@@ -2,13 +2,14 @@
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 //!
-//! One thread drives all connections with a fixed number of concurrent calls (a closed loop) and checks every response
+//! One thread drives all connections with a fixed number of concurrent calls, or at a fixed rate ([`driver`]), and checks every response
 //! (see [`load`]). A failed call or a wrong response is reported and makes the run fail.
 
 // The load generator reads the clock, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]
 
 mod dial;
+mod driver;
 mod errors;
 mod hpack;
 mod http2;
@@ -19,7 +20,6 @@ mod process;
 mod report;
 mod watch;
 
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -35,17 +35,16 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::json;
 
+use self::driver::Driver;
 use self::http2::{Connection, Handler, Security};
-use self::load::{AUTHENTICATE, Call, Kind, Load, PATHS, Plan, RANGE};
+use self::load::{AUTHENTICATE, Kind, Load, PATHS, Plan, RANGE};
 use self::message::{KEY_SIZE_MIN, VALUE_HEAD, delimited, header_revision, text_field};
 use self::process::usage;
-use self::report::{Measured, Measuring, Report};
+use self::report::Report;
 
 /// How long to wait for outstanding responses after the measurement. Also the timeout of each setup call, such as the
 /// login.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause before a lost connection is opened again.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum time that one `poll` waits.
 const POLL_MAX: Duration = Duration::from_millis(100);
 
@@ -157,9 +156,12 @@ pub struct BenchArgs {
     /// Puts per second in `watch`
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
-    /// Writes per second in `kubernetes` [default: as many as possible]
+    /// Calls per second, except in `watch`; the latency counts from when a call is due [default: as many as possible]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate_max: Option<u32>,
+    /// End the measurement after this number of calls, except in `watch` and `kubernetes`
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    calls_max: Option<u64>,
     /// In `watch`, give each watcher its own key instead of one key for all
     #[arg(long)]
     distinct: bool,
@@ -274,6 +276,11 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
             "--keys-only needs the mode `page`, `list` or `stream`",
         ));
     }
+    if args.calls_max.is_some() && matches!(args.mode, Mode::Watch | Mode::Kubernetes) {
+        return Err(Failure::usage(
+            "--calls-max does not work with `watch` and `kubernetes`; use --duration",
+        ));
+    }
     if args.mode == Mode::Kubernetes {
         return kubernetes::run(&args);
     }
@@ -304,31 +311,14 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         Mode::Lease => ("lease_grant", "lease_keep_alive"),
         Mode::Put | Mode::Swap | Mode::Get | Mode::Mixed | Mode::Watch | Mode::Kubernetes => ("put", "get"),
     };
-    let mut slots = Vec::new();
-    let per_slot = args.in_flight.div_ceil(args.connections.into()) as usize;
-    let mut left = args.in_flight as usize;
-    for n in 0..usize::from(args.connections) {
-        let in_flight_max = per_slot.min(left);
-        left -= in_flight_max;
-        if in_flight_max > 0 {
-            let endpoint = args.endpoints[n % args.endpoints.len()].trim().to_owned();
-            slots.push(Slot {
-                connection: Some(access.open(&endpoint)?),
-                endpoint,
-                access: access.clone(),
-                in_flight_max,
-                retry_at: None,
-            });
-        }
-    }
     let base_revision = current_revision(&args.endpoints[0], &access)?;
     let load = Load::new(plan, base_revision, fastrand::u64(..1 << 31), Instant::now());
-    let mut driver = Driver { slots, load };
+    let mut driver = Driver::connect(&args, &access, load)?;
     let reads = !matches!(args.mode, Mode::Put | Mode::Txn | Mode::Lease);
     if reads && !args.no_fill {
         driver.fill(args.fill_puts, args.versions)?;
     }
-    let measured = driver.measure(args.warmup, Duration::from_secs(args.seconds), &args.pids);
+    let measured = driver.measure(&args);
     let load = driver.load;
     let kinds = [(write, &load.writes), (read, &load.reads)];
     Report {
@@ -512,162 +502,4 @@ fn await_answers<'a, C: 'a>(
     fds.iter()
         .map(|fd| !(fd.revents() - PollFlags::OUT).is_empty())
         .collect()
-}
-
-/// A connection, and the parameters for opening it again.
-struct Slot {
-    endpoint: String,
-    access: Access,
-    in_flight_max: usize,
-    connection: Option<Connection<Call>>,
-    /// When to open a lost connection again.
-    retry_at: Option<Instant>,
-}
-
-struct Driver {
-    slots: Vec<Slot>,
-    load: Load,
-}
-
-impl Driver {
-    /// Writes every key `versions` times, with `puts` keys per call.
-    fn fill(&mut self, puts: u64, versions: u64) -> Result<(), Failure> {
-        let mut more = true;
-        while more || self.load.in_flight > 0 {
-            self.poll_once(POLL_MAX, |load, connection| {
-                more = load.issue_fill(connection, puts, versions);
-                more
-            });
-            if let Some(text) = self.load.errors.texts().next() {
-                return Err(Failure::error(format!(
-                    "cannot write the keys before the measurement: {text}"
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    fn measure(&mut self, warmup: Duration, length: Duration, pids: &[u32]) -> Measured {
-        self.run_until(Instant::now() + warmup);
-        let measuring = Measuring::start(pids);
-        self.load.counting = true;
-        self.run_until(Instant::now() + length);
-        self.load.counting = false;
-        let measured = measuring.end();
-        self.drain();
-        measured
-    }
-
-    fn run_until(&mut self, end: Instant) {
-        loop {
-            let left = end.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return;
-            }
-            self.poll_once(left.min(POLL_MAX), |load, connection| {
-                load.issue(connection);
-                true
-            });
-        }
-    }
-
-    /// Waits for the calls in flight. Calls without a response after [`DRAIN_TIMEOUT`] count as errors.
-    fn drain(&mut self) {
-        let end = Instant::now() + DRAIN_TIMEOUT;
-        while self.load.in_flight > 0 && Instant::now() < end {
-            self.poll_once(POLL_MAX, |_, _| false);
-        }
-        for slot in &mut self.slots {
-            if let Some(connection) = slot.connection.take() {
-                connection.abandon("no answer", &mut self.load);
-            }
-        }
-    }
-
-    /// One round of the event loop: starts calls up to the limit of each connection, sends them, waits, and handles
-    /// responses. `issue` starts a call, or returns false if there is none to start.
-    fn poll_once(
-        &mut self,
-        at_most: Duration,
-        mut issue: impl FnMut(&mut Load, &mut Connection<Call>) -> bool,
-    ) {
-        let load = &mut self.load;
-        load.now = Instant::now();
-        let mut issuing = true;
-        for slot in &mut self.slots {
-            slot.reconnect(load);
-            let Some(connection) = &mut slot.connection else {
-                continue;
-            };
-            while issuing && connection.in_flight() < slot.in_flight_max && !connection.is_going_away() {
-                issuing = issue(load, connection);
-            }
-            slot.step(load, Connection::flush);
-        }
-        let connections = self.slots.iter().filter_map(|slot| slot.connection.as_ref());
-        let readable = await_answers(connections, at_most);
-        let mut readable = readable.into_iter();
-        for slot in &mut self.slots {
-            if slot.connection.is_some() && readable.next().expect("one for each connection") {
-                slot.receive(load);
-            }
-        }
-    }
-}
-
-impl Slot {
-    /// Runs `act` on the connection. If `act` fails, closes the connection and counts its calls in flight as errors.
-    fn step(&mut self, load: &mut Load, act: impl FnOnce(&mut Connection<Call>) -> io::Result<()>) {
-        let Some(connection) = &mut self.connection else {
-            return;
-        };
-        if let Err(error) = act(connection) {
-            self.lose(load, &failure::os(&error));
-        }
-    }
-
-    fn receive(&mut self, load: &mut Load) {
-        let Some(connection) = &mut self.connection else {
-            return;
-        };
-        load.now = Instant::now();
-        if let Err(error) = connection.receive(load) {
-            self.lose(load, &failure::os(&error));
-        }
-    }
-
-    fn lose(&mut self, load: &mut Load, reason: &str) {
-        let Some(connection) = self.connection.take() else {
-            return;
-        };
-        let reason = format!("{}: {reason}", self.endpoint);
-        if connection.in_flight() == 0 {
-            load.errors.note(reason.clone());
-        }
-        connection.abandon(&reason, load);
-        self.retry_at = Some(load.now + RECONNECT_PAUSE);
-    }
-
-    fn reconnect(&mut self, load: &mut Load) {
-        if self
-            .connection
-            .as_ref()
-            .is_some_and(|c| c.is_going_away() && c.in_flight() == 0)
-        {
-            self.connection = None;
-        }
-        if self.connection.is_some() || self.retry_at.is_some_and(|at| load.now < at) {
-            return;
-        }
-        match self.access.open(&self.endpoint) {
-            Ok(connection) => {
-                self.connection = Some(connection);
-                self.retry_at = None;
-            }
-            Err(failure) => {
-                load.errors.note(failure.to_string());
-                self.retry_at = Some(Instant::now() + RECONNECT_PAUSE);
-            }
-        }
-    }
 }

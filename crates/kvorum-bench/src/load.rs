@@ -120,12 +120,30 @@ pub struct CallMetrics {
     pub done: u64,
     /// Latencies of the calls or events counted in `done`, in nanoseconds.
     pub latency: Histogram<u64>,
+    /// The 99th percentile of each whole second, in nanoseconds; `None` if no call ended in it.
+    pub p99_by_second: Vec<Option<u64>>,
+    /// `latency` at the end of the last whole second.
+    before: Histogram<u64>,
 }
 
 impl CallMetrics {
     pub fn new() -> Self {
         let latency = Histogram::new_with_bounds(1, 600_000_000_000, 3).expect("the bounds are legal");
-        CallMetrics { done: 0, latency }
+        CallMetrics {
+            done: 0,
+            p99_by_second: Vec::new(),
+            before: latency.clone(),
+            latency,
+        }
+    }
+
+    /// Call this after each second of the measurement.
+    pub fn end_second(&mut self) {
+        let mut second = self.latency.clone();
+        second.subtract(&self.before).expect("counts only grow");
+        self.p99_by_second
+            .push((!second.is_empty()).then(|| second.value_at_quantile(0.99)));
+        self.before.clone_from(&self.latency);
     }
 
     /// Records one call or event.
@@ -191,8 +209,14 @@ impl Load {
         }
     }
 
-    /// Starts the next call of the plan.
-    pub fn issue(&mut self, connection: &mut Connection<Call>) {
+    /// Starts the next call of the plan. Its latency counts from `due`.
+    pub fn issue(&mut self, connection: &mut Connection<Call>, due: Instant) {
+        let now = std::mem::replace(&mut self.now, due);
+        self.issue_now(connection);
+        self.now = now;
+    }
+
+    fn issue_now(&mut self, connection: &mut Connection<Call>) {
         if let Some(call) = self.unfinished.pop() {
             self.in_flight += 1;
             return self.request_rest(connection, call);

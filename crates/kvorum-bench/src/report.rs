@@ -176,6 +176,7 @@ fn metrics_json(metrics: &CallMetrics, seconds: f64) -> Value {
     json!({
         "ops": metrics.done,
         "ops_per_second": metrics.done as f64 / seconds,
+        "p99_us_by_second": metrics.p99_by_second.iter().map(|p99| p99.map(micros)).collect::<Value>(),
         "latency_us": {
             "mean": metrics.latency.mean() / 1000.0,
             "p50": at(0.5),
