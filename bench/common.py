@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from typing import Any
 
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "tools", "cluster"))
 from members import Cluster, Kvorum, ended_by_signals, fail, free_ports, get, metrics
@@ -20,6 +21,8 @@ ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 DOCUMENT = os.path.join(ROOT, "docs", "performance.md")
 OTHER_DOCUMENT = os.path.join(ROOT, "docs", "measurements.md")
 IN_MEMORY = {"tmpfs", "ramfs", "devtmpfs"}
+# Time limit of one `kvorum bench`, in seconds.
+LOAD_TIMEOUT = 7200
 
 
 def file_system(path: str) -> str:
@@ -64,6 +67,28 @@ def binary(given: str | None) -> str:
     return os.path.abspath(path)
 
 
+def is_packaged(program: str) -> bool:
+    """Only the program of the packages is static: it names no dynamic linker."""
+    with open(program, "rb") as file:
+        return b"/ld-linux" not in file.read(4096)
+
+
+def version(program: str) -> str:
+    """The version and the build of a kvorum."""
+    number = first_line([program, "--version"]).split(" (")[0]
+    return f"{number} ({'packaged' if is_packaged(program) else 'ordinary build'})"
+
+
+def run_load(program: str, cluster: Cluster, arguments: str) -> dict[str, Any]:
+    """Runs `kvorum bench`, on all members unless `arguments` names endpoints. Returns its report."""
+    command = [program, "bench", *arguments.split(), f"--pids={','.join(map(str, cluster.pids()))}", "--output=json"]
+    environment = os.environ | {"KVORUM_ENDPOINTS": cluster.endpoints()}
+    ran = subprocess.run(command, check=False, capture_output=True, text=True, timeout=LOAD_TIMEOUT, env=environment)
+    if ran.returncode != 0:
+        fail(f"bench {arguments} on {cluster.name}: {ran.stderr.strip()} {ran.stdout.strip()}")
+    return json.loads(ran.stdout)
+
+
 @functools.cache
 def slow_fsync_library() -> str:
     library = os.path.join(ROOT, "target", "slow_fsync.so")
@@ -73,7 +98,9 @@ def slow_fsync_library() -> str:
 
 
 def with_slow_fsync(command: list[str], micros: int) -> list[str]:
-    """The command with a delay in each fsync. It has no effect on a static program."""
+    """The command with a delay in each fsync."""
+    if is_packaged(command[0]):
+        fail("cannot slow the fsync of a static program; measure this with the ordinary build")
     return ["env", f"LD_PRELOAD={slow_fsync_library()}", f"SLOW_FSYNC_MICROS={micros}", *command]
 
 

@@ -1,17 +1,15 @@
 """The load of a Kubernetes cluster: large objects that are swapped, watched and compacted (`kvorum bench kubernetes`)."""
 
-import json
 import subprocess
 from dataclasses import dataclass
 
-from common import Cluster, fail
+from common import Cluster, run_load
 from tables import Result
 
 VALUE_BYTES = 10_000
 # This part of a value is random; the rest compresses to almost nothing.
 COMPRESSED_PART = 0.45
 WRITERS = 64
-RUN_TIMEOUT = 7200
 
 
 @dataclass
@@ -23,13 +21,8 @@ class Objects:
     count: int
 
     def run(self, more: str) -> Result:
-        arguments = f"--endpoints {self.cluster.endpoints()} --pids {','.join(map(str, self.cluster.pids()))} --json"
-        arguments += f" --in-flight {WRITERS} --key-space {self.count} --value-size {VALUE_BYTES} {more}"
-        command = [self.program, "bench", "kubernetes", *arguments.split()]
-        ran = subprocess.run(command, capture_output=True, text=True, check=False, timeout=RUN_TIMEOUT)
-        if ran.returncode != 0:
-            fail(f"{self.cluster.name}: {ran.stderr.strip() or ran.stdout.strip()}")
-        return json.loads(ran.stdout)
+        sizes = f"--in-flight {WRITERS} --key-space {self.count} --value-size {VALUE_BYTES}"
+        return run_load(self.program, self.cluster, f"kubernetes {sizes} {more}")
 
     def create(self) -> Result:
         return self.run("")
