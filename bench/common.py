@@ -171,8 +171,11 @@ def write_part(document: str, part: str, text: str) -> None:
     if not pattern.search(old):
         if document == DOCUMENT:
             write_part(OTHER_DOCUMENT, part, text)
-            return
-        fail(f"{document} has no lines `{begin}` and `{end}`")
+        elif document == OTHER_DOCUMENT:
+            print(f"the manual has no table for {part}; it is only printed", file=sys.stderr)
+        else:
+            fail(f"{document} has no lines `{begin}` and `{end}`")
+        return
     new = pattern.sub(lambda _: f"{begin}\n{text.strip()}\n{end}", old)
     with open(document + ".new", "w") as file:
         file.write(new)

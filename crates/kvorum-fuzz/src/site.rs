@@ -2,7 +2,7 @@
 
 use kvorum_model::{Command, Content, LogEntry, Origin, PutRequest, Setting};
 use kvorum_mvcc::follow::{Provenance, SiteStep, Step};
-use kvorum_mvcc::site::{Call, Card, Feed, Order, Page, Progress, Reign, Seal, Wish};
+use kvorum_mvcc::site::{Call, Card, Feed, Order, Page, Position, Progress, Reign, Seal, Wish};
 use kvorum_mvcc::{FEATURE_LEVEL, MemStore, Options, StateMachine, Store};
 
 use crate::Target;
@@ -24,6 +24,12 @@ pub(crate) const TARGETS: &[Target] = &[
 ];
 
 const WISH: Wish = Wish {
+    copied: Position {
+        site: 0,
+        index: 0,
+        term: 0,
+        mark: 0,
+    },
     revision: 1,
     auth_revision: 0,
     is_auth_enabled: false,

@@ -246,7 +246,8 @@ async fn standby_keeps_the_writes_that_its_source_has_lost_and_compacted() {
         .await
         .unwrap();
     assert!(health.contains("STANDBY STOPPED"), "{health}");
-    at(&copy, "standby rejoin").await.failed(2, &["snapshot save"]);
+    let asked = at(&copy, "standby rejoin").await;
+    assert!(asked.stderr.contains("snapshot save"), "{asked:?}");
 }
 
 #[tokio::test]

@@ -171,11 +171,30 @@ fn a_rewrite_leaves_no_dead_value() {
     );
 }
 
+#[test]
+fn a_value_that_is_read_again_and_again_needs_its_file_no_more() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = apart(LsmStore::create(dir.path(), Options::default()).unwrap());
+    let model = Model::from([(key(1), large(1, 5_000))]);
+    write(&store, [(key(1), Some(large(1, 5_000)))]);
+    store.flush().unwrap();
+    for _ in 0..2 {
+        assert_eq!(all(&store).unwrap(), model);
+    }
+    fs::write(store.shared.home.values().join("0"), b"").unwrap();
+    assert_eq!(all(&store).unwrap(), model);
+    assert_eq!(store.get(&key(1)).unwrap(), Some(large(1, 5_000)));
+}
+
 /// Without the scrub, which would find the damage by the checksum of the whole file.
 #[test]
 fn no_flipped_bit_in_a_value_file_gives_another_value() {
     let dir = tempfile::tempdir().unwrap();
-    let store = apart(LsmStore::create(dir.path(), small()).unwrap());
+    let uncached = Options {
+        cache_bytes: 0,
+        ..small()
+    };
+    let store = apart(LsmStore::create(dir.path(), uncached).unwrap());
     let model = Model::from([
         (key(1), large(1, 200)),
         (key(2), vec![2; 300].into()),
