@@ -124,6 +124,8 @@ impl Driver {
             if left.is_zero() {
                 return true;
             }
+            // At a fixed rate, the first connection takes all calls that are due.
+            self.slots.rotate_left(usize::from(pace.rate.is_some()));
             self.poll_once(left.min(wait_max), |load, connection| {
                 let due = pace.take(load.now);
                 due.map(|due| load.issue(connection, due)).is_some()

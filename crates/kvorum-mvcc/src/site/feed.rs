@@ -179,8 +179,9 @@ impl<S: Store> Feed for ReadView<S> {
             card,
         };
         let chain = Chain::load(view)?;
-        let Some(chain) = chain.filter(|_| page.card.role.is_source() && wish.revision <= self.revision())
-        else {
+        // The chain vouches neither for compacted changes, nor for users and leases. The standby may have their only copy.
+        let has_lost = wish.revision > self.revision() || trail(self).lacks(wish.copied);
+        let Some(chain) = chain.filter(|_| page.card.role.is_source() && !has_lost) else {
             return Ok(page);
         };
         let newest = Checkpoint {
@@ -189,12 +190,7 @@ impl<S: Store> Feed for ReadView<S> {
         };
         let end = checkpoints(view, wish.revision.max(0) + 1).nth(CHECKPOINTS_PER_PAGE - 1);
         let end = end.transpose()?.unwrap_or(newest);
-        page.progress = match changes(self, wish.revision, end)? {
-            Some(changes) => Progress::Changes(changes),
-            // The chain cannot vouch for compacted changes, and a snapshot would replace the only copy of lost writes.
-            None if trail(self).lacks(wish.copied) => return Ok(page),
-            None => Progress::Gap,
-        };
+        page.progress = changes(self, wish.revision, end)?.map_or(Progress::Gap, Progress::Changes);
         if let Some(known) = wish.leases.filter(|_| end.revision == newest.revision) {
             page.rest = Some(Rest {
                 leases: Some(self.ttls()?).filter(|ttls| hash_of(ttls) != known),

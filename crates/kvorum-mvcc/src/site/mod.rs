@@ -94,7 +94,7 @@ pub struct Site {
     pub complete_ms: u64,
     /// The highest revision that another writer has named. A forced switch goes on above it.
     pub floor: Revision,
-    /// Where the source was when this site last copied from it.
+    /// Where the source was when this site last copied from it, since its own last reign.
     pub copied: Position,
     /// The number of stored pieces of a snapshot.
     pub staged: u64,
@@ -381,7 +381,7 @@ impl Site {
             id,
             branch,
             since_ms: self.complete_ms,
-            copied: self.copied,
+            copied: std::mem::take(&mut self.copied),
         });
         self.role = Role::Writer;
         self.writer = Reign::site_of(id);

@@ -204,6 +204,16 @@ fn source_on_an_old_disk_offers_no_snapshot_in_place_of_the_writes_that_it_lost(
 }
 
 #[test]
+fn source_that_has_lost_a_change_without_a_revision_offers_nothing() {
+    let (mut source, mut standby) = pair();
+    let mut old_disk = copy_of(&source);
+    commit(&mut source, Command::LeaseGrant { id: 6, ttl_s: 60 });
+    copy_page(&source, &mut standby);
+    elect(&mut old_disk, 2);
+    assert_eq!(next(&old_disk, &standby), Progress::None);
+}
+
+#[test]
 fn fenced_site_that_has_lost_its_branch_counts_all_keys_as_its_own() {
     let (mut source, mut standby) = pair();
     let mut old_disk = copy_of(&source);
@@ -215,6 +225,7 @@ fn fenced_site_that_has_lost_its_branch_counts_all_keys_as_its_own() {
         is_detached: false,
     };
     order(&mut standby, force);
+    assert_eq!(state(&standby).site.unwrap().copied, Default::default());
     for (site, branch) in [(&mut source, 3), (&mut old_disk, UNKNOWN_BRANCH)] {
         elect(site, 1);
         write(site, "only here", 1);
