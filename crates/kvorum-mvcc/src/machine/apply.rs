@@ -160,6 +160,7 @@ impl<S: Store> StateMachine<S> {
             && let Some(bytes) = bytes
         {
             core.writes.push(core.term_marks.add(index, term, bytes));
+            core.begin_site_term();
         }
         if let Payload::Config { configuration, .. } = &entry.payload {
             // A copy: the entry's bytes are part of a larger batch.

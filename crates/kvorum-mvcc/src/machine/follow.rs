@@ -174,7 +174,8 @@ impl<V: View> Core<V> {
                 }
                 following.phase = Phase::Promoted;
                 if let Some(site) = &mut following.site {
-                    site.begin_reign(Reign::id_of(self.site_id(), attempt), revision, false);
+                    let id = Reign::id_of(self.site_id(), attempt);
+                    site.begin_reign(id, self.term_mark(), revision, false);
                 }
             }
         }

@@ -17,7 +17,7 @@ use crate::follow::{FOLLOWING_KEY, Following, PIECE};
 use crate::layout::{META, SESSION};
 use crate::records::{id_key, prefixed};
 use crate::site::chain::{CHAIN, CHECKPOINT};
-use crate::site::{Kinship, Position, Site};
+use crate::site::{Position, Site};
 use crate::snapshot::{FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, frame_bytes};
 use crate::state::{REMOVAL_KEY, SAMPLES_KEY, STATE_KEY, TERM_MARKS_KEY};
 use crate::term_marks::TermMarks;
@@ -162,12 +162,7 @@ impl<S: Store> StateMachine<S> {
     fn objection(&self, site: &Site, loaded: &Loaded) -> Option<&'static str> {
         let revision = self.core.state.revision;
         let is_allowed = !site.has_data() || site.replaced_by == loaded.site.writer;
-        let goes_on = site.replaced_by == 0
-            && match site.lineage.kinship(&loaded.site.lineage) {
-                Kinship::Same => true,
-                Kinship::Later { branch } => revision <= branch,
-                _ => false,
-            };
+        let goes_on = site.replaced_by == 0 && site.lineage.goes_on_in(&loaded.site.lineage, revision);
         if loaded.header.feature_level > self.core.cluster.feature_level {
             Some("the source has a higher feature level; upgrade this cluster")
         } else if loaded.following.is_active() {

@@ -14,9 +14,7 @@ use crate::events::RevisionEvents;
 use crate::follow::{Completion, Contact, Following, PIECE, Phase, Proof, SiteStep};
 use crate::records::id_key;
 use crate::site::chain::Chain;
-use crate::site::{
-    Card, Kinship, OTHER_HISTORY, Order, Position, Reign, Role, Site, SiteId, Trail, UNKNOWN_BRANCH,
-};
+use crate::site::{Kinship, OTHER_HISTORY, Order, Reign, Role, Site, SiteId, UNKNOWN_BRANCH};
 use crate::state::Settings;
 
 /// What another site claims must not use up the revisions.
@@ -25,6 +23,22 @@ const FLOOR_MAX: Revision = 1 << 61;
 impl<V: View> Core<V> {
     pub(super) fn site_id(&self) -> SiteId {
         self.cluster.uuid as SiteId
+    }
+
+    /// The mark of the present term.
+    pub(super) fn term_mark(&self) -> u64 {
+        self.term_marks.all().last().map_or(0, |mark| mark.hash)
+    }
+
+    /// Tells the lineage of a writer that a term has got its mark. A sealed site may write again in that term.
+    #[cold]
+    pub(super) fn begin_site_term(&mut self) {
+        let mut following = self.following.as_deref().cloned().unwrap_or_default();
+        if let Some(site) = following.site.as_mut().filter(|site| site.role.is_source()) {
+            site.lineage.begin_term(self.state.revision, self.term_mark());
+            self.writes.push(Following::record(Some(&following)));
+            self.following = Some(Arc::new(following));
+        }
     }
 
     /// Fails if the order changes nothing.
@@ -59,14 +73,6 @@ impl<V: View> Core<V> {
             Order::Rejoin(_) if following.phase == Phase::Promoting => return IGNORED,
             _ => site.obey(order, self.site_id(), self.state.revision),
         }
-        if let (Order::Announce { card, .. }, Role::Fenced { .. }) = (order, site.role)
-            && old_role.is_some_and(Role::is_source)
-            && self.has_lost_branch(&site, card)
-        {
-            site.role = Role::Fenced {
-                branch: UNKNOWN_BRANCH,
-            };
-        }
         if Some(site.role) != old_role || matches!(order, Order::Rejoin(_)) && site.role == Role::Standby {
             following.phase = match site.role {
                 Role::Writer => Phase::Promoted,
@@ -92,18 +98,6 @@ impl<V: View> Core<V> {
         Ok(Reply::Done)
     }
 
-    /// Whether a successor has copied entries that this site has lost, as on old disks. It may have given their revisions out again.
-    fn has_lost_branch(&self, site: &Site, successor: &Card) -> bool {
-        let trail = Trail {
-            site: self.site_id(),
-            applied: self.state.index,
-            terms: &self.terms,
-            marks: self.term_marks.all(),
-        };
-        let mut later = successor.lineage.beyond(&site.lineage);
-        later.any(|reign| trail.lacks(reign.copied))
-    }
-
     /// The first state as a site, if this order makes the cluster one.
     fn new_site(&mut self, following: &Following, order: &Order) -> Option<Site> {
         let mut site = Site::default();
@@ -115,7 +109,8 @@ impl<V: View> Core<V> {
             _ if self.cluster.uuid == 0 => return None,
             Order::Attach if is_empty => site.role = Role::Standby,
             Order::Enrol(card) if !following.is_active() && card.id != self.site_id() => {
-                site.begin_reign(Reign::id_of(self.site_id(), following.attempts), 0, false);
+                let id = Reign::id_of(self.site_id(), following.attempts);
+                site.begin_reign(id, self.term_mark(), 0, false);
                 self.chain = Some(Chain::default());
             }
             _ => return None,
@@ -138,7 +133,6 @@ impl<V: View> Core<V> {
                 id: successor,
                 branch,
                 since_ms: site.complete_ms,
-                copied: Position::default(),
             });
         }
         self.state.revision = self.state.revision.max(site.floor.min(FLOOR_MAX)) + site.jump(unix_ms);
@@ -153,7 +147,7 @@ impl<V: View> Core<V> {
             *site = Site::default();
         }
         let id = Reign::id_of(self.site_id(), following.attempts);
-        site.begin_reign(id, branch, true);
+        site.begin_reign(id, self.term_mark(), branch, true);
     }
 
     /// Returns whether the step took effect as a whole.
@@ -189,6 +183,9 @@ impl<V: View> Core<V> {
                     site.writer = card.id;
                     site.obey(&Order::Note(card), self.site_id(), self.state.revision);
                     following.phase = Phase::Following;
+                }
+                Kinship::Same if !site.lineage.goes_on_in(&card.lineage, self.state.revision) => {
+                    return Ok(stop(following));
                 }
                 Kinship::Same | Kinship::Later { .. } => site.adopt(&card, self.site_id()),
                 _ => return Ok(false),

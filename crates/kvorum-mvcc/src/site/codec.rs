@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes};
 use kvorum_store::StoreError;
 
+use super::authors::Author;
 use super::{
     Call, Card, Changes, Lineage, Order, Other, Page, Position, Progress, Reign, Relation, Rest, Role, Seal,
     Site, Wish,
@@ -103,11 +104,14 @@ impl Coded for Position {
 
 impl Coded for Lineage {
     fn put(&self, out: &mut Vec<u8>) {
-        put_list(out, &self.0, |out, reign| {
+        put_list(out, &self.reigns, |out, reign| {
             out.put_u64_le(reign.id);
             out.put_i64_le(reign.branch);
             out.put_u64_le(reign.since_ms);
-            reign.copied.put(out);
+        });
+        put_list(out, &self.authors.0, |out, author| {
+            out.put_i64_le(author.first);
+            out.put_u64_le(author.id);
         });
     }
 
@@ -118,7 +122,12 @@ impl Coded for Lineage {
                 id: fields.u64()?,
                 branch: fields.i64()?,
                 since_ms: fields.u64()?,
-                copied: Position::read(fields)?,
+            });
+        }
+        for _ in 0..fields.u32()? {
+            lineage.authors.push(Author {
+                first: fields.i64()?,
+                id: fields.u64()?,
             });
         }
         Ok(lineage)

@@ -2,7 +2,8 @@
 
 use kvorum_model::Revision;
 
-use super::{Position, SiteId};
+use super::SiteId;
+use super::authors::{Author, Authors};
 
 /// A site that has missed more switches than this counts as unrelated.
 const REIGNS_MAX: usize = 64;
@@ -16,8 +17,6 @@ pub struct Reign {
     pub branch: Revision,
     /// It began after this Unix time, in ms.
     pub since_ms: u64,
-    /// Where the site before was at the branch. If that one has lost this position, the two part earlier.
-    pub copied: Position,
 }
 
 impl Reign {
@@ -32,9 +31,14 @@ impl Reign {
     }
 }
 
-/// The newest reigns, oldest first. Empty in a standby that has no data yet.
+/// Where a site's history comes from. Empty in a standby that has no data yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lineage(pub(super) Vec<Reign>);
+pub struct Lineage {
+    /// The newest ones, oldest first.
+    pub(super) reigns: Vec<Reign>,
+    /// A site that went back to old disks has two histories in one reign.
+    pub(super) authors: Authors,
+}
 
 /// How another lineage relates to ours. After `branch`, the two sites may have different revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,48 +59,71 @@ pub enum Kinship {
 impl Lineage {
     /// The ID of the last reign; 0 for none.
     pub fn head(&self) -> u64 {
-        self.0.last().map_or(0, |reign| reign.id)
+        self.reigns.last().map_or(0, |reign| reign.id)
     }
 
     /// Whether it has no reign.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.reigns.is_empty()
     }
 
     /// Whether it has the reign with this ID.
     pub fn contains(&self, id: u64) -> bool {
-        self.0.iter().any(|reign| reign.id == id)
+        self.reigns.iter().any(|reign| reign.id == id)
     }
 
     /// Adds a reign at the end.
     pub fn push(&mut self, reign: Reign) {
-        self.0.push(reign);
-        self.0.drain(..self.0.len().saturating_sub(REIGNS_MAX));
+        self.reigns.push(reign);
+        self.reigns.drain(..self.reigns.len().saturating_sub(REIGNS_MAX));
+    }
+
+    /// Notes that the revisions after `revision` come from the term with this [mark](crate::TermMark) in the last reign.
+    pub(crate) fn begin_term(&mut self, revision: Revision, mark: u64) {
+        self.authors.push(Author {
+            first: revision + 1,
+            id: mark ^ self.head(),
+        });
+    }
+
+    /// Whether the history of `other` has, or will have, all of a site with this lineage and revision.
+    pub(crate) fn goes_on_in(&self, other: &Lineage, revision: Revision) -> bool {
+        match self.kinship(other) {
+            Kinship::Same => revision <= self.authors.agree_until(&other.authors),
+            Kinship::Later { branch } => revision <= branch,
+            _ => false,
+        }
     }
 
     /// How `other` relates to this lineage.
     pub fn kinship(&self, other: &Lineage) -> Kinship {
-        let Some(shared) = self.0.iter().rfind(|reign| other.contains(reign.id)) else {
+        let Some(shared) = self.reigns.iter().rfind(|reign| other.contains(reign.id)) else {
             return Kinship::Unrelated;
         };
+        let agreed = self.authors.agree_until(&other.authors);
         match (self.branch_after(shared.id), other.branch_after(shared.id)) {
             (None, None) => Kinship::Same,
-            (None, Some(branch)) => Kinship::Later { branch },
+            (None, Some(theirs)) => Kinship::Later {
+                branch: theirs.min(agreed),
+            },
             (Some(_), None) => Kinship::Earlier,
             (Some(own), Some(theirs)) => Kinship::Sibling {
-                branch: own.min(theirs),
+                branch: own.min(theirs).min(agreed),
             },
         }
     }
 
     /// The reigns that `other` lacks.
     pub(crate) fn beyond(&self, other: &Lineage) -> impl Iterator<Item = &Reign> {
-        self.0.iter().rev().take_while(|reign| !other.contains(reign.id))
+        self.reigns
+            .iter()
+            .rev()
+            .take_while(|reign| !other.contains(reign.id))
     }
 
     /// The lowest branch of the reigns after this one. A lagging standby that is forced may branch before its source did.
     fn branch_after(&self, id: u64) -> Option<Revision> {
-        let later = self.0.iter().rev().take_while(|reign| reign.id != id);
+        let later = self.reigns.iter().rev().take_while(|reign| reign.id != id);
         later.map(|reign| reign.branch).min()
     }
 }
@@ -111,8 +138,9 @@ mod tests {
             lineage.push(Reign {
                 id,
                 branch,
-                ..Reign::default()
+                since_ms: 0,
             });
+            lineage.begin_term(branch, 0);
         }
         lineage
     }
@@ -131,10 +159,27 @@ mod tests {
     }
 
     #[test]
+    fn old_disks_move_the_branch_back() {
+        let first = lineage(&[(1, 0)]);
+        let mut on_old_disks = first.clone();
+        on_old_disks.begin_term(20, 7);
+        assert!(first.goes_on_in(&on_old_disks, 20));
+        assert!(!first.goes_on_in(&on_old_disks, 21));
+        let (later, mut rival) = (lineage(&[(1, 0), (2, 50)]), on_old_disks.clone());
+        rival.push(Reign {
+            id: 3,
+            branch: 60,
+            since_ms: 0,
+        });
+        assert_eq!(on_old_disks.kinship(&later), Kinship::Later { branch: 20 });
+        assert_eq!(rival.kinship(&later), Kinship::Sibling { branch: 20 });
+    }
+
+    #[test]
     fn only_the_newest_reigns_are_kept() {
         let reigns: Vec<_> = (1..=100).map(|id| (id, id as Revision)).collect();
         let long = lineage(&reigns);
-        assert_eq!(long.0.len(), REIGNS_MAX);
+        assert_eq!(long.reigns.len(), REIGNS_MAX);
         assert_eq!(
             lineage(&reigns[..99]).kinship(&long),
             Kinship::Later { branch: 100 }

@@ -3,6 +3,7 @@
 //! This module has a site's replicated state, and the [`Order`]s that change its role. A standby copies with the steps of
 //! [`crate::follow`], from the [`Page`]s of its source.
 
+mod authors;
 pub(crate) mod chain;
 pub(crate) mod codec;
 mod feed;
@@ -307,7 +308,6 @@ impl Site {
                         id: successor,
                         branch: revision,
                         since_ms: self.complete_ms,
-                        copied: Position::default(),
                     });
                 }
                 self.role = Role::Standby;
@@ -368,8 +368,8 @@ impl Site {
         self.remember(card, Relation::Settled);
     }
 
-    /// Becomes the writer. The last one must now be told.
-    pub(crate) fn begin_reign(&mut self, id: u64, branch: Revision, is_forced: bool) {
+    /// Becomes the writer, in the term with this mark. The last one must now be told.
+    pub(crate) fn begin_reign(&mut self, id: u64, mark: u64, branch: Revision, is_forced: bool) {
         for other in &mut self.others {
             if other.id == self.writer {
                 other.relation = Relation::Replaced;
@@ -381,8 +381,9 @@ impl Site {
             id,
             branch,
             since_ms: self.complete_ms,
-            copied: std::mem::take(&mut self.copied),
         });
+        self.lineage.begin_term(branch, mark);
+        self.copied = Position::default();
         self.role = Role::Writer;
         self.writer = Reign::site_of(id);
         self.replaced_by = 0;

@@ -1,4 +1,4 @@
-//! A place in the Raft log of a site. It shows whether that site has lost writes since, also after their history is compacted.
+//! A place in the Raft log of a site. It shows whether that site has lost entries since, also those that take no revision.
 
 use super::SiteId;
 use crate::term_marks::TermMark;

@@ -251,6 +251,42 @@ async fn standby_keeps_the_writes_that_its_source_has_lost_and_compacted() {
 }
 
 #[tokio::test]
+async fn third_site_lists_the_writes_that_its_source_lost_before_a_switch() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut source = writer(dir.path(), &[]).await;
+    let mut new = standby("b", dir.path(), &source).await;
+    let mut third = standby("c", dir.path(), &source).await;
+    new.kill().await;
+    source.kill().await;
+    let old = old_disk(&source);
+    source.start();
+    source.wait_for_status().await;
+    done(&source, "put lost 1").await;
+    caught_up(&third, &source).await;
+    third.kill().await;
+    source.kill().await;
+    source.data_dir = old;
+    source.start();
+    source.wait_for_status().await;
+    for words in ["put a 1", "put b 1"] {
+        done(&source, words).await;
+    }
+    new.start();
+    caught_up(&new, &source).await;
+    source.kill().await;
+    done(&new, "promote --force --yes").await;
+    third.settings = vec![format!("--standby-of={}", new.client)];
+    third.start();
+    until(&third, "the third site is fenced", |site| {
+        site.role() == SiteRole::Fenced
+    })
+    .await;
+    let listed = done(&third, "standby changes").await;
+    assert!(listed.stdout.contains("lost"), "{listed:?}");
+    assert!(listed.stderr.contains("1 key written"), "{listed:?}");
+}
+
+#[tokio::test]
 async fn undo_from_the_backup_crosses_a_forced_switch() {
     let (_turn, dir) = (turn().await, scratch());
     let mut source = writer(dir.path(), &[]).await;

@@ -4,7 +4,7 @@ use kvorum_model::{Error, Setting};
 
 use super::*;
 use crate::follow::{Following, Phase, Provenance, SiteStep, Step};
-use crate::site::{Card, Feed, Order, Progress, Reign, Role, Seal, UNKNOWN_BRANCH};
+use crate::site::{Card, Feed, Order, Progress, Reign, Role, Seal};
 use crate::{ApplyOutcome, FEATURE_LEVEL, Founding, LeaseChange, Store};
 
 type Machine = StateMachine<MemStore>;
@@ -214,25 +214,98 @@ fn source_that_has_lost_a_change_without_a_revision_offers_nothing() {
 }
 
 #[test]
-fn fenced_site_that_has_lost_its_branch_counts_all_keys_as_its_own() {
+fn fenced_site_on_an_old_disk_has_the_branch_of_that_disk() {
     let (mut source, mut standby) = pair();
     let mut old_disk = copy_of(&source);
     write(&mut source, "copied", 1);
     copy_page(&source, &mut standby);
-    let force = Order::Force {
-        attempt: 1,
-        unix_ms: 2000,
-        is_detached: false,
-    };
-    order(&mut standby, force);
+    order(&mut standby, FORCE);
     assert_eq!(state(&standby).site.unwrap().copied, Default::default());
-    for (site, branch) in [(&mut source, 3), (&mut old_disk, UNKNOWN_BRANCH)] {
+    for (site, branch) in [(&mut source, 3), (&mut old_disk, 2)] {
         elect(site, 1);
         write(site, "only here", 1);
         let card = standby.reader().view().card();
         order(site, Order::Announce { card, unix_ms: 3000 });
         assert_eq!(state(site).site.unwrap().role, Role::Fenced { branch });
     }
+}
+
+fn adopt(standby: &mut Machine, source: &Machine) {
+    step(standby, SiteStep::Adopt(source.reader().view().card()));
+}
+
+fn further_standby(source: &Machine) -> Machine {
+    let mut standby = cluster(3, FEATURE_LEVEL);
+    order(&mut standby, Order::Attach);
+    install(&mut standby, snapshot(source));
+    standby
+}
+
+const FORCE: Order = Order::Force {
+    attempt: 1,
+    unix_ms: 2000,
+    is_detached: false,
+};
+
+#[test]
+fn third_site_keeps_the_writes_that_its_source_lost_before_a_switch() {
+    // The third site has fewer revisions than the branch of the switch, as many, or more.
+    for lost in [1, 2, 3] {
+        let (mut source, mut forced) = pair();
+        let mut old_disk = copy_of(&source);
+        for _ in 0..lost {
+            write(&mut source, "lost", 1);
+        }
+        let mut third = further_standby(&source);
+        elect(&mut old_disk, 2);
+        write(&mut old_disk, "x", 1);
+        write(&mut old_disk, "y", 1);
+        adopt(&mut forced, &old_disk);
+        copy_page(&old_disk, &mut forced);
+        order(&mut forced, FORCE);
+
+        install(&mut third, snapshot(&forced));
+        assert!(state(&third).contact.trouble.contains("does not go on"));
+        adopt(&mut third, &forced);
+        assert_eq!(state(&third).site.unwrap().role, Role::Fenced { branch: 2 });
+        assert_eq!(third.revision(), 2 + lost);
+    }
+}
+
+#[test]
+fn third_site_follows_a_switch_whichever_has_seen_more_elections() {
+    for is_third_later in [false, true] {
+        let (mut source, mut forced) = pair();
+        let mut third = further_standby(&source);
+        elect(&mut source, 1);
+        write(&mut source, "key", 1);
+        adopt(&mut forced, &source);
+        copy_page(&source, &mut forced);
+        if is_third_later {
+            elect(&mut source, 2);
+            adopt(&mut third, &source);
+            copy_page(&source, &mut third);
+        }
+        order(&mut forced, FORCE);
+        adopt(&mut third, &forced);
+        assert_eq!(next(&forced, &third), Progress::Gap);
+        install(&mut third, snapshot(&forced));
+        assert_eq!(third.revision(), forced.revision());
+    }
+}
+
+#[test]
+fn standby_takes_neither_the_card_nor_a_snapshot_of_a_source_that_has_lost_its_writes() {
+    let (mut source, mut standby) = pair();
+    let mut old_disk = copy_of(&source);
+    write(&mut source, "lost", 1);
+    copy_page(&source, &mut standby);
+    elect(&mut old_disk, 2);
+    write_and_compact(&mut old_disk);
+    install(&mut standby, snapshot(&old_disk));
+    assert_eq!(standby.revision(), 3);
+    adopt(&mut standby, &old_disk);
+    assert_eq!(state(&standby).phase, Phase::Stopped);
 }
 
 #[test]
@@ -347,13 +420,8 @@ fn standby_that_turns_to_a_forced_site_lacks_its_writes_since_the_force() {
     step(&mut late, SiteStep::Stage(0, snapshot(&source).into()));
     let card = source.reader().view().card();
     step(&mut late, SiteStep::Install(Provenance { card, unix_ms: 9000 }));
-    let force = Order::Force {
-        attempt: 1,
-        unix_ms: 2000,
-        is_detached: false,
-    };
-    order(&mut forced, force);
-    step(&mut late, SiteStep::Adopt(forced.reader().view().card()));
+    order(&mut forced, FORCE);
+    adopt(&mut late, &forced);
     assert_eq!(state(&late).site.unwrap().complete_ms, 1000);
 }
 
