@@ -54,7 +54,7 @@ impl Session<'_> {
     /// Fails if the source cannot be fenced.
     pub(super) async fn check_source(&self) -> Result<Reachable, Failure> {
         if self.etcd.is_kvorum().await {
-            let why = "the source is a kvorum that was older than 0.4.0 when this standby began; finish its upgrade, and begin a new \
+            let why = "the source is a kvorum whose upgrade to 0.4.0 was not finished when this standby began; finish it, and begin a new \
                        standby with empty directories";
             return Err(Failure::Trouble(why.to_owned()));
         }
