@@ -271,11 +271,13 @@ impl Leader<'_> {
             let own = Session { leader: self, log };
             let Err(failure) = own.run().await else { return };
             self.dialer.forget_found();
+            let stopped = |why| format!("the standby has stopped copying: {why}; see `kvorum doctor`");
+            let following = self.following();
             match &failure {
                 Failure::Trouble(why) => told.tell(format!("cannot copy at the moment: {why}")),
-                Failure::Lost(why) => told.tell(format!(
-                    "the standby has stopped copying: {why}; see `kvorum doctor`"
-                )),
+                Failure::Lost(why) => told.tell(stopped(why)),
+                // A step that finds another history stops the standby by itself.
+                Failure::Outdated if following.phase == Phase::Stopped => told.tell(stopped(&following.why)),
                 Failure::Outdated => {}
             }
             // If this is lost, the next session meets the same failure.

@@ -225,6 +225,17 @@ async fn rejoin(core: &Core, following: &Following, site: &Site, chosen: SiteId)
             writer.revision
         ));
     }
+    if let Some(branch) = site.lower_branch(&writer) {
+        let name = site_name(writer.id, &writer.urls);
+        // If this is lost, the next attempt is refused, too.
+        let _ = core
+            .handle
+            .order(Order::Note(writer), core.handle.deadline(None))
+            .await;
+        return Err(format!(
+            "{name} lacks more than was listed: all changes after revision {branch}; run `kvorum standby changes` again, and then rejoin"
+        ));
+    }
     Ok(Order::Rejoin(writer))
 }
 

@@ -2,8 +2,8 @@
 
 use kvorum_model::Revision;
 
-use super::SiteId;
 use super::authors::{Author, Authors};
+use super::{SiteId, UNKNOWN_BRANCH};
 
 /// A site that has missed more switches than this counts as unrelated.
 const REIGNS_MAX: usize = 64;
@@ -88,29 +88,39 @@ impl Lineage {
 
     /// Whether the history of `other` has, or will have, all of a site with this lineage and revision.
     pub(crate) fn goes_on_in(&self, other: &Lineage, revision: Revision) -> bool {
-        match self.kinship(other) {
-            Kinship::Same => revision <= self.authors.agree_until(&other.authors),
-            Kinship::Later { branch } => revision <= branch,
-            _ => false,
-        }
+        matches!(self.kinship(other), Kinship::Same | Kinship::Later { .. })
+            && revision <= self.branch_with(other)
+    }
+
+    /// The last revision that sites with these two lineages have in common, if both have come so far.
+    pub(crate) fn branch_with(&self, other: &Lineage) -> Revision {
+        let Some(shared) = self.last_shared(other) else {
+            return UNKNOWN_BRANCH;
+        };
+        let branches = [self, other].map(|lineage| lineage.branch_after(shared));
+        let agreed = self.authors.agree_until(&other.authors);
+        branches.into_iter().flatten().fold(agreed, Revision::min)
     }
 
     /// How `other` relates to this lineage.
     pub fn kinship(&self, other: &Lineage) -> Kinship {
-        let Some(shared) = self.reigns.iter().rfind(|reign| other.contains(reign.id)) else {
+        let Some(shared) = self.last_shared(other) else {
             return Kinship::Unrelated;
         };
-        let agreed = self.authors.agree_until(&other.authors);
-        match (self.branch_after(shared.id), other.branch_after(shared.id)) {
-            (None, None) => Kinship::Same,
-            (None, Some(theirs)) => Kinship::Later {
-                branch: theirs.min(agreed),
-            },
-            (Some(_), None) => Kinship::Earlier,
-            (Some(own), Some(theirs)) => Kinship::Sibling {
-                branch: own.min(theirs).min(agreed),
-            },
+        let branch = self.branch_with(other);
+        match (self.head() == shared, other.head() == shared) {
+            (true, true) => Kinship::Same,
+            (true, false) => Kinship::Later { branch },
+            (false, true) => Kinship::Earlier,
+            (false, false) => Kinship::Sibling { branch },
         }
+    }
+
+    fn last_shared(&self, other: &Lineage) -> Option<u64> {
+        self.reigns
+            .iter()
+            .map(|reign| reign.id)
+            .rfind(|id| other.contains(*id))
     }
 
     /// The reigns that `other` lacks.

@@ -270,7 +270,10 @@ impl Site {
                 self.step_down_for(card, revision, *unix_ms);
                 self.note(card, own);
             }
-            (Order::Note(card), _) => self.note(card, own),
+            (Order::Note(card), _) => {
+                self.lower_branch_for(card);
+                self.note(card, own);
+            }
             (Order::Yield { rival, unix_ms }, Role::Writer) => {
                 let other = self.others.iter().find(|other| other.id == rival.id);
                 if let Some(Relation::Rival { branch }) = other.map(|other| other.relation) {
@@ -317,10 +320,28 @@ impl Site {
                 self.role = Role::Fenced { branch };
                 self.complete_ms = unix_ms;
             }
-            Role::Standby | Role::Fenced { .. } => return,
+            Role::Fenced { .. } => return self.lower_branch_for(card),
+            Role::Standby => return,
         }
         self.writer = card.id;
         self.floor = self.floor.max(card.revision);
+    }
+
+    /// The branch of this fenced site, if the writer with this card has less of its history than the one that fenced it.
+    pub fn lower_branch(&self, card: &Card) -> Option<Revision> {
+        let Role::Fenced { branch } = self.role else {
+            return None;
+        };
+        let lower = self.lineage.branch_with(&card.lineage);
+        (card.role == Role::Writer && lower < branch).then_some(lower)
+    }
+
+    fn lower_branch_for(&mut self, card: &Card) {
+        if let Some(branch) = self.lower_branch(card) {
+            self.role = Role::Fenced { branch };
+            self.writer = card.id;
+            self.floor = self.floor.max(card.revision);
+        }
     }
 
     /// Learns what another site is, and which one it takes for the writer.

@@ -287,6 +287,33 @@ async fn third_site_lists_the_writes_that_its_source_lost_before_a_switch() {
 }
 
 #[tokio::test]
+async fn fenced_site_lists_again_before_it_rejoins_a_writer_that_lacks_more() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut old = writer(dir.path(), &[]).await;
+    let mut new = standby("b", dir.path(), &old).await;
+    let drill = standby("c", dir.path(), &old).await;
+    done(&drill, "promote --detach --yes").await;
+    done(&old, "put copied 1").await;
+    caught_up(&new, &old).await;
+    old.kill().await;
+    done(&new, "promote --force --yes").await;
+    old.settings = vec![format!("--standby-of={}", drill.client)];
+    old.start();
+    until(&old, "the old site is fenced", |site| {
+        site.role() == SiteRole::Fenced
+    })
+    .await;
+    assert_eq!(done(&old, "standby changes").await.stdout, "");
+    new.kill().await;
+    at(&old, "standby rejoin --yes")
+        .await
+        .failed(1, &["lacks more than was listed"]);
+    assert!(done(&old, "standby changes").await.stdout.contains("copied"));
+    done(&old, "standby rejoin --yes").await;
+    caught_up(&old, &drill).await;
+}
+
+#[tokio::test]
 async fn undo_from_the_backup_crosses_a_forced_switch() {
     let (_turn, dir) = (turn().await, scratch());
     let mut source = writer(dir.path(), &[]).await;

@@ -273,6 +273,22 @@ fn third_site_keeps_the_writes_that_its_source_lost_before_a_switch() {
 }
 
 #[test]
+fn fenced_site_lists_more_for_a_second_successor_that_has_copied_less() {
+    let (mut source, mut first) = pair();
+    let mut second = further_standby(&source);
+    write(&mut source, "copied once", 1);
+    copy_page(&source, &mut first);
+    write(&mut source, "lost", 1);
+    order(&mut first, FORCE);
+    order(&mut second, FORCE);
+    for (successor, branch) in [(&first, 3), (&second, 2), (&first, 2)] {
+        let card = successor.reader().view().card();
+        order(&mut source, Order::Announce { card, unix_ms: 3000 });
+        assert_eq!(state(&source).site.unwrap().role, Role::Fenced { branch });
+    }
+}
+
+#[test]
 fn third_site_follows_a_switch_whichever_has_seen_more_elections() {
     for is_third_later in [false, true] {
         let (mut source, mut forced) = pair();
