@@ -1,11 +1,12 @@
 //! An ordered map from keys to small values: a B+ tree whose inner nodes know how many keys each child has. It holds the
-//! index of live keys, and the keys of a memtable.
+//! index of live keys, and the order of a memtable.
 
 mod sorted;
 
 use std::ops::ControlFlow;
 
 use self::sorted::SortedKeys;
+pub(crate) use self::sorted::{HEAD_BYTES, Head, split};
 
 /// Maximum number of keys in a leaf, and of children of an inner node. Tests need deep trees.
 pub const NODE_LEN_MAX: usize = if cfg!(test) { 8 } else { 64 };

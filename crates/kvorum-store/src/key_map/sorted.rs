@@ -10,10 +10,10 @@ use std::ops::Range;
 const GROWTH_BYTES: usize = 128;
 /// The heads that fill a cache line. The lists of heads and ends grow by as many.
 const LINE_HEADS: usize = 8;
-const HEAD_BYTES: usize = 7;
+pub(crate) const HEAD_BYTES: usize = 7;
 
 /// The first bytes of a key after the prefix, padded with zeros, and then their number. That number is 8 if a tail follows.
-type Head = u64;
+pub(crate) type Head = u64;
 
 /// Keys in ascending order.
 #[derive(Debug, Default)]
@@ -218,7 +218,7 @@ impl SortedKeys {
 
 /// The head and the tail of what follows the prefix.
 #[inline]
-fn split(suffix: &[u8]) -> (Head, &[u8]) {
+pub(crate) fn split(suffix: &[u8]) -> (Head, &[u8]) {
     if let Some(first) = suffix.first_chunk() {
         let head = Head::from_be_bytes(*first) & !0xff;
         return (head | (HEAD_BYTES as Head + 1), &suffix[HEAD_BYTES..]);

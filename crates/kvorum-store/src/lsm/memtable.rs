@@ -1,65 +1,62 @@
 //! The writes that are not in a table file yet.
 //!
-//! The keys are in a [`KeyMap`], and the values of a batch share a few buffers. It replaces the skip list of `lsm-tree`
-//! (docs/adr/0009). The applier and the readers hold its lock for a bounded number of entries at a time. A reader never
-//! sees part of a batch, because the batch's number is published only after its last write.
+//! A write appends to a few lists ([`entries`]) and to a hash [`table`]. Most memtables are never read in order, so the keys are sorted
+//! only for a [`range`], or once for the flush ([`sorted`]). It replaces the skip list of `lsm-tree` (docs/adr/0009).
+//!
+//! The applier and the readers hold the lock of the entries for a bounded number of them at a time. A reader never sees part of a
+//! batch, because the batch's number is published only after its last write.
 
-use std::collections::VecDeque;
-use std::hint::black_box;
-use std::ops::{Bound, ControlFlow, Range};
+mod entries;
+mod range;
+mod sorted;
+mod table;
+
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
-use lsm_tree::{InternalValue, SeqNo, UserKey, ValueType};
+use lsm_tree::{InternalValue, SeqNo};
 
+use self::entries::{Entries, KeyId};
+pub(super) use self::range::MemRange;
 use crate::key_map::KeyMap;
 
 /// Number of entries that are written or read with one acquisition of the lock, at most.
 const PORTION_MAX: usize = 128;
-/// Number of entries that a range reads first. Most reads need only a few.
-const PORTION_FIRST: usize = 4;
-/// Values of at least this size keep their own buffer instead of being copied.
-const LARGE_VALUE_BYTES: usize = 1024;
-const CACHE_LINE_BYTES: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Memtable {
+    /// The keys that were there when the last range began. Its lock is taken first, and never by a write.
+    order: RwLock<KeyMap<KeyId>>,
     entries: RwLock<Entries>,
     bytes: AtomicU64,
 }
 
-#[derive(Default)]
-struct Entries {
-    /// For each key, the position of its newest version in `versions`.
-    keys: KeyMap<u32>,
-    versions: Vec<Version>,
-    /// Buffers of values, each with the number of the batch that wrote it.
-    buffers: Vec<(SeqNo, Bytes)>,
-}
-
-/// One write of a key.
-struct Version {
-    /// The position of the key's previous version.
-    older: Option<u32>,
-    buffer: u32,
-    /// Where the value is in the buffer; `None` for a deletion.
-    value: Option<Range<u32>>,
-}
-
 impl Memtable {
+    /// An empty memtable with room for about as many entries as this one has.
+    pub(super) fn successor(&self) -> Memtable {
+        Memtable {
+            entries: self.read().successor().into(),
+            ..Memtable::default()
+        }
+    }
+
     fn read(&self) -> RwLockReadGuard<'_, Entries> {
         self.entries.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Approximate memory use, in bytes. 0 only if it is empty.
+    fn read_order(&self) -> RwLockReadGuard<'_, KeyMap<KeyId>> {
+        self.order.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Approximate memory use without the order, in bytes. 0 only if it is empty.
     pub(super) fn size(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
     /// The number of distinct keys.
     pub(super) fn len(&self) -> usize {
-        self.read().keys.len()
+        self.read().len()
     }
 
     /// Adds the writes of a batch. Of two writes of one key, the later one counts.
@@ -74,197 +71,41 @@ impl Memtable {
     /// The newest write of a key below `number`; `Some(None)` if that is a deletion.
     pub(super) fn get(&self, key: &[u8], number: SeqNo) -> Option<Option<Bytes>> {
         let entries = self.read();
-        Some(entries.visible(*entries.keys.get(key)?, number)?.1)
-    }
-}
-
-impl Entries {
-    /// Returns the size of the writes, in bytes.
-    fn write(&mut self, writes: &[(Bytes, Option<Bytes>)], number: SeqNo) -> usize {
-        let narrow = |n: usize| u32::try_from(n).expect("a memtable is sealed long before 2^32 entries");
-        let sizes = writes
-            .iter()
-            .filter_map(|(_, value)| value.as_ref().map(Bytes::len));
-        let mut small = Vec::with_capacity(sizes.filter(|size| *size < LARGE_VALUE_BYTES).sum());
-        let small_at = self.buffers.len();
-        self.buffers.push((number, Bytes::new()));
-        let mut bytes = size_of::<(SeqNo, Bytes)>();
-        for (key, value) in writes {
-            bytes += key.len() + value.as_ref().map_or(0, Bytes::len) + size_of::<Version>();
-            let (buffer, value) = match value {
-                None => (small_at, None),
-                Some(value) if value.len() < LARGE_VALUE_BYTES => {
-                    small.extend_from_slice(value);
-                    (
-                        small_at,
-                        Some(narrow(small.len() - value.len())..narrow(small.len())),
-                    )
-                }
-                Some(value) => {
-                    self.buffers.push((number, value.clone()));
-                    (self.buffers.len() - 1, Some(0..narrow(value.len())))
-                }
-            };
-            let older = self.keys.insert(key, narrow(self.versions.len()));
-            let buffer = narrow(buffer);
-            self.versions.push(Version { older, buffer, value });
-        }
-        self.buffers[small_at].1 = small.into();
-        bytes
+        Some(entries.visible(entries.find(key)?, number)?.1)
     }
 
-    /// Brings versions and their values into the processor's cache. They lie in the order of their writes, so a range reads them
-    /// at random. In these short loops, the processor waits for many of them at once.
-    fn touch(&self, versions: impl Iterator<Item = u32> + Clone) {
-        let versions = versions.map(|at| &self.versions[at as usize]);
-        for version in versions.clone() {
-            black_box(version.buffer);
+    /// The newest write of each key, in order. The memtable must be sealed: the sort holds the lock for milliseconds.
+    pub(super) fn newest(&self) -> impl Iterator<Item = InternalValue> {
+        let ids = sorted::ids(&self.read());
+        (0..ids.len()).step_by(PORTION_MAX).flat_map(move |start| {
+            let portion = &ids[start..ids.len().min(start + PORTION_MAX)];
+            self.read().gather(portion, SeqNo::MAX)
+        })
+    }
+
+    /// Adds the keys that have been written so far to the order.
+    fn complete_order(&self) {
+        let len = self.len();
+        if self.read_order().len() >= len {
+            return;
         }
-        for version in versions {
-            let Some(value) = &version.value else { continue };
-            let buffer = &self.buffers[version.buffer as usize].1;
-            for at in value
-                .clone()
-                .step_by(CACHE_LINE_BYTES)
-                .take(LARGE_VALUE_BYTES / CACHE_LINE_BYTES)
-            {
-                black_box(buffer[at as usize]);
+        let mut order = self.order.write().unwrap_or_else(PoisonError::into_inner);
+        while order.len() < len {
+            let entries = self.read();
+            for id in order.len()..len.min(order.len() + PORTION_MAX) {
+                order.insert(entries.key(id as KeyId), id as KeyId);
             }
         }
-    }
-
-    /// Follows the versions of a key from `at` to the first one below `number`. Returns its number and value.
-    fn visible(&self, mut at: u32, number: SeqNo) -> Option<(SeqNo, Option<Bytes>)> {
-        loop {
-            let version = &self.versions[at as usize];
-            let (written, buffer) = &self.buffers[version.buffer as usize];
-            if *written < number {
-                let slice = |value: &Range<u32>| buffer.slice(value.start as usize..value.end as usize);
-                return Some((*written, version.value.as_ref().map(slice)));
-            }
-            at = version.older?;
-        }
-    }
-}
-
-/// The newest entry below a read number of each key in a range, from both ends.
-pub(super) struct MemRange {
-    memtable: Arc<Memtable>,
-    number: SeqNo,
-    /// The keys from `from` and before `to` are in neither `front` nor `back`.
-    from: Vec<u8>,
-    to: Option<Vec<u8>>,
-    /// Entries read from the front, and from the back. Both ascend.
-    front: VecDeque<InternalValue>,
-    back: VecDeque<InternalValue>,
-    /// Number of keys to read next; 0 once all are read.
-    portion: usize,
-}
-
-/// The smallest key that is greater than this one.
-fn successor(key: &[u8]) -> Vec<u8> {
-    [key, &[0]].concat()
-}
-
-impl MemRange {
-    pub(super) fn new(
-        memtable: Arc<Memtable>,
-        range: &(Bound<UserKey>, Bound<UserKey>),
-        number: SeqNo,
-    ) -> Self {
-        Self {
-            memtable,
-            number,
-            from: match &range.0 {
-                Bound::Included(key) => key.to_vec(),
-                Bound::Excluded(key) => successor(key),
-                Bound::Unbounded => Vec::new(),
-            },
-            to: match &range.1 {
-                Bound::Included(key) => Some(successor(key)),
-                Bound::Excluded(key) => Some(key.to_vec()),
-                Bound::Unbounded => None,
-            },
-            front: VecDeque::new(),
-            back: VecDeque::new(),
-            portion: PORTION_FIRST,
-        }
-    }
-
-    /// Reads the next keys from one end. The result is empty if all of them were written after the read number.
-    fn read_portion(&mut self, is_front: bool) -> VecDeque<InternalValue> {
-        let entries = self.memtable.read();
-        let start = entries.keys.rank(&self.from);
-        let end = self
-            .to
-            .as_ref()
-            .map_or(entries.keys.len(), |to| entries.keys.rank(to));
-        let count = self.portion.min(end.saturating_sub(start));
-        self.portion = if start + count < end {
-            (4 * count).min(PORTION_MAX)
-        } else {
-            0
-        };
-        let (mut keys, mut found) = (Vec::new(), Vec::with_capacity(count));
-        entries
-            .keys
-            .each_from(if is_front { start } else { end - count }, |key, newest| {
-                if found.len() == count {
-                    return ControlFlow::Break(());
-                }
-                found.push((keys.len()..keys.len() + key.len(), *newest));
-                keys.extend_from_slice(key);
-                ControlFlow::Continue(())
-            });
-        entries.touch(found.iter().map(|(_, newest)| *newest));
-        let visible = |(key, newest)| (key, entries.visible(newest, self.number));
-        let found: Vec<_> = found.into_iter().map(visible).collect();
-        drop(entries);
-        match found.as_slice() {
-            [.., (last, _)] if is_front => self.from = successor(&keys[last.clone()]),
-            [(first, _), ..] => self.to = Some(keys[first.clone()].to_vec()),
-            [] => {}
-        }
-        let keys = Bytes::from(keys);
-        let entry = |(key, visible)| match visible {
-            Some((number, Some(value))) => Some(InternalValue::from_components(
-                keys.slice(key),
-                value,
-                number,
-                ValueType::Value,
-            )),
-            Some((number, None)) => Some(InternalValue::new_tombstone(keys.slice(key), number)),
-            None => None,
-        };
-        found.into_iter().filter_map(entry).collect()
-    }
-}
-
-impl Iterator for MemRange {
-    type Item = lsm_tree::Result<InternalValue>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        while self.front.is_empty() && self.portion > 0 {
-            self.front = self.read_portion(true);
-        }
-        self.front.pop_front().or_else(|| self.back.pop_front()).map(Ok)
-    }
-}
-
-impl DoubleEndedIterator for MemRange {
-    fn next_back(&mut self) -> Option<Self::Item> {
-        while self.back.is_empty() && self.portion > 0 {
-            self.back = self.read_portion(false);
-        }
-        self.back.pop_back().or_else(|| self.front.pop_back()).map(Ok)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::ops::RangeBounds;
+    use std::ops::{Bound, RangeBounds};
+    use std::sync::Arc;
 
+    use super::entries::LARGE_VALUE_BYTES;
     use super::*;
     use kvorum_testkit::Random;
 
@@ -283,6 +124,33 @@ mod tests {
             )
         };
         (0..count).map(write).collect()
+    }
+
+    /// Zeros, and keys that end within the common part of others, are what the sort could confuse.
+    #[test]
+    fn flush_gets_the_newest_write_of_each_key_in_order() {
+        let parts: [&[u8]; 5] = [b"\0", b"a", b"/registry/", b"\xff", &[7; 300]];
+        let mut memtable = Memtable::default();
+        for seed in 0..50 {
+            let (mut random, mut model) = (Random::new(seed), BTreeMap::new());
+            for number in 1..5 {
+                let mut writes = batch(&mut random, 300);
+                for (key, _) in &mut writes {
+                    let parts = (0..=random.below(8)).flat_map(|_| parts[random.below(5) as usize]);
+                    *key = parts.copied().collect();
+                }
+                memtable.write(&writes, number);
+                model.extend(writes);
+            }
+            let flushed: Vec<_> = memtable.newest().map(as_write).collect();
+            assert_eq!(flushed, Vec::from_iter(model));
+            memtable = memtable.successor();
+        }
+    }
+
+    fn as_write(entry: InternalValue) -> (Bytes, Option<Bytes>) {
+        let value = (!entry.is_tombstone()).then(|| entry.value.into());
+        (entry.key.user_key.into(), value)
     }
 
     #[test]
@@ -313,10 +181,7 @@ mod tests {
                     0 => (range.next_back(), expected.next_back()),
                     _ => (range.next(), expected.next()),
                 };
-                let got = got.map(Result::unwrap).map(|entry| {
-                    let value = (!entry.is_tombstone()).then(|| entry.value.into());
-                    (entry.key.user_key.into(), value)
-                });
+                let got = got.map(Result::unwrap).map(as_write);
                 assert_eq!(got, expected);
                 if got.is_none() {
                     break;

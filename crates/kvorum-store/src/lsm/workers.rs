@@ -7,22 +7,21 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::io;
-use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use lsm_tree::AbstractTree;
 use lsm_tree::compaction::filter::{Context, ItemAccessor};
 use lsm_tree::compaction::{CompactionFilter, Factory, Verdict};
-use lsm_tree::{AbstractTree, SeqNo};
 
 use super::commits::Commits;
 use super::fault::{Fault, STOPPED, caught, guarded};
 use super::layout::Anchor;
 use super::manifest::Manifest;
-use super::memtable::{MemRange, Memtable};
+use super::memtable::Memtable;
 use super::shape::{Shape, Tables};
 use super::values::collect::{BYTES_MIN, Flushed, Goal, collect_loop};
 use super::values::file::{ValueFile, Writer};
@@ -94,7 +93,9 @@ impl Structure {
 
     /// Seals the active memtable, whose last batch has this mark. Returns the new active one.
     pub(super) fn rotate(&mut self, mark: u64) -> Arc<Memtable> {
-        self.sealed.push_back((std::mem::take(&mut self.active), mark));
+        let next = Arc::new(self.active.successor());
+        self.sealed
+            .push_back((std::mem::replace(&mut self.active, next), mark));
         self.active.clone()
     }
 
@@ -392,13 +393,7 @@ impl Shared {
             let apart_bytes_min = self.apart_bytes_min.load(Ordering::Relaxed);
             let tables = guarded("flushing a memtable", || {
                 // Only the newest version of each key: every view that will read the table sees all of these batches.
-                let all = MemRange::new(
-                    memtable.clone(),
-                    &(Bound::Unbounded, Bound::Unbounded),
-                    SeqNo::MAX,
-                );
-                let items = all.map(|item| {
-                    let mut item = item?;
+                let items = memtable.newest().map(|mut item| {
                     flushed.has_deletions |= item.is_tombstone();
                     if item.value.len() >= apart_bytes_min || Pointer::decode(&item.value).is_some() {
                         let number = self.next_value.fetch_add(1, Ordering::Relaxed);
