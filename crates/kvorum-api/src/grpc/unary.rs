@@ -129,6 +129,7 @@ pub(crate) fn respond_stream(result: Result<Response<EncodedStream>, Status>) ->
         Ok(Body::new(Messages {
             messages: Some(messages),
             current: None,
+            large: None,
             end: None,
         }))
     })
@@ -267,6 +268,8 @@ struct Messages {
     /// `None` once the stream has ended.
     messages: Option<EncodedStream>,
     current: Option<Encoded>,
+    /// The next piece, which is too large to be copied into the frame before it.
+    large: Option<Vec<u8>>,
     /// How the stream ended, until the trailers are sent.
     end: Option<Result<(), Status>>,
 }
@@ -297,10 +300,11 @@ impl HttpBody for Messages {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let mut data = Vec::new();
-        while self.messages.is_some() && data.len() < PIECE_BYTES {
+        let mut data = self.large.take().unwrap_or_default();
+        while self.messages.is_some() && self.large.is_none() && data.len() < PIECE_BYTES {
             match self.poll_piece(context) {
                 Poll::Ready(Ok(Some(piece))) if data.is_empty() => data = piece,
+                Poll::Ready(Ok(Some(piece))) if piece.len() >= PIECE_BYTES => self.large = Some(piece),
                 Poll::Ready(Ok(Some(piece))) => data.extend_from_slice(&piece),
                 Poll::Ready(end) => {
                     (self.messages, self.current, self.end) = (None, None, Some(end.map(drop)))
@@ -374,6 +378,18 @@ mod tests {
             (status.code(), body.to_bytes().len()),
             (tonic::Code::Unavailable, PREFIX_BYTES + 1)
         );
+    }
+
+    #[tokio::test]
+    async fn small_messages_share_a_frame_and_a_large_piece_has_its_own() {
+        let message = |bytes| Ok(Encoded::in_pieces(bytes, std::iter::once(vec![7; bytes])));
+        let messages = tokio_stream::iter([1, 2, PIECE_BYTES, 3].map(message));
+        let mut body = respond_stream(Ok(Response::new(Box::pin(messages)))).into_body();
+        let mut frames = Vec::new();
+        while let Some(frame) = body.frame().await {
+            frames.extend(frame.unwrap().data_ref().map(Bytes::len));
+        }
+        assert_eq!(frames, [3 * PREFIX_BYTES + 3, PIECE_BYTES, PREFIX_BYTES + 3]);
     }
 
     #[tokio::test]
