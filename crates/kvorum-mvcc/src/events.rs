@@ -11,7 +11,7 @@ pub struct RevisionEvents {
     pub revision: Revision,
     /// Its changes in order, each with the record before it where there was one. Puts lack that record if
     /// [`crate::StateMachine::set_reads_previous`] says so. With a [memory limit](crate::StateMachine::limit_memory) any
-    /// event may lack it, and a large revision has no events here.
+    /// event may lack it, and a large revision has no events here. Neither has one that is not [watched](crate::StateMachine::set_watched).
     pub events: Arc<[Event]>,
 }
 

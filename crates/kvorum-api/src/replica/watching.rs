@@ -150,6 +150,11 @@ impl Shared {
 pub struct WatchHandle(Arc<Shared>);
 
 impl WatchHandle {
+    /// Whether any stream is open. If not, published events are dropped.
+    pub fn has_streams(&self) -> bool {
+        self.0.streams.load(Ordering::Acquire) > 0
+    }
+
     /// Whether any watcher has set `prev_kv`. If not, nobody has to read previous records.
     pub fn wants_previous(&self) -> bool {
         self.0.wants_previous.load(Ordering::Acquire)
@@ -167,7 +172,7 @@ impl WatchHandle {
             return;
         };
         let mut queue = self.0.lock();
-        if self.0.streams.load(Ordering::Acquire) == 0 {
+        if !self.has_streams() {
             // Nobody waits for the events. Freeing them on the thread that made them is much cheaper.
             return queue.skip_to(last);
         }

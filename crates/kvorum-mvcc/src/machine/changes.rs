@@ -1,6 +1,7 @@
 //! Puts and deletions: their versions, their events, and the revision that they make together.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use kvorum_model::{
     DeleteRangeRequest, DeleteRangeResponse, Error, Event, EventKind, KeyRange, KeyValue, LeaseProof,
@@ -27,8 +28,17 @@ const EVENTS_KEPT: usize = 256;
 pub(super) struct NextRevision {
     changes: u32,
     events: Vec<Event>,
-    /// Its events found no room: watchers read them from history.
+    /// Its events found no room, or nobody waits for them: watchers read them from history.
     is_unlisted: bool,
+    /// The same holds for the following revisions.
+    is_unwatched: bool,
+}
+
+impl NextRevision {
+    /// Call it between two entries.
+    pub fn set_watched(&mut self, is_watched: bool) {
+        (self.is_unlisted, self.is_unwatched) = (!is_watched, !is_watched);
+    }
 }
 
 impl<V: View> Core<V> {
@@ -308,11 +318,15 @@ impl<V: View> Core<V> {
         if let Some(chain) = &mut self.chain {
             chain.end_revision(self.state.revision, &mut self.writes);
         }
+        let events = match self.next.is_unlisted {
+            true => Arc::default(),
+            false => self.next.events.drain(..).collect(),
+        };
         self.events.push(RevisionEvents {
             revision: self.state.revision,
-            events: self.next.events.drain(..).collect(),
+            events,
         });
         self.next.events.shrink_to(EVENTS_KEPT);
-        (self.next.changes, self.next.is_unlisted) = (0, false);
+        (self.next.changes, self.next.is_unlisted) = (0, self.next.is_unwatched);
     }
 }

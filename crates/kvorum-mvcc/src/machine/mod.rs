@@ -378,6 +378,11 @@ impl<S: Store> StateMachine<S> {
         self.core.reads_previous = reads_previous;
     }
 
+    /// Sets whether later revisions list their events, as they do by default. A watcher that begins meanwhile reads them from history.
+    pub fn set_watched(&mut self, is_watched: bool) {
+        self.core.next.set_watched(is_watched);
+    }
+
     /// Limits the memory that [`StateMachine::apply`] takes beyond its entries, whatever they delete or ask for. Digests and
     /// stored records do not depend on it. With a limit:
     /// - Replies to other origins lack all records and counts of ranges.

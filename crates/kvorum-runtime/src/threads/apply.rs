@@ -218,6 +218,7 @@ impl Applier {
             self.maintain()?;
         }
         let started = Instant::now();
+        self.driver.machine_mut().set_watched(self.watch.has_streams());
         let done = self.driver.apply(entries).map_err(|error| error.to_string())?;
         self.reserve.note_applied(bytes);
         self.metrics.note_apply(started.elapsed());

@@ -727,3 +727,21 @@ fn all_streams_together_stay_within_their_limit_and_lose_nothing() {
     }
     assert_eq!(world.hub.room.bytes, 0);
 }
+
+#[test]
+fn watcher_that_begins_during_an_unwatched_batch_gets_its_events_from_history() {
+    let mut world = World::new(HubOptions::default());
+    world.machine.set_watched(false);
+    let unlisted = [put("a", "1"), delete("a")]
+        .map(|command| world.apply(command))
+        .concat();
+    assert!(unlisted.iter().all(|revision| revision.events.is_empty()));
+    world.watch(1, on("a"));
+    world.hub.publish(&unlisted);
+    world.machine.set_watched(true);
+    let listed = world.apply(put("a", "2"));
+    assert_eq!(listed[0].events.len(), 1);
+    world.hub.publish(&listed);
+    world.catch_up();
+    assert_eq!(revisions(&world.hub.take(1)), [2, 3, 4]);
+}
