@@ -49,7 +49,7 @@ impl Memtable {
         self.order.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Approximate memory use without the order, in bytes. 0 only if it is empty.
+    /// Approximate memory use, in bytes. 0 only if it is empty.
     pub(super) fn size(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -91,9 +91,11 @@ impl Memtable {
         }
         let mut order = self.order.write().unwrap_or_else(PoisonError::into_inner);
         while order.len() < len {
-            let entries = self.read();
-            for id in order.len()..len.min(order.len() + PORTION_MAX) {
-                order.insert(entries.key(id as KeyId), id as KeyId);
+            let ids = order.len() as KeyId..len.min(order.len() + PORTION_MAX) as KeyId;
+            // A copy, so that the applier has the entries during the slow part.
+            let keys = self.read().copy_keys(ids.clone());
+            for (id, key) in ids.zip(keys) {
+                order.insert(&key, id);
             }
         }
     }

@@ -86,6 +86,9 @@ const L0_RUNS_MAX: usize = 64;
 /// Sealed memtables that may wait for the flush before the applier waits.
 const SEALED_MAX: usize = 3;
 
+/// A memtable is sealed at this size whatever the options say, because its positions have 32 bits.
+const SEAL_BYTES_MAX: u64 = 2 << 30;
+
 /// How an [`LsmStore`] uses memory and disk.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -119,11 +122,12 @@ impl Default for Options {
 impl Options {
     /// The size at which the memtable that follows this mark is sealed.
     fn seal_bytes(&self, mark: u64) -> u64 {
+        let bytes = self.memtable_bytes.min(SEAL_BYTES_MAX);
         let Some(seed) = self.stagger else {
-            return self.memtable_bytes;
+            return bytes;
         };
         let drawn = xxh3_64_with_seed(&mark.to_le_bytes(), seed);
-        self.memtable_bytes - drawn % (self.memtable_bytes / 4).max(1)
+        bytes - drawn % (bytes / 4).max(1)
     }
 
     /// The hard limit of what is not flushed: beyond it a write waits, and is refused if the disk is full.

@@ -16,6 +16,8 @@ pub(super) const LARGE_VALUE_BYTES: usize = 1024;
 const CACHE_LINE_BYTES: usize = 64;
 /// What a key takes in the table, on average.
 const TABLE_BYTES: usize = 16;
+/// The order has each key again, without the prefix of its neighbours. What a key has beyond so many bytes counts twice.
+const SHARED_BYTES: usize = 48;
 
 /// The number of distinct keys that were written before this one.
 pub(super) type KeyId = u32;
@@ -97,6 +99,14 @@ impl Entries {
         self.keys.get(id)
     }
 
+    /// Copies of these keys, which share one buffer.
+    pub fn copy_keys(&self, ids: impl Iterator<Item = KeyId> + Clone) -> Vec<Bytes> {
+        let mut all = Vec::with_capacity(ids.clone().map(|id| self.key(id).len()).sum());
+        ids.clone().for_each(|id| all.extend_from_slice(self.key(id)));
+        let mut all = Bytes::from(all);
+        ids.map(|id| all.split_to(self.key(id).len())).collect()
+    }
+
     pub fn find(&self, key: &[u8]) -> Option<KeyId> {
         self.table.find(self.hash(key), |id| self.key(id) == key)
     }
@@ -116,7 +126,7 @@ impl Entries {
         self.table.prepare(hashes);
         for (at, ((key, _), hash)) in (first..).zip(writes.iter().zip(hashes)) {
             self.versions[at].older = self.set_newest(key, *hash, narrow(at));
-            bytes += key.len() + size_of::<Key>() + TABLE_BYTES;
+            bytes += key.len() + key.len().saturating_sub(SHARED_BYTES) + size_of::<Key>() + TABLE_BYTES;
         }
         bytes
     }
@@ -186,13 +196,10 @@ impl Entries {
 
     /// The visible versions of these keys. A key that has none is left out.
     pub fn gather(&self, ids: &[KeyId], number: SeqNo) -> Vec<InternalValue> {
-        let mut keys = Vec::with_capacity(ids.iter().map(|id| self.key(*id).len()).sum());
-        ids.iter().for_each(|id| keys.extend_from_slice(self.key(*id)));
+        let keys = self.copy_keys(ids.iter().copied());
         self.touch(ids);
-        let mut keys = Bytes::from(keys);
         let mut found = Vec::with_capacity(ids.len());
-        for &id in ids {
-            let key = keys.split_to(self.key(id).len());
+        for (&id, key) in ids.iter().zip(keys) {
             found.extend(self.visible(id, number).map(|(number, value)| match value {
                 Some(value) => InternalValue::from_components(key, value, number, ValueType::Value),
                 None => InternalValue::new_tombstone(key, number),
