@@ -271,8 +271,8 @@ impl Site {
                 self.note(card, own);
             }
             (Order::Note(card), _) => {
-                self.lower_branch_for(card);
                 self.note(card, own);
+                self.lower_branch_for(card);
             }
             (Order::Yield { rival, unix_ms }, Role::Writer) => {
                 let other = self.others.iter().find(|other| other.id == rival.id);
@@ -341,6 +341,7 @@ impl Site {
             self.role = Role::Fenced { branch };
             self.writer = card.id;
             self.floor = self.floor.max(card.revision);
+            self.remember(card, Relation::Unknown);
         }
     }
 

@@ -286,6 +286,15 @@ fn fenced_site_lists_more_for_a_second_successor_that_has_copied_less() {
         order(&mut source, Order::Announce { card, unix_ms: 3000 });
         assert_eq!(state(&source).site.unwrap().role, Role::Fenced { branch });
     }
+    let restored = Card {
+        id: 9,
+        urls: vec!["http://b:2379".to_owned()],
+        ..Card::default()
+    };
+    order(&mut source, Order::Note(restored));
+    let site = state(&source).site.unwrap();
+    assert_eq!(site.role, Role::Fenced { branch: 1 });
+    assert_eq!(site.writer_urls(), ["http://b:2379"]);
 }
 
 #[test]
