@@ -736,12 +736,13 @@ fn watcher_that_begins_during_an_unwatched_batch_gets_its_events_from_history() 
         .map(|command| world.apply(command))
         .concat();
     assert!(unlisted.iter().all(|revision| revision.events.is_empty()));
-    world.watch(1, on("a"));
+    let stream = world.hub.open();
+    world.watch(stream, on("a"));
     world.hub.publish(&unlisted);
     world.machine.set_watched(true);
     let listed = world.apply(put("a", "2"));
     assert_eq!(listed[0].events.len(), 1);
     world.hub.publish(&listed);
     world.catch_up();
-    assert_eq!(revisions(&world.hub.take(1)), [2, 3, 4]);
+    assert_eq!(revisions(&world.hub.take(stream)), [2, 3, 4]);
 }
