@@ -135,6 +135,7 @@ fn entry(input: &[u8]) -> bool {
         LogEntry::peek_time(input),
         LogEntry::peek_origin(input),
         LogEntry::peek_content(input),
+        LogEntry::peek_put_key(input),
     );
     let Ok(envelope) = LogEntry::decode(Bytes::copy_from_slice(input)) else {
         return false;

@@ -202,6 +202,11 @@ impl LogEntry {
         Ok(&encoded[body_at(encoded)?..])
     }
 
+    /// The key in an encoded entry, if that is a put.
+    pub fn peek_put_key(encoded: &[u8]) -> Option<&[u8]> {
+        request::peek_put_key(LogEntry::peek_content(encoded).ok()?)
+    }
+
     /// What an encoded entry does, in a word or two for people.
     pub fn peek_kind(encoded: &[u8]) -> &'static str {
         let tag = LogEntry::peek_content(encoded).ok().and_then(<[u8]>::first);

@@ -366,6 +366,20 @@ fn read_put(reader: &mut Reader) -> Result<PutRequest, DecodeError> {
     })
 }
 
+/// The key in an encoded command, if that is a put.
+pub(super) fn peek_put_key(command: &[u8]) -> Option<&[u8]> {
+    let [PUT, flags, rest @ ..] = command else {
+        return None;
+    };
+    let lease_bytes = if flags & PUT_LEASE != 0 {
+        size_of::<i64>()
+    } else {
+        0
+    };
+    let (length, rest) = rest.get(lease_bytes..)?.split_first_chunk()?;
+    rest.get(..u32::from_le_bytes(*length) as usize)
+}
+
 fn delete_range(out: &mut impl Sink, request: &DeleteRangeRequest) {
     out.u8(flag(request.prev_kv, 1));
     key_range(out, &request.range);

@@ -456,6 +456,11 @@ fn what_is_encoded_decodes_and_has_one_encoding() {
         assert_eq!(Command::decode(command.encode()).unwrap(), *command);
         let body = command.encode();
         assert_eq!(LogEntry::peek_content(&bytes).unwrap(), &body[1..]);
+        let put_key = match command {
+            Command::Put(put) => Some(&put.key[..]),
+            _ => None,
+        };
+        assert_eq!(LogEntry::peek_put_key(&bytes), put_key);
 
         let result = rng.result();
         let mut out = Vec::new();

@@ -35,6 +35,9 @@ const RECENT_BYTES_MAX: usize = 8 << 20;
 /// Changes that the applier keeps before it waits for the lock.
 const WAITING_MAX: usize = 1024;
 
+/// Searches that are prepared together. What they read must stay in the processor's cache.
+pub(crate) const FETCHED_MAX: usize = 32;
+
 /// Keys that are taken from the index at once: few at first, as most ranges have a limit, then twice as many each time.
 const PORTION_FIRST: usize = if cfg!(test) { 3 } else { 128 };
 const PORTION_MAX: usize = 4096;
@@ -160,6 +163,17 @@ impl LiveKeys {
     /// The metadata of a key at an applied revision. `None` tells nothing: the key may have changed since.
     pub fn latest(&self, key: &[u8], revision: Revision) -> Option<Metadata> {
         self.read().as_ref()?.set.get(key)?.at(revision)
+    }
+
+    /// Prepares searches for these keys; see [`KeyMap::fetch`]. Pass at most [`FETCHED_MAX`].
+    pub fn fetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let keys: Vec<&[u8]> = keys.collect();
+        if keys.len() > 1
+            && let Some(known) = &*self.read()
+        {
+            let read = |latest: &Latest| latest.at(Revision::MAX).is_some().into();
+            known.set.fetch(&keys, read);
+        }
     }
 
     /// Takes in a write of the applier. If that has to wait for readers, adds it to `waiting`.

@@ -20,6 +20,7 @@ use crate::features::{
 };
 use crate::follow::Part;
 use crate::join_tokens::JoinTokens;
+use crate::keys::FETCHED_MAX;
 use crate::outcome::outline;
 use crate::read::ReadError;
 use crate::records::Write;
@@ -65,7 +66,16 @@ impl<S: Store> StateMachine<S> {
         self.note_mark();
         self.core.writes.reserve(2 * entries.len() + 2);
         let cluster = Arc::clone(&self.core.cluster);
-        for entry in entries {
+        for (at, entry) in entries.iter().enumerate() {
+            if at % FETCHED_MAX == 0 && entries.len() > 1 {
+                let commands = entries[at..]
+                    .iter()
+                    .take(FETCHED_MAX)
+                    .filter_map(ApplyEntry::command);
+                self.shared
+                    .keys
+                    .fetch(commands.filter_map(|command| LogEntry::peek_put_key(command)));
+            }
             let applied = self.core.state.index;
             if entry.index != applied + 1 || entry.term < self.core.state.term {
                 return Err(Fatal::Order {

@@ -3,6 +3,7 @@
 
 mod sorted;
 
+use std::hint::black_box;
 use std::ops::ControlFlow;
 
 use self::sorted::SortedKeys;
@@ -107,6 +108,36 @@ impl<V, const LEN_MAX: usize> KeyMap<V, LEN_MAX> {
                 Items::Children(children) => node = &children[child_of(&node.keys, key)],
             }
         }
+    }
+
+    /// Brings the ways to these keys into the processor's cache, and has `read` read the values that they probably have.
+    ///
+    /// A single search waits for memory at each node. These go down level by level, in loops so short that the processor waits for
+    /// many at once.
+    pub fn fetch(&self, keys: &[&[u8]], read: impl Fn(&V) -> u64) {
+        let mut nodes = vec![&self.root; keys.len()];
+        let mut sum = 0;
+        while let Some(Items::Children(_)) = nodes.first().map(|node| &node.items) {
+            for (node, key) in nodes.iter_mut().zip(keys) {
+                if let Items::Children(children) = &node.items {
+                    *node = &children[child_of(&node.keys, key)];
+                }
+            }
+            sum ^= nodes.iter().fold(0, |sum, node| sum ^ node.keys.fetch_heads());
+        }
+        let places: Vec<usize> = nodes
+            .iter()
+            .zip(keys)
+            .map(|(node, key)| node.keys.near(key))
+            .collect();
+        for (node, at) in nodes.iter().zip(places) {
+            if let Items::Values(values) = &node.items
+                && let Some(value) = values.get(at)
+            {
+                sum ^= read(value) ^ node.keys.fetch_tail(at);
+            }
+        }
+        black_box(sum);
     }
 
     /// The number of keys before this one, which need not be in the map.
@@ -358,6 +389,7 @@ mod tests {
                     checked(&map.root);
                     let from = random_key(&mut random);
                     assert_eq!(map.get(&from), model.get(&from));
+                    map.fetch(&[&from, &[]], |step| *step);
                     assert_eq!(map.rank(&from), model.range(..from.clone()).count());
                     let mut expected = model.range(from.clone()..);
                     map.each_from(map.rank(&from), |key, value| {
@@ -369,6 +401,21 @@ mod tests {
             }
             assert_eq!((map.len(), checked(&map.root)), (0, 1));
         }
+    }
+
+    #[test]
+    fn a_fetch_reads_the_values_of_its_keys() {
+        let mut map = KeyMap::<u64>::default();
+        let keys = Vec::from_iter((0..1000).map(|n| format!("/pods/{n:04}/status")));
+        for (key, n) in keys.iter().zip(0..) {
+            map.insert(key.as_bytes(), n);
+        }
+        let read = std::cell::RefCell::new(Vec::new());
+        map.fetch(&[999, 0, 512].map(|n| keys[n].as_bytes()), |n| {
+            read.borrow_mut().push(*n);
+            0
+        });
+        assert_eq!(read.into_inner(), [999, 0, 512]);
     }
 
     #[test]

@@ -112,6 +112,30 @@ impl SortedKeys {
         Err(low)
     }
 
+    /// The position of the first key with the head of this one. It compares no strings.
+    #[inline]
+    pub fn near(&self, key: &[u8]) -> usize {
+        self.heads_below(split(key.get(self.prefix_len..).unwrap_or_default()).0)
+    }
+
+    /// Reads a number from each cache line with which a search begins.
+    #[inline]
+    pub fn fetch_heads(&self) -> u64 {
+        let lines = self.heads.iter().step_by(LINE_HEADS).chain(self.heads.last());
+        lines.fold(self.bytes.first().copied().unwrap_or(0).into(), |sum, head| {
+            sum ^ head
+        })
+    }
+
+    /// Reads a byte of the tail of a key, if it has one.
+    #[inline]
+    pub fn fetch_tail(&self, at: usize) -> u64 {
+        match usize::from(self.heads[at].to_be_bytes()[HEAD_BYTES]) > HEAD_BYTES {
+            true => self.tail(at)[0].into(),
+            false => 0,
+        }
+    }
+
     /// The position for a key that lacks the prefix.
     fn edge_for(&self, key: &[u8]) -> usize {
         if key < self.prefix() { 0 } else { self.len() }
