@@ -68,6 +68,7 @@ impl Reserve {
 pub(crate) struct ReserveKeeper {
     dir: PathBuf,
     space: Arc<SpaceWatch>,
+    quota_bytes: u64,
     applied_bytes: usize,
     measure_at_ms: u64,
     flush_at_ms: u64,
@@ -77,10 +78,12 @@ pub(crate) struct ReserveKeeper {
 }
 
 impl ReserveKeeper {
-    pub(crate) fn new(space: Arc<SpaceWatch>) -> Self {
+    /// A `quota_bytes` of 0 is no limit.
+    pub(crate) fn new(space: Arc<SpaceWatch>, quota_bytes: u64) -> Self {
         ReserveKeeper {
             dir: space.store_dir().to_owned(),
             space,
+            quota_bytes: if quota_bytes == 0 { u64::MAX } else { quota_bytes },
             applied_bytes: 0,
             measure_at_ms: 0,
             flush_at_ms: 0,
@@ -103,7 +106,9 @@ impl ReserveKeeper {
         let footprint = store.footprint();
         // A disk that does not tell its size is never full.
         let room = self.room(store, footprint, now_ms).unwrap_or(u64::MAX);
-        store.note_free_bytes(room.saturating_sub(footprint.total));
+        let free = room.saturating_sub(footprint.total);
+        store.note_free_bytes(free);
+        store.note_room(free, self.quota_bytes.saturating_sub(footprint.total));
         self.space
             .report_reserve(self.space.reserve().next(room, footprint));
         let is_full = self.space.is_full();

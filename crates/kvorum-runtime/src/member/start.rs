@@ -447,7 +447,8 @@ fn run_threads(
     let files = log.reader().wal();
     let reader = workers::log_reader(log.reader(), &wiring)?;
     let writer = workers::log_writer(log, space.clone(), &wiring)?;
-    let applier = workers::applier(apply, piece_bytes, space, &wiring, &network)?;
+    let quota_bytes = options.quota.bytes as u64;
+    let applier = workers::applier(apply, piece_bytes, quota_bytes, space, &wiring, &network)?;
     let hub = workers::watch_hub(watch_driver, &wiring)?;
     let scrub = workers::scrub(&options.backup, files, &writer, &applier, &wiring)?;
     let outlets = Outlets {

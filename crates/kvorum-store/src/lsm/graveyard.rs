@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 
 use super::fault::Fault;
 use super::lock;
-use super::workers::step_back;
+use super::pace::step_back;
 
 /// Something whose drop takes long.
 type Heavy = Box<dyn Send>;

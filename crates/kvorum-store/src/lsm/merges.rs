@@ -4,6 +4,8 @@
 //! [`TOP_BYTES`] each time. A flush of large values leaves only a tiny table of pointers, so such tables first gather in level 1, the
 //! *stage*. The levelled strategy runs only while the stage is empty.
 //!
+//! Other flushes are merged *lazily* while the store has room: level 0 and all levels below are twice as large. That writes less.
+//!
 //! The tree takes no strategy of ours, so this uses two that it has for its own tests. A test here checks them.
 
 use std::sync::Arc;
@@ -13,6 +15,8 @@ use lsm_tree::{AbstractTree, SeqNo, Tree};
 
 /// Level 0 is merged once it has this many tables.
 const L0_TABLES_MERGED: u8 = 12;
+/// The same for lazy merges. Each table slows reads a little.
+const LAZY_TABLES_MERGED: u8 = 2 * L0_TABLES_MERGED;
 /// Size of the tables below level 0.
 const TABLE_BYTES: u64 = 32 << 20;
 /// The size of the topmost level, at which another one begins above it.
@@ -35,6 +39,7 @@ const STUCK_TABLES_MAX: u64 = 4;
 enum Step {
     Wait,
     Levelled,
+    Lazy,
     /// The levelled strategy with room for about one table of this size above the last level.
     Drain(u64),
     /// Merges all of the first level with all of the second. No level between them has tables.
@@ -44,18 +49,20 @@ enum Step {
 }
 
 /// `levels` has the bytes of each level.
-fn choose(levels: &[u64], l0_tables: usize) -> Step {
+fn choose(levels: &[u64], l0_tables: usize, has_room: bool) -> Step {
+    // What level 0 will have at its merge. The stage is emptied ahead of that, while level 0 has room.
+    let young = levels[0] / l0_tables.max(1) as u64 * u64::from(L0_TABLES_MERGED);
+    let is_lazy = has_room && (l0_tables == 0 || young > TINY_BYTES);
+    let levelled = if is_lazy { Step::Lazy } else { Step::Levelled };
     let staged = levels[usize::from(STAGE)];
     let top = (0..).zip(levels).find(|(at, bytes)| *at > STAGE && **bytes > 0);
     // In a huge tree, level 1 is an ordinary level.
     let Some((top, &top_bytes)) = top.filter(|(at, _)| *at > STAGE + 1) else {
-        return Step::Levelled;
+        return levelled;
     };
     if l0_tables == 0 {
-        return if staged > 0 { Step::Wait } else { Step::Levelled };
+        return if staged > 0 { Step::Wait } else { levelled };
     }
-    // What level 0 will have at its merge. The stage is emptied ahead of that, while level 0 has room.
-    let young = levels[0] / l0_tables as u64 * u64::from(L0_TABLES_MERGED);
     let rewritten = top_bytes.min(TOP_BYTES);
     let is_tiny = young <= rewritten.min(TINY_BYTES);
     // From this size on, rewriting the stage again costs more than its share of a merge with the topmost level.
@@ -65,17 +72,23 @@ fn choose(levels: &[u64], l0_tables: usize) -> Step {
         true => Step::Merge(STAGE, top),
         false if is_tiny && l0_tables >= L0_TABLES_MERGED.into() => Step::Merge(0, STAGE),
         false if staged > 0 => Step::Wait,
-        false => Step::Levelled,
+        false => levelled,
     }
 }
 
 /// Makes one change of the tree, if one is due. Only one thread may merge.
-pub(super) fn step(tree: &Tree, watermark: SeqNo) -> lsm_tree::Result<()> {
+pub(super) fn step(tree: &Tree, has_room: bool, watermark: SeqNo) -> lsm_tree::Result<()> {
     let version = tree.current_version();
     let levels: Vec<u64> = version.iter_levels().map(|level| level.size()).collect();
-    let step = choose(&levels, version.l0().table_count());
+    let step = choose(&levels, version.l0().table_count(), has_room);
     drop(version);
     run(tree, step, watermark)
+}
+
+/// Whether merges may be lazy, and rest. Level 0 can then grow to twice [`TOP_BYTES`], which counts against the quota. Its merge
+/// then copies up to six times [`TOP_BYTES`].
+pub(super) fn has_room(free_bytes: u64, bytes_below_quota: u64) -> bool {
+    free_bytes >= 8 * TOP_BYTES && bytes_below_quota >= 3 * TOP_BYTES
 }
 
 /// Whether [`drain`] must take over, while level 0 can still be merged. A usual merge copies level 0 and the topmost level.
@@ -125,14 +138,18 @@ fn run(tree: &Tree, step: Step, watermark: SeqNo) -> lsm_tree::Result<()> {
         Step::Merge(upper, lower) => tree.compact(Arc::new(PullDown(upper, lower)), watermark),
         Step::Move(to) => tree.compact(Arc::new(MoveDown(STAGE, to)), watermark),
         Step::Drain(table_bytes) => drain_step(tree, table_bytes, watermark),
-        Step::Levelled => {
-            let levelled = Leveled::default()
-                .with_l0_threshold(L0_TABLES_MERGED)
-                .with_table_target_size(TABLE_BYTES)
-                .with_level_ratio_policy(vec![LEVEL_RATIO]);
-            tree.compact(Arc::new(levelled), watermark)
-        }
+        Step::Levelled => tree.compact(levelled(L0_TABLES_MERGED), watermark),
+        Step::Lazy => tree.compact(levelled(LAZY_TABLES_MERGED), watermark),
     }
+}
+
+/// The topmost level gets the size of as many tables as level 0.
+fn levelled(l0_tables: u8) -> Arc<Leveled> {
+    let levelled = Leveled::default()
+        .with_l0_threshold(l0_tables)
+        .with_table_target_size(TABLE_BYTES)
+        .with_level_ratio_policy(vec![LEVEL_RATIO]);
+    Arc::new(levelled)
 }
 
 #[cfg(test)]
@@ -152,7 +169,7 @@ mod tests {
         let (mut levels, mut tables, mut written) = ([0, 0, 0, 0, 0, 0, 200 * MIB], 0, 0);
         for _ in 0..1200 {
             (levels[0], tables) = (levels[0] + MIB / 4, tables + 1);
-            while let Step::Merge(upper, lower) = choose(&levels, tables) {
+            while let Step::Merge(upper, lower) = choose(&levels, tables, true) {
                 // The last level keeps its size: the flushes replace what it has.
                 let moved = std::mem::take(&mut levels[usize::from(upper)]);
                 levels[usize::from(lower)] += if lower == STAGE { moved } else { 0 };
@@ -166,10 +183,20 @@ mod tests {
 
     #[test]
     fn level_0_is_staged_unless_it_is_large_or_larger_than_the_tree() {
-        let step = |l0, top| choose(&[l0, 0, 0, 0, 0, 0, top], 12);
+        let step = |l0, top| choose(&[l0, 0, 0, 0, 0, 0, top], 12, false);
         assert_eq!(step(6 * MIB, 18 * MIB), Step::Merge(0, STAGE));
         assert_eq!(step(6 * MIB, 3 * MIB), Step::Levelled);
         assert_eq!(step(120 * MIB, 300 * MIB), Step::Levelled);
+    }
+
+    #[test]
+    fn merges_are_lazy_only_after_large_flushes_and_with_room() {
+        let step = |l0, free, below_quota| choose(&[l0, 0, 0, 0, 0, 0, MIB], 12, has_room(free, below_quota));
+        assert_eq!(step(120 * MIB, u64::MAX, u64::MAX), Step::Lazy);
+        assert_eq!(step(6 * MIB, u64::MAX, u64::MAX), Step::Levelled);
+        assert_eq!(step(120 * MIB, 2048 * MIB, u64::MAX), Step::Levelled);
+        // Level 0 alone would reach the quota, and no further flush would bring its merge.
+        assert_eq!(step(120 * MIB, u64::MAX, 180 * MIB), Step::Levelled);
     }
 
     /// An earlier release knows only the levelled strategy, and may find the stage filled.
@@ -289,10 +316,16 @@ mod tests {
     #[test]
     fn the_stage_is_empty_before_the_levelled_strategy_runs() {
         let with = |l0, staged, top| [l0, staged, 0, 0, 0, top, 1000 * MIB];
-        assert_eq!(choose(&with(192 * MIB, 0, 300 * MIB), 12), Step::Levelled);
-        assert_eq!(choose(&with(16 * MIB, MIB, 300 * MIB), 1), Step::Merge(STAGE, 5));
-        assert_eq!(choose(&with(32 * MIB, MIB, 400 * MIB), 1), Step::Move(4));
-        assert_eq!(choose(&with(0, MIB, 300 * MIB), 0), Step::Wait);
-        assert_eq!(choose(&[MIB, MIB, 400 * MIB, 0, 0, 0, 0], 12), Step::Levelled);
+        assert_eq!(choose(&with(192 * MIB, 0, 300 * MIB), 12, false), Step::Levelled);
+        assert_eq!(
+            choose(&with(16 * MIB, MIB, 300 * MIB), 1, false),
+            Step::Merge(STAGE, 5)
+        );
+        assert_eq!(choose(&with(32 * MIB, MIB, 400 * MIB), 1, false), Step::Move(4));
+        assert_eq!(choose(&with(0, MIB, 300 * MIB), 0, false), Step::Wait);
+        assert_eq!(
+            choose(&[MIB, MIB, 400 * MIB, 0, 0, 0, 0], 12, false),
+            Step::Levelled
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! The store on disk: an LSM tree without a journal of its own, because the Raft log already is one.
 //!
 //! It owns the tree (crate `lsm-tree`, one tree for everything), its memtables ([`memtable`]), the directory around it ([`layout`]), what it
-//! must hold ([`manifest`]), the threads that flush and compact ([`workers`]), what they merge ([`merges`]), how what they
-//! write reaches the disk ([`write_behind`]), the files of large values ([`values`]), and the views ([`view`]).
+//! must hold ([`manifest`]), the threads that flush and compact ([`workers`]), what they merge ([`merges`]) and how
+//! fast ([`pace`]), how files reach the disk ([`write_behind`]) and leave it ([`removal`]), the files of large values ([`values`]), and
+//! the views ([`view`]).
 //! `docs/design/store-format.md` has the files byte by byte and every rule with its reason.
 //!
 //! Invariants:
@@ -32,7 +33,9 @@ mod layout;
 mod manifest;
 mod memtable;
 mod merges;
+mod pace;
 mod rebuild;
+mod removal;
 mod scrub;
 mod shape;
 mod space;
@@ -81,7 +84,7 @@ const MARK_KEY: &[u8] = b"\xff\xffmark";
 
 /// Level-0 runs at which the applier waits for the compaction. The tree counts them in a `u8` that overflows in
 /// silence, and each one costs every read.
-const L0_RUNS_MAX: usize = 64;
+const L0_RUNS_MAX: usize = 80;
 
 /// Sealed memtables that may wait for the flush before the applier waits.
 const SEALED_MAX: usize = 3;
@@ -381,10 +384,10 @@ fn open_tree(
 
 /// How many table files a tree keeps open; it opens the others when it reads them. A member reserves a quarter of its
 /// descriptors for files, at most 1024. They must suffice for two trees while a snapshot is installed, half as many value
-/// files, the log, and merges.
+/// files, the log, and each table of level 0 in a merge.
 fn open_tables_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    (limit.unwrap_or(u64::MAX) / 16).clamp(1, 256) as usize
+    (limit.unwrap_or(u64::MAX) / 24).clamp(1, 256) as usize
 }
 
 impl Shared {

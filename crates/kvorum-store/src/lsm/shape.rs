@@ -10,6 +10,7 @@
 //! its sealed memtables and tables. Whoever drops older versions of a key (flush, compaction) keeps the newest
 //! one, so nothing that such a reader may see is dropped.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -93,6 +94,16 @@ impl Tables {
 
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The tables that a later version does not have.
+    pub(super) fn missing_in(&self, later: &Tables) -> Vec<Table> {
+        let kept: BTreeSet<_> = later.runs.iter().flatten().map(Table::id).collect();
+        let tables = self.runs.iter().flatten();
+        tables
+            .filter(|table| !kept.contains(&table.id()))
+            .cloned()
+            .collect()
     }
 
     /// Visits the newest value of each key that is not deleted. The blocks do not pass through the cache.

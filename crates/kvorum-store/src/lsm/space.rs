@@ -44,6 +44,12 @@ impl LsmStore {
         self.shared.signals.tight.store(is_tight, Ordering::Relaxed);
     }
 
+    /// Tells the store how far it can grow on its disk, and below its quota. With much room it merges later and more gently.
+    pub fn note_room(&self, free_bytes: u64, bytes_below_quota: u64) {
+        let has_room = merges::has_room(free_bytes, bytes_below_quota);
+        self.shared.signals.roomy.store(has_room, Ordering::Relaxed);
+    }
+
     /// While the disk is short of space, the store frees all that is deleted at once, however much it must rewrite for that.
     pub fn set_short_of_space(&self, is_short: bool) {
         let was_short = self.shared.signals.short.swap(is_short, Ordering::Relaxed);

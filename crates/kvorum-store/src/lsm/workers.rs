@@ -8,20 +8,22 @@ use std::collections::VecDeque;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use lsm_tree::AbstractTree;
 use lsm_tree::compaction::filter::{Context, ItemAccessor};
 use lsm_tree::compaction::{CompactionFilter, Factory, Verdict};
+use lsm_tree::{AbstractTree, Table};
 
 use super::commits::Commits;
 use super::fault::{Fault, STOPPED, caught, guarded};
 use super::layout::Anchor;
 use super::manifest::Manifest;
 use super::memtable::Memtable;
+use super::pace::{self, BYTES_BETWEEN_RESTS, CROWDED_L0_RUNS, step_back, write_delay};
+use super::removal::Removal;
 use super::shape::{Shape, Tables};
 use super::values::collect::{BYTES_MIN, Flushed, Goal, collect_loop};
 use super::values::file::{ValueFile, Writer};
@@ -51,15 +53,6 @@ const LITTER_PART: u64 = 8;
 const RECLAIM_BYTES_PER_SECOND: u64 = 32 << 20;
 /// and on average over the time until the next one may begin.
 const RECLAIM_BYTES_PER_SECOND_MEAN: u64 = 2 << 20;
-/// Level-0 runs at which such a merge gives up, long before writes would wait for the compaction.
-const CROWDED_L0_RUNS: usize = L0_RUNS_MAX / 4;
-
-/// The delay for a write of `bytes`. It limits writes to 140 MB/s at the first run above [`CROWDED_L0_RUNS`], and to 3 MB/s at
-/// the last one below [`L0_RUNS_MAX`].
-pub(super) fn write_delay(l0_runs: usize, bytes: u64) -> Duration {
-    let excess = l0_runs.saturating_sub(CROWDED_L0_RUNS) as u64;
-    Duration::from_nanos(7 * excess * bytes)
-}
 
 /// The memtables and tables that new views read.
 pub(super) struct Structure {
@@ -149,19 +142,35 @@ pub(super) struct Signals {
     pub(super) stop: AtomicBool,
     /// The merge that runs is for the sake of deletions: it can wait.
     pub(super) reclaims: AtomicBool,
-    /// Level 0 needs the compaction.
-    pub(super) crowded: AtomicBool,
+    /// The merge that runs may [rest](pace).
+    rests: AtomicBool,
+    /// As in [`Control`].
+    pub(super) l0_runs: AtomicUsize,
     /// The disk is short of space.
     pub(super) short: AtomicBool,
     /// The usual merges may not fit on the disk.
     pub(super) tight: AtomicBool,
+    /// The store is far from the end of its disk and from its quota; see [`merges::has_room`].
+    pub(super) roomy: AtomicBool,
+    /// A caller waits until all is written anew.
+    rewrite_awaited: AtomicBool,
     pub(super) commits: Commits,
 }
 
 impl Signals {
     fn end_merge(&self) -> bool {
-        let gives_way = || self.reclaims.load(Ordering::Relaxed) && self.crowded.load(Ordering::Relaxed);
+        let gives_way = || self.reclaims.load(Ordering::Relaxed) && self.is_crowded();
         self.stop.load(Ordering::Relaxed) || gives_way()
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.l0_runs.load(Ordering::Relaxed) >= CROWDED_L0_RUNS
+    }
+
+    /// Whether background work may be slow, because nothing waits for it.
+    pub(super) fn is_leisurely(&self) -> bool {
+        let urgent = [&self.stop, &self.short, &self.tight, &self.rewrite_awaited];
+        !urgent.iter().any(|signal| signal.load(Ordering::Relaxed)) && !self.is_crowded()
     }
 }
 
@@ -223,6 +232,7 @@ impl Factory for BetweenRecords {
             behind: WriteBehind::new(self.tables.clone()),
             anchor: self.anchor.clone(),
             begun: Instant::now(),
+            rested: Instant::now(),
             bytes: 0,
         })
     }
@@ -234,7 +244,23 @@ struct Merge {
     behind: WriteBehind,
     anchor: Anchor,
     begun: Instant,
+    /// The end of the last rest.
+    rested: Instant,
     bytes: u64,
+}
+
+impl Merge {
+    fn rest(&mut self) {
+        let signals = &self.signals;
+        if signals.reclaims.load(Ordering::Relaxed) {
+            let due = Duration::from_millis(self.bytes * 1000 / RECLAIM_BYTES_PER_SECOND);
+            thread::sleep(due.saturating_sub(self.begun.elapsed()));
+        } else if signals.rests.load(Ordering::Relaxed) && signals.is_leisurely() {
+            let l0_runs = signals.l0_runs.load(Ordering::Relaxed);
+            thread::sleep(pace::rest(l0_runs, self.rested.elapsed()));
+        }
+        self.rested = Instant::now();
+    }
 }
 
 impl CompactionFilter for Merge {
@@ -244,16 +270,15 @@ impl CompactionFilter for Merge {
         }
         let bytes = item.key().len() + item.value()?.len();
         self.behind.wrote(bytes)?;
-        let before = self.bytes >> 20;
+        let before = self.bytes;
         self.bytes += bytes as u64;
-        if self.bytes >> 20 > before {
+        if self.bytes >> 20 > before >> 20 {
             self.anchor
                 .check()
                 .map_err(|fault| io::Error::other(fault.to_string()))?;
         }
-        if self.bytes >> 20 > before && self.signals.reclaims.load(Ordering::Relaxed) {
-            let due = Duration::from_millis(self.bytes * 1000 / RECLAIM_BYTES_PER_SECOND);
-            thread::sleep(due.saturating_sub(self.begun.elapsed()));
+        if self.bytes / BYTES_BETWEEN_RESTS > before / BYTES_BETWEEN_RESTS {
+            self.rest();
         }
         Ok(Verdict::Keep)
     }
@@ -262,9 +287,6 @@ impl CompactionFilter for Merge {
         self.signals.commits.acquire_or_unwind();
     }
 }
-
-/// The nice value of the threads that nobody waits for.
-const BACKGROUND_NICE: i32 = 10;
 
 /// Starts the threads of a store.
 pub(super) fn start(shared: &Arc<Shared>, workers: &mut Vec<JoinHandle<()>>) -> Result<(), Fault> {
@@ -283,17 +305,6 @@ pub(super) fn start(shared: &Arc<Shared>, workers: &mut Vec<JoinHandle<()>>) -> 
         workers.push(worker);
     }
     Ok(())
-}
-
-/// Lets every other thread of the member go first. Where all cores are in use, what rewrites tables for half a second
-/// would otherwise take its turn between any two steps of a write. It still gets a tenth of what they get, so that
-/// a thread that waits for the compaction, or for a lock that it holds, does not wait for ever.
-pub(super) fn step_back() {
-    // Linux counts this for the calling thread alone (setpriority(2), "C library/kernel differences"). Refused, all
-    // goes on as it was. Other systems would lower the priority of the whole process.
-    if cfg!(target_os = "linux") {
-        let _ = rustix::process::setpriority_process(None, BACKGROUND_NICE);
-    }
 }
 
 fn flush_loop(shared: &Shared) {
@@ -315,6 +326,11 @@ fn compact_loop(shared: &Shared) {
     let mut reclaim_from = Instant::now();
     loop {
         let mut control = lock(&shared.control);
+        let is_awaited = control.rewrites_done < control.rewrites_wanted;
+        shared
+            .signals
+            .rewrite_awaited
+            .store(is_awaited, Ordering::Relaxed);
         let mut reclaims = false;
         while !control.ended()
             && !control.compact
@@ -476,6 +492,7 @@ impl Shared {
     pub(super) fn rewrite(&self) -> Result<(), Fault> {
         let mut control = lock(&self.control);
         control.rewrites_wanted += 1;
+        self.signals.rewrite_awaited.store(true, Ordering::Relaxed);
         let wanted = control.rewrites_wanted;
         self.work.notify_all();
         while control.rewrites_done < wanted {
@@ -568,15 +585,15 @@ impl Shared {
 
     pub(super) fn rewrite_step(&self) -> Result<(), Fault> {
         self.settle()?;
-        {
+        let replaced = {
             let _busy = self.tables_busy.read().unwrap_or_else(PoisonError::into_inner);
             let watermark = self.published.number();
             self.merge("rewriting all tables", &|| {
                 self.tree.major_compact(REWRITTEN_TABLE_BYTES, watermark)
             })?;
-            self.adopt_tables()?;
-        }
-        self.changed(None)
+            self.adopt_tables()?
+        };
+        self.merged(replaced)
     }
 
     /// Lets the tree make one change, if it sees one to make, and comes back for the next.
@@ -588,7 +605,7 @@ impl Shared {
             })
         };
         let before = version()?;
-        {
+        let replaced = {
             let _busy = self.tables_busy.read().unwrap_or_else(PoisonError::into_inner);
             // Views hold what they read themselves; all the same, no version that the youngest one may see
             // is given up.
@@ -598,14 +615,28 @@ impl Shared {
                 self.merge("compacting", &|| merges::drain(&self.tree, watermark))?;
             }
             if version()? == before {
-                self.merge("compacting", &|| merges::step(&self.tree, watermark))?;
+                let has_room = self.signals.roomy.load(Ordering::Relaxed);
+                self.signals.rests.store(has_room, Ordering::Relaxed);
+                let result = self.merge("compacting", &|| merges::step(&self.tree, has_room, watermark));
+                self.signals.rests.store(false, Ordering::Relaxed);
+                result?;
             }
             if version()? == before {
                 return Ok(());
             }
-            self.adopt_tables()?;
+            self.adopt_tables()?
+        };
+        self.merged(replaced)
+    }
+
+    /// Ends a merge.
+    fn merged(&self, replaced: Vec<Table>) -> Result<(), Fault> {
+        self.changed(None)?;
+        let mut removal = Removal::new(|| self.signals.is_leisurely());
+        for table in replaced {
+            removal.remove(&table.path.clone(), table);
         }
-        self.changed(None)
+        Ok(())
     }
 
     pub(super) fn merge(&self, what: &str, change: &dyn Fn() -> lsm_tree::Result<()>) -> Result<(), Fault> {
@@ -613,18 +644,16 @@ impl Shared {
     }
 
     /// Ends a change of the tree's tables while `tables_busy` is held: from now on readers use the new tables, and
-    /// [`Self::remove_strays`] keeps them.
-    fn adopt_tables(&self) -> Result<(), Fault> {
+    /// [`Self::remove_strays`] keeps them. Returns the tables that are gone; the last reference to one removes its file.
+    fn adopt_tables(&self) -> Result<Vec<Table>, Fault> {
         self.know_tables()?;
         let _adopting = lock(&self.adopting);
         let tables = Tables::capture(&self.tree)?;
         let mut structure = lock(&self.structure);
-        let replaced = std::mem::replace(&mut structure.tables, tables);
+        let earlier = std::mem::replace(&mut structure.tables, tables.clone());
         self.published.reshape(structure.shape());
         drop(structure);
-        // The last reference to a table removes its file.
-        drop(replaced);
-        Ok(())
+        Ok(earlier.missing_in(&tables))
     }
 
     fn know_tables(&self) -> Result<(), Fault> {
@@ -686,10 +715,7 @@ impl Shared {
         })?;
         let mut control = lock(&self.control);
         (control.l0_runs, control.entries, control.deletions) = (runs, entries, deletions);
-        control
-            .signals
-            .crowded
-            .store(runs >= CROWDED_L0_RUNS, Ordering::Relaxed);
+        self.signals.l0_runs.store(runs, Ordering::Relaxed);
         control.compact = true;
         drop(control);
         self.work.notify_all();

@@ -91,6 +91,7 @@ pub(super) fn log_reader(log: LogReader<LogDisk>, wiring: &Wiring) -> Result<Wor
 pub(super) fn applier(
     driver: ApplyDriver<LsmStore>,
     piece_bytes: usize,
+    quota_bytes: u64,
     space: Arc<SpaceWatch>,
     wiring: &Wiring,
     network: &Network,
@@ -109,7 +110,7 @@ pub(super) fn applier(
         full: false,
         since_full: 0,
         piece_bytes,
-        reserve: ReserveKeeper::new(space.clone()),
+        reserve: ReserveKeeper::new(space.clone(), quota_bytes),
         space,
         defragmenting: Vec::new(),
         rebuilder: network.rebuilder.clone(),

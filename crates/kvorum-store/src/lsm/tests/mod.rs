@@ -387,7 +387,8 @@ fn the_applier_waits_for_flush_and_compaction() {
 fn a_start_catches_up_with_many_short_lives() {
     let dir = tempfile::tempdir().unwrap();
     drop(LsmStore::create(dir.path(), small()).unwrap());
-    for mark in 1..=70 {
+    let lives = L0_RUNS_MAX as u64 + 6;
+    for mark in 1..=lives {
         let store = LsmStore::open(dir.path(), small()).unwrap();
         fill(&store, mark..=mark);
         store.flush().unwrap();
@@ -395,7 +396,7 @@ fn a_start_catches_up_with_many_short_lives() {
     let store = LsmStore::open(dir.path(), small()).unwrap();
     assert!(store.shared.tree.l0_run_count() < L0_RUNS_MAX);
     let mut model = Model::new();
-    replay(&mut model, 1..=70);
+    replay(&mut model, 1..=lives);
     assert_eq!(all(&store).unwrap(), model);
 }
 
@@ -549,21 +550,12 @@ fn a_merge_for_the_sake_of_deletions_gives_way() {
     // Through the compaction's thread, which has nothing to do afterwards.
     store.rewrite()().unwrap();
     let signals = lock(&store.shared.control).signals();
-    signals.crowded.store(true, Ordering::Relaxed);
+    signals
+        .l0_runs
+        .store(super::pace::CROWDED_L0_RUNS, Ordering::Relaxed);
     signals.reclaims.store(true, Ordering::Relaxed);
     assert!(matches!(store.shared.rewrite_step(), Err(Fault::Stopped)));
     assert_eq!(all(&store).unwrap(), before);
-}
-
-/// A merge in a large store takes tens of seconds. Writes must go on meanwhile, each delayed by much less than its timeout.
-#[test]
-fn writes_slow_down_before_level_0_is_full() {
-    use super::workers::write_delay;
-    let memtable = Options::default().memtable_bytes;
-    let until_full: Duration = (0..L0_RUNS_MAX).map(|runs| write_delay(runs, memtable)).sum();
-    assert!(until_full > Duration::from_secs(120));
-    assert!(write_delay(L0_RUNS_MAX, 1 << 20) < Duration::from_secs(1));
-    assert_eq!(write_delay(L0_RUNS_MAX / 4, memtable), Duration::ZERO);
 }
 
 #[test]

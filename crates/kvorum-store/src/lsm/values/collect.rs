@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use super::file::{FILE_BYTES, ValueFile, Writer};
 use super::{Pointer, Values};
 use crate::lsm::fault::{Fault, caught};
+use crate::lsm::pace::step_back;
+use crate::lsm::removal::Removal;
 use crate::lsm::shape::Tables;
-use crate::lsm::workers::step_back;
 use crate::lsm::{Shared, lock};
 
 /// Files are rewritten while more of their bytes are dead. Under random updates that copies about 0.7 bytes for each new one.
@@ -194,10 +195,9 @@ pub(in crate::lsm) fn collect_loop(shared: &Shared) {
     }
 }
 
-/// The tables of one moment, and the files whose pointers have all reached those tables.
+/// The files whose pointers have all reached the tables of one moment.
 struct Survey<'a> {
     shared: &'a Shared,
-    tables: Arc<Tables>,
     files: Vec<Arc<ValueFile>>,
     /// Numbers from here on may belong to a flush that is under way.
     end: u64,
@@ -212,14 +212,18 @@ impl Survey<'_> {
     }
 
     /// For each file its usage, and the pointers to its live values if its position `is_noted`.
-    fn walk(&self, is_noted: impl Fn(usize) -> bool) -> Result<(Vec<Usage>, Vec<Vec<Pointer>>), Fault> {
+    fn walk(
+        &self,
+        tables: &Tables,
+        is_noted: impl Fn(usize) -> bool,
+    ) -> Result<(Vec<Usage>, Vec<Vec<Pointer>>), Fault> {
         let unused = |file: &Arc<ValueFile>| Usage {
             bytes: file.listing.record_bytes(),
             ..Usage::default()
         };
         let mut usage: Vec<Usage> = self.files.iter().map(unused).collect();
         let mut pointers = vec![Vec::new(); self.files.len()];
-        self.tables.each_newest(|value| {
+        tables.each_newest(|value| {
             if let Some(pointer) = Pointer::decode(value).filter(|pointer| pointer.number < self.end) {
                 let after = self
                     .files
@@ -255,20 +259,28 @@ impl Shared {
             .collect();
         let mut survey = Survey {
             shared: self,
-            tables,
             files,
             end,
         };
         drop(values);
         let notes_all = survey.files.iter().map(|file| file.listing.values).sum::<u64>() <= NOTED_MAX;
-        let (mut usage, mut live) = survey.walk(|_| notes_all)?;
+        let (mut usage, mut live) = survey.walk(&tables, |_| notes_all)?;
+        *survey_took = began.elapsed();
+        let mut removal = Removal::new(|| goal == Goal::Routine && self.signals.is_leisurely());
+        let mut replace = |retired: Vec<Arc<ValueFile>>, added| {
+            self.change_values(retired.clone(), added)?;
+            for file in retired {
+                removal.remove(&file.path.clone(), file);
+            }
+            Ok::<(), Fault>(())
+        };
         // Dead files go first: that needs no room on the disk.
         let mut is_dead = usage.iter().map(|used| used.live_values == 0);
         let dead = survey.files.extract_if(.., |_| is_dead.next() == Some(true));
         let dead = dead.collect();
         usage.retain(|used| used.live_values != 0);
         live.retain(|pointers| !pointers.is_empty());
-        self.change_values(dead, Vec::new())?;
+        replace(dead, Vec::new())?;
         let runs = match goal {
             Goal::Routine | Goal::Thorough => plan(&usage, goal == Goal::Thorough),
             Goal::Relief => plan_relief(&usage),
@@ -280,9 +292,12 @@ impl Shared {
         if !notes_all && !runs.is_empty() {
             let mut is_copied = vec![false; usage.len()];
             runs.iter().for_each(|run| is_copied[run.clone()].fill(true));
-            live = survey.walk(|at| is_copied[at])?.1;
+            let began = Instant::now();
+            live = survey.walk(&tables, |at| is_copied[at])?.1;
+            *survey_took += began.elapsed();
         }
-        *survey_took = began.elapsed();
+        // A merge may want to remove them.
+        drop(tables);
         let mut files: Vec<Option<Arc<ValueFile>>> =
             std::mem::take(&mut survey.files).into_iter().map(Some).collect();
         for run in &runs {
@@ -303,7 +318,7 @@ impl Shared {
                 pointers.sort_unstable_by_key(|pointer| pointer.number);
                 file.copy(pointers, &mut writer, || survey.goes_on())?;
             }
-            self.change_values(retired, writer.finish()?)?;
+            replace(retired, writer.finish()?)?;
         }
         let copied = runs.into_iter().flatten().map(|at| usage[at].live_values);
         Ok(copied.sum::<u64>() >= VALUES_MAX)
