@@ -107,7 +107,6 @@ impl ReserveKeeper {
         // A disk that does not tell its size is never full.
         let room = self.room(store, footprint, now_ms).unwrap_or(u64::MAX);
         let free = room.saturating_sub(footprint.total);
-        store.note_free_bytes(free);
         store.note_room(free, self.quota_bytes.saturating_sub(footprint.total));
         self.space
             .report_reserve(self.space.reserve().next(room, footprint));

@@ -212,7 +212,9 @@ mod tests {
         };
         let (mut model, mut random) = (BTreeMap::new(), Random::new(1));
         for (step, filled) in [
-            (Step::Merge(0, 6), &[6][..]),
+            (Step::Lazy, &[0][..]),
+            (Step::Lazy, &[6]),
+            (Step::Merge(0, 6), &[6]),
             (Step::Merge(0, STAGE), &[1, 6]),
             (Step::Merge(0, STAGE), &[1, 6]),
             (Step::Merge(STAGE, 6), &[0, 6]),

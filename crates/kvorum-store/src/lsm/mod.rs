@@ -2,7 +2,7 @@
 //!
 //! It owns the tree (crate `lsm-tree`, one tree for everything), its memtables ([`memtable`]), the directory around it ([`layout`]), what it
 //! must hold ([`manifest`]), the threads that flush and compact ([`workers`]), what they merge ([`merges`]) and how
-//! fast ([`pace`]), how files reach the disk ([`write_behind`]) and leave it ([`removal`]), the files of large values ([`values`]), and
+//! fast ([`pace`], [`between_records`]), how files reach the disk ([`write_behind`]) and leave it ([`removal`]), the files of large values ([`values`]), and
 //! the views ([`view`]).
 //! `docs/design/store-format.md` has the files byte by byte and every rule with its reason.
 //!
@@ -21,6 +21,7 @@
 // tried again) decide nothing that is replicated.
 #![allow(clippy::disallowed_methods)]
 
+mod between_records;
 mod blocks;
 mod commits;
 mod fault;
@@ -38,6 +39,7 @@ mod rebuild;
 mod removal;
 mod scrub;
 mod shape;
+mod signals;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -59,6 +61,7 @@ use lsm_tree::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use self::between_records::BetweenRecords;
 use self::fault::{Fault, guarded};
 use self::graveyard::Graveyard;
 pub use self::install::Installer;
@@ -69,6 +72,7 @@ use self::memtable::Memtable;
 pub use self::rebuild::damaged_files;
 pub use self::scrub::Scrub;
 use self::shape::Tables;
+use self::signals::Signals;
 pub use self::space::Footprint;
 use self::values::hot::HotValues;
 pub use self::view::LsmView;
@@ -84,7 +88,7 @@ const MARK_KEY: &[u8] = b"\xff\xffmark";
 
 /// Level-0 runs at which the applier waits for the compaction. The tree counts them in a `u8` that overflows in
 /// silence, and each one costs every read.
-const L0_RUNS_MAX: usize = 80;
+const L0_RUNS_MAX: usize = 96;
 
 /// Sealed memtables that may wait for the flush before the applier waits.
 const SEALED_MAX: usize = 3;
@@ -180,7 +184,7 @@ struct Shared {
     value_file_ids: AtomicU64,
     /// Held by the one who replaces value files.
     collecting: Mutex<()>,
-    signals: Arc<workers::Signals>,
+    signals: Arc<Signals>,
     graveyard: Arc<Graveyard>,
     home: Arc<Generation>,
 }
@@ -353,7 +357,7 @@ fn open_tree(
     home: &Generation,
     options: &Options,
     numbers: &SequenceNumberCounter,
-    signals: Arc<workers::Signals>,
+    signals: Arc<Signals>,
 ) -> Result<Tree, Fault> {
     use lsm_tree::config::{CompressionPolicy, PinningPolicy};
     let below = if options.compress {
@@ -371,7 +375,7 @@ fn open_tree(
         .filter_block_partitioning_policy(PinningPolicy::new([false, true]))
         // No filters in the last level: the state machine looks up versions of which it knows that they exist.
         .expect_point_read_hits(true)
-        .with_compaction_filter_factory(Some(Arc::new(workers::BetweenRecords::new(
+        .with_compaction_filter_factory(Some(Arc::new(BetweenRecords::new(
             signals,
             home.tables(),
             home.anchor.clone(),

@@ -1,14 +1,22 @@
 //! Who waits for whom: merges give way to writes while level 0 has room, and writes to merges when it is crowded.
 //!
 //! A merge at full speed takes a core and much of the disk for seconds, and every write feels that. So it rests between its pieces.
-//! The rests shorten as level 0 grows, until the merges keep up.
+//! The rests shorten as level 0 grows, until the merges keep up. Writes are delayed only when merges without rests fall behind too.
+//!
+//! A store that is near its quota or the end of its disk cannot let level 0 grow. Its merges take no rests, and it delays writes early.
 
 use std::time::Duration;
 
-/// Runs in level 0 from which merges take no rest, and above which writes are delayed.
-pub(super) const CROWDED_L0_RUNS: usize = 48;
-/// What a merge writes between two rests.
-pub(super) const BYTES_BETWEEN_RESTS: u64 = 256 << 10;
+use super::L0_RUNS_MAX;
+
+/// Runs in level 0 from which merges take no rest.
+const CROWDED_RUNS: usize = 48;
+/// Runs above which writes are delayed. A merge that has rested is not yet over at [`CROWDED_RUNS`], and must get time to end.
+const DELAYING_RUNS: usize = 64;
+/// Both of these, for a store without room.
+const RUNS_WITHOUT_ROOM: usize = 16;
+/// The delay for each byte when level 0 is full: 2 MB/s.
+const DELAY_MAX_NS: u64 = 500;
 /// With so many runs to spare, a merge rests as long as it works.
 const EVEN_RUNS: u32 = 16;
 /// More room than this makes no rest longer.
@@ -18,17 +26,43 @@ const REST_MAX: Duration = Duration::from_millis(50);
 /// The nice value of the threads that nobody waits for.
 const BACKGROUND_NICE: i32 = 10;
 
-/// The rest of a merge after a piece that `took` so long.
-pub(super) fn rest(l0_runs: usize, took: Duration) -> Duration {
-    let spare = CROWDED_L0_RUNS.saturating_sub(l0_runs).min(SPARE_RUNS_MAX);
-    (took * spare as u32 / EVEN_RUNS).min(REST_MAX)
+/// How far the merges are behind, and how far they may be.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pace {
+    pub(super) l0_runs: usize,
+    /// See [`has_room`](super::merges::has_room).
+    pub(super) has_room: bool,
 }
 
-/// The delay for a write of `bytes`. It limits writes to 67 MB/s at the first run above [`CROWDED_L0_RUNS`], and to 2 MB/s at
-/// the last one below [`L0_RUNS_MAX`](super::L0_RUNS_MAX).
-pub(super) fn write_delay(l0_runs: usize, bytes: u64) -> Duration {
-    let excess = l0_runs.saturating_sub(CROWDED_L0_RUNS) as u64;
-    Duration::from_nanos(15 * excess * bytes)
+impl Pace {
+    /// Whether all background work must give way to the merge of level 0.
+    pub(super) fn is_crowded(self) -> bool {
+        self.l0_runs >= self.limit(CROWDED_RUNS)
+    }
+
+    /// The rest of a merge after a piece that `took` so long.
+    pub(super) fn rest(self, took: Duration) -> Duration {
+        if !self.has_room {
+            return Duration::ZERO;
+        }
+        let spare = CROWDED_RUNS.saturating_sub(self.l0_runs).min(SPARE_RUNS_MAX);
+        (took * spare as u32 / EVEN_RUNS).min(REST_MAX)
+    }
+
+    /// The delay for a write of `bytes`. It grows by the same amount with each run.
+    pub(super) fn write_delay(self, bytes: u64) -> Duration {
+        let from = self.limit(DELAYING_RUNS);
+        let excess = self.l0_runs.saturating_sub(from) as u64;
+        Duration::from_nanos(bytes * DELAY_MAX_NS * excess / (L0_RUNS_MAX - from) as u64)
+    }
+
+    fn limit(self, with_room: usize) -> usize {
+        if self.has_room {
+            with_room
+        } else {
+            RUNS_WITHOUT_ROOM
+        }
+    }
 }
 
 /// Lets every other thread of the member go first. Where all cores are in use, what rewrites tables for half a second
@@ -45,24 +79,45 @@ pub(super) fn step_back() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lsm::{L0_RUNS_MAX, Options};
+    use crate::lsm::Options;
+
+    const PIECE: Duration = Duration::from_millis(1);
+
+    fn paces(has_room: bool) -> impl Iterator<Item = Pace> + Clone {
+        (0..=L0_RUNS_MAX).map(move |l0_runs| Pace { l0_runs, has_room })
+    }
+
+    fn is_delaying(pace: &Pace) -> bool {
+        !pace.write_delay(1 << 20).is_zero()
+    }
 
     /// A merge in a large store takes tens of seconds. Writes must go on meanwhile, each delayed by much less than its timeout.
     #[test]
     fn writes_slow_down_before_level_0_is_full() {
         let memtable = Options::default().memtable_bytes;
-        let until_full: Duration = (0..L0_RUNS_MAX).map(|runs| write_delay(runs, memtable)).sum();
-        assert!(until_full > Duration::from_secs(120));
-        assert!(write_delay(L0_RUNS_MAX, 1 << 20) < Duration::from_secs(1));
+        for paces in [paces(true), paces(false)] {
+            let until_full: Duration = paces.clone().map(|pace| pace.write_delay(memtable)).sum();
+            assert!(until_full > Duration::from_secs(120));
+            assert!(
+                paces
+                    .clone()
+                    .all(|pace| pace.write_delay(1 << 20) < Duration::from_secs(1))
+            );
+        }
     }
 
     #[test]
-    fn no_write_is_delayed_while_a_merge_rests() {
-        let took = Duration::from_millis(1);
-        assert!(rest(0, took) > took);
-        for runs in 0..L0_RUNS_MAX {
-            assert!(rest(runs + 1, took) <= rest(runs, took));
-            assert!(rest(runs, took).is_zero() || write_delay(runs, 1 << 20).is_zero());
-        }
+    fn a_merge_runs_at_full_speed_for_a_while_before_writes_are_delayed() {
+        let rests: Vec<Duration> = paces(true).map(|pace| pace.rest(PIECE)).collect();
+        assert!(rests[0] > PIECE && rests.iter().rev().is_sorted());
+        let unhindered = paces(true).filter(|pace| pace.rest(PIECE).is_zero() && !is_delaying(pace));
+        assert!(unhindered.count() >= 16);
+    }
+
+    /// Level 0 is not compressed, and its merge needs its size once more.
+    #[test]
+    fn without_room_no_merge_rests_and_writes_are_delayed_early() {
+        assert!(paces(false).all(|pace| pace.rest(PIECE).is_zero()));
+        assert_eq!(paces(false).find(is_delaying).map(|pace| pace.l0_runs), Some(17));
     }
 }

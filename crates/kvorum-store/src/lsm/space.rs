@@ -38,15 +38,12 @@ impl LsmStore {
             .sum()
     }
 
-    /// Tells the store how many bytes are free beyond its [`Footprint`]. With few, it merges in small steps, which writes more.
-    pub fn note_free_bytes(&self, bytes: u64) {
-        let is_tight = merges::is_tight(bytes, self.footprint().tables);
-        self.shared.signals.tight.store(is_tight, Ordering::Relaxed);
-    }
-
-    /// Tells the store how far it can grow on its disk, and below its quota. With much room it merges later and more gently.
+    /// Tells the store how far it can grow beyond its [`Footprint`]: on its disk, and below its quota. With much room it merges later
+    /// and more gently. With few free bytes it merges in small steps, which writes more.
     pub fn note_room(&self, free_bytes: u64, bytes_below_quota: u64) {
+        let is_tight = merges::is_tight(free_bytes, self.footprint().tables);
         let has_room = merges::has_room(free_bytes, bytes_below_quota);
+        self.shared.signals.tight.store(is_tight, Ordering::Relaxed);
         self.shared.signals.roomy.store(has_room, Ordering::Relaxed);
     }
 

@@ -6,25 +6,20 @@
 
 use std::collections::VecDeque;
 use std::fs;
-use std::io;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use lsm_tree::compaction::filter::{Context, ItemAccessor};
-use lsm_tree::compaction::{CompactionFilter, Factory, Verdict};
 use lsm_tree::{AbstractTree, Table};
 
-use super::commits::Commits;
-use super::fault::{Fault, STOPPED, caught, guarded};
-use super::layout::Anchor;
+use super::fault::{Fault, caught, guarded};
 use super::manifest::Manifest;
 use super::memtable::Memtable;
-use super::pace::{self, BYTES_BETWEEN_RESTS, CROWDED_L0_RUNS, step_back, write_delay};
+use super::pace::step_back;
 use super::removal::Removal;
 use super::shape::{Shape, Tables};
+use super::signals::Signals;
 use super::values::collect::{BYTES_MIN, Flushed, Goal, collect_loop};
 use super::values::file::{ValueFile, Writer};
 use super::values::hot::HotValues;
@@ -49,9 +44,7 @@ pub(super) const LITTER_MIN: u64 = 10_000;
 /// and all tables are merged for them, if they are at least this part of all entries: one in so many. That bounds what is
 /// written to get rid of one.
 const LITTER_PART: u64 = 8;
-/// Bytes that such merges write a second: at most, while one runs,
-const RECLAIM_BYTES_PER_SECOND: u64 = 32 << 20;
-/// and on average over the time until the next one may begin.
+/// Bytes that such merges write a second, on average over the time until the next one may begin.
 const RECLAIM_BYTES_PER_SECOND_MEAN: u64 = 2 << 20;
 
 /// The memtables and tables that new views read.
@@ -119,8 +112,7 @@ pub(super) struct Control {
     retry: bool,
     /// Sealed memtables that are not yet durable.
     unflushed: usize,
-    /// Level-0 runs, entries of all tables, and deletions among them, after the last change.
-    l0_runs: usize,
+    /// Entries of all tables, and deletions among them, after the last change.
     entries: u64,
     deletions: u64,
     /// The tree has changed since the compaction looked at it.
@@ -135,45 +127,6 @@ pub(super) struct Control {
     rewrites_done: u64,
 }
 
-/// What a merge looks at between two records.
-#[derive(Default)]
-pub(super) struct Signals {
-    /// The store closes.
-    pub(super) stop: AtomicBool,
-    /// The merge that runs is for the sake of deletions: it can wait.
-    pub(super) reclaims: AtomicBool,
-    /// The merge that runs may [rest](pace).
-    rests: AtomicBool,
-    /// As in [`Control`].
-    pub(super) l0_runs: AtomicUsize,
-    /// The disk is short of space.
-    pub(super) short: AtomicBool,
-    /// The usual merges may not fit on the disk.
-    pub(super) tight: AtomicBool,
-    /// The store is far from the end of its disk and from its quota; see [`merges::has_room`].
-    pub(super) roomy: AtomicBool,
-    /// A caller waits until all is written anew.
-    rewrite_awaited: AtomicBool,
-    pub(super) commits: Commits,
-}
-
-impl Signals {
-    fn end_merge(&self) -> bool {
-        let gives_way = || self.reclaims.load(Ordering::Relaxed) && self.is_crowded();
-        self.stop.load(Ordering::Relaxed) || gives_way()
-    }
-
-    fn is_crowded(&self) -> bool {
-        self.l0_runs.load(Ordering::Relaxed) >= CROWDED_L0_RUNS
-    }
-
-    /// Whether background work may be slow, because nothing waits for it.
-    pub(super) fn is_leisurely(&self) -> bool {
-        let urgent = [&self.stop, &self.short, &self.tight, &self.rewrite_awaited];
-        !urgent.iter().any(|signal| signal.load(Ordering::Relaxed)) && !self.is_crowded()
-    }
-}
-
 impl Control {
     pub(super) fn signals(&self) -> Arc<Signals> {
         self.signals.clone()
@@ -183,8 +136,14 @@ impl Control {
         self.latched.is_some() || self.signals.stop.load(Ordering::Relaxed)
     }
 
-    fn has_room(&self) -> bool {
-        self.unflushed < SEALED_MAX && self.l0_runs < CROWDED_L0_RUNS
+    /// Whether another memtable may be sealed.
+    fn may_seal(&self) -> bool {
+        self.unflushed < SEALED_MAX && self.signals.pace().l0_runs < L0_RUNS_MAX
+    }
+
+    /// Whether a memtable may be sealed before it is full.
+    fn may_seal_early(&self) -> bool {
+        self.may_seal() && !self.signals.pace().is_crowded()
     }
 
     /// The merge waits for the deletions that are still in memory.
@@ -196,95 +155,6 @@ impl Control {
     fn is_littered(&self, deletions: u64, entries: u64) -> bool {
         let deletions = self.deletions + deletions;
         deletions >= LITTER_MIN && deletions * LITTER_PART >= self.entries + entries
-    }
-}
-
-/// What every merge does between two records.
-///
-/// It stops when the store closes: the tree has a signal of its own for this, but a merge that it stops commits what it
-/// has merged so far in place of all its inputs; an error discards the attempt. And it has the disk write what is
-/// merged, no faster than is allowed.
-pub(super) struct BetweenRecords {
-    signals: Arc<Signals>,
-    tables: PathBuf,
-    anchor: Anchor,
-}
-
-impl BetweenRecords {
-    pub(super) fn new(signals: Arc<Signals>, tables: PathBuf, anchor: Anchor) -> Self {
-        Self {
-            signals,
-            tables,
-            anchor,
-        }
-    }
-}
-
-impl Factory for BetweenRecords {
-    fn name(&self) -> &str {
-        "between-records"
-    }
-
-    fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        self.signals.commits.release();
-        Box::new(Merge {
-            signals: self.signals.clone(),
-            behind: WriteBehind::new(self.tables.clone()),
-            anchor: self.anchor.clone(),
-            begun: Instant::now(),
-            rested: Instant::now(),
-            bytes: 0,
-        })
-    }
-}
-
-/// One merge that is going on.
-struct Merge {
-    signals: Arc<Signals>,
-    behind: WriteBehind,
-    anchor: Anchor,
-    begun: Instant,
-    /// The end of the last rest.
-    rested: Instant,
-    bytes: u64,
-}
-
-impl Merge {
-    fn rest(&mut self) {
-        let signals = &self.signals;
-        if signals.reclaims.load(Ordering::Relaxed) {
-            let due = Duration::from_millis(self.bytes * 1000 / RECLAIM_BYTES_PER_SECOND);
-            thread::sleep(due.saturating_sub(self.begun.elapsed()));
-        } else if signals.rests.load(Ordering::Relaxed) && signals.is_leisurely() {
-            let l0_runs = signals.l0_runs.load(Ordering::Relaxed);
-            thread::sleep(pace::rest(l0_runs, self.rested.elapsed()));
-        }
-        self.rested = Instant::now();
-    }
-}
-
-impl CompactionFilter for Merge {
-    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        if self.signals.end_merge() {
-            return Err(io::Error::other(STOPPED).into());
-        }
-        let bytes = item.key().len() + item.value()?.len();
-        self.behind.wrote(bytes)?;
-        let before = self.bytes;
-        self.bytes += bytes as u64;
-        if self.bytes >> 20 > before >> 20 {
-            self.anchor
-                .check()
-                .map_err(|fault| io::Error::other(fault.to_string()))?;
-        }
-        if self.bytes / BYTES_BETWEEN_RESTS > before / BYTES_BETWEEN_RESTS {
-            self.rest();
-        }
-        Ok(Verdict::Keep)
-    }
-
-    fn finish(self: Box<Self>) {
-        self.signals.commits.acquire_or_unwind();
     }
 }
 
@@ -532,9 +402,7 @@ impl Shared {
     /// Has the workers free what they can. Deletions in memory are flushed for that.
     pub(super) fn relieve(&self) {
         let mut writer = lock(&self.writer);
-        let control = lock(&self.control);
-        let may_seal = control.unflushed < SEALED_MAX && control.l0_runs < L0_RUNS_MAX;
-        drop(control);
+        let may_seal = lock(&self.control).may_seal();
         if may_seal && writer.deletions > 0 {
             self.rotate(&mut writer);
         }
@@ -548,7 +416,7 @@ impl Shared {
     /// Whether a flush would begin at once, and not crowd level 0.
     pub(super) fn is_flush_idle(&self) -> bool {
         let control = lock(&self.control);
-        control.unflushed == 0 && control.has_room()
+        control.unflushed == 0 && control.may_seal_early()
     }
 
     /// Flushes all batches, for a thread that may outlive the store.
@@ -568,7 +436,7 @@ impl Shared {
     /// and there is room to seal it.
     pub(super) fn would_be_littered(&self, deletions: u64, entries: u64) -> bool {
         let control = lock(&self.control);
-        control.has_room() && control.is_littered(deletions, entries)
+        control.may_seal_early() && control.is_littered(deletions, entries)
     }
 
     /// Whether so many deletions in the active memtable may free an eighth of the store, and there is room to seal it. Each may
@@ -580,7 +448,7 @@ impl Shared {
             .map(|file| file.listing.bytes / file.listing.values)
             .max();
         let freed = (deletions * largest.unwrap_or(0)).min(values.bytes());
-        freed >= BYTES_MIN.max((tables.bytes() + values.bytes()) / 8) && lock(&self.control).has_room()
+        freed >= BYTES_MIN.max((tables.bytes() + values.bytes()) / 8) && lock(&self.control).may_seal_early()
     }
 
     pub(super) fn rewrite_step(&self) -> Result<(), Fault> {
@@ -714,7 +582,7 @@ impl Shared {
             ))
         })?;
         let mut control = lock(&self.control);
-        (control.l0_runs, control.entries, control.deletions) = (runs, entries, deletions);
+        (control.entries, control.deletions) = (entries, deletions);
         self.signals.l0_runs.store(runs, Ordering::Relaxed);
         control.compact = true;
         drop(control);
@@ -807,21 +675,19 @@ impl Shared {
     /// Delays the applier after a write of `bytes` while level 0 is crowded. The compaction catches up meanwhile. Without
     /// that, writes would run into [`L0_RUNS_MAX`] and stop for a whole merge, which takes longer than a request may.
     pub(super) fn throttle(&self, bytes: u64) {
-        let control = lock(&self.control);
-        let delay = write_delay(control.l0_runs, bytes);
-        let is_behind = |control: &mut Control| {
-            control.l0_runs > CROWDED_L0_RUNS && !control.no_space && !control.ended()
-        };
-        if !delay.is_zero() {
-            drop(self.progress.wait_timeout_while(control, delay, is_behind));
+        let delay = || self.signals.pace().write_delay(bytes);
+        let is_behind = |control: &mut Control| !delay().is_zero() && !control.no_space && !control.ended();
+        if !delay().is_zero() {
+            drop(
+                self.progress
+                    .wait_timeout_while(lock(&self.control), delay(), is_behind),
+            );
         }
     }
 
     /// Waits until another memtable may be sealed.
     pub(super) fn wait_for_room(&self) -> Result<(), Fault> {
-        self.wait(lock(&self.control), |control| {
-            control.unflushed < SEALED_MAX && control.l0_runs < L0_RUNS_MAX
-        })
+        self.wait(lock(&self.control), Control::may_seal)
     }
 
     /// Waits until no sealed memtable is left. A full disk is tried once more.

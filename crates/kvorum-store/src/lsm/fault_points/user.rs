@@ -188,7 +188,7 @@ impl User<'_> {
                 store.flush()?;
                 store.rewrite()()?;
             }
-            Step::Tighten => store.note_free_bytes(0),
+            Step::Tighten => store.note_room(0, u64::MAX),
             Step::Relieve => {
                 store.set_short_of_space(true);
                 // The store's own thread pauses for long after a full disk.

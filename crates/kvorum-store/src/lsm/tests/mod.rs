@@ -383,6 +383,23 @@ fn the_applier_waits_for_flush_and_compaction() {
     assert!(runs > 1, "the test never had two runs");
 }
 
+/// The merges are large enough for rests. Room comes and goes while they run.
+#[test]
+fn merges_that_rest_keep_every_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::create(dir.path(), small()).unwrap();
+    for (round, room) in (0..).zip([u64::MAX, u64::MAX, 2 << 30, u64::MAX]) {
+        store.note_room(room, room);
+        fill(&store, round * 500 + 1..=round * 500 + 500);
+    }
+    store.flush().unwrap();
+    let mut model = Model::new();
+    replay(&mut model, 1..=2_000);
+    assert_eq!(all(&store).unwrap(), model);
+    drop(store);
+    assert_eq!(all(&LsmStore::open(dir.path(), small()).unwrap()).unwrap(), model);
+}
+
 #[test]
 fn a_start_catches_up_with_many_short_lives() {
     let dir = tempfile::tempdir().unwrap();
@@ -550,9 +567,7 @@ fn a_merge_for_the_sake_of_deletions_gives_way() {
     // Through the compaction's thread, which has nothing to do afterwards.
     store.rewrite()().unwrap();
     let signals = lock(&store.shared.control).signals();
-    signals
-        .l0_runs
-        .store(super::pace::CROWDED_L0_RUNS, Ordering::Relaxed);
+    signals.l0_runs.store(L0_RUNS_MAX / 2, Ordering::Relaxed);
     signals.reclaims.store(true, Ordering::Relaxed);
     assert!(matches!(store.shared.rewrite_step(), Err(Fault::Stopped)));
     assert_eq!(all(&store).unwrap(), before);
