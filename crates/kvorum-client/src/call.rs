@@ -85,6 +85,8 @@ pub(crate) struct Call {
     kind: Kind,
     /// The member answers without asking the others.
     is_local: bool,
+    /// A healthy member may take long to answer.
+    is_slow: bool,
     /// The name of metadata that is sent with the value `true`.
     flag: Option<&'static str>,
 }
@@ -106,6 +108,7 @@ impl Call {
             message: Outgoing::new(message),
             kind: Kind::Unary,
             is_local: false,
+            is_slow: false,
             flag: None,
         }
     }
@@ -113,6 +116,11 @@ impl Call {
     /// Makes a read local, for methods whose request has no field for that.
     pub(crate) fn local(self, is_local: bool) -> Self {
         Call { is_local, ..self }
+    }
+
+    /// Lets one attempt of a write take the whole timeout.
+    pub(crate) fn slow(self, is_slow: bool) -> Self {
+        Call { is_slow, ..self }
     }
 
     /// Sets an option for which the request has no field.
@@ -322,10 +330,15 @@ impl Client {
         call: &Call,
     ) -> Result<Bytes, Error> {
         let mut attempts = Attempts::new(self, deadline);
+        let patience = if call.is_slow {
+            self.timeout
+        } else {
+            self.attempt_timeout()
+        };
         loop {
             let (permit, at_most) = match &retries {
-                Retries::Session(permit) => (Some(permit), self.attempt_timeout()),
-                Retries::Always => (None, self.attempt_timeout()),
+                Retries::Session(permit) => (Some(permit), patience),
+                Retries::Always => (None, patience),
                 Retries::Never => (None, self.timeout),
             };
             let failure = match attempts.one(call, permit, at_most).await {

@@ -429,13 +429,15 @@ impl Client {
         }
     }
 
-    /// Compacts the history up to `revision`. With `physical`, the answer comes when the space is free.
+    /// Compacts the history up to `revision`. With `physical`, the answer comes when the space is free, and one
+    /// attempt may take the whole timeout.
     ///
     /// # Errors
     /// As for every write: see [`Error`].
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<etcd::CompactionResponse, Error> {
         let request = etcd::CompactionRequest { revision, physical };
-        self.write("/etcdserverpb.KV/Compact", request).await
+        let call = call::Call::new("/etcdserverpb.KV/Compact", request).slow(physical);
+        call::answer(self.write_in_session(&call).await?)
     }
 
     /// The status of the member at the first endpoint that answers.

@@ -35,7 +35,7 @@ struct Script {
     /// Sequences under way, for each session, and the widest distance from the oldest to the newest.
     under_way: BTreeMap<u64, BTreeSet<u64>>,
     widest: u64,
-    /// How long each put takes.
+    /// How long each put and each compaction takes.
     delay: Duration,
     sessions: u64,
     /// What registrations are refused with.
@@ -157,7 +157,9 @@ impl kv_server::Kv for Server {
         &self,
         _: Request<etcd::CompactionRequest>,
     ) -> Result<Response<etcd::CompactionResponse>, Status> {
-        no()
+        let delay = self.script().delay;
+        tokio::time::sleep(delay).await;
+        Ok(Response::new(etcd::CompactionResponse { header: header(7) }))
     }
 }
 
@@ -472,6 +474,22 @@ async fn the_deadline_ends_a_call_with_what_is_known() {
 }
 
 /// Each write that was given up used to leave its session to the cluster for ten minutes, and the next took another one.
+#[tokio::test]
+async fn a_physical_compaction_may_take_longer_than_an_attempt() {
+    let (_server, address) = Server::start(Script {
+        delay: Duration::from_secs(1),
+        ..Default::default()
+    })
+    .await;
+    let client = Client::new(Options {
+        endpoints: vec![address],
+        timeout: LONG,
+        attempt_timeout: Duration::from_millis(500),
+        ..Options::default()
+    });
+    client.unwrap().compact(5, true).await.unwrap();
+}
+
 #[tokio::test]
 async fn abandoned_writes_use_one_session() {
     let arrived = Arc::new(Notify::new());
