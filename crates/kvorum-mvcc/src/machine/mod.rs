@@ -554,13 +554,18 @@ impl<S: Store> StateMachine<S> {
         if self.renewed_ms.is_none() || removed > 0 || due {
             self.renewed_ms = Some(now_ms);
         }
-        let pending = self.removal.is_pending(compacted) || self.warmup.is_pending(&self.core);
+        let pending = self.is_removing() || self.is_warming_up();
         Ok(Maintenance { removed, pending })
     }
 
     /// Whether the index of live keys is still being built. [`StateMachine::maintenance`] then needs no pause between calls.
     pub fn is_warming_up(&self) -> bool {
         self.warmup.is_pending(&self.core)
+    }
+
+    /// Whether [`StateMachine::maintenance`] has compacted history to remove.
+    pub fn is_removing(&self) -> bool {
+        self.removal.is_pending(self.core.state.compacted)
     }
 
     /// One step of removal whatever the rate limit says; whether there is more to remove.

@@ -25,6 +25,8 @@ use crate::threads::rebuild::Rebuilder;
 
 /// Interval at which the store is maintained while there are no entries to apply.
 const IDLE: Duration = Duration::from_millis(50);
+/// The same while compacted history is being removed. A step is small, so [`IDLE`] would hold removal far below its rate limit.
+const BETWEEN_REMOVALS: Duration = Duration::from_millis(5);
 /// Queued entries are merged into one batch until the batch has this many entries.
 const ENTRIES_MAX: usize = 8192;
 /// Interval between checks whether a full disk has space again.
@@ -183,9 +185,13 @@ impl Applier {
 
     /// How long to wait for work before the next maintenance step.
     fn pause(&self) -> Duration {
-        let is_busy = !self.defragmenting.is_empty() || self.driver.machine().is_warming_up();
-        if is_busy && !self.full {
+        let machine = self.driver.machine();
+        if self.full {
+            IDLE
+        } else if !self.defragmenting.is_empty() || machine.is_warming_up() {
             Duration::ZERO
+        } else if machine.is_removing() {
+            BETWEEN_REMOVALS
         } else {
             IDLE
         }
