@@ -23,11 +23,16 @@ pub async fn advice(args: &ClientArgs) -> Option<String> {
         .ok()?;
     let usage = measure(&client.inspect(), Bytes::new(), PREFIXES_NAMED, TIMEOUT).await;
     let usage = usage.ok()?;
+    let about = if usage.is_history_estimated {
+        "an estimated "
+    } else {
+        ""
+    };
     let named = |child: &Size| {
         let (path, all) = (escape::key(&child.path), size(bytes_of(child)));
         match child.history_bytes {
             0 => format!("{path} ({all})"),
-            history => format!("{path} ({all}, {} of it history)", size(history)),
+            history => format!("{path} ({all}, {about}{} of it history)", size(history)),
         }
     };
     let largest: Vec<String> = usage.children.iter().map(named).collect();
