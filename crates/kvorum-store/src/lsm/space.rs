@@ -44,7 +44,10 @@ impl LsmStore {
         let is_tight = merges::is_tight(free_bytes, self.footprint().tables);
         let has_room = merges::has_room(free_bytes, bytes_below_quota);
         self.shared.signals.tight.store(is_tight, Ordering::Relaxed);
-        self.shared.signals.roomy.store(has_room, Ordering::Relaxed);
+        let had_room = self.shared.signals.roomy.swap(has_room, Ordering::Relaxed);
+        if had_room && !has_room {
+            self.shared.wake_compaction();
+        }
     }
 
     /// While the disk is short of space, the store frees all that is deleted at once, however much it must rewrite for that.

@@ -413,6 +413,12 @@ impl Shared {
         self.work.notify_all();
     }
 
+    /// Has the compaction look for a merge, although the tree has not changed.
+    pub(super) fn wake_compaction(&self) {
+        lock(&self.control).compact = true;
+        self.work.notify_all();
+    }
+
     /// Whether a flush would begin at once, and not crowd level 0.
     pub(super) fn is_flush_idle(&self) -> bool {
         let control = lock(&self.control);

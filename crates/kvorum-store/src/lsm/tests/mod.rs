@@ -400,6 +400,30 @@ fn merges_that_rest_keep_every_write() {
     assert_eq!(all(&LsmStore::open(dir.path(), small()).unwrap()).unwrap(), model);
 }
 
+/// Until then level 0 counts as crowded, and nothing is flushed early. On a full disk of the log, no other flush would come.
+#[test]
+fn a_lazy_merge_begins_when_the_store_loses_its_room() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LsmStore::create(dir.path(), Options::default()).unwrap();
+    store.note_room(u64::MAX, u64::MAX);
+    let value = |mark: u64| Bytes::from(vec![mark as u8; 9 << 20]);
+    for mark in 1..=18 {
+        let writes = vec![(key(0), Some(value(mark)))];
+        store.write(Batch { writes, mark }).unwrap();
+        store.flush().unwrap();
+    }
+    std::thread::sleep(Duration::from_millis(100));
+    assert!(store.shared.tree.l0_run_count() > 12);
+
+    store.note_room(u64::MAX, 0);
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while store.shared.tree.l0_run_count() > 0 {
+        assert!(Instant::now() < deadline, "level 0 stays");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    assert!(store.view().get(&key(0)).unwrap() == Some(value(18)));
+}
+
 #[test]
 fn a_start_catches_up_with_many_short_lives() {
     let dir = tempfile::tempdir().unwrap();
