@@ -256,7 +256,7 @@ impl Node {
     fn propose_elsewhere(&mut self, context: &mut Context<'_>, mut forward: Forward) {
         let late = forward
             .proposals
-            .extract_if(.., |proposal| proposal.deadline <= self.now);
+            .extract_if(.., |proposal| self.canceled.is_abandoned(proposal, self.now));
         context.fail(
             late.map(|proposal| proposal.seq).collect(),
             WriteFailure::NoLeader,

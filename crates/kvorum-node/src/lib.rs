@@ -8,7 +8,7 @@
 //! ([`recovery`]) reads directly.
 //!
 //! Modules: `writes` (proposals, outcomes), `forwards` (writes on their way to the leader), `term_messages` (what only
-//! newer peers read), `pacing` (backpressure), `reads` (the read gate), `leases`
+//! newer peers read), `pacing` (backpressure), `callers` (canceled writes), `reads` (the read gate), `leases`
 //! (renewals and questions) with `lessor` (when leases end), `readiness` (what may be answered after a start),
 //! `membership` (changes, records, promotion), `upgrade` (when the feature level rises), `reserved_ids` (facts that every version stores),
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
@@ -19,6 +19,7 @@
 
 pub mod adoption;
 mod apply_driver;
+mod callers;
 mod clock;
 mod damage;
 pub mod discovery;

@@ -6,6 +6,7 @@ use kvorum_model::Revision;
 use kvorum_mvcc::{ClusterState, Terms};
 use kvorum_raft::{Index, LogId, MemberId, MessageBody, Micros, Raft, Role, Seq, Token};
 
+use crate::callers::CanceledWrites;
 use crate::clock::{ClusterClock, WallClock};
 use crate::damage::Damage;
 use crate::discovery::Wanted;
@@ -80,6 +81,7 @@ pub struct Node {
     pub(crate) clock: ClusterClock,
     pub(crate) wall_clock: WallClock,
     pub(crate) writes: Writes,
+    pub(crate) canceled: CanceledWrites,
     pub(crate) forwards: Forwards,
     pub(crate) recalls: Recalls,
     pub(crate) term_messages: TermMessages,
@@ -162,6 +164,7 @@ impl Node {
             clock: ClusterClock::new(time_ms, now),
             wall_clock: WallClock::default(),
             writes: Writes::default(),
+            canceled: CanceledWrites::default(),
             forwards: Forwards::default(),
             recalls: Recalls::default(),
             term_messages: TermMessages::default(),
@@ -471,6 +474,7 @@ impl Node {
         self.release_held(context);
         self.settle_writes(context);
         self.expire_forwards(context);
+        self.canceled.forget_expired(self.now);
         self.recall_forwards();
         self.announce_succession();
         self.refresh_pacing();

@@ -7,6 +7,7 @@
 //!   log, its callers wait until its place is decided. A write whose place another entry took is proposed again, within
 //!   its deadline.
 //! - While no leader is known, writes are held, within their deadlines and a bound.
+//! - A write whose caller is gone is not appended or forwarded, for the first time or again (see `callers`).
 
 use std::collections::VecDeque;
 
@@ -97,7 +98,8 @@ impl Writes {
 
 impl Node {
     /// Local callers' writes.
-    pub(crate) fn propose(&mut self, context: &mut Context<'_>, proposals: Vec<Proposal>) {
+    pub(crate) fn propose(&mut self, context: &mut Context<'_>, mut proposals: Vec<Proposal>) {
+        self.fail_abandoned(context, &mut proposals);
         if proposals.is_empty() {
             return;
         }
@@ -150,6 +152,10 @@ impl Node {
                 }
                 match self.writes.gathered.pop_front().expect("just looked at it") {
                     Gathered::Local(mut proposals) => {
+                        self.fail_abandoned(context, &mut proposals);
+                        if proposals.is_empty() {
+                            continue;
+                        }
                         for proposal in &mut proposals {
                             proposal.command = stamped(std::mem::take(&mut proposal.command), time_ms);
                         }
@@ -316,6 +322,7 @@ impl Node {
     /// Proposes what was held, if there is a leader to propose to.
     pub(crate) fn release_held(&mut self, context: &mut Context<'_>) {
         if self.raft.leader() != 0 && !self.writes.held.is_empty() && !self.is_transferring() {
+            self.expire_held(context);
             let held = std::mem::take(&mut self.writes.held).into();
             self.propose(context, held);
         }
@@ -332,7 +339,7 @@ impl Node {
         let now = context.now;
         let mut expired = Vec::new();
         self.writes.held.retain(|proposal| {
-            let keep = proposal.deadline > now;
+            let keep = !self.canceled.is_abandoned(proposal, now);
             if !keep {
                 expired.push(proposal.seq);
             }
@@ -385,7 +392,7 @@ impl Node {
     /// proposals end here, as in [`Node::scatter`].
     pub(crate) fn propose_again(&mut self, context: &mut Context<'_>, mut proposals: Vec<Proposal>) {
         let ended = proposals.extract_if(.., |proposal| {
-            proposal.deadline <= self.now || proposal.seq & Node::INTERNAL != 0
+            self.canceled.is_abandoned(proposal, self.now) || proposal.seq & Node::INTERNAL != 0
         });
         context.fail(
             ended.map(|proposal| proposal.seq).collect(),

@@ -285,11 +285,12 @@ impl Queues {
             passed.map_err(|error| step_failed(status_of(&error)))?;
             for _ in 0..JOINS_MAX {
                 let entry = QueueEntry::new(self, caller, &prefix, lease);
-                let mut entry = to_the_end(entry.create(value.clone().unwrap_or_default())).await?;
+                let mut entry =
+                    to_the_end(&self.core, entry.create(value.clone().unwrap_or_default())).await?;
                 // Adoption is a step of its own, so that a request that is canceled by now does not prevent the
                 // withdrawal of the request that created the key.
                 if entry.written.is_none() {
-                    entry = to_the_end(entry.adopt(value.clone())).await?;
+                    entry = to_the_end(&self.core, entry.adopt(value.clone())).await?;
                 }
                 if entry.written.is_some() {
                     return Ok(entry);
@@ -394,12 +395,13 @@ impl Queues {
     }
 }
 
-/// Runs a write of a queue entry in a separate task. If the request is canceled, that task still learns the write's
-/// revision and then drops the entry, which withdraws it.
+/// Runs a write of a queue entry in a separate task. If the request is canceled, so is the write. If it is too late for
+/// that, the task still learns the write's revision and then drops the entry, which withdraws it.
 async fn to_the_end(
+    core: &Core,
     write: impl Future<Output = Result<QueueEntry, Status>> + Send + 'static,
 ) -> Result<QueueEntry, Status> {
-    match tokio::spawn(write).await {
+    match core.handle.pending().cancellations().detach(write).await {
         Ok(written) => written.map_err(step_failed),
         Err(_) => Err(Status::unavailable("etcdserver: server stopped")),
     }

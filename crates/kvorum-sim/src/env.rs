@@ -176,6 +176,8 @@ pub(crate) enum ProcessEvent {
     },
     /// Reads are served from a view taken now.
     ServeReads(Vec<u64>),
+    /// The caller of this write disconnects.
+    CallerLeaves(u64),
     /// The network says something of its own.
     Notice(Box<Input>),
     /// The connection to this machine broke; `handed`: the last forward on it.

@@ -648,6 +648,10 @@ impl Host {
                 process.serve_reads(env, ids);
                 None
             }
+            ProcessEvent::CallerLeaves(seq) => {
+                process.caller_leaves(env, seq);
+                None
+            }
             ProcessEvent::Notice(input) => {
                 process.push(env, *input);
                 None

@@ -55,6 +55,10 @@ pub enum Incident {
     ///
     /// Planted bug: they are proposed again.
     Snapshot,
+    /// The leader is partitioned and returns as a follower. The callers of the lost writes have disconnected by then (FW5).
+    ///
+    /// Planted bug: disconnects are not reported to the replica.
+    CallersLeave,
 }
 
 impl Incident {
@@ -67,6 +71,7 @@ impl Incident {
         Incident::LateForwards,
         Incident::Resets,
         Incident::Snapshot,
+        Incident::CallersLeave,
     ];
 
     /// Runs the world of this seed.
@@ -101,7 +106,9 @@ impl Incident {
     fn replacement(self) -> Option<Range<Micros>> {
         match self {
             Incident::Kill | Incident::LateForwards => Some(0..250 * MS),
-            Incident::Freeze | Incident::LeaseHolderRefuses => Some(T_MIN - HEARTBEAT..T_MIN + HEARTBEAT),
+            Incident::Freeze | Incident::LeaseHolderRefuses | Incident::CallersLeave => {
+                Some(T_MIN - HEARTBEAT..T_MIN + HEARTBEAT)
+            }
             Incident::OneRefused | Incident::Resets | Incident::Snapshot => None,
         }
     }
@@ -183,6 +190,14 @@ impl Course {
                     );
                 }
             }
+            Incident::CallersLeave => {
+                let others = hosts.keys().filter(|id| **id != leader);
+                let links: Vec<_> = others
+                    .flat_map(|&other| [(leader, other), (other, leader)])
+                    .collect();
+                env.net.block(&links);
+                env.schedule(3 * T_MIN / 2, Event::Unblock { links });
+            }
             Incident::Snapshot => {
                 let links = vec![(leader, follower)];
                 env.net.block(&links);
@@ -224,7 +239,9 @@ pub(crate) fn go_on(env: &mut Env, hosts: &mut BTreeMap<MemberId, Host>, step: S
                 return env.fail("a healthy cluster has no leader".into());
             };
             course.leader = leader;
-            course.spared = leader;
+            if course.incident != Incident::CallersLeave {
+                course.spared = leader;
+            }
             course.follower = *hosts.keys().find(|id| **id != leader).expect("there are three");
             course.term = hosts[&leader]
                 .process()
@@ -255,6 +272,12 @@ impl Env {
             .is_some_and(|course| course.incident == incident && course.has_bug)
     }
 
+    /// Whether `incident` has begun, and is not judged yet.
+    pub(crate) fn is_during(&self, incident: Incident) -> bool {
+        self.incident
+            .is_some_and(|course| course.incident == incident && course.struck_at.is_some())
+    }
+
     /// A member leads `term`.
     pub(crate) fn note_leader(&mut self, term: Term) {
         if let Some(course) = &mut self.incident
@@ -270,7 +293,7 @@ impl Env {
         if let Some(course) = self.incident
             && course.struck_at.is_some()
             && course.incident != Incident::Snapshot
-            && member != course.spared
+            && member != course.leader
         {
             self.fail(format!("a request to member {member} fails"));
         }

@@ -16,9 +16,10 @@
 //! (leases), `watchers`, `nemesis` (faults, administration), `profile`
 //! (what a seed draws), `truth` (what must hold between members at all times), `service` (that the cluster serves when it
 //! can), `trials` (that one sick member does not slow it), `incidents` (that clients hardly notice a failure),
-//! `marks`, `bugs`, `trace`.
+//! `callers` (that abandoned writes are not proposed), `marks`, `bugs`, `trace`.
 
 mod bugs;
+mod callers;
 mod clients;
 mod connections;
 mod damage;

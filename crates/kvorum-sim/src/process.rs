@@ -13,7 +13,7 @@ use kvorum_node::peers::Links;
 use kvorum_node::recovery::Replica;
 use kvorum_node::{
     AdminError, AdminReply, AdminRequest, Effect, Input, LaneMessage, LeaseCall, Node, PeerBody, PeerMessage,
-    Proposal, ReadRequest, Staged, TermMessage, WriteFailure,
+    Proposal, ReadRequest, Staged, TermBody, TermMessage, WriteFailure,
 };
 use kvorum_raft::{AppendResult, Entry, Index, LogId, MemberId, MessageBody, Micros, Term, Token};
 use kvorum_wal::SimDisk;
@@ -59,8 +59,8 @@ impl LocalClock {
 /// Who waits for a write's or a read's answer.
 #[derive(Debug)]
 pub(crate) struct Caller {
-    client: usize,
-    attempt: u64,
+    pub client: usize,
+    pub attempt: u64,
 }
 
 /// A read between its caller and a view.
@@ -125,7 +125,9 @@ pub(crate) struct Process {
     mailbox: Mailbox,
     run_at: Option<Micros>,
     effects: Vec<Effect>,
-    writes: BTreeMap<u64, Caller>,
+    pub writes: BTreeMap<u64, Caller>,
+    /// For each write, its deadline or the time at which its caller left, on the local clock.
+    pub wanted_until: BTreeMap<u64, Micros>,
     /// Copies of the writes, for the bug of [`Incident::Snapshot`].
     copies: BTreeMap<u64, Proposal>,
     reads: BTreeMap<u64, PendingRead>,
@@ -194,6 +196,7 @@ impl Process {
             run_at: None,
             effects: Vec::new(),
             writes: BTreeMap::new(),
+            wanted_until: BTreeMap::new(),
             copies: BTreeMap::new(),
             reads: BTreeMap::new(),
             lease_calls: BTreeMap::new(),
@@ -305,6 +308,7 @@ impl Process {
                 if env.has_bug_in(Incident::Snapshot) {
                     self.copies.insert(seq, proposal.clone());
                 }
+                self.caller_arrives(env, &proposal);
                 self.mailbox.writes.push(proposal);
             }
             Request::Lease { ask, lease, patience } => {
@@ -406,6 +410,7 @@ impl Process {
     fn carry_out(&mut self, env: &mut Env, effect: Effect) -> Option<End> {
         match effect {
             Effect::Persist(persist) => {
+                self.check_appended(env, &persist.entries);
                 if env.has_bug(Bug::PersistedTooEarly) {
                     self.push(env, Input::Persisted(persist.seq));
                 }
@@ -535,7 +540,10 @@ impl Process {
         env.trace.bytes(&bytes);
         let frame = match &message.body {
             PeerBody::Raft(_) => Frame::Core(bytes),
-            &PeerBody::Forward { id, .. } => return self.send_forward(env, message.to, id, bytes),
+            PeerBody::Forward { id, commands } => {
+                self.check_forwarded(env, commands);
+                return self.send_forward(env, message.to, *id, bytes);
+            }
             PeerBody::ForwardRefused { .. } => {
                 env.reach(Mark::ForwardRefused);
                 Frame::Call(bytes)
@@ -547,6 +555,9 @@ impl Process {
 
     fn send_in_term(&mut self, env: &mut Env, message: TermMessage) {
         env.note(format_args!("{} » send {}", self.id, Brief(&message)));
+        if let TermBody::Forward { commands, .. } = &message.body {
+            self.check_forwarded(env, commands);
+        }
         let message = LaneMessage::Term(message);
         let bytes = message.encode();
         env.trace.bytes(&bytes);

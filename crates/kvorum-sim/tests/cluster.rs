@@ -103,16 +103,17 @@ fn b_forty_worlds_heal_and_every_mark_is_reached() {
 /// The world at which the search for a bug begins, to save time. Any number is right; the test prints the best one.
 fn likely_world(bug: Bug) -> u64 {
     match bug {
-        Bug::UnknownReportedAsNotApplied
-        | Bug::ForwardCalledUnsent
+        Bug::UnknownReportedAsNotApplied | Bug::ForwardCalledUnsent => 2,
+        Bug::RestartedEmpty
+        | Bug::InstallRecordLost
         | Bug::FirstAddressKept
         | Bug::MembersNotTold
-        | Bug::LearnerForgotten
-        | Bug::Silent => 2,
-        Bug::CommitMarkTooHigh | Bug::RestartedEmpty => 3,
-        Bug::OneAnswerEnds => 5,
-        Bug::FullDiskNotTold => 6,
+        | Bug::LearnerForgotten => 3,
+        Bug::CommitMarkTooHigh => 4,
+        Bug::OneAnswerEnds => 7,
+        Bug::Silent => 9,
         Bug::CopyTaken => 11,
+        Bug::FullDiskNotTold => 13,
         _ => 1,
     }
 }
@@ -234,4 +235,12 @@ fn g_clients_hardly_notice_an_incident() {
         let failure = failure.unwrap_or_else(|| panic!("the bug of {incident:?} was not found"));
         println!("{incident:?}: {}", failure.lines().next().unwrap());
     }
+}
+
+#[test]
+fn h_writes_of_callers_that_left_are_not_proposed() {
+    require_determinism();
+    assert_eq!(Incident::CallersLeave.run(1).failure, None);
+    let failure = Incident::CallersLeave.run_with_bug(1).failure.unwrap();
+    assert!(failure.contains("whose caller has been gone"), "{failure}");
 }

@@ -10,12 +10,13 @@ use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
 use tonic::{Code, Status};
 
 use crate::core::Core;
+use crate::replica::cancellation::is_caller_gone;
 use crate::replica::handle::{ReplicaHandle, WriteError};
 
 /// Delegates a write to the leader because this member's disk is full.
 ///
 /// # Errors
-/// - `NoSpace` if the leader did not accept the write. The write was not applied.
+/// - `NoSpace` if the caller is already gone, or the leader did not accept the write. The write was not applied.
 /// - `TimedOut` if `deadline` passes. The write may have been applied.
 /// - `LeaderLost` if the call to the leader fails in any other way. The write may have been applied.
 pub(crate) async fn by_leader(
@@ -34,6 +35,9 @@ pub(crate) async fn by_leader(
         content,
     };
     let left = deadline.saturating_duration_since(Instant::now());
+    if left.is_zero() || is_caller_gone() {
+        return Err(WriteError::Refused(Error::NoSpace));
+    }
     let request = PeerWriteRequest {
         hello: None,
         envelope: entry.encode(),

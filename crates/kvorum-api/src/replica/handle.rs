@@ -406,7 +406,7 @@ impl ReplicaHandle {
     }
 
     /// Proposes a write, and waits until this member has applied it. `caller` is `None` for an internal write. Dropping
-    /// the future does not cancel the write.
+    /// the future cancels the write, but one that is already forwarded or in the log may still take effect.
     ///
     /// # Errors
     /// The write is refused, too many requests wait, the leader is missing or changes, this member stops, or `deadline`
@@ -474,10 +474,10 @@ impl ReplicaHandle {
             command: command.encode_unstamped(origin, session, caller),
             deadline: earlier(deadline),
         };
-        self.0
-            .submit
-            .write(write)
-            .map_err(|Full| WriteError::Overloaded)?;
+        if let Err(Full) = self.0.submit.write(write) {
+            wait.discard();
+            return Err(WriteError::Overloaded);
+        }
         match wait.await {
             Answer::Write(result) => result,
             Answer::Unread(answer) => Ok(unread.insert(answer).outline().clone()),
@@ -530,7 +530,10 @@ impl ReplicaHandle {
             command: entry.encode(),
             deadline: earlier(deadline),
         };
-        submit.write(write).map_err(|Full| WriteError::Overloaded)?;
+        if let Err(Full) = submit.write(write) {
+            wait.discard();
+            return Err(WriteError::Overloaded);
+        }
         match wait.await {
             Answer::Write(result) => result,
             _ => unreachable!("only the answer to a command has records"),

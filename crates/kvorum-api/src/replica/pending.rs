@@ -22,6 +22,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
 use crate::activity::trace;
+use crate::replica::cancellation::{Cancellation, Cancellations};
 use crate::replica::errors::{ReadError, WriteError};
 
 /// How often deadlines are checked while callers wait.
@@ -101,6 +102,16 @@ impl Waiters {
             self.counts[slot.kind as usize] -= 1;
         }
     }
+
+    /// The cancellation of request `id`, if that is a write without an answer.
+    fn cancellation(&self, id: u64) -> Option<Cancellation> {
+        let slot = self.slots.get(&id)?;
+        let is_open_write = matches!(slot.kind, Kind::Write) && slot.answer.is_none();
+        is_open_write.then_some(Cancellation {
+            seq: id,
+            deadline: slot.deadline,
+        })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -119,6 +130,7 @@ pub struct Pending {
     /// Maximum number of waiting callers per kind and shard. Separate limits keep writes from crowding out reads when
     /// the disk stalls.
     waits_max: usize,
+    cancellations: Cancellations,
 }
 
 impl Pending {
@@ -130,7 +142,13 @@ impl Pending {
         Pending {
             shards: (0..shards).map(|_| Shard::default()).collect(),
             waits_max,
+            cancellations: Cancellations::default(),
         }
+    }
+
+    /// The writes whose callers have stopped waiting.
+    pub fn cancellations(&self) -> &Cancellations {
+        &self.cancellations
     }
 
     /// The number of shards, each with its dispatcher.
@@ -188,8 +206,13 @@ impl Pending {
         if !shard.ticking.load(Ordering::Relaxed) {
             shard.bell.notify_one();
         }
+        if matches!(kind, Kind::Write) {
+            self.cancellations
+                .tie_to_request(Cancellation { seq: id, deadline });
+        }
         Ok(Wait {
             shard,
+            cancellations: &self.cancellations,
             id,
             over: false,
         })
@@ -289,7 +312,9 @@ impl Pending {
                     }
                 }
                 _ = clock.tick(), if ticking => {
-                    let waiting = shard.expire(Instant::now(), &mut wakers);
+                    let now = Instant::now();
+                    self.cancellations.forget_expired(now);
+                    let waiting = shard.expire(now, &mut wakers);
                     idle_ticks = if waiting { 0 } else { idle_ticks + 1 };
                     shard.ticking.store(idle_ticks < IDLE_TICKS, Ordering::Relaxed);
                     // Check again for callers. A caller that registered just before `ticking` was cleared assumes that
@@ -343,10 +368,11 @@ impl Shard {
     }
 }
 
-/// A future that resolves to one caller's answer. Dropping it removes the caller from [`Pending`].
+/// A future that resolves to one caller's answer. Dropping it removes the caller from [`Pending`], and cancels its write.
 #[derive(Debug)]
 pub(crate) struct Wait<'a> {
     shard: &'a Shard,
+    cancellations: &'a Cancellations,
     id: u64,
     over: bool,
 }
@@ -354,6 +380,12 @@ pub(crate) struct Wait<'a> {
 impl Wait<'_> {
     pub(crate) fn id(&self) -> u64 {
         self.id
+    }
+
+    /// Ends the wait for a request that never reached the replica, and so needs no cancellation.
+    pub(crate) fn discard(mut self) {
+        self.shard.waiters().remove(self.id);
+        self.over = true;
     }
 }
 
@@ -380,7 +412,11 @@ impl Future for Wait<'_> {
 impl Drop for Wait<'_> {
     fn drop(&mut self) {
         if !self.over {
-            self.shard.waiters().remove(self.id);
+            let mut waiters = self.shard.waiters();
+            if let Some(write) = waiters.cancellation(self.id) {
+                self.cancellations.push(write);
+            }
+            waiters.remove(self.id);
         }
     }
 }
@@ -486,6 +522,53 @@ mod tests {
             assert_eq!(wait(Kind::Write).err(), Some("full"));
             let others = [Kind::Read, Kind::Lease, Kind::Admin].map(wait);
             assert!(others.iter().all(Result::is_ok));
+        });
+    }
+
+    fn canceled(table: &Pending) -> Vec<u64> {
+        table
+            .cancellations()
+            .take()
+            .iter()
+            .map(|write| write.seq)
+            .collect()
+    }
+
+    #[test]
+    fn only_a_dropped_write_without_an_answer_is_canceled() {
+        with_table(1, 100, async |table| {
+            let wait = |kind| register(&table, kind, soon(60_000)).unwrap();
+            drop(wait(Kind::Read));
+            wait(Kind::Write).discard();
+            let answered = wait(Kind::Write);
+            table.fail_writes(&[answered.id()], WriteError::NoLeader);
+            answered.await;
+            let dropped = wait(Kind::Write).id();
+            assert_eq!(canceled(&table), [dropped]);
+            assert!(table.is_empty());
+        });
+    }
+
+    #[test]
+    fn detached_writes_are_canceled_with_their_request_and_still_get_their_answers() {
+        with_table(1, 100, async |table| {
+            let (sender, mut seqs) = tokio::sync::mpsc::unbounded_channel();
+            let shared = table.clone();
+            let work = async move {
+                for _ in 0..2 {
+                    let wait = register(&shared, Kind::Write, soon(60_000)).unwrap();
+                    sender.send(wait.id()).unwrap();
+                    wait.await;
+                }
+            };
+            let first = tokio::select! {
+                _ = table.cancellations().detach(work) => panic!("the write has no answer yet"),
+                seq = seqs.recv() => seq.unwrap(),
+            };
+            assert_eq!(canceled(&table), [first]);
+            table.fail_writes(&[first], WriteError::NoLeader);
+            let second = seqs.recv().await.unwrap();
+            assert_eq!(canceled(&table), [second]);
         });
     }
 

@@ -135,10 +135,8 @@ async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, soc
                 // The websocket library handles pings, pongs and raw frames.
                 Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => continue,
             };
-            if pieces.send(piece).await.is_err() {
-                // The call accepts no more requests. Keep the websocket open for the remaining responses.
-                std::future::pending::<()>().await;
-            }
+            // An error means that the call accepts no more requests. Keep reading, so that a close still ends the call.
+            let _ = pieces.send(piece).await;
         }
     };
     let mut client = Client(to_client);
@@ -186,6 +184,8 @@ impl Client {
             let Some(piece) = source.recv().await else {
                 return Ok(());
             };
+            // Further messages would fill the channel, and hide a close behind them.
+            drop(source);
             let message = json::read(&descriptor.input(), &piece)?;
             match descriptor.is_server_streaming() {
                 true => gateway.stream(method, caller, Source::One(message)).await?,

@@ -376,6 +376,27 @@ fn a_delay_ends_with_the_lag_the_connection_the_member_or_halfway_to_the_deadlin
 }
 
 #[test]
+fn a_write_that_is_canceled_during_its_delay_is_not_proposed() {
+    let mut cluster = Cluster::new(FEATURE_LEVEL);
+    cluster.report(3000 * MS);
+    cluster.run(1, 4000, 10);
+    let node = &mut cluster.nodes[0];
+    node.cancel_write(cluster.writes, cluster.now + 5000 * MS);
+    let report = PeerMessage {
+        from: 2,
+        to: 1,
+        body: PeerBody::Lag(0),
+    };
+    let mut effects = Vec::new();
+    node.step(cluster.now + 10 * MS, Input::Peer(report), &mut effects);
+    assert!(
+        effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::WritesFailed { seqs, .. } if *seqs == [cluster.writes]))
+    );
+}
+
+#[test]
 fn the_log_is_kept_for_a_transfer_up_to_five_times_its_limit_and_within_half_of_the_free_space() {
     for (free_mib, bound_mib) in [(1000, 40), (24, 20)] {
         let (mut cluster, index) = Cluster::with_transfer(free_mib << 20);

@@ -75,6 +75,7 @@ pub(crate) async fn run(
             }
             return End::Stopped;
         }
+        cancel_writes(&mut node, &outlets.pending);
         feed(&mut node, &mut batch, &mut effects);
         for effect in effects.drain(..) {
             if let Some(end) = carry_out(effect, &outlets) {
@@ -116,6 +117,20 @@ fn note_wall_clock(node: &mut Node) {
 /// long as the published status shows a learner.
 fn is_voter(node: &Node) -> bool {
     node.raft().latest_configuration().is_voter(node.id())
+}
+
+/// Reports the callers that are gone. This precedes each batch, because any input can release a waiting write.
+fn cancel_writes(node: &mut Node, pending: &Pending) {
+    let canceled = pending.cancellations().take();
+    if canceled.is_empty() {
+        return;
+    }
+    // In this order, a pause between the two readings cannot make a cancellation expire before its write.
+    let instant = Instant::now();
+    let now = clock::now();
+    for write in canceled {
+        node.cancel_write(write.seq, clock::deadline(now, write.deadline, instant));
+    }
 }
 
 /// Passes a batch to the event loop. Inputs from peers and other threads go first: they may complete pending requests,

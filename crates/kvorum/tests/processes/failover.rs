@@ -1,5 +1,7 @@
 //! The death of the leader, as a client sees it that does not retry.
 
+mod abandoned;
+
 use std::time::Duration;
 
 use rustix::process::Signal;

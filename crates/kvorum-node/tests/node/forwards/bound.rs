@@ -1,4 +1,4 @@
-//! Forwards that name their term, and whose outcome the log decides (FW1–FW4).
+//! Forwards that name their term, and whose outcome the log decides (FW1–FW5).
 
 use kvorum_model::{Command, LogEntry, Origin};
 use kvorum_node::{ForwardId, Refusal, TermBody, TermMessage};
@@ -36,6 +36,10 @@ impl Follower {
             deadline,
         };
         self.step(Input::Propose(seqs.iter().map(proposal).collect()))
+    }
+
+    fn cancel(&mut self, seq: u64) {
+        self.node.cancel_write(seq, self.now + 8_000_000);
     }
 
     fn bound_forwards(&mut self) -> Vec<TermMessage> {
@@ -315,4 +319,80 @@ fn fw4_the_outcome_is_unknown_with_an_older_leader() {
         [(7, WriteFailure::LeaderLost)]
     );
     assert_eq!(follower.bound_forwards(), []);
+}
+
+#[test]
+fn fw5_a_deposed_leader_does_not_forward_a_canceled_write() {
+    let mut member = Follower::connected();
+    member.lead();
+    member.write(&[7, 8]);
+    member.cancel(7);
+    member.node.peer_connected(4, 7);
+    assert_eq!(failures(&member.apply(4, 90)), [(7, WriteFailure::Superseded)]);
+    member.expect_forward(4, &[8]);
+}
+
+#[test]
+fn fw5_a_cancellation_may_precede_its_write() {
+    let mut follower = Follower::connected();
+    follower.cancel(7);
+    follower.pass(100_000);
+    assert_eq!(
+        failures(&follower.write(&[7, 8])),
+        [(7, WriteFailure::Overloaded)]
+    );
+    follower.expect_forward(2, &[8]);
+}
+
+#[test]
+fn fw5_a_canceled_forward_fails_only_when_the_log_shows_that_it_is_lost() {
+    let mut follower = Follower::connected();
+    follower.write(&[7, 8]);
+    follower.expect_forward(2, &[7, 8]);
+    follower.cancel(7);
+    follower.cancel(8);
+    assert_eq!(failures(&follower.pass(100_000)), []);
+    assert_eq!(failures(&follower.apply(2, 7)), []);
+    assert_eq!(failures(&follower.apply(3, 90)), [(8, WriteFailure::Superseded)]);
+    assert_eq!(follower.bound_forwards(), []);
+}
+
+/// The two ways in which the caller of write 7 goes away: it disconnects, or its deadline passes.
+const DEPARTURES: [fn(&mut Follower); 2] = [|member| member.cancel(7), |member| member.now += 1000];
+
+fn write_for_a_millisecond(member: &mut Follower) {
+    member.step(Input::Propose(vec![Proposal {
+        seq: 7,
+        command: command(7),
+        deadline: member.now + 1000,
+    }]));
+}
+
+#[test]
+fn fw5_an_abandoned_write_that_waits_for_a_leader_is_not_forwarded() {
+    for depart in DEPARTURES {
+        let mut follower = Follower::connected();
+        write_for_a_millisecond(&mut follower);
+        let id = follower.expect_forward(2, &[7]);
+        follower.step(unreachable(2, 0, &[id.number]));
+        depart(&mut follower);
+        assert_eq!(failures(&follower.hear(3, 3)), [(7, WriteFailure::NoLeader)]);
+        assert_eq!(follower.bound_forwards(), []);
+    }
+}
+
+#[test]
+fn fw5_an_abandoned_write_that_waits_for_the_log_is_not_appended() {
+    for depart in DEPARTURES {
+        let mut member = Follower::connected();
+        member.lead();
+        for seq in 0..options(MemberRecord::default()).log_writes_open_max {
+            member.write(&[100 + seq]);
+        }
+        let last = member.node.raft().last();
+        write_for_a_millisecond(&mut member);
+        depart(&mut member);
+        assert_eq!(failures(&member.persist()), [(7, WriteFailure::Overloaded)]);
+        assert_eq!(member.node.raft().last(), last);
+    }
 }
