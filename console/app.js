@@ -1,7 +1,7 @@
 // The frame of the page: navigation, the state of the cluster, the current view, and dialogs.
 
 import { hasNoLeader, needsLogin, summary } from "./api/cluster.js";
-import { isStatusToken } from "./api/member.js";
+import { isStatusToken, useSecret } from "./api/member.js";
 import { startPolling } from "./api/poll.js";
 import { logOut } from "./api/session.js";
 import { changeSettings, isReadOnly, refreshes, state, update, updates } from "./api/state.js";
@@ -106,6 +106,8 @@ class App extends Component {
   }
 
   navigate() {
+    // A new secret belongs to a new `kvorum ui`, which may have another user or cluster.
+    if (currentRoute().params.secret) return location.reload();
     const [before, { view }] = [state.view, currentRoute()];
     update({ view });
     if (view === before) return;
@@ -128,4 +130,13 @@ class App extends Component {
   }
 }
 
+/** Takes the secret of `kvorum ui` out of the address bar, so that copied links do not contain it. */
+function takeSecret() {
+  const { view, params } = currentRoute();
+  if (!params.secret) return;
+  useSecret(params.secret);
+  history.replaceState(null, "", link(view, { ...params, secret: undefined }));
+}
+
+takeSecret();
 render(html`<${App} />`, document.body);

@@ -1,5 +1,7 @@
 // One member as the page calls it: the HTTP request, the meaning of its failures, and the REST routes.
 
+import { keptSecret } from "../lib/storage.js";
+
 /**
  * @typedef {{ user: string, token: string }} Session a user who is logged in; the user of a certificate has no token
  * @typedef {{ name: string, address: string, base: string }} Endpoint a member, and the prefix of its URLs
@@ -25,6 +27,20 @@ const STATUS_PATHS = ["/status", "/raft/info", "/version", "/v3/kvorum/checkup"]
 
 /** @param {string} [token] */
 export const isStatusToken = (token) => Boolean(token?.startsWith("status:"));
+
+/** The secret from this page's URL, for a browser without storage. */
+let ownSecret = "";
+
+/**
+ * Sends the secret from the URL of `kvorum ui` with all further calls to the page's own server.
+ *
+ * @param {string} secret
+ */
+export function useSecret(secret) {
+  if (!/^[0-9a-f]{32}$/.test(secret)) return;
+  ownSecret = secret;
+  keptSecret.write({ secret });
+}
 
 export class CallError extends Error {
   /**
@@ -65,6 +81,7 @@ function refusal({ status, headers }, message, { session, isWrite = false }) {
     const advice = `start kvorum ui with --cors ${location.origin}, and let the proxy pass on the header Host`;
     return new CallError("refused", `this address is unknown: ${advice}`);
   }
+  if (message.includes("URL that `kvorum ui` printed")) return new CallError("refused", message.replaceAll("`", ""));
   const outcome = headers.get("kvorum-outcome");
   const isUncertain = isWrite && (outcome ? outcome === "unknown" : status >= 500);
   const text = message.replace(/^(etcdserver|kvorum): /, "");
@@ -122,6 +139,8 @@ export async function call(base, path, options) {
   const headers = { ...options.headers, ...(session && credentials(session, base, path)) };
   // Asks for 403 in place of 401, after which a browser forgets the password of a proxy in front of the page.
   if (!base.includes("://")) headers["Kvorum-Console"] = "true";
+  const secret = keptSecret.read().secret ?? ownSecret;
+  if (secret && !base.includes("://")) headers["Kvorum-Secret"] = secret;
   if (json) headers["Content-Type"] = "application/json";
   const method = options.method ?? (json ? "POST" : "GET");
   const timer = setTimeout(() => controller.abort("late"), timeout);

@@ -1,13 +1,11 @@
 // What the browser keeps between page loads. Storage may be switched off; a choice then lasts as long as the page.
 
-const NAME = "kvorum-console";
-
 /** @param {() => Storage} storage */
-function kept(storage) {
+function kept(storage, name = "kvorum-console") {
   /** @returns {Record<string, any>} */
   const read = () => {
     try {
-      return JSON.parse(storage().getItem(NAME) ?? "") || {};
+      return JSON.parse(storage().getItem(name) ?? "") || {};
     } catch {
       return {};
     }
@@ -15,7 +13,7 @@ function kept(storage) {
   /** @param {Record<string, unknown>} changes */
   const write = (changes) => {
     try {
-      storage().setItem(NAME, JSON.stringify({ ...read(), ...changes }));
+      storage().setItem(name, JSON.stringify({ ...read(), ...changes }));
     } catch {
       // See above.
     }
@@ -27,3 +25,5 @@ function kept(storage) {
 export const keptSettings = kept(() => localStorage);
 /** The user and the token, for this tab only. */
 export const keptLogin = kept(() => sessionStorage);
+/** The secret of `kvorum ui`, for all tabs. It is worthless once that process has ended. */
+export const keptSecret = kept(() => localStorage, "kvorum-secret");

@@ -92,7 +92,8 @@ def served(*words):
     environment = {k: v for k, v in os.environ.items() if not k.startswith("KVORUM_")}
     with subprocess.Popen([KVORUM, *words], stdout=subprocess.PIPE, text=True, env=environment) as process:
         try:
-            yield next(found[0] for line in process.stdout if (found := re.search(r"http://127\.0\.0\.1:\d+/", line)))
+            url = re.compile(r"http://127\.0\.0\.1:\d+/(#\S+)?")
+            yield next(found[0] for line in process.stdout if (found := url.search(line)))
         finally:
             process.terminate()
             process.communicate(timeout=PATIENCE)

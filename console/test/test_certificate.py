@@ -1,9 +1,11 @@
 """Users who have only a certificate: in the browser, and in `kvorum ui`."""
 
 import subprocess
+import urllib.parse
 
 import pytest
 from page import Page
+from proxy import proxy
 from store import KVORUM, ROOT, Store, encoded, free_ports, served
 from test_proxy import edit
 
@@ -75,7 +77,9 @@ def alice(certified, tmp_path):
 
 
 def works_as_alice(page, store, url):
-    page.open(url, "#/keys")
+    url, fragment = urllib.parse.urldefrag(url)
+    page.open(url, f"#{fragment}")
+    page.go("keys")
     page.lists("Contents", ["own/"])
     page.is_healthy()
     assert page.text(".user strong") == "alice"
@@ -100,6 +104,25 @@ def test_certificate_of_the_browser_names_the_user_of_the_own_page_only(alice, c
     assert "foreign" not in certified.run("ls own/")
     assert alice.run(put, own, body, asking) == 200
     certified.run("del own/foreign")
+
+
+def test_kvorum_ui_with_a_certificate_needs_the_printed_url(blank, certified, tmp_path):
+    advice = "open the whole URL that kvorum ui printed"
+    [port] = free_ports(1)
+    with served("ui", "--listen", "127.0.0.1:0", *certified.options_of("alice")) as url:
+        address = urllib.parse.urlsplit(url).netloc
+        # With this default of nginx 1.29.7, nothing in a request shows the proxy.
+        with proxy(tmp_path, port, [address], rules=f"proxy_http_version 1.1; proxy_set_header Host {address};"):
+            blank.open(f"http://127.0.0.1:{port}/kv/")
+            blank.sees(advice, "main")
+        blank.open(f"http://{address}/")
+        blank.sees(advice, "main")
+
+        blank.driver.get(url)
+        blank.sees("alice", ".user strong")
+        assert "secret" not in blank.driver.current_url
+        blank.driver.refresh()
+        blank.sees("alice", ".user strong")
 
 
 def test_kvorum_ui_lends_its_user_on_loopback_and_elsewhere_only_with_the_flag(blank, certified, capfd):

@@ -1,8 +1,11 @@
 //! When an HTTP request acts as the user in the client certificate of its connection.
 //!
 //! A browser presents its certificate for the requests of any page, and a proxy for those of any client. So the certificate
-//! alone names no user here. The request must ask for that in a header, and must come straight from a program or from this
-//! member's own page. `--cors` does not change that.
+//! alone names no user here. The request must ask for that in a header, and must not come from another site's page.
+//! `--cors` does not change that.
+//!
+//! A member cannot tell a proxy from a client. So a request gets the user only on a connection with HTTP/2, on which gRPC calls
+//! have that user anyway. Refusing requests with a proxy's headers is only a precaution.
 
 use std::sync::Arc;
 
@@ -25,7 +28,7 @@ pub(crate) fn user_of<B>(request: &Request<B>) -> Option<Arc<str>> {
     let user = request.extensions().get::<Secured>()?.user.as_ref()?;
     let headers = request.headers();
     // A proxy that speaks HTTP/2 can already pass on gRPC calls as its user. Other proxies must not gain that.
-    let is_direct = request.version() >= Version::HTTP_2 && !is_forwarded(headers);
+    let is_eligible = request.version() >= Version::HTTP_2 && !is_forwarded(headers);
     let is_own_origin = headers.get(ORIGIN).is_none_or(|origin| {
         let host = origin
             .to_str()
@@ -33,7 +36,7 @@ pub(crate) fn user_of<B>(request: &Request<B>) -> Option<Arc<str>> {
             .and_then(|origin| origin.strip_prefix("https://"));
         host.is_some() && host == host_of(request)
     });
-    (is_direct && is_own_origin && !is_from_other_site(headers)).then(|| user.clone())
+    (is_eligible && is_own_origin && !is_from_other_site(headers)).then(|| user.clone())
 }
 
 #[cfg(test)]

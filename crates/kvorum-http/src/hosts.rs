@@ -22,7 +22,7 @@ pub(crate) fn is_from_other_site(headers: &HeaderMap) -> bool {
     headers.contains_key(FETCH_SITE) && !is_same_origin(headers)
 }
 
-/// Whether a proxy has marked the request.
+/// Whether a proxy has marked the request. Many proxies add no header, so `false` does not prove a direct connection.
 pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     let is_mark =
         |name: &str| name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "via" | "x-real-ip");

@@ -5,7 +5,7 @@ use kvorum_cli::args::TlsArgs;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
 use kvorum_client::TlsOptions;
-use kvorum_http::console::ui::{Lending, PublicOrigin, Ui};
+use kvorum_http::console::ui::{Lending, PublicOrigin, Ui, UrlSecret};
 use kvorum_options::Address;
 use kvorum_port::http;
 
@@ -38,7 +38,7 @@ pub struct UiArgs {
     /// Origins under which a proxy offers this console, comma-separated, such as https://kv.example
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
     cors: Vec<PublicOrigin>,
-    /// Let everybody who reaches this console act as the user of --cert [default: only on loopback and without --cors]
+    /// Let everybody who reaches this console act as the user of --cert [default: only with the printed URL, on loopback and without --cors]
     #[arg(long)]
     lend_certificate: bool,
     #[command(flatten)]
@@ -88,7 +88,7 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
             ));
         }
         (true, true) => Lending::ToAll,
-        // Behind a proxy, the requests of everybody come from loopback.
+        // A console that is offered to other people asks each of them for a password.
         (true, false) if listen.is_loopback() && args.cors.is_empty() => Lending::ToLoopback,
         (_, false) => Lending::Never,
     };
@@ -98,12 +98,20 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
         true => Ui::over_tls(endpoints, !args.only, &tls).map_err(Failure::usage)?,
         false => Ui::new(endpoints, !args.only),
     };
-    let ui = if args.read_only { ui.read_only() } else { ui };
+    let mut ui = if args.read_only { ui.read_only() } else { ui };
+    let cannot_start =
+        |error: std::io::Error| Failure::error(format!("cannot start: {}", failure::os(&error)));
+    let mut fragment = String::new();
+    if lending == Lending::ToLoopback {
+        let secret = UrlSecret::generate().map_err(cannot_start)?;
+        fragment = secret.fragment();
+        ui = ui.with_secret(secret);
+    }
     let server = ui
         .behind(args.cors)
         .lending(lending)
         .start(listener)
-        .map_err(|error| Failure::error(format!("cannot start: {}", failure::os(&error))))?;
+        .map_err(cannot_start)?;
     if lending == Lending::ToAll {
         eprintln!(
             "warning: everybody who reaches this console acts as the user of --cert, without a password; put a proxy with a \
@@ -111,7 +119,7 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
         );
     }
     for address in server.addresses() {
-        println!("console: http://{address}/ (press Ctrl-C to stop)");
+        println!("console: http://{address}/{fragment} (press Ctrl-C to stop)");
     }
     signals.next().await;
     Ok(())

@@ -7,6 +7,7 @@
 mod callers;
 mod calls;
 mod paths;
+mod secret;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -31,6 +32,7 @@ use self::callers::Callers;
 pub use self::callers::{Lending, PublicOrigin};
 use self::calls::{Calls, Config};
 use self::paths::Effect;
+pub use self::secret::UrlSecret;
 use super::demo::{self, Controls};
 use super::{CONFIG, Shown, file, uncached};
 use crate::bodies::discard_body;
@@ -139,6 +141,13 @@ impl Ui {
         self
     }
 
+    /// Serves only the console's static files to callers without this secret.
+    #[must_use]
+    pub fn with_secret(mut self, secret: UrlSecret) -> Self {
+        Arc::make_mut(&mut self.callers).secret = Some(secret);
+        self
+    }
+
     /// Adds the routes that control the members of `kvorum demo`, and shows the endpoints under the members' names.
     #[must_use]
     pub fn with_demo(mut self, controls: Controls) -> Self {
@@ -195,7 +204,7 @@ impl Ui {
             discard_body(request).await;
             return not_applied(plain(403, why));
         }
-        let may_borrow = self.callers.may_borrow(&request);
+        let may_borrow = self.callers.may_borrow(request.headers());
         if let Some(rest) = path.strip_prefix(VIA) {
             let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
             if let Some(refusal) = self.refusal(address, request.method(), path) {
@@ -455,6 +464,7 @@ mod tests {
             for (name, value) in [
                 ("authorization", authorization),
                 ("cookie", "a=1"),
+                ("kvorum-secret", "1"),
                 (certificate::HEADER, "true"),
             ] {
                 received.insert(name, value.parse().unwrap());

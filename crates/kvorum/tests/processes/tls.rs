@@ -6,12 +6,13 @@ use std::time::Duration;
 use std::{fs, io};
 
 use kvorum_client::{Client, Options, TlsOptions};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, BufStream};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Member, PATIENCE, client, turn};
+use crate::http::request_with;
 use crate::program::{Ran, command, eventually, free_port, run, try_run};
 
 /// A member with certificates of its own authority, and clients that have some.
@@ -160,7 +161,7 @@ async fn the_bench_and_the_console_call_members_over_tls() {
         .await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     let listen = format!("127.0.0.1:{}", free_port());
-    let mut console = secured.command("root", &["ui", "--listen", &listen]);
+    let mut console = secured.command("root", &["ui", "--listen", &listen, "--lend-certificate"]);
     let _console = console.stdout(Stdio::null()).spawn().unwrap();
     let path = format!("/via/{}/status", secured.member.client);
     let shown = eventually("the console shows the member", PATIENCE, async || {
@@ -169,6 +170,44 @@ async fn the_bench_and_the_console_call_members_over_tls() {
     })
     .await;
     assert!(shown.contains("\"node_id\":\"n1\""), "{shown}");
+}
+
+/// A proxy that adds no header sends the same requests as a local browser. Version 0.4.0 served them as root.
+#[tokio::test]
+async fn console_uses_its_certificate_only_for_callers_with_the_printed_secret() {
+    let _turn = turn().await;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let secured = Secured::start(dir.path(), &["--client-cert-auth"]).await;
+    let listen = format!("127.0.0.1:{}", free_port());
+    let mut console = secured.command("root", &["ui", "--listen", &listen]);
+    let mut console = console.stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(console.stdout.take().unwrap()).lines();
+    let printed = lines.next_line().await.unwrap().unwrap();
+
+    let path = format!("/via/{}/v3/kv/range", secured.member.client);
+    let read = async |secret: Option<&str>| {
+        let secret = secret.map_or(String::new(), |secret| format!("kvorum-secret: {secret}\r\n"));
+        let headers = format!("kvorum-certificate-user: true\r\n{secret}");
+        let answer = request_with("POST", &listen, &path, &headers, br#"{"key":"aw=="}"#);
+        answer.await.unwrap().0
+    };
+    let enable_users = [
+        "user add root --no-password",
+        "user grant-role root root",
+        "auth enable",
+    ];
+    for commands in [&["put k v"][..], &enable_users] {
+        for words in commands {
+            let ran = secured.ran("root", &words.split(' ').collect::<Vec<_>>()).await;
+            assert_eq!(ran.code, Some(0), "{ran:?}");
+        }
+        assert_eq!(read(None).await, 403);
+        let secret = &printed.split_once("secret=").unwrap().1[..32];
+        for wrong in ["", &secret[..31], &"0".repeat(32)] {
+            assert_eq!(read(Some(wrong)).await, 403, "{wrong}");
+        }
+        assert_eq!(read(Some(secret)).await, 200);
+    }
 }
 
 /// While a cluster moves to TLS, its operator has to know who is left.

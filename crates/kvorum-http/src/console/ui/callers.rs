@@ -1,12 +1,12 @@
 //! Which pages may use `kvorum ui`, and which of them may act as the user of its certificate.
 
-use std::net::IpAddr;
 use std::str::FromStr;
 
 use http::header::{HOST, ORIGIN};
-use http::{HeaderMap, Request, Uri, Version};
+use http::{HeaderMap, Uri};
 
-use crate::hosts::{host_name, is_forwarded, is_from_other_site, is_of_this_machine};
+use super::UrlSecret;
+use crate::hosts::{host_name, is_from_other_site, is_of_this_machine};
 
 /// The origin under which a proxy offers the console, as browsers write it: `https://kv.example`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub enum Lending {
     /// Everybody logs in with a password.
     #[default]
     Never,
-    /// The page at a loopback address, without a proxy. The server must listen only on loopback.
+    /// Callers with the [secret](super::Ui::with_secret). The server must listen only on loopback, because it has no TLS.
     ToLoopback,
     /// Everybody who may use the server.
     ToAll,
@@ -62,12 +62,29 @@ pub enum Lending {
 pub(super) struct Callers {
     pub(super) origins: Vec<PublicOrigin>,
     pub(super) lending: Lending,
+    pub(super) secret: Option<UrlSecret>,
 }
 
 impl Callers {
+    /// Rejects requests from other websites, and those without the secret if the server has one.
+    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), &'static str> {
+        self.check_origin(headers)?;
+        // Withholding only the user is not enough: in a cluster without users, the certificate alone grants all access.
+        if self.secret.is_some() && !self.has_secret(headers) {
+            return Err(
+                "the secret is missing or out of date; open the whole URL that `kvorum ui` printed\n",
+            );
+        }
+        Ok(())
+    }
+
+    fn has_secret(&self, headers: &HeaderMap) -> bool {
+        self.secret.as_ref().is_some_and(|secret| secret.is_in(headers))
+    }
+
     /// Rejects requests from other websites. `Host` must be an IP address, `localhost` or a public name, because DNS rebinding
     /// lets an attacker point any other name at this server. `Origin`, if present, must match it or be a public one.
-    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), &'static str> {
+    fn check_origin(&self, headers: &HeaderMap) -> Result<(), &'static str> {
         let host = host(headers);
         let is_direct = is_of_this_machine(host_name(host));
         if !is_direct && !self.origins.iter().any(|origin| origin.has_name(host_name(host))) {
@@ -90,17 +107,11 @@ impl Callers {
     }
 
     /// Whether a request that has passed [`Self::check`] may act as the certificate's user.
-    pub(super) fn may_borrow<B>(&self, request: &Request<B>) -> bool {
-        let headers = request.headers();
+    pub(super) fn may_borrow(&self, headers: &HeaderMap) -> bool {
         match self.lending {
             _ if is_from_other_site(headers) => false,
             Lending::Never => false,
-            // HTTP/1.0 is how nginx forwards by default.
-            Lending::ToLoopback => {
-                is_loopback(host_name(host(headers)))
-                    && !is_forwarded(headers)
-                    && request.version() > Version::HTTP_10
-            }
+            Lending::ToLoopback => self.has_secret(headers),
             Lending::ToAll => true,
         }
     }
@@ -111,11 +122,6 @@ fn host(headers: &HeaderMap) -> &str {
         .get(HOST)
         .and_then(|host| host.to_str().ok())
         .unwrap_or_default()
-}
-
-fn is_loopback(name: &str) -> bool {
-    let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
-    name.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]
@@ -183,31 +189,28 @@ mod tests {
     }
 
     #[test]
-    fn without_the_flag_only_a_direct_caller_on_loopback_borrows_the_user() {
-        let borrowing = |version, host: &str, (name, value): (&str, &str)| {
-            let request = Request::get("/")
-                .version(version)
-                .header(HOST, host)
-                .header(name, value);
-            let request = request.body(()).unwrap();
+    fn without_the_flag_only_a_caller_with_the_secret_borrows_the_user() {
+        let secret = UrlSecret::generate().unwrap();
+        let fragment = secret.fragment();
+        let (_, text) = fragment.split_once('=').unwrap();
+        let borrowing = |secret: Option<&UrlSecret>, sent: &str, site: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(HOST, "127.0.0.1:3000".parse().unwrap());
+            headers.insert("kvorum-secret", sent.parse().unwrap());
+            headers.insert("sec-fetch-site", site.parse().unwrap());
             [Lending::Never, Lending::ToLoopback, Lending::ToAll].map(|lending| {
-                let origins = Vec::new();
-                Callers { origins, lending }.may_borrow(&request)
+                let callers = Callers {
+                    origins: Vec::new(),
+                    lending,
+                    secret: secret.cloned(),
+                };
+                callers.may_borrow(&headers)
             })
         };
-        let (current, own) = (Version::HTTP_11, ("sec-fetch-site", "same-origin"));
-        for host in ["127.0.0.1:3000", "localhost:3000", "[::1]:3000"] {
-            assert_eq!(borrowing(current, host, own), [false, true, true]);
-            assert_eq!(borrowing(Version::HTTP_10, host, own), [false, false, true]);
-            assert_eq!(
-                borrowing(current, host, ("x-forwarded-for", "10.0.0.9")),
-                [false, false, true]
-            );
-            assert_eq!(
-                borrowing(current, host, ("sec-fetch-site", "same-site")),
-                [false; 3]
-            );
-        }
-        assert_eq!(borrowing(current, "10.0.0.5:3000", own), [false, false, true]);
+        assert_eq!(borrowing(Some(&secret), text, "same-origin"), [false, true, true]);
+        assert_eq!(borrowing(Some(&secret), text, "same-site"), [false; 3]);
+        let other = UrlSecret::generate().unwrap();
+        assert_eq!(borrowing(Some(&other), text, "same-origin"), [false, false, true]);
+        assert_eq!(borrowing(None, "", "same-origin"), [false, false, true]);
     }
 }
