@@ -5,6 +5,9 @@
 //! A cluster of one with about 70 revisions, compacted at 30: keys with history, deleted ones, a lease with two keys,
 //! sessions, users (`root:secret-r`; `alice:secret-a`, who may read `key/`), and authentication on.
 //! From 0.3.0 on there is also a large value, and an encrypted continuous backup.
+//! From 0.4.0 on, later revisions spread versions and deletions over several tables and value files, `hashkv` is the hash of
+//! the whole history, and `standby` holds the directory of a standby that lacks the last write.
+//! `tools/release/fixtures` writes all of these.
 
 use std::path::{Path, PathBuf};
 
@@ -61,6 +64,10 @@ async fn check_whole(version: &Path, member: &Member) {
     let stored = |name: &str| std::fs::read_to_string(version.join(name)).unwrap();
     assert_eq!(ask(&["export", "-"]).await, stored("export.jsonl"));
     assert_eq!(ask(&["history", "key/20"]).await, stored("history"));
+    if version.join("hashkv").exists() {
+        let printed = ask(&["etcdctl", "endpoint", "hashkv"]).await;
+        assert_eq!(printed.split_once(", ").unwrap().1, stored("hashkv"));
+    }
     assert_eq!(
         ask(&["get", "key/20", "--rev", "52"]).await.trim_end(),
         "value 3 of 20"
@@ -167,6 +174,49 @@ async fn released_backup_is_restored_whole() {
         wait_until_ready(&mut member).await;
         check_whole(&version, &member).await;
     }
+}
+
+#[tokio::test]
+async fn released_standby_catches_up_and_takes_over() {
+    let mut versions = versions();
+    versions.retain(|version| version.join("standby").exists());
+    assert!(!versions.is_empty());
+    for version in versions {
+        let _turn = turn().await;
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let settings = ["--bcrypt-cost", "4", "--history", "0s"];
+        let mut primary = Member::new("a", dir.path(), &settings);
+        let mut standby = Member::new("b", dir.path(), &settings);
+        unpack(&version, &primary.data_dir);
+        unpack(&version.join("standby"), &standby.data_dir);
+
+        // The primary is still down, so this value comes from the standby's own files.
+        start_site(&mut standby, &primary);
+        let read = ["get", "key/20", "--serializable"];
+        assert_eq!(once_it_works(&standby, &read).await, "value 4 of 20\n");
+
+        start_site(&mut primary, &standby);
+        once_it_works(&standby, &["get", "after/auth"]).await;
+        once_it_works(&standby, &["promote"]).await;
+        check_whole(&version, &standby).await;
+        once_it_works(&standby, &["put", "after/switch", "yes"]).await;
+        assert_eq!(once_it_works(&primary, &["get", "after/switch"]).await, "yes\n");
+    }
+}
+
+fn start_site(member: &mut Member, other: &Member) {
+    let mut command = member.command(&["--standby-of", &other.client]);
+    command.env("KVORUM_STANDBY_USER", ROOT);
+    member.start_as(command);
+}
+
+/// Retries a command as root until it succeeds, and returns its output.
+async fn once_it_works(member: &Member, args: &[&str]) -> String {
+    crate::program::eventually(&args.join(" "), crate::cluster::PATIENCE, async || {
+        let ran = as_user(member, ROOT, args).await;
+        (ran.code == Some(0)).then_some(ran.stdout)
+    })
+    .await
 }
 
 async fn wait_until_ready(member: &mut Member) {

@@ -553,3 +553,42 @@ async fn copying_and_fencing_are_two_rights() {
     done(&copy, &root("put key 3")).await;
     assert_eq!(done(&source, &root("get key")).await.stdout, "3\n");
 }
+
+mod upgrade {
+    use super::*;
+    use crate::upgrade::{Release, release, released};
+
+    #[tokio::test]
+    #[ignore = "needs the program of the last release"]
+    async fn standby_is_upgraded_first_rolls_back_and_switches_with_a_released_primary() {
+        // Earlier releases have no sites.
+        if release().await < Release::V0_4 {
+            return;
+        }
+        let (_turn, dir) = (turn().await, scratch());
+        let mut primary = Member::new("a", dir.path(), &[]);
+        primary.start_as(released(&primary.command(&[])));
+        primary.wait_for_status().await;
+        let mut standby = new_standby("b", dir.path(), &primary, &[]);
+        for is_released in [true, false, true] {
+            done(&primary, "put key before").await;
+            let command = standby.command(&[]);
+            standby.start_as(if is_released { released(&command) } else { command });
+            caught_up(&standby, &primary).await;
+            standby.kill().await;
+        }
+        standby.start();
+        eventually("the upgrade is finished", PATIENCE, async || {
+            standby.client().upgrade_finish().await.ok()?;
+            let status = standby.status().await?;
+            (status.cluster_feature_level == status.feature_level).then_some(())
+        })
+        .await;
+        for (from, to) in [(&primary, &standby), (&standby, &primary)] {
+            caught_up(to, from).await;
+            done(to, "promote").await;
+            done(to, &format!("put key {}", to.name)).await;
+            assert_eq!(done(from, "get key").await.stdout.trim_end(), to.name);
+        }
+    }
+}

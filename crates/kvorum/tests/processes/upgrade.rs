@@ -1,6 +1,6 @@
 //! Members of a release are upgraded one at a time while clients write, go back, and are upgraded for good.
 //!
-//! `KVORUM_TEST_RELEASED` names the program of 0.3.0 or 0.2.0; `tools/release/build` builds them.
+//! `KVORUM_TEST_RELEASED` names the program of 0.4.0, 0.3.0 or 0.2.0; `tools/release/build` builds them.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -40,13 +40,26 @@ pub fn released(command: &Command) -> Command {
     released
 }
 
-/// Whether the released program is 0.2.0, which has no `upgrade`, no Inspect service and no files of values.
-pub async fn is_release_0_2() -> bool {
-    // It reports the version before it.
-    Ran::of(released(&command(["--version"])))
-        .await
-        .stdout
-        .contains("0.1.0")
+/// The releases from which the tests can start.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+pub enum Release {
+    /// Has no `upgrade`, no Inspect service and no value files.
+    V0_2,
+    /// Has no `settings` and no sites, and its `undo` ignores leases.
+    V0_3,
+    V0_4,
+}
+
+/// The release that `KVORUM_TEST_RELEASED` names.
+pub async fn release() -> Release {
+    let printed = Ran::of(released(&command(["--version"]))).await.stdout;
+    match printed.split_whitespace().nth(1) {
+        // 0.2.0 reports the version before it.
+        Some("0.1.0") => Release::V0_2,
+        Some("0.3.0") => Release::V0_3,
+        Some("0.4.0") => Release::V0_4,
+        _ => panic!("unknown release: {printed}"),
+    }
 }
 
 struct Upgrade {
@@ -231,7 +244,7 @@ fn txn(ops: impl IntoIterator<Item = Request>) -> TxnRequest {
 async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     let mut upgrade = Upgrade::of_released_cluster().await;
     upgrade.replace(0, Version::Old, 0).await;
-    let is_0_2 = is_release_0_2().await;
+    let is_0_2 = release().await == Release::V0_2;
     if is_0_2 {
         upgrade.ask("hold").await.failed(1, &["upgrade one member"]);
     } else {
@@ -367,7 +380,7 @@ async fn released_member_with_another_history_is_to_be_replaced_and_not_upgraded
     for member in &mut cluster.members[..2] {
         keep_copy(member).await;
     }
-    // The released version sees only a difference of terms, so the lost history needs several.
+    // Version 0.3.0 sees only a difference of terms, so the lost history needs several.
     for _ in 0..3 {
         for member in &mut cluster.members {
             if member.is_running() {
@@ -391,6 +404,12 @@ async fn released_member_with_another_history_is_to_be_replaced_and_not_upgraded
     }
     let diverged = &mut cluster.members[2];
     diverged.start_as(released(&diverged.command(&[])));
+    if release().await >= Release::V0_4 {
+        // The member compares its history with those of its upgraded peers, and stops by itself.
+        assert!(!diverged.ended(PATIENCE).await.success());
+        assert!(diverged.data_dir.join("other-history").exists());
+        return;
+    }
     for words in [&["status"][..], &["upgrade", "finish"]] {
         eventually("the advice names the replacement", PATIENCE, async || {
             for member in &cluster.members[..2] {

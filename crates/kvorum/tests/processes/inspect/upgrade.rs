@@ -2,7 +2,7 @@
 
 use super::{Shell, terminal};
 use crate::cluster::Member;
-use crate::upgrade::{is_release_0_2, released};
+use crate::upgrade::{Release, release, released};
 
 #[tokio::test]
 #[ignore = "needs the program of the last release"]
@@ -14,20 +14,28 @@ async fn a_member_of_the_last_release_is_named_as_the_cause() {
     shell.cluster.members.insert(0, old);
 
     shell.run("kvorum put a/b v").await;
-    match is_release_0_2().await {
-        true => check_without_inspect(&shell).await,
-        false => check_undo_that_ignores_leases(&shell).await,
+    match release().await {
+        Release::V0_2 => check_without_inspect(&shell).await,
+        release => check_undo_spares_leases(&shell, release).await,
     }
 }
 
-async fn check_undo_that_ignores_leases(shell: &Shell) {
+async fn check_undo_spares_leases(shell: &Shell, release: Release) {
     for line in ["du", "top", "search v", "ls -c", "undo a/ --to 1 --yes"] {
         shell.run(&format!("kvorum {line}")).await;
     }
     shell.run("kvorum lease grant 600 --id a").await;
     shell.run("kvorum put a/lock me --lease a").await;
     let ran = shell.try_run("kvorum undo a/ --to 1 --yes --force").await;
-    ran.failed(1, &["live lease", "member old runs kvorum 0.3.0"]);
+    if release == Release::V0_3 {
+        ran.failed(1, &["live lease", "member old runs kvorum 0.3.0"]);
+    } else {
+        let printed = ran.stdout + &ran.stderr;
+        assert!(
+            printed.contains("--include-leased") && !printed.contains("0.3.0"),
+            "{printed}"
+        );
+    }
     assert_eq!(shell.run("kvorum get --prefix a/").await, "a/lock\tme\n");
     let included = shell.run("kvorum undo a/ --to 1 --yes --include-leased").await;
     assert!(included.ends_with("Reverted 1 key.\n"), "{included}");
