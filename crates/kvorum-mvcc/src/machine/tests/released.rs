@@ -19,10 +19,11 @@ use kvorum_store::Store;
 use super::*;
 use kvorum_testkit::Random;
 
-const LOGS: [&[u8]; 3] = [
+const LOGS: [&[u8]; 4] = [
     include_bytes!("level-1.log"),
     include_bytes!("level-4.log"),
     include_bytes!("level-6.log"),
+    include_bytes!("level-7.log"),
 ];
 const ENTRIES: u64 = 700;
 
