@@ -62,6 +62,12 @@ pub(crate) const TARGETS: &[Target] = &[
         rounds: 150,
     },
     Target {
+        name: "table-list",
+        examples: table_list_examples,
+        check: table_list,
+        rounds: 3000,
+    },
+    Target {
         name: "identity",
         examples: identity_examples,
         check: identity,
@@ -405,6 +411,21 @@ fn manifest(input: &[u8]) -> bool {
     };
     assert_eq!(store.get(b"key").unwrap().unwrap(), "value");
     true
+}
+
+/// An input is the section of a version file that lists the tables. The examples have one table, in each of the two formats.
+fn table_list_examples() -> Vec<Vec<u8>> {
+    vec![
+        [&1u64.to_le_bytes()[..], &[1; 80]].concat(),
+        [&[1, 1, 1, 0, 0, 0][..], &[0; 33]].concat(),
+    ]
+}
+
+/// No count in a list yields more tables than its bytes can hold.
+fn table_list(input: &[u8]) -> bool {
+    let [own, released] = lsm::count_listed_tables(input);
+    assert!(own <= Some(input.len() / 80) && released <= Some(input.len() / 33));
+    own.or(released).is_some()
 }
 
 /// An input is the file `identity` without its last line.

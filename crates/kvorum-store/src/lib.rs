@@ -3,7 +3,8 @@
 //! What version 0.3.0 exported from `kvorum-mvcc` keeps working there. This crate is internal to kvorum, and may change.
 //!
 //! It owns the [`Store`] and [`View`] traits, [`LsmStore`] (on disk), [`MemStore`] (in memory, also the simulator's store), and
-//! the contract suite that every engine passes (`contract`, test builds only). It must not know what the records mean.
+//! the contract suite that every engine passes (`contract`, test builds only). Of the records' meaning it knows only
+//! what [`history`] says.
 //!
 //! What the state machine relies on:
 //! - **One writer.** Only the applier calls `get`, `write`, `maintain`, `flush` and `ingest`; views may be taken
@@ -13,12 +14,13 @@
 //! - **No journal.** What was not flushed is lost by a crash; the Raft log holds it. `flushed_mark` says from
 //!   where to replay, and never promises more than a crash at this instant would leave.
 
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 
 use bytes::Bytes;
 
 #[cfg(test)]
 mod contract;
+pub mod history;
 mod key_map;
 pub mod lsm;
 mod mem;
@@ -154,6 +156,12 @@ pub trait Store: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Lets the engine drop the records that have [expired](history::Horizon) with the batches so far. With `is_awaited`, it looks for
+    /// them without delay. Returns `None` if it cannot drop them, or not at this feature level: the caller then deletes them.
+    fn expire(&self, _horizon: history::Horizon, _is_awaited: bool) -> Option<history::Expired> {
+        None
+    }
+
     /// The cluster has reached this feature level, so the engine may write the formats of that level.
     fn allow_level(&self, _feature_level: u32) {}
 
@@ -211,6 +219,24 @@ pub trait View: Clone + Send + Sync + 'static {
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
         let records = self.range(from, to);
         Box::new(records.map(move |item| item.map(|(key, value)| (key, LazyValue::from(value)))))
+    }
+
+    /// Like [`View::lazy_range`] over [versions](history), for a caller that reads the names as of some of `revisions`. Only the
+    /// versions that such a read sees are certain to be there. The caller must ignore those of later revisions.
+    fn versions(
+        &self,
+        from: Bound<Bytes>,
+        to: Bound<Bytes>,
+        _revisions: RangeInclusive<u64>,
+    ) -> LazyIter<'_> {
+        self.lazy_range(from, to)
+    }
+
+    /// The newest version of a name up to a revision. `from` is the key of that name and revision, and `to` follows all of its versions.
+    fn first_version(&self, from: Bytes, to: Bytes) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        self.range(Bound::Included(from), Bound::Excluded(to))
+            .next()
+            .transpose()
     }
 
     /// Asks the engine not to end this view for its age yet, because its reader makes progress.

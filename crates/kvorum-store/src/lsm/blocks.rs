@@ -82,8 +82,6 @@ mod tests {
                 assert!(verify(&table).is_none(), "byte {at}");
                 table[at] ^= 1 << (at % 8);
             }
-            // Merged tables have other sections, and are compressed.
-            store.rewrite()().unwrap();
         }
     }
 }

@@ -24,13 +24,9 @@ pub(super) enum Fault {
     Expired,
     /// The files are not for this version or this caller; they are as they were.
     Invalid(String),
-    /// A compaction gave up: the store closes, or writes need the compaction for something else. Never leaves this module
-    /// tree.
+    /// Background work was given up, because the store closes.
     Stopped,
 }
-
-/// The text of the error by which the compaction filter stops a merge.
-pub(super) const STOPPED: &str = "kvorum: the merge is stopped";
 
 impl Fault {
     /// Classifies an IO error of our own files; `what` says what was attempted.
@@ -57,7 +53,6 @@ impl Fault {
 
     fn tree(what: &str, error: &lsm_tree::Error) -> Self {
         match error {
-            lsm_tree::Error::Io(error) if error.to_string() == STOPPED => Self::Stopped,
             lsm_tree::Error::Io(error) => Self::io(what, error),
             lsm_tree::Error::ChecksumMismatch { .. } => Self::Corrupt(format!("{what}: checksum mismatch")),
             other => Self::Corrupt(format!("{what}: {other}")),
@@ -72,7 +67,7 @@ impl std::fmt::Display for Fault {
             Self::Corrupt(text) => write!(f, "the store is damaged: {text}"),
             Self::Io(text) | Self::Invalid(text) => f.write_str(text),
             Self::Expired => f.write_str("the view was open for too long; take a new one"),
-            Self::Stopped => f.write_str(STOPPED),
+            Self::Stopped => f.write_str("the store is closed"),
         }
     }
 }
@@ -93,12 +88,10 @@ pub(super) fn reading<T>(what: &str, call: impl FnOnce() -> lsm_tree::Result<T>)
     })
 }
 
-/// Turns a panic into a fault. A fault that unwinds stays what it is.
+/// Turns a panic into a fault.
 pub(super) fn caught<T>(what: &str, call: impl FnOnce() -> Result<T, Fault>) -> Result<T, Fault> {
-    catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|panic| match panic.downcast::<Fault>() {
-        Ok(fault) => Err(*fault),
-        Err(panic) => Err(Fault::Corrupt(format!("{what}: {}", panic_text(panic.as_ref())))),
-    })
+    catch_unwind(AssertUnwindSafe(call))
+        .unwrap_or_else(|panic| Err(Fault::Corrupt(format!("{what}: {}", panic_text(panic.as_ref())))))
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> &str {

@@ -15,11 +15,11 @@ use kvorum_testkit::Random;
 use self::disk::{Disk, Image, Survivors};
 use self::recovery::Recoveries;
 use self::shim::{Action, Event, Failure, Note, Shim, with_shim};
-use self::user::Step::{Flush, Install, Merge, Open, Read, Rebuild, Relieve, Rewrite, Scrub, Tighten, Write};
+use self::user::Step::{Expire, Flush, Install, Merge, Open, Read, Rebuild, Relieve, Rewrite, Scrub, Write};
 use self::user::{Step, Trouble, User};
 use super::tests::small;
-use super::{LsmStore, Shared, damaged_files};
-use crate::{Batch, Store, StoreError};
+use super::{LsmStore, damaged_files};
+use crate::{Batch, Store};
 
 /// Files are gone, and the pointers that name them are back.
 const HARSHEST: &[Survivors] = &[Survivors::Removals];
@@ -53,7 +53,7 @@ const RESTART: Scenario = Scenario {
     steps: &[Open, Read, Write, Flush],
 };
 const MERGE: Scenario = Scenario {
-    batches: 12,
+    batches: 11,
     steps: &[Write, Flush, Merge],
 };
 const COLLECTION: Scenario = Scenario {
@@ -68,9 +68,9 @@ const REBUILD: Scenario = Scenario {
     batches: 1,
     steps: &[Rebuild, Merge],
 };
-const DRAIN: Scenario = Scenario {
-    batches: 1,
-    steps: &[Tighten, Write, Flush, Merge],
+const EXPIRY: Scenario = Scenario {
+    batches: 5,
+    steps: &[Expire, Write, Expire],
 };
 const RELIEF: Scenario = Scenario {
     batches: 3,
@@ -81,16 +81,12 @@ const REPAIR: Scenario = Scenario {
     steps: &[Scrub],
 };
 const SCENARIOS: [Scenario; 9] = [
-    CREATION, RESTART, MERGE, COLLECTION, INSTALL, REBUILD, DRAIN, RELIEF, REPAIR,
+    CREATION, RESTART, MERGE, COLLECTION, INSTALL, REBUILD, EXPIRY, RELIEF, REPAIR,
 ];
 
 impl Scenario {
     fn prepare(self, shim: &Shim) -> Disk {
-        let mut steps = [Write, Flush].repeat(self.batches);
-        // The first table moves to the last level, unless the second one comes too soon.
-        if self.batches > 0 {
-            steps.insert(2, Merge);
-        }
+        let steps = [Write, Flush].repeat(self.batches);
         let empty = Disk::empty();
         let mut disk = empty.after(&undisturbed(shim, &empty, &steps));
         if self.steps.contains(&Scrub) {
@@ -149,8 +145,6 @@ fn disturbed(shim: &Shim, disk: &Disk, steps: &[Step], failure: Failure, passes:
         match steps.iter().try_for_each(|step| user.take(*step)) {
             Ok(()) => user.check_value_files()?,
             Err(Trouble::Store(_)) if matches!(failure, Failure::Io | Failure::IoOfChange) => {}
-            Err(Trouble::Store(StoreError::Io(why)))
-                if why.ends_with("in the middle of a change of the tree") => {}
             Err(trouble) => return Err(trouble),
         }
         user.close();
@@ -294,35 +288,6 @@ fn repeated_kills_between_tree_and_manifest_are_no_damage() {
     });
 }
 
-/// Fails the sync of the tree's renamed pointer in a flush. `late` is what the compaction does before it learns of that.
-fn check_failed_pointer(shim: &Shim, late: fn(&Shared)) {
-    let disk = RESTART.prepare(shim);
-    let is_pointer = |event: &Event| {
-        event.action == Action::Failed("sync".into()) && event.path.ends_with("/tree/current")
-    };
-    let mut runs = (0..100).map(|passes| {
-        run(shim, &disk, &|user| {
-            user.take(Write)?;
-            shim.fail(Failure::IoOfChange, passes);
-            user.take(Flush).inspect_err(|_| late(&user.store().shared))
-        })
-    });
-    let events = runs.find(|run| run.events.iter().any(is_pointer)).unwrap().events;
-    if let Err(why) = Recoveries::new(shim, &[Survivors::Everything]).check(&disk, &events, &|_| true) {
-        panic!("{why}\n{}", listing(&events));
-    }
-}
-
-#[test]
-fn no_merge_overwrites_the_version_of_a_failed_flush() {
-    with_shim(|shim| check_failed_pointer(shim, |shared| drop(shared.rewrite_step())));
-}
-
-#[test]
-fn a_stopped_merge_keeps_the_table_of_a_failed_flush() {
-    with_shim(|shim| check_failed_pointer(shim, Shared::remove_strays));
-}
-
 /// A disk is full in the middle of a write, and has space again for the rest.
 #[test]
 fn short_writes_are_no_damage() {
@@ -362,7 +327,8 @@ fn planted_bugs_are_found() {
             "/store/g-1",
             "/store/g-1/MANIFEST.tmp",
             "/store/g-1/tree",
-            "/store/g-1/tree/v1",
+            "/store/g-1/tree/v1.tmp",
+            "/store/g-1/tree/current.tmp",
             "/store/g-1/tree/tables",
             "/store/g-1/tree/tables/0",
             "/store/g-1/values",

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use super::fault::Fault;
 use super::layout::{self, Current, Generation, InstallRecord};
+use super::open::Opened;
 use super::{LsmStore, Options, manifest};
 use crate::{Store, StoreError};
 
@@ -53,7 +54,8 @@ pub(super) fn fresh_generation(dir: &Path, options: Options, number: u64) -> Res
     fs::create_dir(home.path())
         .and_then(|()| layout::sync_dir(home.dir()))
         .map_err(|error| Fault::io(format_args!("making {}", home.path().display()), &error))?;
-    LsmStore::start(home, options, None)
+    let opened = Opened::create(&home, options.cache_bytes)?;
+    LsmStore::start(home, options, opened)
 }
 
 /// A snapshot on its way into the store's place.

@@ -225,16 +225,6 @@ impl Generation {
         Ok(())
     }
 
-    /// The tree writes each pointer under a random name first, and never removes one that a crash has left. No worker may run.
-    pub(super) fn remove_unfinished_pointers(&self) {
-        for entry in fs::read_dir(self.tree()).into_iter().flatten().flatten() {
-            if entry.file_name().as_encoded_bytes().starts_with(b".tmp") {
-                // One that stays is removed at the next start.
-                let _ = fs::remove_file(entry.path());
-            }
-        }
-    }
-
     /// Remembers the fault if it is damage.
     pub(super) fn note(&self, fault: &Fault) {
         if let Fault::Corrupt(why) = fault {

@@ -1,131 +1,93 @@
 //! `MANIFEST`: what a healthy generation must hold, written beside the tree and checked before it is opened.
 //!
-//! The tree's version file lists its table files, but the tree does not check that file's checksum, and a
-//! version file that is whole but *old* (a rename that a disk lost) looks healthy to it: it would open the old
-//! state and delete the newer tables as strays. So after every change of the tree, and before anyone is told
-//! that a batch is durable, the manifest states the tree's version, its tables and the highest durable mark.
-//! At start the tree must be at that version, or at most [`AHEAD_MAX`] changes further (a crash between the
-//! change and the manifest), hold every table that is listed, and hold at least that mark. Anything else is
-//! corruption, found before the tree can delete a file.
+//! The version file lists the tables. One that is whole but *old* (a rename that a disk lost) looks healthy: a start would open the old
+//! state and delete the newer tables as strays. So after every change of the tables, and before anyone is told that a batch is durable,
+//! the manifest states the version, its tables and the highest durable mark. At a start the version must be that one, or at most
+//! [`AHEAD_MAX`] changes further (a crash between the change and the manifest), hold every table that is listed, and hold at least that
+//! mark. Anything else is corruption, found before a file is deleted.
 //!
 //! ```text
 //! 0 "KVMF" | 4 format u32 | 8 generation u64 | 16 tree version u64 | 24 mark u64 | 32 tables u32 | 36 zero u32
 //! 40 per table: id u64 | bytes u64 | xxh3-128 of the file u128
-//! in format 2: the number of the next value u64
+//! from format 2 on: the number of the next value u64
 //!   per value file: id u64 | first number u64 | values u64 | bytes u64 | xxh3-128 of the file u128
 //! end xxh3-64 of all before
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use lsm_tree::{AbstractTree, Tree};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::blocks::is_only_checksum_wrong;
-use super::fault::{Fault, guarded};
+use super::fault::Fault;
 use super::layout::{VALUES, check_format, replace_durably, u32_at, u64_at};
 use super::scrub::checksum;
-use super::values::Values;
-use super::values::file::{Listing, ValueFile};
+use super::tables::Tables;
+use super::values::file::Listing;
+use super::version::{POINTER, Version};
 
 pub(super) const MANIFEST: &str = "MANIFEST";
 const MAGIC: &[u8; 4] = b"KVMF";
-/// Format 1 is written until the store has had a value file.
-const FORMAT: u32 = 2;
+/// Format 1 is written until the store has had a value file, and format 2 until it may have segments.
+const FORMAT: u32 = 3;
 const HEAD_BYTES: usize = 40;
 const TABLE_BYTES: usize = 32;
 const VALUE_FILE_BYTES: usize = 48;
 
-/// Changes of the tree that a crash may leave without a manifest: one by the flush, one by the compaction.
+/// Changes of the tree that a crash may leave without a manifest. In releases before 0.5.0, a flush and a merge could each leave one.
 const AHEAD_MAX: u64 = 2;
 
 /// One table file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct TableFile {
+struct StatedTable {
     bytes: u64,
     checksum: u128,
 }
 
 /// See the module's documentation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Manifest {
     generation: u64,
-    version: u64,
+    pub version: u64,
     pub mark: u64,
-    tables: BTreeMap<u64, TableFile>,
+    tables: BTreeMap<u64, StatedTable>,
     /// The number that the next value gets, and the value files.
     pub next_value: u64,
     pub values: Vec<Listing>,
-}
-
-/// The manifest that was stated last.
-pub(super) struct Stated {
-    pub manifest: Manifest,
-    /// Whether it is on disk.
-    pub durable: bool,
-    /// Flushed memtables that wait for it.
-    pub owed: usize,
-    /// Every table that was ever part of the tree while this store is open: other files are strays.
-    pub known: BTreeSet<u64>,
-    /// Value files that the manifest on disk may still list.
-    pub retired: Vec<Arc<ValueFile>>,
-}
-
-impl Stated {
-    pub(super) fn new(manifest: Manifest, durable: bool) -> Self {
-        let known = manifest.table_ids().collect();
-        Self {
-            manifest,
-            durable,
-            owed: 0,
-            known,
-            retired: Vec::new(),
-        }
-    }
+    /// Whether the version file may list segments, which releases before 0.5.0 would delete.
+    pub has_segments: bool,
 }
 
 impl Manifest {
-    pub(super) fn table_ids(&self) -> impl Iterator<Item = u64> + '_ {
-        self.tables.keys().copied()
+    pub(super) fn empty(generation: u64) -> Self {
+        Self {
+            generation,
+            ..Self::default()
+        }
     }
 
-    pub(super) fn table_bytes(&self, id: u64) -> Option<u64> {
-        self.tables.get(&id).map(|table| table.bytes)
+    pub(super) fn has_table(&self, id: u64) -> bool {
+        self.tables.contains_key(&id)
     }
 
-    /// States the tree as it is now, with `mark` known to be durable in it, and the value files of `before`.
-    pub(super) fn of(
-        tree: &Tree,
-        generation: u64,
-        mark: u64,
-        before: Option<&Manifest>,
-    ) -> Result<Self, Fault> {
-        guarded("listing the tables", || {
-            let version = tree.current_version();
-            let mut tables = BTreeMap::new();
-            for table in version.iter_tables() {
-                let bytes = fs::metadata(&*table.path)?.len();
-                tables.insert(
-                    table.id(),
-                    TableFile {
-                        bytes,
-                        checksum: table.checksum().into_u128(),
-                    },
-                );
-            }
-            Ok(Self {
-                generation,
-                version: version.id(),
-                mark,
-                tables,
-                next_value: before.map_or(0, |before| before.next_value),
-                values: before.map(|before| before.values.clone()).unwrap_or_default(),
-            })
-        })
+    /// This manifest with another version.
+    pub(super) fn with_tables(&self, version: u64, tables: &Tables) -> Self {
+        let tables = tables.all().iter().map(|table| {
+            let stated = StatedTable {
+                bytes: table.file.bytes,
+                checksum: table.file.checksum(),
+            };
+            (table.file.id(), stated)
+        });
+        Self {
+            version,
+            tables: tables.collect(),
+            values: self.values.clone(),
+            ..*self
+        }
     }
 
     /// Writes it durably into the generation's directory.
@@ -142,7 +104,11 @@ impl Manifest {
     fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEAD_BYTES + self.tables.len() * TABLE_BYTES + 8);
         bytes.extend_from_slice(MAGIC);
-        let format = if self.next_value == 0 { 1 } else { FORMAT };
+        let format = match self.next_value {
+            _ if self.has_segments => FORMAT,
+            0 => 1,
+            _ => 2,
+        };
         bytes.extend_from_slice(&format.to_le_bytes());
         bytes.extend_from_slice(&self.generation.to_le_bytes());
         bytes.extend_from_slice(&self.version.to_le_bytes());
@@ -155,7 +121,7 @@ impl Manifest {
             bytes.extend_from_slice(&table.bytes.to_le_bytes());
             bytes.extend_from_slice(&table.checksum.to_le_bytes());
         }
-        if format == FORMAT {
+        if format >= 2 {
             bytes.extend_from_slice(&self.next_value.to_le_bytes());
         }
         for file in &self.values {
@@ -185,7 +151,7 @@ impl Manifest {
         let (listed, rest) = parts.ok_or_else(|| bad("wrong length"))?;
         let (next_value, files) = match (u32_at(bytes, 4), rest.split_first_chunk()) {
             (1, _) if rest.is_empty() => (0, rest),
-            (2, Some((next, files))) if files.len().is_multiple_of(VALUE_FILE_BYTES) => {
+            (2.., Some((next, files))) if files.len().is_multiple_of(VALUE_FILE_BYTES) => {
                 (u64::from_le_bytes(*next), files)
             }
             _ => return Err(bad("wrong length")),
@@ -201,7 +167,7 @@ impl Manifest {
             let checksum = u128::from_le_bytes(entry[16..].try_into().expect("the rest is sixteen bytes"));
             (
                 u64_at(entry, 0),
-                TableFile {
+                StatedTable {
                     bytes: u64_at(entry, 8),
                     checksum,
                 },
@@ -214,11 +180,12 @@ impl Manifest {
             tables: tables.collect(),
             next_value,
             values: values.collect(),
+            has_segments: u32_at(bytes, 4) >= 3,
         })
     }
 
-    /// Checks the tree's files before the tree is opened, because opening deletes what it does not know.
-    pub(super) fn check_files(&self, generation: u64, tree: &Path) -> Result<(), Fault> {
+    /// Checks a version, and the files of its tables in `dir` before they are opened.
+    pub(super) fn check_files(&self, generation: u64, found: &Version, dir: &Path) -> Result<(), Fault> {
         let bad = |why: String| Err(Fault::Corrupt(why));
         if self.generation != generation {
             return bad(format!(
@@ -226,7 +193,7 @@ impl Manifest {
                 self.generation
             ));
         }
-        let version = checked_version(tree)?;
+        let version = found.number;
         if version < self.version || version - self.version > AHEAD_MAX {
             return bad(format!(
                 "the tree is at version {version}, {MANIFEST} at {}",
@@ -236,7 +203,7 @@ impl Manifest {
         // A further version may have replaced tables of this one; those were removed rightly.
         if version == self.version {
             for (id, table) in &self.tables {
-                let path = tree.join("tables").join(id.to_string());
+                let path = dir.join(id.to_string());
                 let found = fs::metadata(&path)
                     .map_err(|error| Fault::io(format_args!("table {id}"), &error))?
                     .len();
@@ -245,11 +212,10 @@ impl Manifest {
                 }
             }
         }
-        for id in self.tables.keys() {
-            match has_intact_contents(&tree.join("tables").join(id.to_string())) {
+        for id in found.tables.iter().map(|table| table.id) {
+            match has_intact_contents(&dir.join(id.to_string())) {
                 Ok(true) => {}
                 Ok(false) => return bad(format!("the list of sections of table {id} is damaged")),
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 Err(error) => return Err(Fault::io(format_args!("table {id}"), &error)),
             }
         }
@@ -272,32 +238,10 @@ impl Manifest {
         Ok(())
     }
 
-    /// Opens the value files in `dir`, and removes others: a crash came before they were listed, or after they were replaced.
-    pub(super) fn open_values(&self, dir: &Path) -> Arc<Values> {
-        let files: Vec<_> = self
-            .values
-            .iter()
-            .map(|file| ValueFile::new(dir, *file, true))
-            .collect();
-        let listed: BTreeSet<&Path> = files.iter().map(|file| file.path.as_path()).collect();
-        for path in fs::read_dir(dir)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path())
-        {
-            if !listed.contains(path.as_path()) {
-                // One that stays is overwritten, or removed at the next start.
-                let _ = fs::remove_file(path);
-            }
-        }
-        Values::default().with(&[], &files)
-    }
-
     /// The files of a generation that are missing, or differ from what this manifest or the tree's pointer states.
     pub(super) fn damaged_files(&self, generation: &Path) -> Vec<PathBuf> {
         let tree = &generation.join("tree");
-        let version = checked_version(tree);
+        let version = Version::read(tree).map(|version| version.number);
         // A further version may have removed tables of this one.
         let is_newest = !matches!(version, Ok(version) if version > self.version);
         let tables = self.tables.iter().filter_map(|(id, table)| {
@@ -311,7 +255,7 @@ impl Manifest {
             };
             is_damaged.then_some(path)
         });
-        let pointer = version.is_err().then(|| tree.join("current"));
+        let pointer = version.is_err().then(|| tree.join(POINTER));
         let values = self.values.iter().filter_map(|file| {
             let path = file.path(&generation.join(VALUES));
             (checksum(&path, &mut |_| ()).ok() != Some(file.checksum)).then_some(path)
@@ -339,37 +283,6 @@ impl Manifest {
         }
         Ok(())
     }
-}
-
-/// The version that the tree's pointer names, if the version file has the checksum that the pointer states.
-fn checked_version(tree: &Path) -> Result<u64, Fault> {
-    let pointer = read(&tree.join("current"))?;
-    if pointer.len() != 25 || pointer[24] != 0 {
-        return Err(Fault::Corrupt("the tree's pointer is malformed".into()));
-    }
-    let version = u64_at(&pointer, 0);
-    let stated = u128::from_le_bytes(pointer[8..24].try_into().expect("sixteen bytes"));
-    if xxh3_128(&read(&tree.join(format!("v{version}")))?) != stated {
-        return Err(Fault::Corrupt(format!(
-            "the tree's version {version}: checksum mismatch"
-        )));
-    }
-    Ok(version)
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, Fault> {
-    fs::read(path).map_err(|error| Fault::io(format_args!("reading {}", path.display()), &error))
-}
-
-/// Whether the tree's pointer on disk names no version beyond the one that the tree in memory is at. If a failed
-/// change left it ahead, the next change would write over the version file that the pointer names.
-pub(super) fn pointer_agrees(tree: &Tree, path: &Path) -> bool {
-    let Ok(pointer) = fs::read(path.join("current")) else {
-        return false;
-    };
-    // Read second: while a change is under way this waits for it, so a healthy tree is never behind.
-    let in_memory = guarded("reading the tree's version", || Ok(tree.current_version().id()));
-    pointer.len() == 25 && in_memory.is_ok_and(|version| u64_at(&pointer, 0) <= version)
 }
 
 /// Whether a generation has never held a table.
@@ -409,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_manifest_survives_a_round_trip_and_no_flipped_bit() {
-        let table = |bytes| TableFile {
+        let table = |bytes| StatedTable {
             bytes,
             checksum: u128::from(bytes) << 70,
         };
@@ -420,8 +333,16 @@ mod tests {
             tables: BTreeMap::from([(1, table(10)), (7, table(70))]),
             next_value: 0,
             values: Vec::new(),
+            has_segments: false,
         };
         check(&manifest, 1);
+        check(
+            &Manifest {
+                has_segments: true,
+                ..manifest.clone()
+            },
+            3,
+        );
         let values = vec![Listing {
             id: 3,
             first: 4,

@@ -1,9 +1,8 @@
 //! The store on disk: an LSM tree without a journal of its own, because the Raft log already is one.
 //!
-//! It owns the tree (crate `lsm-tree`, one tree for everything), its memtables ([`memtable`]), the directory around it ([`layout`]), what it
-//! must hold ([`manifest`]), the threads that flush and compact ([`workers`]), what they merge ([`merges`]) and how
-//! fast ([`pace`], [`between_records`]), how files reach the disk ([`write_behind`]) and leave it ([`removal`]), the files of large values ([`values`]), and
-//! the views ([`view`]).
+//! A batch goes to a [`memtable`], which [`flush`] writes to [`table`] files, and its large [`values`] to files of their own. [`tables`]
+//! orders the tables, and [`merge`] keeps them few and free of garbage, at the [`pace`] of the writes and within the free [`space`]. Each
+//! change is a [`commit`] of a [`version`] and a [`manifest`], in the directory that [`layout`] describes. Readers hold a [`view`].
 //! `docs/design/store-format.md` has the files byte by byte and every rule with its reason.
 //!
 //! Invariants:
@@ -21,74 +20,83 @@
 // tried again) decide nothing that is replicated.
 #![allow(clippy::disallowed_methods)]
 
-mod between_records;
 mod blocks;
-mod commits;
+mod commit;
+mod control;
 mod fault;
 #[cfg(all(test, target_os = "linux", target_env = "gnu"))]
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 mod fault_points;
+mod flush;
 mod graveyard;
 mod install;
 mod layout;
 mod manifest;
 mod memtable;
-mod merges;
+mod merge;
+mod open;
 mod pace;
 mod rebuild;
 mod removal;
 mod scrub;
 mod shape;
-mod signals;
 mod space;
+mod table;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod values;
+mod version;
 mod view;
-mod workers;
-mod write_behind;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lsm_tree::{
-    AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, SeqNo, SequenceNumberCounter, Tree,
-};
+use lsm_tree::SeqNo;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::between_records::BetweenRecords;
-use self::fault::{Fault, guarded};
+use self::commit::Catalog;
+use self::control::Control;
+use self::fault::Fault;
 use self::graveyard::Graveyard;
 pub use self::install::Installer;
 pub use self::layout::InstallRecord;
 use self::layout::{Current, Generation};
-use self::manifest::Manifest;
 use self::memtable::Memtable;
+use self::merge::schedule::{Notice, Schedule};
+use self::open::Opened;
 pub use self::rebuild::damaged_files;
 pub use self::scrub::Scrub;
-use self::shape::Tables;
-use self::signals::Signals;
-pub use self::space::Footprint;
+use self::shape::Structure;
+use self::space::Space;
+pub use self::space::{Footprint, Upkeep};
+use self::table::TableDir;
+use self::table::writer::{TableFormat, TableWriter};
+use self::tables::Tables;
+use self::values::collect::Goal;
 use self::values::hot::HotValues;
+pub use self::version::count_listed_tables;
 pub use self::view::LsmView;
 use self::view::Published;
-use self::workers::{Control, Structure};
+use crate::history::{Expired, Horizon};
 use crate::{Batch, STORE_KEY_BYTES_MAX, Store, StoreError};
 
 /// From this feature level on, the store keeps large values in files of their own. Earlier versions cannot open such a store.
 const VALUES_APART: u32 = 6;
 
+/// From this feature level on, the store drops compacted history by itself, and has segments. Earlier versions cannot open such a store.
+pub const HISTORY_EXPIRES: u32 = 8;
+
 /// Where the mark of the last batch is kept. Keys from here on are the store's own.
 const MARK_KEY: &[u8] = b"\xff\xffmark";
 
-/// Level-0 runs at which the applier waits for the compaction. The tree counts them in a `u8` that overflows in
-/// silence, and each one costs every read.
-const L0_RUNS_MAX: usize = 96;
+/// The usual size of a table. A step of a merge needs one table of each of its runs, so tables are small.
+const TABLE_BYTES_MAX: u64 = 4 << 20;
 
 /// Sealed memtables that may wait for the flush before the applier waits.
 const SEALED_MAX: usize = 3;
@@ -110,7 +118,7 @@ pub struct Options {
     pub cache_bytes: u64,
     /// How long a view may be read after a batch, a flush or a compaction has superseded it.
     pub view_age_max: Duration,
-    /// Compress table files with LZ4, except the youngest level.
+    /// Compress tables and value files with LZ4.
     pub compress: bool,
 }
 
@@ -137,6 +145,13 @@ impl Options {
         bytes - drawn % (bytes / 4).max(1)
     }
 
+    /// The size of new tables. Small memtables give smaller ones, for as long as all tables together have few `bytes`.
+    fn table_bytes(&self, bytes: u64) -> u64 {
+        (self.memtable_bytes / 4)
+            .max(bytes / 256)
+            .clamp(1, TABLE_BYTES_MAX)
+    }
+
     /// The hard limit of what is not flushed: beyond it a write waits, and is refused if the disk is full.
     fn unflushed_bytes_max(&self) -> u64 {
         self.memtable_bytes * (SEALED_MAX as u64 + 2)
@@ -153,46 +168,46 @@ pub struct LsmStore {
 
 /// What the store, its workers and nobody else share.
 ///
-/// Locks are taken in this order: `writer`, `collecting`, `tables_busy`, the one of [`commits`], `adopting`, `structure`, the published state's, `manifest`,
-/// `control`.
+/// Locks are taken in this order: `writer`, `collecting`, `catalog`, `structure`, the published state's, `control`.
 struct Shared {
-    tree: Tree,
-    numbers: SequenceNumberCounter,
     options: Options,
     /// The applier's: the memtable that takes writes.
     writer: Mutex<Writer>,
     /// Which memtables there are. Held while it changes and until the change is published.
     structure: Mutex<Structure>,
     published: Published,
-    /// The last manifest that was stated, durable or still to be written.
-    manifest: Mutex<manifest::Stated>,
-    /// Taken shared while tables are written, alone to remove what such a write has left behind.
-    tables_busy: RwLock<()>,
-    /// Held while a worker reads the tree's tables and publishes them, so that older ones never replace newer ones.
-    adopting: Mutex<()>,
+    /// Held during a commit.
+    catalog: Mutex<Catalog>,
     control: Mutex<Control>,
-    /// Something for the workers to do.
-    work: Condvar,
-    /// Something was done that the applier may be waiting for.
-    progress: Condvar,
+    /// Signals each change of `control`.
+    changed: Condvar,
+    is_closing: AtomicBool,
+    /// Set from the feature level [`HISTORY_EXPIRES`] on.
+    expires_history: AtomicBool,
+    table_dir: TableDir,
+    next_rank: AtomicU64,
     flushed_mark: AtomicU64,
     /// Values from this size on go into value files.
     apart_bytes_min: AtomicUsize,
-    /// The number of the next value, and the one below which each pointer is in the published tables or never will be.
+    /// The number of the next value.
     next_value: AtomicU64,
-    settled_values: AtomicU64,
     value_file_ids: AtomicU64,
     /// Held by the one who replaces value files.
     collecting: Mutex<()>,
-    signals: Arc<Signals>,
+    space: Space,
     graveyard: Arc<Graveyard>,
     home: Arc<Generation>,
 }
 
 struct Writer {
     active: Arc<Memtable>,
-    /// Deletions in it.
-    deletions: u64,
+    /// The sequence number of the next batch.
+    number: SeqNo,
+    notice: Notice,
+    /// Set if the last compaction counts as done once it is durable, without a survey.
+    is_compaction_minor: bool,
+    /// When the previous memtable was sealed.
+    sealed_at: Instant,
     /// Bytes written since the last call of `maintain`.
     unthrottled_bytes: u64,
     mark: u64,
@@ -218,8 +233,7 @@ impl LsmStore {
         Ok(store)
     }
 
-    /// Opens the store in a directory, removes what earlier stores left there, and waits until the compaction
-    /// has caught up with what many short lives left behind.
+    /// Opens the store in a directory, and removes what earlier stores left there.
     ///
     /// Any doubt about the files is [`StoreError::Corrupt`], found before anything is changed.
     pub fn open(dir: &Path, options: Options) -> Result<Self, StoreError> {
@@ -231,17 +245,10 @@ impl LsmStore {
             return Err(why.into());
         };
         let home = Generation::claim(dir, current.generation)?;
-        let stated = Manifest::read(home.path())?;
-        stated.check_files(home.number, &home.tree())?;
-        stated.check_values(&home.values())?;
-        home.sync_pointers()?;
-        let store = Self::start(home, options, Some(&stated))?;
+        let opened = Opened::recover(&home, options.cache_bytes)?;
+        let store = Self::start(home, options, opened)?;
         layout::remove_leftovers(dir, Some(current.generation))?;
-        match store.shared.wait_for_room() {
-            // A full disk is no reason not to start: what is there can be read, and deletes make room.
-            Ok(()) | Err(Fault::NoSpace(_)) => Ok(store),
-            Err(fault) => Err(fault.into()),
-        }
+        Ok(store)
     }
 
     /// Whether a store was created in this directory.
@@ -249,69 +256,63 @@ impl LsmStore {
         Ok(Current::read(dir)?.is_some())
     }
 
-    /// Opens the tree of a generation and starts the threads. `stated` is what it must hold; a new generation
-    /// has none yet.
-    fn start(home: Arc<Generation>, options: Options, stated: Option<&Manifest>) -> Result<Self, Fault> {
-        let numbers = SequenceNumberCounter::default();
-        let control = Mutex::new(Control::default());
-        let signals = lock(&control).signals();
-        let tree = open_tree(&home, &options, &numbers, signals.clone())?;
-        let newest = guarded("reading the tree's numbers", || Ok(tree.get_highest_seqno()))?;
+    /// Starts the threads on the files of a generation.
+    fn start(home: Arc<Generation>, options: Options, opened: Opened) -> Result<Self, Fault> {
+        let Opened {
+            table_dir,
+            tables,
+            values,
+            stated,
+            found,
+        } = opened;
         // Numbers begin at 1, so that the first read number has something below it.
-        numbers.set(newest.map_or(1, |newest| newest + 1));
-
-        let active = Arc::<Memtable>::default();
-        let tables = Tables::capture(&tree)?;
-        let hot = Arc::new(HotValues::new(tree.tree_config().cache.clone()));
-        let bare = Structure::new(active.clone(), tables.clone(), Arc::default(), hot.clone());
-        let mark = match bare.shape().get(MARK_KEY, SeqNo::MAX)? {
-            None => 0,
-            Some(bytes) => u64::from_le_bytes(
-                bytes
-                    .as_ref()
-                    .try_into()
-                    .map_err(|_| Fault::Corrupt("the mark is malformed".into()))?,
-            ),
-        };
-        let found = Manifest::of(&tree, home.number, mark, stated)?;
-        match stated {
-            Some(stated) => stated.check_tree(&found)?,
-            None => found.write(home.path())?,
-        }
-        let structure = Structure::new(active.clone(), tables, found.open_values(&home.values()), hot);
-        let (shape, next_value) = (structure.shape(), found.next_value);
+        let number = 1 + tables
+            .all()
+            .iter()
+            .map(|table| table.file.table.get_highest_seqno())
+            .fold(0, u64::max);
+        let next_rank = 1 + tables
+            .all()
+            .iter()
+            .map(|table| table.place.rank)
+            .fold(0, u64::max);
         let next_file = found.values.iter().map(|file| file.id + 1).max().unwrap_or(0);
-        home.remove_unfinished_pointers();
-        // If a crash has left the tree ahead, the manifest follows before the next change. Otherwise the distance would grow with
-        // each such crash, until it counts as damage.
-        let is_durable = stated.is_none_or(|stated| *stated == found);
+        let control = Control::new(Schedule::at_start(&tables));
+        let active = Arc::<Memtable>::default();
+        let structure = Structure::new(
+            active.clone(),
+            tables,
+            values,
+            HotValues::new(table_dir.cache.clone()),
+        );
         let (graveyard, freer) = Graveyard::start()?;
         let shared = Arc::new(Shared {
-            published: Published::new(numbers.get(), shape, home.clone(), graveyard.clone()),
+            published: Published::new(number, structure.shape(), home.clone(), graveyard.clone()),
             graveyard,
             writer: Mutex::new(Writer {
                 active,
-                deletions: 0,
+                number,
+                notice: Notice::default(),
+                is_compaction_minor: false,
+                sealed_at: Instant::now(),
                 unthrottled_bytes: 0,
-                mark,
-                seal_bytes: options.seal_bytes(mark),
+                mark: found.mark,
+                seal_bytes: options.seal_bytes(found.mark),
             }),
             structure: Mutex::new(structure),
-            manifest: Mutex::new(manifest::Stated::new(found, is_durable)),
-            tables_busy: RwLock::default(),
-            adopting: Mutex::default(),
-            control,
-            work: Condvar::new(),
-            progress: Condvar::new(),
-            flushed_mark: AtomicU64::new(mark),
+            control: Mutex::new(control),
+            changed: Condvar::new(),
+            is_closing: false.into(),
+            expires_history: found.has_segments.into(),
+            table_dir,
+            next_rank: next_rank.into(),
+            flushed_mark: found.mark.into(),
             apart_bytes_min: AtomicUsize::new(usize::MAX),
-            next_value: next_value.into(),
-            settled_values: next_value.into(),
+            next_value: found.next_value.into(),
             value_file_ids: next_file.into(),
             collecting: Mutex::default(),
-            signals,
-            tree,
-            numbers,
+            space: Space::default(),
+            catalog: Mutex::new(Catalog::new(stated, found)),
             options,
             home,
         });
@@ -319,7 +320,7 @@ impl LsmStore {
             shared,
             workers: vec![freer],
         };
-        workers::start(&store.shared, &mut store.workers)?;
+        control::start(&store.shared, &mut store.workers)?;
         Ok(store)
     }
 
@@ -353,48 +354,34 @@ impl Drop for LsmStore {
     }
 }
 
-fn open_tree(
-    home: &Generation,
-    options: &Options,
-    numbers: &SequenceNumberCounter,
-    signals: Arc<Signals>,
-) -> Result<Tree, Fault> {
-    use lsm_tree::config::{CompressionPolicy, PinningPolicy};
-    let below = if options.compress {
-        CompressionType::Lz4
-    } else {
-        CompressionType::None
-    };
-    // The tree's own counter of visible numbers is of no use here: it moves before a batch is whole.
-    let config = lsm_tree::Config::new(home.tree(), numbers.clone(), SequenceNumberCounter::default())
-        .use_cache(Arc::new(Cache::with_capacity_bytes(options.cache_bytes)))
-        .use_descriptor_table(Some(Arc::new(DescriptorTable::new(open_tables_max()))))
-        .data_block_compression_policy(CompressionPolicy::new([CompressionType::None, below]))
-        // Below level 0, a cache miss reads one page of a table's index or filter instead of all of it.
-        .index_block_partitioning_policy(PinningPolicy::new([false, true]))
-        .filter_block_partitioning_policy(PinningPolicy::new([false, true]))
-        // No filters in the last level: the state machine looks up versions of which it knows that they exist.
-        .expect_point_read_hits(true)
-        .with_compaction_filter_factory(Some(Arc::new(BetweenRecords::new(
-            signals,
-            home.tables(),
-            home.anchor.clone(),
-        ))));
-    match guarded("opening the tree", || config.open())? {
-        AnyTree::Standard(tree) => Ok(tree),
-        AnyTree::Blob(_) => Err(Fault::Corrupt("the tree keeps its values apart".into())),
-    }
-}
-
-/// How many table files a tree keeps open; it opens the others when it reads them. A member reserves a quarter of its
-/// descriptors for files, at most 1024. They must suffice for two trees while a snapshot is installed, half as many value
-/// files, the log, and each table of level 0 in a merge.
-fn open_tables_max() -> usize {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    (limit.unwrap_or(u64::MAX) / 24).clamp(1, 256) as usize
-}
-
 impl Shared {
+    fn tables(&self) -> Arc<Tables> {
+        lock(&self.structure).files().0
+    }
+
+    /// A rank above that of every run.
+    fn new_rank(&self) -> u64 {
+        self.next_rank.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Whether the files must stay as releases before 0.5.0 read them.
+    fn allows_rollback(&self) -> bool {
+        !self.expires_history.load(Ordering::Relaxed)
+    }
+
+    fn table_bytes(&self) -> u64 {
+        self.options.table_bytes(self.tables().bytes())
+    }
+
+    fn table_writer(&self) -> TableWriter<'_> {
+        let format = TableFormat {
+            table_bytes: self.table_bytes(),
+            is_compressed: self.options.compress,
+            filters_history: self.allows_rollback(),
+        };
+        TableWriter::new(&self.table_dir, format)
+    }
+
     fn current(&self) -> Result<Current, Fault> {
         self.home.anchor.check()?;
         match Current::read(self.home.dir())? {
@@ -410,32 +397,28 @@ impl Shared {
 
     /// Waits until the active memtable may be sealed, and seals it.
     fn make_room(&self, writer: &mut Writer) -> Result<(), Fault> {
-        self.wait_for_room()?;
+        self.as_backpressure(|| self.wait_for_room())?;
         self.rotate(writer);
         Ok(())
-    }
-
-    /// Seals the active memtable, unless it is empty, and hands it to the flush.
-    fn rotate(&self, writer: &mut Writer) {
-        if writer.active.size() == 0 {
-            return;
-        }
-        let mut structure = lock(&self.structure);
-        writer.active = structure.rotate(writer.mark);
-        writer.deletions = 0;
-        writer.seal_bytes = self.options.seal_bytes(writer.mark);
-        self.published.reshape(structure.shape());
-        drop(structure);
-        self.sealed_one();
     }
 }
 
 impl LsmStore {
-    /// What writes all tables and value files anew, without what was deleted or replaced, on whatever thread runs it; nothing waits
+    /// What frees all garbage in tables and value files, and merges the runs, on whatever thread runs it; nothing waits
     /// for it but its caller. What only memory holds is not in it: flush before.
     pub fn rewrite(&self) -> impl FnOnce() -> Result<(), StoreError> + Send + 'static {
         let shared = self.shared.clone();
-        move || Ok(shared.rewrite()?)
+        move || {
+            shared.rewrite_tables()?;
+            let collect = || shared.collect(Goal::Thorough, &mut Duration::default());
+            loop {
+                match fault::caught("collecting values", collect) {
+                    Ok(true) => {}
+                    Ok(false) => return Ok(()),
+                    Err(fault) => return Err(shared.latch_if_lasting(fault).into()),
+                }
+            }
+        }
     }
 }
 
@@ -478,8 +461,8 @@ impl Store for LsmStore {
                 "a store key has 1 to {STORE_KEY_BYTES_MAX} bytes and does not begin with ff ff"
             );
         }
-        writer.deletions += batch.writes.iter().filter(|(_, value)| value.is_none()).count() as u64;
-        let number = shared.numbers.next();
+        let number = writer.number;
+        writer.number += 1;
         let mark = Bytes::copy_from_slice(&batch.mark.to_le_bytes());
         batch.writes.push((Bytes::from_static(MARK_KEY), Some(mark)));
         let before = writer.active.size();
@@ -503,27 +486,60 @@ impl Store for LsmStore {
         if writer.active.size() >= writer.seal_bytes {
             shared.make_room(&mut writer)?;
         }
+        shared.pass_notice(&mut writer);
         Ok(())
     }
 
     fn reclaim(&self) -> Result<(), StoreError> {
         let shared = &*self.shared;
         shared.check()?;
-        if shared.is_short() {
-            shared.relieve();
-            return Ok(());
-        }
         let mut writer = lock(&shared.writer);
-        // In tables, the compaction's thread merges them away. A few may stay in memory.
-        let is_littered = writer.deletions >= workers::LITTER_MIN / 8
-            && shared.would_be_littered(writer.deletions, writer.active.len() as u64);
-        if is_littered || shared.may_free_values(writer.deletions) {
-            shared.rotate(&mut writer);
-        }
+        writer.notice.number += 1;
+        // The caller may write nothing more, so this does not leave the flush to a later call.
+        shared.rotate_if_idle(&mut writer);
+        shared.pass_notice(&mut writer);
         Ok(())
     }
 
+    fn expire(&self, horizon: Horizon, is_awaited: bool) -> Option<Expired> {
+        let shared = &*self.shared;
+        if shared.allows_rollback() {
+            return None;
+        }
+        let mut writer = lock(&shared.writer);
+        assert!(
+            horizon.compacted >= writer.notice.compacted(),
+            "a compaction is never taken back"
+        );
+        let is_new = horizon.compacted > writer.notice.compacted();
+        if is_new {
+            writer.notice.number += 1;
+            let surveyed = lock(&shared.control).schedule.surveyed.compacted();
+            writer.is_compaction_minor =
+                merge::is_minor_compaction(&shared.tables(), surveyed, horizon.compacted);
+        }
+        writer.notice.horizon = Some(horizon);
+        if is_awaited && !writer.is_compaction_minor || is_new && shared.is_short() {
+            shared.await_survey(&mut writer);
+        } else if is_awaited {
+            shared.rotate_if_idle(&mut writer);
+        }
+        let schedule = &mut lock(&shared.control).schedule;
+        let done = if writer.is_compaction_minor {
+            schedule.durable
+        } else {
+            schedule.surveyed
+        };
+        Some(Expired {
+            compacted: done.compacted(),
+            versions: std::mem::take(&mut schedule.expired_versions),
+        })
+    }
+
     fn allow_level(&self, feature_level: u32) {
+        if feature_level >= HISTORY_EXPIRES {
+            self.shared.expires_history.store(true, Ordering::Relaxed);
+        }
         if feature_level >= VALUES_APART {
             self.shared
                 .apart_bytes_min
@@ -536,8 +552,7 @@ impl Store for LsmStore {
         shared.check()?;
         let mut writer = lock(&shared.writer);
         let mark = writer.mark;
-        shared.rotate(&mut writer);
-        shared.wait_for_flush()?;
+        shared.flush_all(&mut writer)?;
         assert!(
             shared.flushed_mark.load(Ordering::Acquire) == mark,
             "all batches were flushed"

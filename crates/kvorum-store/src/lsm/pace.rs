@@ -1,73 +1,143 @@
-//! Who waits for whom: merges give way to writes while level 0 has room, and writes to merges when it is crowded.
+//! Who waits for whom: merges give way to writes while they keep up, and writes slow down when merges fall behind.
 //!
-//! A merge at full speed takes a core and much of the disk for seconds, and every write feels that. So it rests between its pieces.
-//! The rests shorten as level 0 grows, until the merges keep up. Writes are delayed only when merges without rests fall behind too.
-//!
-//! A store that is near its quota or the end of its disk cannot let level 0 grow. Its merges take no rests, and it delays writes early.
+//! A merge at full speed takes a core and much of the disk, and every write feels that. So it rests between its pieces while writes
+//! arrive. The rests shorten as its debt grows. Writes are delayed only when merges without rests fall behind too, and never stopped.
 
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
-use super::L0_RUNS_MAX;
+use lsm_tree::{InternalValue, SeqNo};
 
-/// Runs in level 0 from which merges take no rest.
-const CROWDED_RUNS: usize = 48;
-/// Runs above which writes are delayed. A merge that has rested is not yet over at [`CROWDED_RUNS`], and must get time to end.
-const DELAYING_RUNS: usize = 64;
-/// Both of these, for a store without room.
-const RUNS_WITHOUT_ROOM: usize = 16;
-/// The delay for each byte when level 0 is full: 2 MB/s.
-const DELAY_MAX_NS: u64 = 500;
-/// With so many runs to spare, a merge rests as long as it works.
-const EVEN_RUNS: u32 = 16;
-/// More room than this makes no rest longer.
-const SPARE_RUNS_MAX: usize = 24;
-/// A piece that took long has waited itself, and a store that closes waits for the rest.
-const REST_MAX: Duration = Duration::from_millis(50);
+use super::control::Control;
+use super::fault::Fault;
+use super::merge::tiers;
+use super::table::Volume;
+use super::tables::Tables;
+use super::{Shared, lock};
+
+/// From so many overdue runs on, merges take no rest.
+const HURRIED_RUNS: usize = 6;
+/// Above so many overdue runs, writes are delayed.
+const DELAYING_RUNS: usize = 12;
+/// The delay for a whole memtable is this, times the square of the runs above [`DELAYING_RUNS`].
+const DELAY_UNIT: Duration = Duration::from_millis(5);
+/// The longest delay for a whole memtable. By default, writes so go on at 4 MiB/s.
+const DELAY_MAX: Duration = Duration::from_secs(4);
+/// A merge looks at the clock after so many bytes, and rests once it has worked for [`WORK_MIN`].
+const PIECE_BYTES: u64 = 64 << 10;
+const WORK_MIN: Duration = Duration::from_millis(2);
+/// A piece that took long has waited itself, for a core or for the disk.
+const REST_MAX: Duration = Duration::from_millis(4);
 /// The nice value of the threads that nobody waits for.
 const BACKGROUND_NICE: i32 = 10;
 
-/// How far the merges are behind, and how far they may be.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
-    pub(super) l0_runs: usize,
-    /// See [`has_room`](super::merges::has_room).
-    pub(super) has_room: bool,
+/// The merges that are due.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Debt {
+    /// The size of their inputs.
+    pub bytes: u64,
+    /// The runs that have arrived since their merge became due, in the stack that has the most.
+    pub overdue_runs: usize,
 }
 
-impl Pace {
-    /// Whether all background work must give way to the merge of level 0.
-    pub(super) fn is_crowded(self) -> bool {
-        self.l0_runs >= self.limit(CROWDED_RUNS)
+impl Debt {
+    pub fn is_pressing(self) -> bool {
+        self.overdue_runs >= HURRIED_RUNS
     }
 
-    /// The rest of a merge after a piece that `took` so long.
-    pub(super) fn rest(self, took: Duration) -> Duration {
-        if !self.has_room {
-            return Duration::ZERO;
-        }
-        let spare = CROWDED_RUNS.saturating_sub(self.l0_runs).min(SPARE_RUNS_MAX);
-        (took * spare as u32 / EVEN_RUNS).min(REST_MAX)
+    /// The rest of a merge after it has `worked` so long.
+    fn rest(self, worked: Duration) -> Duration {
+        let spare = HURRIED_RUNS.saturating_sub(self.overdue_runs);
+        worked.min(REST_MAX) * spare as u32 / HURRIED_RUNS as u32
     }
 
-    /// The delay for a write of `bytes`. It grows by the same amount with each run.
-    pub(super) fn write_delay(self, bytes: u64) -> Duration {
-        let from = self.limit(DELAYING_RUNS);
-        let excess = self.l0_runs.saturating_sub(from) as u64;
-        Duration::from_nanos(bytes * DELAY_MAX_NS * excess / (L0_RUNS_MAX - from) as u64)
-    }
-
-    fn limit(self, with_room: usize) -> usize {
-        if self.has_room {
-            with_room
-        } else {
-            RUNS_WITHOUT_ROOM
-        }
+    /// The delay for a write of `bytes`.
+    fn write_delay(self, bytes: u64, memtable_bytes: u64) -> Duration {
+        let excess = self.overdue_runs.saturating_sub(DELAYING_RUNS) as u32;
+        let for_memtable = (DELAY_UNIT * excess.saturating_pow(2)).min(DELAY_MAX);
+        for_memtable.mul_f64(bytes.min(memtable_bytes) as f64 / memtable_bytes.max(1) as f64)
     }
 }
 
-/// Lets every other thread of the member go first. Where all cores are in use, what rewrites tables for half a second
-/// would otherwise take its turn between any two steps of a write. It still gets a tenth of what they get, so that
-/// a thread that waits for the compaction, or for a lock that it holds, does not wait for ever.
+impl Shared {
+    pub(super) fn debt(&self) -> Debt {
+        lock(&self.control).debt
+    }
+
+    /// Tells the applier and the merges how the tables stand after a change.
+    pub(super) fn note_tables(&self, tables: &Tables) {
+        let debt = tiers::debt(tables, self.options.table_bytes(tables.bytes()));
+        self.wake_merges(|control| control.debt = debt);
+    }
+
+    /// Delays the applier after a write of `bytes`, for as long as the merges need that.
+    pub(super) fn throttle(&self, bytes: u64) {
+        let is_free =
+            |control: &Control| control.debt.overdue_runs <= DELAYING_RUNS || control.is_merge_failing;
+        let control = lock(&self.control);
+        if !is_free(&control) {
+            let delay = control.debt.write_delay(bytes, self.options.memtable_bytes);
+            drop(control);
+            self.as_backpressure(|| self.sleep_until(delay, is_free));
+        }
+    }
+
+    /// Counts the time of a wait of the applier.
+    pub(super) fn as_backpressure<T>(&self, wait: impl FnOnce() -> T) -> T {
+        let began = Instant::now();
+        let result = wait();
+        lock(&self.control).backpressure += began.elapsed();
+        result
+    }
+
+    /// Whether background work may be slow, because nothing waits for it.
+    pub(super) fn is_leisurely(&self) -> bool {
+        let control = lock(&self.control);
+        let is_awaited = control.schedule.is_awaited() || control.rewrite_ended < control.rewrite_wanted;
+        !is_awaited && !control.debt.is_pressing() && !self.is_short() && self.goes_on().is_ok()
+    }
+}
+
+/// Takes the rests of one merge or survey.
+pub(super) struct Pacer<'a> {
+    shared: &'a Shared,
+    bytes: u64,
+    rested_at: Instant,
+    /// The read number at that time. It shows whether writes have arrived since.
+    batch: SeqNo,
+}
+
+impl Pacer<'_> {
+    pub fn new(shared: &Shared) -> Pacer<'_> {
+        Pacer {
+            shared,
+            bytes: 0,
+            rested_at: Instant::now(),
+            batch: shared.published.number(),
+        }
+    }
+
+    /// Counts an entry that was read. Fails if the work must be given up.
+    pub fn note(&mut self, entry: &InternalValue) -> Result<(), Fault> {
+        self.bytes += Volume::of(entry).raw_bytes;
+        if self.bytes < PIECE_BYTES {
+            return Ok(());
+        }
+        self.bytes = 0;
+        let worked = self.rested_at.elapsed();
+        if worked >= WORK_MIN {
+            let before = std::mem::replace(&mut self.batch, self.shared.published.number());
+            if before != self.batch && self.shared.is_leisurely() {
+                thread::sleep(self.shared.debt().rest(worked));
+            }
+            self.shared.home.anchor.check()?;
+            self.rested_at = Instant::now();
+        }
+        self.shared.goes_on()
+    }
+}
+
+/// Lets every other thread of the member go first. The calling thread still gets a tenth of what they get.
 pub(super) fn step_back() {
     // Linux counts this for the calling thread alone (setpriority(2), "C library/kernel differences"). Refused, all
     // goes on as it was. Other systems would lower the priority of the whole process.
@@ -79,45 +149,31 @@ pub(super) fn step_back() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lsm::Options;
 
-    const PIECE: Duration = Duration::from_millis(1);
+    const MIB: u64 = 1 << 20;
 
-    fn paces(has_room: bool) -> impl Iterator<Item = Pace> + Clone {
-        (0..=L0_RUNS_MAX).map(move |l0_runs| Pace { l0_runs, has_room })
+    fn debts() -> impl Iterator<Item = Debt> {
+        (0..1000).map(|overdue_runs| Debt {
+            bytes: 0,
+            overdue_runs,
+        })
     }
 
-    fn is_delaying(pace: &Pace) -> bool {
-        !pace.write_delay(1 << 20).is_zero()
-    }
-
-    /// A merge in a large store takes tens of seconds. Writes must go on meanwhile, each delayed by much less than its timeout.
     #[test]
-    fn writes_slow_down_before_level_0_is_full() {
-        let memtable = Options::default().memtable_bytes;
-        for paces in [paces(true), paces(false)] {
-            let until_full: Duration = paces.clone().map(|pace| pace.write_delay(memtable)).sum();
-            assert!(until_full > Duration::from_secs(120));
-            assert!(
-                paces
-                    .clone()
-                    .all(|pace| pace.write_delay(1 << 20) < Duration::from_secs(1))
-            );
-        }
+    fn the_delay_of_writes_grows_in_small_steps_and_never_stops_them() {
+        let delays: Vec<Duration> = debts().map(|debt| debt.write_delay(MIB, 16 * MIB)).collect();
+        let is_smooth =
+            |less: &Duration, more: &Duration| less <= more && *more - *less < Duration::from_millis(20);
+        assert!(delays.is_sorted_by(is_smooth));
+        assert_eq!(delays.last(), Some(&Duration::from_millis(250)));
     }
 
     #[test]
     fn a_merge_runs_at_full_speed_for_a_while_before_writes_are_delayed() {
-        let rests: Vec<Duration> = paces(true).map(|pace| pace.rest(PIECE)).collect();
-        assert!(rests[0] > PIECE && rests.iter().rev().is_sorted());
-        let unhindered = paces(true).filter(|pace| pace.rest(PIECE).is_zero() && !is_delaying(pace));
-        assert!(unhindered.count() >= 16);
-    }
-
-    /// Level 0 is not compressed, and its merge needs its size once more.
-    #[test]
-    fn without_room_no_merge_rests_and_writes_are_delayed_early() {
-        assert!(paces(false).all(|pace| pace.rest(PIECE).is_zero()));
-        assert_eq!(paces(false).find(is_delaying).map(|pace| pace.l0_runs), Some(17));
+        let rests: Vec<Duration> = debts().map(|debt| debt.rest(WORK_MIN)).collect();
+        assert!(rests[0] == WORK_MIN && rests.iter().rev().is_sorted());
+        let is_unhindered =
+            |debt: &Debt| debt.rest(WORK_MIN).is_zero() && debt.write_delay(MIB, MIB).is_zero();
+        assert!(debts().filter(is_unhindered).count() > 4);
     }
 }

@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lsm_tree::{AbstractTree, SeqNo, ValueType};
+use lsm_tree::{SeqNo, ValueType};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::blocks::is_only_checksum_wrong;
-use super::fault::{Fault, caught, guarded, reading};
+use super::fault::{Fault, caught, reading};
+use super::shape::ALL_REVISIONS;
 use super::values::Pointer;
 use super::values::collect::Goal;
 use super::{LsmStore, Shared, lock};
@@ -41,18 +42,13 @@ struct Listed {
     checksum: u128,
     /// `None` for a table.
     value_file: Option<u64>,
-    /// The length of a table, once a manifest has stated it.
-    table_bytes: Option<u64>,
+    bytes: u64,
     _holder: Box<dyn Send>,
 }
 
 impl Listed {
     fn is_whole_table(&self, pace: &mut dyn FnMut(u64)) -> bool {
-        let bytes = self
-            .table_bytes
-            .or_else(|| Some(self.path.metadata().ok()?.len()));
-        self.value_file.is_none()
-            && bytes.is_some_and(|bytes| is_only_checksum_wrong(&self.path, bytes, pace))
+        self.value_file.is_none() && is_only_checksum_wrong(&self.path, self.bytes, pace)
     }
 }
 
@@ -87,7 +83,7 @@ impl Scrub {
         let Some(store) = self.store.upgrade() else {
             return Ok(false);
         };
-        let files = store.files()?;
+        let files = store.files();
         let left = self
             .left
             .get_or_insert_with(|| files.iter().map(|file| file.path.clone()).collect());
@@ -106,7 +102,7 @@ impl Scrub {
         };
         let repaired = match file.value_file {
             Some(id) => caught("replacing a damaged value file", || store.replace_value_file(id)),
-            None if store.files()?.iter().any(|now| now.path == file.path) => Err(fault),
+            None if store.files().iter().any(|now| now.path == file.path) => Err(fault),
             // A merge has replaced the table meanwhile.
             None => Ok(()),
         };
@@ -132,9 +128,10 @@ impl Scrub {
 impl Shared {
     /// Copies the live values of a damaged file into a new one. Fails if one of them is damaged.
     fn replace_value_file(&self, id: u64) -> Result<(), Fault> {
-        // The collection sees only deletions that are in tables.
-        let flushed = self.flush_unless_closed();
-        match flushed.and_then(|()| self.collect(Goal::Replace(id), &mut Duration::default())) {
+        // The collection counts a value as live for as long as a table points to it.
+        let flushed = self.flush_all(&mut lock(&self.writer));
+        let swept = flushed.and_then(|()| self.rewrite_tables());
+        match swept.and_then(|()| self.collect(Goal::Replace(id), &mut Duration::default())) {
             // The next round of the scrub tries again.
             Err(Fault::NoSpace(_)) => self.read_live_values(id),
             result => result.map(drop),
@@ -143,7 +140,7 @@ impl Shared {
 
     fn read_live_values(&self, id: u64) -> Result<(), Fault> {
         let shape = lock(&self.structure).shape();
-        let mut entries = shape.range(Bound::Unbounded, Bound::Unbounded, SeqNo::MAX)?;
+        let mut entries = shape.range(&(Bound::Unbounded, Bound::Unbounded), SeqNo::MAX, &ALL_REVISIONS)?;
         while let Some(entry) = reading("reading the tables", || entries.next().transpose())? {
             if entry.key.value_type == ValueType::Indirection
                 && let Some(pointer) = Pointer::decode(&entry.value)
@@ -155,29 +152,25 @@ impl Shared {
         Ok(())
     }
 
-    fn files(&self) -> Result<Vec<Listed>, Fault> {
-        let mut files: Vec<Listed> = guarded("listing the tables", || {
-            let version = self.tree.current_version();
-            let tables = version.iter_tables().map(|table| Listed {
-                name: format!("table {}", table.id()),
-                path: table.path.to_path_buf(),
-                checksum: table.checksum().into_u128(),
-                value_file: None,
-                table_bytes: lock(&self.manifest).manifest.table_bytes(table.id()),
-                _holder: Box::new(table.clone()),
-            });
-            Ok(tables.collect())
-        })?;
-        let (_, values) = lock(&self.structure).files();
-        files.extend(values.files().map(|file| Listed {
+    fn files(&self) -> Vec<Listed> {
+        let (tables, values) = lock(&self.structure).files();
+        let tables = tables.all().iter().map(|table| Listed {
+            name: format!("table {}", table.file.id()),
+            path: table.file.table.path.to_path_buf(),
+            checksum: table.file.checksum(),
+            value_file: None,
+            bytes: table.file.bytes,
+            _holder: Box::new(table.file.clone()),
+        });
+        let values = values.files().map(|file| Listed {
             name: format!("value file {}", file.listing.id),
             path: file.path.clone(),
             checksum: file.listing.checksum,
             value_file: Some(file.listing.id),
-            table_bytes: None,
+            bytes: file.listing.bytes,
             _holder: Box::new(file.clone()),
-        }));
-        Ok(files)
+        });
+        tables.chain(values).collect()
     }
 }
 

@@ -1,9 +1,20 @@
-//! The space that the store takes, and how it gives space back on a disk that is nearly full.
+//! The space that the store takes and needs, and the space that its merges may use.
 
 use std::fs;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
-use super::{LsmStore, Shared, lock, merges};
+use super::fault::Fault;
+use super::tables::Tables;
+use super::values::Values;
+use super::{LsmStore, Shared, Writer, lock};
+
+/// One step of a merge writes about so many tables at most: 96 MiB.
+const STEP_TABLES: u64 = 24;
+/// A reservation adds this part to the expected size, for the error of that estimate and for the commit: one in so many.
+const MARGIN_PART: u64 = 8;
+/// Space is tight if the store can grow by less than this part of its size.
+const TIGHT_PART: u64 = 4;
 
 /// The bytes of the store's present state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -14,6 +25,76 @@ pub struct Footprint {
     pub files: u64,
     /// In files, and in the memtables that will become files.
     pub total: u64,
+}
+
+/// The state of the store's background work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Upkeep {
+    /// The size of files and memtables, without the garbage.
+    pub bytes_in_use: u64,
+    /// The size of the deleted and compacted data that the store has found, and not yet freed.
+    pub garbage_bytes: u64,
+    /// Whether the store has looked for garbage since the last deletion and compaction.
+    pub knows_all_garbage: bool,
+    /// The last [request for a survey](LsmStore::request_survey) that these figures include.
+    pub surveyed: u64,
+    /// Whether a later request is still open.
+    pub is_survey_requested: bool,
+    /// The size of the tables whose merge is due.
+    pub merge_debt_bytes: u64,
+    /// The number of sorted runs that a read of the newest revision may have to search.
+    pub runs: usize,
+    /// How often a merge has found no space since the store was opened.
+    pub failed_merges: u64,
+    /// How long writes have waited for flushes and merges since then.
+    pub backpressure: Duration,
+}
+
+/// How much work the store spends on freeing space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pressure {
+    None,
+    /// The store is near its quota, or near the end of its disk.
+    Tight,
+    /// Writes are refused until there is more space.
+    Short,
+}
+
+#[derive(Default)]
+pub(super) struct Space {
+    is_tight: AtomicBool,
+    is_short: AtomicBool,
+    reserved_bytes: AtomicU64,
+}
+
+/// Free space that no other merge of this store counts on.
+pub(super) struct Reservation<'a> {
+    space: &'a Space,
+    bytes: u64,
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.space.reserved_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// The bytes of these files that are known to be garbage.
+pub(super) fn garbage_bytes(tables: &Tables, values: &Values) -> u64 {
+    let mut in_tables = 0;
+    let mut in_values = values.bytes();
+    for table in tables.all() {
+        let garbage = table.file.garbage().volume();
+        in_tables += table.file.bytes_of(garbage);
+        let needed = table
+            .file
+            .summary
+            .get()
+            .map(|all| all.volume.value_bytes - garbage.value_bytes);
+        in_values = in_values.saturating_sub(needed.unwrap_or(u64::MAX));
+    }
+    in_tables + in_values
 }
 
 impl LsmStore {
@@ -27,6 +108,33 @@ impl LsmStore {
         }
     }
 
+    /// The figures for quota and metrics. This reads no file.
+    pub fn upkeep(&self) -> Upkeep {
+        let notice = lock(&self.shared.writer).notice;
+        let structure = lock(&self.shared.structure);
+        let shape = structure.shape();
+        let control = lock(&self.shared.control);
+        Upkeep {
+            bytes_in_use: shape.bytes() - structure.garbage_bytes(),
+            garbage_bytes: structure.garbage_bytes(),
+            knows_all_garbage: control.schedule.knows_all(notice),
+            surveyed: control.schedule.surveyed.number,
+            is_survey_requested: control.schedule.is_awaited(),
+            merge_debt_bytes: control.debt.bytes,
+            runs: shape.tables.depth(),
+            failed_merges: control.failed_merges,
+            backpressure: control.backpressure,
+        }
+    }
+
+    /// Has the store look for the garbage of all batches so far, without delay. That is done when [`Upkeep::surveyed`] reaches the result.
+    pub fn request_survey(&self) -> u64 {
+        let mut writer = lock(&self.shared.writer);
+        writer.notice.number += 1;
+        self.shared.await_survey(&mut writer);
+        writer.notice.number
+    }
+
     /// The bytes of all tables and value files on the disk, also of unfinished ones, and of replaced ones that a view still holds.
     pub fn bytes_in_directory(&self) -> u64 {
         let dirs = [self.shared.home.tables(), self.shared.home.values()];
@@ -38,37 +146,97 @@ impl LsmStore {
             .sum()
     }
 
-    /// Tells the store how far it can grow beyond its [`Footprint`]: on its disk, and below its quota. With much room it merges later
-    /// and more gently. With few free bytes it merges in small steps, which writes more.
+    /// Tells the store how far it can grow beyond its [`Footprint`]: on its disk, and below its quota. With little room it tolerates
+    /// less garbage, and so writes more.
     pub fn note_room(&self, free_bytes: u64, bytes_below_quota: u64) {
-        let is_tight = merges::is_tight(free_bytes, self.footprint().tables);
-        let has_room = merges::has_room(free_bytes, bytes_below_quota);
-        self.shared.signals.tight.store(is_tight, Ordering::Relaxed);
-        let had_room = self.shared.signals.roomy.swap(has_room, Ordering::Relaxed);
-        if had_room && !has_room {
-            self.shared.wake_compaction();
+        let is_tight = free_bytes.min(bytes_below_quota) < self.footprint().total / TIGHT_PART;
+        let was_tight = self.shared.space.is_tight.swap(is_tight, Ordering::Relaxed);
+        if is_tight && !was_tight {
+            self.shared.wake_merges(|_| ());
         }
     }
 
     /// While the disk is short of space, the store frees all that is deleted at once, however much it must rewrite for that.
     pub fn set_short_of_space(&self, is_short: bool) {
-        let was_short = self.shared.signals.short.swap(is_short, Ordering::Relaxed);
+        let was_short = self.shared.space.is_short.swap(is_short, Ordering::Relaxed);
         if is_short && !was_short {
-            self.shared.relieve();
+            self.request_survey();
+            self.shared.announce(|control| {
+                control.collect = true;
+                control.turnover.has_deletions = true;
+            });
         }
     }
 
-    /// Begins a flush, unless the workers are busy. Does not wait for it.
+    /// Begins a flush, unless one is under way. Does not wait for it.
     pub fn flush_soon(&self) {
-        let mut writer = lock(&self.shared.writer);
-        if self.shared.is_flush_idle() {
-            self.shared.rotate(&mut writer);
-        }
+        self.shared.rotate_if_idle(&mut lock(&self.shared.writer));
     }
 }
 
 impl Shared {
     pub(super) fn is_short(&self) -> bool {
-        self.signals.short.load(Ordering::Relaxed)
+        self.space.is_short.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn pressure(&self) -> Pressure {
+        if self.is_short() {
+            Pressure::Short
+        } else if self.space.is_tight.load(Ordering::Relaxed) {
+            Pressure::Tight
+        } else {
+            Pressure::None
+        }
+    }
+
+    /// Makes the survey for the applier's last notice urgent.
+    pub(super) fn await_survey(&self, writer: &mut Writer) {
+        self.wake_merges(|control| control.schedule.awaited = writer.notice.number);
+        self.pass_notice(writer);
+    }
+
+    /// Updates [`Upkeep::garbage_bytes`] after entries were marked.
+    pub(super) fn count_garbage(&self) {
+        let mut structure = lock(&self.structure);
+        let (tables, values) = structure.files();
+        structure.set_files(tables, values);
+    }
+
+    /// How much the next step should write at most. It leaves half of the free space to flushes and to the log.
+    pub(super) fn step_bytes(&self) -> u64 {
+        (STEP_TABLES * self.table_bytes()).min(self.free_bytes() / 2)
+    }
+
+    /// Fails unless the disk has room for new files of this size, beside those of other merges.
+    pub(super) fn reserve(&self, bytes: u64) -> Result<Reservation<'_>, Fault> {
+        let bytes = bytes + bytes / MARGIN_PART;
+        let others = self.space.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let reservation = Reservation {
+            space: &self.space,
+            bytes,
+        };
+        match self.free_bytes().saturating_sub(others) {
+            free if free >= bytes => Ok(reservation),
+            free => Err(Fault::NoSpace(format!(
+                "the merge needs {bytes} bytes, and {free} are free"
+            ))),
+        }
+    }
+
+    /// A file system that does not tell its size counts as empty.
+    fn free_bytes(&self) -> u64 {
+        let disk = rustix::fs::statvfs(self.home.path())
+            .ok()
+            .filter(|disk| disk.f_blocks > 0);
+        disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    pub(super) fn note_failed_merge(&self, why: &str, retry_in: Duration) {
+        lock(&self.control).failed_merges += 1;
+        tracing::warn!(
+            error = why,
+            ?retry_in,
+            "cannot merge the store's files: the disk is full; add space"
+        );
     }
 }

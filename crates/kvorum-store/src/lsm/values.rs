@@ -60,6 +60,11 @@ impl Pointer {
         .concat()
     }
 
+    /// What the value takes in its file, with its entry in the index.
+    pub(super) fn bytes_in_file(self) -> u64 {
+        u64::from(self.record_bytes) + file::ENTRY_BYTES as u64
+    }
+
     /// The first bytes of the value of an encoded pointer.
     pub(super) fn head(encoded: Bytes) -> Bytes {
         encoded.slice(HEAD_AT..)

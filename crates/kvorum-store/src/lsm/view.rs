@@ -10,7 +10,7 @@
 //! holder of a superseded state lets go is freed by the [`Graveyard`].
 
 use std::collections::VecDeque;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
@@ -22,11 +22,10 @@ use super::MARK_KEY;
 use super::fault::{Fault, reading};
 use super::graveyard::Graveyard;
 use super::layout::Generation;
-use super::shape::{Entries, Shape};
+use super::shape::{ALL_REVISIONS, Entries, Shape};
 use super::values::Pointer;
 use super::values::ahead::{ReadAhead, Reads};
-use crate::work;
-use crate::{LazyIter, LazyValue, StoreError, StoreItem, StoreIter, View};
+use crate::{LazyIter, LazyValue, StoreError, StoreItem, StoreIter, View, history, work};
 
 /// What all views of one published state share.
 pub(super) struct ViewState {
@@ -236,10 +235,16 @@ impl LsmView {
         Self { state }
     }
 
-    fn open(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> Result<LsmRange, StoreError> {
+    fn open(
+        &self,
+        from: Bound<Bytes>,
+        to: Bound<Bytes>,
+        revisions: RangeInclusive<u64>,
+    ) -> Result<LsmRange, StoreError> {
         let opened = clamp(from, to).map(|(from, to)| {
             let shape = self.state.shape()?;
-            let entries = shape.range(from, to, self.state.number)?;
+            let keys = (from.map(Into::into), to.map(Into::into));
+            let entries = shape.range(&keys, self.state.number, &revisions)?;
             Ok::<_, Fault>((ReadAhead::new(entries), shape))
         });
         Ok(LsmRange {
@@ -277,16 +282,37 @@ impl View for LsmView {
     }
 
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
-        match self.open(from, to) {
+        match self.open(from, to, ALL_REVISIONS) {
             Ok(range) => Box::new(range),
             Err(error) => Box::new(std::iter::once(Err(error))),
         }
     }
 
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
-        match self.open(from, to) {
+        self.versions(from, to, ALL_REVISIONS)
+    }
+
+    fn versions(&self, from: Bound<Bytes>, to: Bound<Bytes>, revisions: RangeInclusive<u64>) -> LazyIter<'_> {
+        match self.open(from, to, revisions) {
             Ok(mut range) => Box::new(std::iter::from_fn(move || range.step(End::Front))),
             Err(error) => Box::new(std::iter::once(Err(error))),
+        }
+    }
+
+    fn first_version(&self, from: Bytes, to: Bytes) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        let at = history::revision_of(&from).expect("the search begins at the key of a version");
+        let keys = (
+            Bound::Included(from.clone().into()),
+            Bound::Excluded(to.clone().into()),
+        );
+        let found = self.state.shape()?.first_version(&keys, self.state.number, at);
+        match found.inspect_err(|fault| self.state.home.note(fault))? {
+            None => Ok(None),
+            Some(entry) if entry.is_tombstone() => {
+                let mut rest = self.open(Bound::Included(from), Bound::Excluded(to), at..=at)?;
+                rest.next().transpose()
+            }
+            Some(entry) => work::step().map(|()| Some((entry.key.user_key.into(), entry.value.into()))),
         }
     }
 

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_testkit::Random;
-use lsm_tree::AbstractTree;
 
 use super::shim::{Note, Shim};
-use crate::lsm::tests::{Model, all, apart, small};
+use crate::history::Horizon;
+use crate::lsm::tests::history::{change, retained, version};
+use crate::lsm::tests::{Model, all, apart, apply, small, try_settle};
 use crate::lsm::values::collect::Goal;
-use crate::lsm::{InstallRecord, Installer, LsmStore, lock};
+use crate::lsm::{HISTORY_EXPIRES, InstallRecord, Installer, LsmStore, lock};
 use crate::{Batch, Store, StoreError};
 
 pub(super) const SNAPSHOT: InstallRecord = InstallRecord { index: 20, term: 2 };
@@ -23,12 +24,12 @@ pub(super) enum Step {
     /// Writes the next batch.
     Write,
     Flush,
-    /// Waits until the compaction has emptied level 0.
+    /// Waits until no merge is due.
     Merge,
     /// Merges all tables, and collects the dead values.
     Rewrite,
-    /// From now on, the store merges in small steps.
-    Tighten,
+    /// Lets the store retire, expire and sweep its history, and waits for that.
+    Expire,
     /// Says that the disk is short of space, and collects the dead values.
     Relieve,
     /// Repeats the scrub until it finds no damage.
@@ -61,24 +62,38 @@ fn batch(mark: u64) -> Batch {
     put("last".into(), 8);
     put(format!("small/{}", mark + 2), 20);
     writes.push((format!("small/{mark}").into(), None));
+    // One name is replaced each time, one is deleted, and one stays.
+    let versions: &[(u64, &[u8])] = match mark {
+        4 => &[(1, &[1; 190]), (2, &[1; 190]), (3, &[1])],
+        5 => &[(1, &[2; 190]), (2, &[0]), (4, &[1; 50])],
+        6 => &[(1, &[3; 190])],
+        _ => &[],
+    };
+    for &(name, value) in versions {
+        writes.push((version(name, mark), Some(value.into())));
+        writes.push((change(mark), Some(Bytes::new())));
+    }
     Batch { writes, mark }
+}
+
+/// The sixth batch compacts.
+fn horizon(mark: u64) -> Horizon {
+    Horizon {
+        compacted: if mark >= 6 { 6 } else { 0 },
+        revision: mark,
+    }
 }
 
 fn content(mark: u64) -> Model {
     let mut model = Model::new();
-    for (key, value) in (1..=mark).flat_map(|mark| batch(mark).writes) {
-        match value {
-            Some(value) => model.insert(key, value),
-            None => model.remove(&key),
-        };
-    }
-    model
+    (1..=mark).for_each(|mark| apply(&mut model, &batch(mark)));
+    retained(model, horizon(mark).compacted)
 }
 
 /// Compares a range and each single key with the batches up to `mark`.
 pub(super) fn check_content(store: &LsmStore, mark: u64) -> Result<(), Trouble> {
     let expected = content(mark);
-    let mut is_right = all(store)? == expected;
+    let mut is_right = retained(all(store)?, horizon(mark).compacted) == expected;
     for (key, value) in expected {
         is_right &= store.get(&key)? == Some(value);
     }
@@ -108,10 +123,6 @@ impl User<'_> {
             written: 0,
             promised: 0,
         }
-    }
-
-    pub(super) fn store(&self) -> &LsmStore {
-        self.store.as_ref().unwrap()
     }
 
     pub(super) fn close(&mut self) {
@@ -183,12 +194,17 @@ impl User<'_> {
                 self.written += 1;
             }
             Step::Flush => store.flush()?,
-            Step::Merge => wait_for_merge(store)?,
+            Step::Merge => try_settle(store)?,
             Step::Rewrite => {
                 store.flush()?;
                 store.rewrite()()?;
             }
-            Step::Tighten => store.note_room(0, u64::MAX),
+            Step::Expire => {
+                store.allow_level(HISTORY_EXPIRES);
+                store.expire(horizon(self.written), false);
+                store.request_survey();
+                try_settle(store)?;
+            }
             Step::Relieve => {
                 store.set_short_of_space(true);
                 // The store's own thread pauses for long after a full disk.
@@ -222,7 +238,7 @@ impl User<'_> {
     /// Each flush of one batch makes at most one value file. Others are from failed attempts, and would keep a full disk full.
     pub(super) fn check_value_files(&self) -> Result<(), Trouble> {
         let store = self.store.as_ref().unwrap();
-        let files = lock(&store.shared.manifest).manifest.values.len();
+        let files = lock(&store.shared.catalog).durable.values.len();
         match files as u64 <= self.written {
             true => Ok(()),
             false => Err(Trouble::Violation(format!(
@@ -252,15 +268,4 @@ fn scrub(store: &LsmStore) -> Result<(), Trouble> {
         }
     }
     Err(Trouble::Violation("the damaged file stays".into()))
-}
-
-fn wait_for_merge(store: &LsmStore) -> Result<(), StoreError> {
-    let deadline = Instant::now() + PATIENCE;
-    while store.shared.tree.l0_run_count() > 0 {
-        assert!(Instant::now() < deadline, "level 0 is not merged");
-        // This reports a failure of the compaction, and ends its pause after a full disk.
-        store.flush()?;
-        std::thread::sleep(Duration::from_millis(2));
-    }
-    Ok(())
 }

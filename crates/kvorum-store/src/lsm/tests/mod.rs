@@ -3,7 +3,10 @@
 
 mod crash;
 mod damage;
+pub(super) mod history;
 mod install;
+mod merges;
+mod released;
 mod space;
 mod values;
 
@@ -14,11 +17,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lsm_tree::AbstractTree;
 use tempfile::TempDir;
 
-use super::fault::Fault;
-use super::{L0_RUNS_MAX, LsmStore, MARK_KEY, Options, SEALED_MAX, lock};
+use super::merge::tiers::FAN_IN;
+use super::{LsmStore, MARK_KEY, Options, lock};
 use crate::contract::{self, Harness};
 use crate::work::walk_at_most;
 use crate::{Batch, Store, StoreError, View};
@@ -60,15 +62,52 @@ pub(super) fn batch(mark: u64) -> Batch {
     Batch { writes, mark }
 }
 
-pub(super) fn replay(model: &mut Model, marks: std::ops::RangeInclusive<u64>) {
-    for mark in marks {
-        for (key, value) in batch(mark).writes {
-            match value {
-                Some(value) => model.insert(key, value),
-                None => model.remove(&key),
-            };
-        }
+/// A value that does not compress.
+fn noise(n: u64, bytes: usize) -> Bytes {
+    let mut random = Random::new(n);
+    (0..bytes.div_ceil(8))
+        .flat_map(|_| random.next().to_le_bytes())
+        .take(bytes)
+        .collect()
+}
+
+fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !holds() {
+        assert!(Instant::now() < deadline, "{what}");
+        std::thread::sleep(Duration::from_millis(10));
     }
+}
+
+/// Flushes, and waits until no merge is due.
+pub(super) fn try_settle(store: &LsmStore) -> Result<(), StoreError> {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    loop {
+        // This also reports a failure of the merges.
+        store.flush()?;
+        if lock(&store.shared.control).is_merge_idle {
+            return Ok(());
+        }
+        assert!(Instant::now() < deadline, "the merges do not end");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+fn settle(store: &LsmStore) {
+    try_settle(store).unwrap();
+}
+
+pub(super) fn apply(model: &mut Model, batch: &Batch) {
+    for (key, value) in &batch.writes {
+        match value {
+            Some(value) => model.insert(key.clone(), value.clone()),
+            None => model.remove(key),
+        };
+    }
+}
+
+pub(super) fn replay(model: &mut Model, marks: std::ops::RangeInclusive<u64>) {
+    marks.for_each(|mark| apply(model, &batch(mark)));
 }
 
 /// Writes the batches of these marks, with maintenance after each.
@@ -145,53 +184,9 @@ fn flushes_and_compactions_change_no_answer() {
             assert_eq!(view.get(&key(n)).unwrap().as_ref(), expected);
         }
     }
-    let version = store.shared.tree.current_version();
-    assert!(
-        version.iter_levels().skip(1).any(|level| level.table_count() > 0),
-        "nothing was compacted"
-    );
+    settle(&store);
+    assert!(store.upkeep().runs < 3 * FAN_IN, "nothing was merged");
     assert!(store.disk_bytes() > 0);
-}
-
-#[test]
-fn tiny_flushes_gather_in_the_stage_and_change_no_answer() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut store = LsmStore::create(dir.path(), small()).unwrap();
-    let (mut model, mut rng) = (Model::new(), Random::new(34));
-    let mut write_many = |store: &LsmStore, model: &mut Model, keys: std::ops::Range<u64>, mark| {
-        let mut value = || Bytes::from_iter((0..200).map(|_| rng.next() as u8));
-        let records: Vec<_> = keys.map(|n| (key(n), value())).collect();
-        model.extend(records.clone());
-        let writes = records
-            .into_iter()
-            .map(|(key, value)| (key, Some(value)))
-            .collect();
-        store.write(Batch { writes, mark }).unwrap();
-        store.flush().unwrap();
-    };
-    let wait_for_stage = |store: &LsmStore, is_used: bool| {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while store.shared.tree.current_version().level(1).unwrap().is_empty() == is_used {
-            assert!(Instant::now() < deadline, "the stage is used: {}", !is_used);
-            std::thread::sleep(Duration::from_millis(5));
-        }
-    };
-    write_many(&store, &mut model, 0..10_000, 0);
-    store.rewrite()().unwrap();
-    for mark in 1..=40 {
-        fill(&store, mark..=mark);
-        store.flush().unwrap();
-    }
-    replay(&mut model, 1..=40);
-    for is_staged in [true, false] {
-        wait_for_stage(&store, is_staged);
-        drop(store);
-        store = LsmStore::open(dir.path(), small()).unwrap();
-        assert_eq!(all(&store).unwrap(), model);
-        assert!((0..3_000).all(|n| store.get(&key(n)).unwrap().as_ref() == model.get(&key(n))));
-        // With that, level 0 is no longer tiny.
-        write_many(&store, &mut model, 2_000..12_000, 40);
-    }
 }
 
 /// Three members apply the same writes. When they sealed at the same size they flushed, all three, in the same moment,
@@ -358,8 +353,6 @@ fn a_long_view_holds_what_it_reads_and_nothing_else() {
     let found: Result<Model, _> = view.range(Bound::Unbounded, Bound::Unbounded).collect();
     assert_eq!(found.unwrap(), model);
     assert!(store.shared.published.superseded() >= 1);
-    // The tree's own list of past states would hold every memtable since; a merge that is just ending has one.
-    assert!(store.shared.tree.version_free_list_len() <= 1);
     assert_eq!(super::lock(&store.shared.structure).sealed_bytes(), 0);
 }
 
@@ -374,68 +367,27 @@ fn the_applier_waits_for_flush_and_compaction() {
     let mut runs = 0;
     for mark in 1..=600 {
         fill(&store, mark..=mark);
-        runs = runs.max(store.shared.tree.l0_run_count());
+        runs = runs.max(store.upkeep().runs);
         let writer = super::lock(&store.shared.writer);
         assert!(store.shared.unflushed_bytes(&writer) <= options.unflushed_bytes_max());
     }
-    // A rotation may be let through while the flushes before it are still on their way to level 0.
-    assert!(runs <= L0_RUNS_MAX + SEALED_MAX, "{runs} runs");
+    assert!(runs <= 8 * FAN_IN, "{runs} runs");
     assert!(runs > 1, "the test never had two runs");
-}
-
-/// The merges are large enough for rests. Room comes and goes while they run.
-#[test]
-fn merges_that_rest_keep_every_write() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = LsmStore::create(dir.path(), small()).unwrap();
-    for (round, room) in (0..).zip([u64::MAX, u64::MAX, 2 << 30, u64::MAX]) {
-        store.note_room(room, room);
-        fill(&store, round * 500 + 1..=round * 500 + 500);
-    }
-    store.flush().unwrap();
-    let mut model = Model::new();
-    replay(&mut model, 1..=2_000);
-    assert_eq!(all(&store).unwrap(), model);
-    drop(store);
-    assert_eq!(all(&LsmStore::open(dir.path(), small()).unwrap()).unwrap(), model);
-}
-
-/// Until then level 0 counts as crowded, and nothing is flushed early. On a full disk of the log, no other flush would come.
-#[test]
-fn a_lazy_merge_begins_when_the_store_loses_its_room() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = LsmStore::create(dir.path(), Options::default()).unwrap();
-    store.note_room(u64::MAX, u64::MAX);
-    let value = |mark: u64| Bytes::from(vec![mark as u8; 9 << 20]);
-    for mark in 1..=18 {
-        let writes = vec![(key(0), Some(value(mark)))];
-        store.write(Batch { writes, mark }).unwrap();
-        store.flush().unwrap();
-    }
-    std::thread::sleep(Duration::from_millis(100));
-    assert!(store.shared.tree.l0_run_count() > 12);
-
-    store.note_room(u64::MAX, 0);
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while store.shared.tree.l0_run_count() > 0 {
-        assert!(Instant::now() < deadline, "level 0 stays");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    assert!(store.view().get(&key(0)).unwrap() == Some(value(18)));
 }
 
 #[test]
 fn a_start_catches_up_with_many_short_lives() {
     let dir = tempfile::tempdir().unwrap();
     drop(LsmStore::create(dir.path(), small()).unwrap());
-    let lives = L0_RUNS_MAX as u64 + 6;
+    let lives = 5 * FAN_IN as u64;
     for mark in 1..=lives {
         let store = LsmStore::open(dir.path(), small()).unwrap();
         fill(&store, mark..=mark);
         store.flush().unwrap();
     }
     let store = LsmStore::open(dir.path(), small()).unwrap();
-    assert!(store.shared.tree.l0_run_count() < L0_RUNS_MAX);
+    settle(&store);
+    assert!(store.upkeep().runs < 2 * FAN_IN);
     let mut model = Model::new();
     replay(&mut model, 1..=lives);
     assert_eq!(all(&store).unwrap(), model);
@@ -457,17 +409,15 @@ fn more_tables_than_descriptors_are_written_and_read() {
     }
     let dir = TempDir::new().unwrap();
     let store = LsmStore::create(dir.path(), small()).unwrap();
-    // Written past the store, whose workers would merge tables of this size.
-    let tables = LIMIT + 20;
-    for n in 0..tables {
-        let number = store.shared.numbers.next();
-        store.shared.tree.insert(key(n), "v", number);
-        store.shared.tree.flush_active_memtable(0).unwrap();
+    // Each value fills a table.
+    let model: Model = (0..LIMIT + 20).map(|n| (key(n), noise(n, 10_000))).collect();
+    for _ in 0..3 {
+        store.ingest(model.clone().into_iter().collect()).unwrap();
     }
-    assert_eq!(store.shared.tree.table_count() as u64, tables);
-    for n in 0..tables {
-        assert!(store.shared.tree.get(key(n), u64::MAX).unwrap().is_some());
-    }
+    store.flush().unwrap();
+    assert!(store.shared.tables().all().len() as u64 > LIMIT && all(&store).unwrap() == model);
+    store.rewrite()().unwrap();
+    assert!(all(&store).unwrap() == model);
 }
 
 #[test]
@@ -578,23 +528,6 @@ fn deletions_are_merged_away_in_the_background() {
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(found().unwrap().into_keys().collect::<Vec<_>>(), [key(6_000)]);
-}
-
-/// Such a merge takes the compaction's thread for long. Where level 0 fills up meanwhile, it is given up: writes would wait.
-#[test]
-fn a_merge_for_the_sake_of_deletions_gives_way() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = LsmStore::create(dir.path(), small()).unwrap();
-    fill(&store, 1..=50);
-    store.flush().unwrap();
-    let before = all(&store).unwrap();
-    // Through the compaction's thread, which has nothing to do afterwards.
-    store.rewrite()().unwrap();
-    let signals = lock(&store.shared.control).signals();
-    signals.l0_runs.store(L0_RUNS_MAX / 2, Ordering::Relaxed);
-    signals.reclaims.store(true, Ordering::Relaxed);
-    assert!(matches!(store.shared.rewrite_step(), Err(Fault::Stopped)));
-    assert_eq!(all(&store).unwrap(), before);
 }
 
 #[test]

@@ -9,13 +9,22 @@ use super::*;
 const DIR: &str = "KVORUM_LSM_TEST_SMALL_DISK";
 const DISK_BYTES: u64 = 2 << 20;
 
-/// Runs [`on_a_small_disk`] with a file system of its own, in a mount namespace that ends with it.
 #[test]
 fn a_full_disk_is_waited_for_and_loses_nothing() {
+    run_on_own_disk("on_a_small_disk", DISK_BYTES);
+}
+
+#[test]
+fn a_full_disk_recovers_without_room_for_a_copy_of_the_live_data() {
+    run_on_own_disk("deleting_half", 8 * DISK_BYTES);
+}
+
+/// Runs a test with a file system of its own, in a mount namespace that ends with it.
+fn run_on_own_disk(test: &str, bytes: u64) {
     let dir = tempfile::tempdir().unwrap();
     let script = format!(
-        "mount -t tmpfs -o size={DISK_BYTES} tmpfs \"${DIR}\" || exit 77
-         exec \"$0\" --exact lsm::tests::space::on_a_small_disk --ignored --nocapture"
+        "mount -t tmpfs -o size={bytes} tmpfs \"${DIR}\" || exit 77
+         exec \"$0\" --exact lsm::tests::space::{test} --ignored --nocapture"
     );
     let output = Command::new("unshare")
         .args(["--user", "--map-root-user", "--mount", "sh", "-c", &script])
@@ -96,7 +105,7 @@ fn on_a_small_disk() {
     replay(&mut model, 1..=mark);
     assert_eq!(all(&store).unwrap(), model, "reads go on");
     let deadline = Instant::now() + Duration::from_secs(20);
-    while fs::read_dir(store.shared.home.tables()).unwrap().count() > 1 + store.shared.tree.table_count() {
+    while fs::read_dir(store.shared.home.tables()).unwrap().count() > 1 + store.shared.tables().all().len() {
         assert!(Instant::now() < deadline, "failed attempts leave files");
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -123,24 +132,42 @@ fn on_a_small_disk() {
     assert_eq!(all(&store).unwrap(), model);
 }
 
-/// One thread meets a full disk while another has changed the tree, and has not stated the change yet.
 #[test]
-fn only_files_outside_the_tree_are_strays() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = LsmStore::create(&dir.path().join("store"), small()).unwrap();
-    fill(&store, 1..=300);
-    store.flush().unwrap();
-    let shared = &store.shared;
-    let stray = shared.home.tables().join("1000000");
-    fs::write(&stray, "an attempt that failed").unwrap();
+#[ignore = "runs only as the child of a test above"]
+fn deleting_half() {
+    let Some(dir) = std::env::var_os(DIR) else {
+        return kvorum_testkit::skip("only its parent starts it");
+    };
+    let dir = Path::new(&dir);
+    let options = Options {
+        memtable_bytes: 256 << 10,
+        ..small()
+    };
+    let mut keys = history::Keyspace::new(LsmStore::create(&dir.join("store"), options).unwrap(), 1);
+    (0..6000).for_each(|n| keys.put(n * 7919 % 6000, 1800));
+    (0..6000).step_by(2).for_each(|name| keys.put(name, 0));
+    keys.survey();
+    let before = keys.store.disk_bytes();
+    wait_until("replaced files are freed", || {
+        keys.store.bytes_in_directory() == before
+    });
+    let ballast = dir.join("ballast");
+    fs::write(&ballast, vec![1; 8 * DISK_BYTES as usize]).unwrap_err();
+    let ballast = fs::File::options().write(true).open(ballast).unwrap();
+    let free = |bytes| {
+        ballast
+            .set_len(ballast.metadata().unwrap().len() - bytes)
+            .unwrap()
+    };
 
-    let merge = || shared.tree.major_compact(1 << 20, shared.published.number());
-    shared.merge("merging", &merge).unwrap();
-    shared.remove_strays();
-
-    assert!(!stray.exists());
-    for table in shared.tree.current_version().iter_tables() {
-        let file = shared.home.tables().join(table.id().to_string());
-        assert!(file.exists(), "{} is missing", file.display());
-    }
+    // A merge that does not fit is refused before it writes.
+    assert!(keys.store.shared.reserve(1).is_err());
+    free(before / 20);
+    keys.store.set_short_of_space(true);
+    keys.compact(keys.horizon.revision);
+    keys.survey();
+    wait_until("half of the space is free", || {
+        keys.store.bytes_in_directory() < before * 55 / 100
+    });
+    keys.check();
 }

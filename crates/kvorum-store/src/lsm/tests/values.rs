@@ -2,18 +2,9 @@
 
 use std::fs;
 
-use super::*;
+use super::{noise as large, *};
 use crate::lsm::VALUES_APART;
 use crate::lsm::values::Pointer;
-
-/// A value that does not compress.
-fn large(n: u64, bytes: usize) -> Bytes {
-    let mut random = Random::new(n);
-    (0..bytes.div_ceil(8))
-        .flat_map(|_| random.next().to_le_bytes())
-        .take(bytes)
-        .collect()
-}
 
 fn write(store: &LsmStore, writes: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
     let (writes, mark) = (writes.into_iter().collect(), mark(store) + 1);
@@ -29,14 +20,6 @@ fn bytes_on_disk(store: &LsmStore) -> u64 {
 
 fn format_of_manifest(store: &LsmStore) -> u8 {
     fs::read(store.shared.home.path().join("MANIFEST")).unwrap()[4]
-}
-
-fn wait_until(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !holds() {
-        assert!(Instant::now() < deadline, "{what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 #[test]

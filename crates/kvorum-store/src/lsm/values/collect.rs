@@ -4,22 +4,24 @@
 //! deletions. Views keep the files of their own moment.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::file::{FILE_BYTES, ValueFile, Writer};
 use super::{Pointer, Values};
+use crate::lsm::commit::Edit;
+use crate::lsm::control::Control;
 use crate::lsm::fault::{Fault, caught};
 use crate::lsm::pace::step_back;
 use crate::lsm::removal::Removal;
-use crate::lsm::shape::Tables;
+use crate::lsm::tables::cursor::Cursor;
+use crate::lsm::tables::{Placed, Stack, Tables, Zone};
 use crate::lsm::{Shared, lock};
 
 /// Files are rewritten while more of their bytes are dead. Under random updates that copies about 0.7 bytes for each new one.
 const DEAD_PERCENT: u64 = 30;
 /// Fewer bytes than this, or than a sixteenth of the tables, are not worth a survey.
-pub(in crate::lsm) const BYTES_MIN: u64 = 4 << 20;
+const BYTES_MIN: u64 = 4 << 20;
 /// Files below this size are merged with their like when there are more than [`SMALL_FILES_MAX`].
 const SMALL_FILE_BYTES: u64 = 1 << 20;
 const SMALL_FILES_MAX: usize = 64;
@@ -29,7 +31,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// A deletion ends the pause once new values amount to one in so many bytes of the store, and to a full file. Busy cores make a
 /// survey slow, and dead values would otherwise pile up just when most are written.
 const GROWTH_PART: u64 = 32;
-/// An attempt on a nearly full disk fills it for a moment, so it is not repeated soon.
+/// The pause after a copy has found no space.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(30);
 /// One round copies at most about this many values. Memory holds their numbers.
 const VALUES_MAX: u64 = 1 << 20;
@@ -111,9 +113,9 @@ fn plan(files: &[Usage], is_thorough: bool) -> Vec<Range<usize>> {
     runs
 }
 
-/// What flushes have written since the last round began.
+/// The values that flushes have written and merges have dropped since the last round began.
 #[derive(Clone, Copy, Default)]
-pub(in crate::lsm) struct Flushed {
+pub(in crate::lsm) struct Turnover {
     pub value_bytes: u64,
     pub has_deletions: bool,
 }
@@ -139,8 +141,8 @@ impl Pause {
         }
     }
 
-    fn is_over(&self, flushed: Flushed, now: Instant) -> bool {
-        now >= self.until || flushed.has_deletions && flushed.value_bytes >= self.value_bytes
+    fn is_over(&self, turnover: Turnover, now: Instant) -> bool {
+        now >= self.until || turnover.has_deletions && turnover.value_bytes >= self.value_bytes
     }
 }
 
@@ -148,31 +150,17 @@ impl Pause {
 pub(in crate::lsm) fn collect_loop(shared: &Shared) {
     step_back();
     let mut pause = Pause::of(Duration::ZERO, Instant::now());
-    loop {
-        let mut control = lock(&shared.control);
-        loop {
+    while shared.sleep_until(Duration::MAX, |control| control.collect) {
+        let is_due = |control: &Control| {
             // Writes wait for this space.
-            let is_urgent = shared.is_short() && control.flushed.has_deletions;
-            if control.ended()
-                || control.collect && (is_urgent || pause.is_over(control.flushed, Instant::now()))
-            {
-                break;
-            }
-            let timeout = if control.collect {
-                pause.until.saturating_duration_since(Instant::now())
-            } else {
-                Duration::MAX
-            };
-            control = shared
-                .work
-                .wait_timeout(control, timeout)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
-        }
-        if control.ended() {
+            let is_urgent = shared.is_short() && control.turnover.has_deletions;
+            is_urgent || pause.is_over(control.turnover, Instant::now())
+        };
+        if !shared.sleep_until(pause.until.saturating_duration_since(Instant::now()), is_due) {
             return;
         }
-        (control.collect, control.flushed) = (false, Flushed::default());
+        let mut control = lock(&shared.control);
+        (control.collect, control.turnover) = (false, Turnover::default());
         drop(control);
         let mut survey_took = Duration::ZERO;
         let goal = if shared.is_short() {
@@ -185,7 +173,8 @@ pub(in crate::lsm) fn collect_loop(shared: &Shared) {
         match result {
             Ok(is_unfinished) => lock(&shared.control).collect |= is_unfinished,
             // Writes need not wait for this. There may be room after the pause.
-            Err(Fault::NoSpace(_)) => {
+            Err(Fault::NoSpace(why)) => {
+                shared.note_failed_merge(&why, NO_SPACE_PAUSE);
                 lock(&shared.control).collect = true;
                 pause = Pause::of(NO_SPACE_PAUSE, Instant::now());
             }
@@ -195,22 +184,51 @@ pub(in crate::lsm) fn collect_loop(shared: &Shared) {
     }
 }
 
-/// The files whose pointers have all reached the tables of one moment.
+/// Visits the pointers that a reader of these tables can reach. One that a segment shares with its copy comes twice.
+fn each_pointer(
+    shared: &Shared,
+    tables: &Tables,
+    mut visit: impl FnMut(Pointer) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    let mut walk = |tables: &[Placed], zone| {
+        if !tables.iter().any(|table| table.file.may_have_pointers()) {
+            return Ok(());
+        }
+        let mut cursor = Cursor::new(tables)?;
+        while let Some(scanned) = cursor.next_newest()? {
+            shared.goes_on()?;
+            if let Some(pointer) = Pointer::decode(&scanned.entry.value)
+                && Zone::of(&scanned.entry.key.user_key) == zone
+            {
+                visit(pointer)?;
+            }
+        }
+        Ok(())
+    };
+    for zone in Zone::ALL {
+        let runs = tables.runs(Stack::Of(zone)).iter();
+        walk(
+            &runs
+                .flat_map(|run| run.tables.iter().cloned())
+                .collect::<Vec<_>>(),
+            zone,
+        )?;
+    }
+    // Nothing hides an entry of a segment, so each is read alone.
+    let mut segments = tables
+        .runs(Stack::Segments)
+        .iter()
+        .flat_map(|run| run.tables.chunks(1));
+    segments.try_for_each(|segment| walk(segment, Zone::Versions))
+}
+
+/// The value files of one moment.
 struct Survey<'a> {
     shared: &'a Shared,
     files: Vec<Arc<ValueFile>>,
-    /// Numbers from here on may belong to a flush that is under way.
-    end: u64,
 }
 
 impl Survey<'_> {
-    fn goes_on(&self) -> Result<(), Fault> {
-        match self.shared.signals.stop.load(Ordering::Relaxed) {
-            true => Err(Fault::Stopped),
-            false => Ok(()),
-        }
-    }
-
     /// For each file its usage, and the pointers to its live values if its position `is_noted`.
     fn walk(
         &self,
@@ -223,20 +241,20 @@ impl Survey<'_> {
         };
         let mut usage: Vec<Usage> = self.files.iter().map(unused).collect();
         let mut pointers = vec![Vec::new(); self.files.len()];
-        tables.each_newest(|value| {
-            if let Some(pointer) = Pointer::decode(value).filter(|pointer| pointer.number < self.end) {
-                let after = self
-                    .files
-                    .partition_point(|file| file.listing.first <= pointer.number);
-                let missing = || Fault::Corrupt(format!("no file has the value {}", pointer.number));
-                let at = after.checked_sub(1).ok_or_else(missing)?;
-                usage[at].live_bytes += u64::from(pointer.record_bytes);
-                usage[at].live_values += 1;
-                if is_noted(at) {
-                    pointers[at].push(pointer);
-                }
+        each_pointer(self.shared, tables, |pointer| {
+            let after = self
+                .files
+                .partition_point(|file| file.listing.first <= pointer.number);
+            let missing = || Fault::Corrupt(format!("no file has the value {}", pointer.number));
+            let at = after.checked_sub(1).ok_or_else(missing)?;
+            // A pointer may come twice, and so hide some dead bytes until its segment expires.
+            usage[at].live_bytes =
+                (usage[at].live_bytes + u64::from(pointer.record_bytes)).min(usage[at].bytes);
+            usage[at].live_values += 1;
+            if is_noted(at) {
+                pointers[at].push(pointer);
             }
-            self.goes_on()
+            Ok(())
         })?;
         Ok((usage, pointers))
     }
@@ -246,29 +264,28 @@ impl Shared {
     /// One round. Returns whether another one may find more to do.
     pub(in crate::lsm) fn collect(&self, goal: Goal, survey_took: &mut Duration) -> Result<bool, Fault> {
         let (_alone, began) = (lock(&self.collecting), Instant::now());
-        // Read first: the tables that follow have all pointers below it.
-        let end = self.settled_values.load(Ordering::Acquire);
+        self.settle()?;
         let (tables, values) = lock(&self.structure).files();
         if values.files().len() == 0 || goal == Goal::Routine && !is_worth_a_survey(&tables, &values) {
             return Ok(false);
         }
-        let files = values
-            .files()
-            .filter(|file| file.listing.first < end)
-            .cloned()
-            .collect();
         let mut survey = Survey {
             shared: self,
-            files,
-            end,
+            files: values.files().cloned().collect(),
         };
         drop(values);
         let notes_all = survey.files.iter().map(|file| file.listing.values).sum::<u64>() <= NOTED_MAX;
         let (mut usage, mut live) = survey.walk(&tables, |_| notes_all)?;
         *survey_took = began.elapsed();
-        let mut removal = Removal::new(|| goal == Goal::Routine && self.signals.is_leisurely());
-        let mut replace = |retired: Vec<Arc<ValueFile>>, added| {
-            self.change_values(retired.clone(), added)?;
+        let mut removal = Removal::new(|| goal == Goal::Routine && self.is_leisurely());
+        let mut replace = |retired: Vec<Arc<ValueFile>>, added_values| {
+            if !retired.is_empty() {
+                self.commit(Edit {
+                    removed_values: retired.clone(),
+                    added_values,
+                    ..Edit::default()
+                })?;
+            }
             for file in retired {
                 removal.remove(&file.path.clone(), file);
             }
@@ -307,6 +324,7 @@ impl Shared {
             let retired: Vec<Arc<ValueFile>> =
                 files[run.clone()].iter_mut().filter_map(Option::take).collect();
             self.home.anchor.check()?;
+            let _reservation = self.reserve(usage[run.clone()].iter().map(|used| used.live_bytes).sum())?;
             let mut writer = Writer::new(self.home.values(), &self.value_file_ids);
             for (file, at) in retired.iter().zip(run.clone()) {
                 let pointers = &mut live[at];
@@ -316,7 +334,8 @@ impl Shared {
                     "all live values are copied"
                 );
                 pointers.sort_unstable_by_key(|pointer| pointer.number);
-                file.copy(pointers, &mut writer, || survey.goes_on())?;
+                pointers.dedup_by_key(|pointer| pointer.number);
+                file.copy(pointers, &mut writer, || self.goes_on())?;
             }
             replace(retired, writer.finish()?)?;
         }
@@ -364,16 +383,16 @@ mod tests {
     #[test]
     fn a_deletion_and_many_new_values_end_the_pause_after_a_slow_survey() {
         let (now, second) = (Instant::now(), Duration::from_secs(1));
-        let flushed = |mib: u64, has_deletions| Flushed {
+        let turnover = |mib: u64, has_deletions| Turnover {
             value_bytes: mib << 20,
             has_deletions,
         };
         let pause = Pause::after(3 * second, 3200 << 20, now);
-        assert!(pause.is_over(flushed(100, true), now));
-        assert!(pause.is_over(flushed(0, false), now + 60 * second));
-        assert!(!pause.is_over(flushed(99, true), now + 59 * second));
-        assert!(!pause.is_over(flushed(100, false), now));
-        assert!(!Pause::of(NO_SPACE_PAUSE, now).is_over(flushed(1 << 20, true), now));
+        assert!(pause.is_over(turnover(100, true), now));
+        assert!(pause.is_over(turnover(0, false), now + 60 * second));
+        assert!(!pause.is_over(turnover(99, true), now + 59 * second));
+        assert!(!pause.is_over(turnover(100, false), now));
+        assert!(!Pause::of(NO_SPACE_PAUSE, now).is_over(turnover(1 << 20, true), now));
     }
 
     #[test]

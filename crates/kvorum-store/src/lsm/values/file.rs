@@ -22,12 +22,13 @@ use super::Pointer;
 use super::ahead::Reads;
 use crate::lsm::fault::Fault;
 use crate::lsm::layout::{sync_dir, u64_at};
-use crate::lsm::write_behind::PIECE_BYTES;
-use crate::lsm::{lock, open_tables_max};
+use crate::lsm::lock;
+use crate::lsm::table::open_tables_max;
+use crate::lsm::table::writer::PIECE_BYTES;
 
 /// A writer begins another file at this size.
 pub(super) const FILE_BYTES: u64 = 64 << 20;
-const ENTRY_BYTES: usize = 16;
+pub(super) const ENTRY_BYTES: usize = 16;
 /// Memory holds the first number of so many entries of the index; they are read together.
 const PAGE_ENTRIES: usize = 64;
 const PLAIN: u8 = 0;

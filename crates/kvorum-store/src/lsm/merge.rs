@@ -1,0 +1,215 @@
+//! The thread that keeps the tables few and free of garbage.
+//!
+//! It works in *steps*. Each step is small, reserves its space first, and ends with a commit ([`job`]). [`plan`] chooses its tables:
+//!
+//! - **Expiry** deletes the segments and the tables of changes that a compaction has passed. It reads nothing.
+//! - **A sweep** copies a table without the entries that a [`survey`] has found dead. [`schedule`] says when to survey.
+//! - **A retirement** turns a table of replaced versions into a segment, so that history is written only once.
+//! - **A merge** moves a full tier of runs ([`tiers`]) into one run, a narrow range of keys at a time.
+//!
+//! Long work never holds up the newest runs: their merges run between its pieces.
+
+mod job;
+mod plan;
+mod reclaim;
+mod runs;
+pub(super) mod schedule;
+mod survey;
+pub(super) mod tiers;
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use self::job::Job;
+pub(super) use self::plan::is_minor_compaction;
+use self::runs::Merge;
+use super::control::{Control, retry_after};
+use super::fault::{Fault, caught};
+use super::space::Pressure;
+use super::{Shared, lock};
+
+/// The pause after a full disk doubles up to this.
+const BACKOFF_MAX: Duration = Duration::from_secs(32);
+/// While the debt is pressing, merges get so many steps for each step against garbage.
+const PRESSING_STEPS: usize = 8;
+
+pub(super) fn merge_loop(shared: &Shared) {
+    let mut merger = Merger::new(shared);
+    let mut backoff = retry_after();
+    let mut is_running = true;
+    while is_running {
+        let notices = |control: &Control| (control.schedule.durable.number, control.schedule.awaited);
+        let known = {
+            let mut control = lock(&shared.control);
+            (control.merge, control.is_merge_idle) = (false, false);
+            notices(&control)
+        };
+        is_running = match caught("merging tables", || merger.round()) {
+            Ok(has_worked) => {
+                backoff = retry_after();
+                let pause = if has_worked {
+                    Duration::ZERO
+                } else {
+                    merger.time_to_survey()
+                };
+                shared.announce(|control| {
+                    control.is_merge_failing = false;
+                    control.is_merge_idle = !pause.is_zero() && !control.merge;
+                });
+                shared.sleep_until(pause, |control| control.merge)
+            }
+            Err(Fault::NoSpace(why)) => {
+                shared.note_failed_merge(&why, backoff);
+                shared.announce(|control| control.is_merge_failing = true);
+                // A compaction may free space, so it ends the pause.
+                let has_news = |control: &Control| {
+                    notices(control) != known || control.rewrite_ended < control.rewrite_wanted
+                };
+                let pause = backoff;
+                backoff = (2 * backoff).min(BACKOFF_MAX);
+                shared.sleep_until(pause, has_news)
+            }
+            Err(Fault::Stopped) => false,
+            Err(fault) => {
+                shared.latch(&fault);
+                false
+            }
+        };
+    }
+}
+
+struct Merger<'a> {
+    shared: &'a Shared,
+    merges: Vec<Merge>,
+    /// The compaction up to which changes were counted as suspects.
+    counted: u64,
+    surveyed_at: Instant,
+    /// The entries that the last survey kept only because they hide dead ones.
+    hiding_entries: u64,
+}
+
+impl Merger<'_> {
+    fn new(shared: &Shared) -> Merger<'_> {
+        Merger {
+            shared,
+            merges: Vec::new(),
+            counted: 0,
+            surveyed_at: Instant::now(),
+            hiding_entries: 0,
+        }
+    }
+
+    /// Gives each kind of work one turn. Returns whether there was any.
+    fn round(&mut self) -> Result<bool, Fault> {
+        self.rewrite_if_wanted()?;
+        self.shared.settle()?;
+        let mut has_worked = false;
+        let mut failure = None;
+        // One kind of work may free the space that another one lacks.
+        for work in [
+            Self::sweep_if_due,
+            Self::survey_if_due,
+            Self::merge_if_due,
+            Self::join_if_due,
+        ] {
+            match work(self) {
+                Ok(was_due) => has_worked |= was_due,
+                Err(fault @ Fault::NoSpace(_)) => failure = Some(fault),
+                Err(fault) => return Err(fault),
+            }
+        }
+        failure.filter(|_| !has_worked).map_or(Ok(has_worked), Err)
+    }
+
+    fn sweep_if_due(&mut self) -> Result<bool, Fault> {
+        let compacted = lock(&self.shared.control).schedule.durable.compacted();
+        self.expire(compacted)?;
+        self.sweep(self.shared.pressure())
+    }
+
+    fn survey_if_due(&mut self) -> Result<bool, Fault> {
+        if !self.time_to_survey().is_zero() {
+            return Ok(false);
+        }
+        // The garbage that is known goes first, unless there is no space for that.
+        let is_awaited = lock(&self.shared.control).schedule.is_awaited();
+        if !is_awaited && unless_full(self.sweep(self.shared.pressure()))? {
+            return Ok(true);
+        }
+        self.find_garbage(is_awaited || self.shared.is_short())?;
+        Ok(true)
+    }
+
+    fn merge_if_due(&mut self) -> Result<bool, Fault> {
+        let has_merged = self.merge_from(0)?;
+        for _ in 1..PRESSING_STEPS {
+            if self.shared.debt().is_pressing() {
+                self.merge_from(0)?;
+            }
+        }
+        Ok(has_merged)
+    }
+
+    fn join_if_due(&mut self) -> Result<bool, Fault> {
+        let job = plan::join(&self.shared.tables(), self.shared.table_bytes());
+        self.step(&mut job.into_iter().collect())
+    }
+
+    fn rewrite_if_wanted(&mut self) -> Result<(), Fault> {
+        let control = lock(&self.shared.control);
+        let wanted = control.rewrite_wanted;
+        if control.rewrite_ended == wanted {
+            return Ok(());
+        }
+        drop(control);
+        let is_done = unless_full(self.rewrite().map(|()| true))?;
+        self.shared.announce(|control| {
+            control.rewrite_ended = wanted;
+            if is_done {
+                control.rewrite_done = wanted;
+            }
+        });
+        Ok(())
+    }
+
+    /// Removes all garbage, and merges the present runs of each zone into one.
+    fn rewrite(&mut self) -> Result<(), Fault> {
+        self.shared.settle()?;
+        let newest = self.shared.new_rank();
+        // The second pass removes the entries that hid the garbage of the first.
+        for _ in 0..2 {
+            self.find_garbage(true)?;
+            let is_last = self.hiding_entries == 0;
+            while self.sweep(Pressure::Short)? {
+                self.serve_newer_runs(newest)?;
+            }
+            if is_last {
+                break;
+            }
+        }
+        self.merge_all(newest)
+    }
+
+    /// Runs as many of the first jobs as fit into one step. Returns false if there are none.
+    fn step(&self, jobs: &mut VecDeque<Job>) -> Result<bool, Fault> {
+        if jobs.is_empty() {
+            return Ok(false);
+        }
+        let mut left = Some(self.shared.step_bytes());
+        let fitting = jobs.iter().take_while(|job| {
+            left = left.and_then(|left| left.checked_sub(job.bytes()));
+            left.is_some()
+        });
+        let count = fitting.count().max(1);
+        self.shared.run_step(jobs.drain(..count).collect())?;
+        Ok(true)
+    }
+}
+
+/// For work that can wait: a full disk counts as nothing done.
+fn unless_full(result: Result<bool, Fault>) -> Result<bool, Fault> {
+    match result {
+        Err(Fault::NoSpace(_)) => Ok(false),
+        result => result,
+    }
+}

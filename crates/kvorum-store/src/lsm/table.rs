@@ -1,0 +1,211 @@
+//! One table file: sorted entries that never change. The crate `lsm-tree` encodes and reads its blocks.
+
+pub(super) mod garbage;
+pub(super) mod writer;
+
+use std::ops::{AddAssign, RangeInclusive};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use lsm_tree::{Cache, Checksum, DescriptorTable, InternalValue, Table};
+
+use self::garbage::Garbage;
+use super::fault::{Fault, guarded};
+use super::lock;
+use super::values::Pointer;
+use crate::history::revision_of;
+
+/// What an entry takes in a block beside its key and value, roughly.
+const ENTRY_OVERHEAD_BYTES: u64 = 8;
+
+/// The size of some entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Volume {
+    pub entries: u64,
+    /// The bytes of keys and stored values, before compression.
+    pub raw_bytes: u64,
+    /// The bytes in value files that the entries point to.
+    pub value_bytes: u64,
+}
+
+impl Volume {
+    pub fn of(entry: &InternalValue) -> Volume {
+        Volume {
+            entries: 1,
+            raw_bytes: (entry.key.user_key.len() + entry.value.len()) as u64 + ENTRY_OVERHEAD_BYTES,
+            value_bytes: Pointer::decode(&entry.value).map_or(0, Pointer::bytes_in_file),
+        }
+    }
+}
+
+impl AddAssign for Volume {
+    fn add_assign(&mut self, other: Volume) {
+        self.entries += other.entries;
+        self.raw_bytes += other.raw_bytes;
+        self.value_bytes += other.value_bytes;
+    }
+}
+
+/// What the store knows about a table's entries without reading them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Summary {
+    /// The revisions of its versions and changes. If it has none, the first is above the last.
+    pub first_revision: u64,
+    pub last_revision: u64,
+    pub volume: Volume,
+}
+
+impl Default for Summary {
+    fn default() -> Summary {
+        Summary {
+            first_revision: u64::MAX,
+            last_revision: 0,
+            volume: Volume::default(),
+        }
+    }
+}
+
+impl Summary {
+    pub fn add(&mut self, entry: &InternalValue) {
+        self.volume += Volume::of(entry);
+        if let Some(revision) = revision_of(&entry.key.user_key) {
+            self.first_revision = self.first_revision.min(revision);
+            self.last_revision = self.last_revision.max(revision);
+        }
+    }
+}
+
+pub(super) struct TableFile {
+    pub table: Table,
+    /// The length of the file.
+    pub bytes: u64,
+    /// A table of a release before 0.5.0 gets its summary from its first survey.
+    pub summary: OnceLock<Summary>,
+    garbage: Mutex<Arc<Garbage>>,
+}
+
+impl TableFile {
+    pub fn id(&self) -> u64 {
+        self.table.id()
+    }
+
+    pub fn checksum(&self) -> u128 {
+        self.table.checksum().into_u128()
+    }
+
+    pub fn first_key(&self) -> &[u8] {
+        self.table.metadata.key_range.min()
+    }
+
+    pub fn last_key(&self) -> &[u8] {
+        self.table.metadata.key_range.max()
+    }
+
+    pub fn entries(&self) -> u64 {
+        self.table.metadata.item_count
+    }
+
+    /// The revisions that its versions and changes may have.
+    pub fn revisions(&self) -> RangeInclusive<u64> {
+        let known = |summary: &Summary| summary.first_revision..=summary.last_revision;
+        self.summary.get().map_or(0..=u64::MAX, known)
+    }
+
+    /// The bytes in value files that it is known to point to.
+    pub fn value_bytes(&self) -> u64 {
+        self.summary.get().map_or(0, |summary| summary.volume.value_bytes)
+    }
+
+    pub fn may_have_pointers(&self) -> bool {
+        self.summary
+            .get()
+            .is_none_or(|summary| summary.volume.value_bytes > 0)
+    }
+
+    pub fn garbage(&self) -> Arc<Garbage> {
+        lock(&self.garbage).clone()
+    }
+
+    pub fn set_garbage(&self, garbage: Garbage) {
+        *lock(&self.garbage) = Arc::new(garbage);
+    }
+
+    /// The bytes of the file that a part of its entries takes, if all compress equally well.
+    pub fn bytes_of(&self, part: Volume) -> u64 {
+        let all = self.summary.get().map_or(0, |summary| summary.volume.raw_bytes);
+        let share = u128::from(self.bytes) * u128::from(part.raw_bytes.min(all));
+        (share / u128::from(all.max(1))) as u64
+    }
+
+    /// The expected length of a copy without the dead entries.
+    pub fn live_bytes(&self) -> u64 {
+        self.bytes - self.bytes_of(self.garbage().dead.volume)
+    }
+
+    /// Unless the file is kept, its last holder removes it.
+    pub fn keep(&self, is_kept: bool) {
+        self.table.is_deleted.store(!is_kept, Ordering::Release);
+    }
+}
+
+/// The directory of a generation's tables, and what they share.
+pub(super) struct TableDir {
+    dir: PathBuf,
+    pub cache: Arc<Cache>,
+    descriptors: Arc<DescriptorTable>,
+    next_id: AtomicU64,
+}
+
+impl TableDir {
+    pub fn new(dir: PathBuf, cache_bytes: u64, next_id: u64) -> TableDir {
+        TableDir {
+            dir,
+            cache: Arc::new(Cache::with_capacity_bytes(cache_bytes)),
+            descriptors: Arc::new(DescriptorTable::new(open_tables_max())),
+            next_id: next_id.into(),
+        }
+    }
+
+    fn path(&self, id: u64) -> PathBuf {
+        self.dir.join(id.to_string())
+    }
+
+    pub fn open(&self, id: u64, checksum: u128, summary: Option<Summary>) -> Result<Arc<TableFile>, Fault> {
+        // Only small tables of earlier releases have an index and a filter in one piece. Those stay in memory.
+        const IS_PINNED: bool = true;
+        const SEQUENCE_OFFSET: u64 = 0;
+        const TREE_ID: u64 = 0;
+        let file = guarded(&format!("opening table {id}"), || {
+            Ok(TableFile {
+                bytes: self.path(id).metadata()?.len(),
+                table: Table::recover(
+                    self.path(id),
+                    Checksum::from_raw(checksum),
+                    SEQUENCE_OFFSET,
+                    TREE_ID,
+                    self.cache.clone(),
+                    Some(self.descriptors.clone()),
+                    IS_PINNED,
+                    IS_PINNED,
+                )?,
+                summary: summary.map_or_else(OnceLock::new, OnceLock::from),
+                garbage: Mutex::default(),
+            })
+        })?;
+        match file.id() {
+            found if found == id => Ok(Arc::new(file)),
+            found => Err(Fault::Corrupt(format!(
+                "the file of table {id} holds table {found}"
+            ))),
+        }
+    }
+}
+
+/// How many table files a store keeps open; it opens the others when it reads them. A member reserves a quarter of its
+/// descriptors for files, at most 1024. They must suffice for two stores while a snapshot is installed, half as many value
+/// files, the log, and the inputs of a merge.
+pub(super) fn open_tables_max() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    (limit.unwrap_or(u64::MAX) / 24).clamp(1, 256) as usize
+}

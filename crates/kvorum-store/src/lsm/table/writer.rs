@@ -1,0 +1,158 @@
+//! Writes sorted entries into as many tables as they need. No table is large, and none crosses the border of a [`Zone`].
+
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use lsm_tree::table::Writer;
+use lsm_tree::table::filter::BloomConstructionPolicy;
+use lsm_tree::{CompressionType, InternalValue};
+
+use super::{Summary, TableDir, TableFile};
+use crate::lsm::fault::{Fault, guarded};
+use crate::lsm::tables::Zone;
+
+/// A growing file is synced after so many bytes. The log shares the disk, and its syncs would wait behind a whole file.
+pub(in crate::lsm) const PIECE_BYTES: usize = 1 << 20;
+/// A table holds at most this many times its size in uncompressed entries.
+const COMPRESSION_MAX: u64 = 8;
+/// The length of the file is read about so many times while a table of incompressible entries fills.
+const MEASUREMENTS: u64 = 8;
+const WRITING: &str = "writing a table";
+
+/// How new tables are written.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::lsm) struct TableFormat {
+    /// The size at which the next table begins.
+    pub table_bytes: u64,
+    pub is_compressed: bool,
+    /// Whether versions and changes get Bloom filters. Releases before 0.5.0 need them; this one chooses tables by revision.
+    pub filters_history: bool,
+}
+
+/// Dropping the writer, or its result, removes the files.
+pub(in crate::lsm) struct TableWriter<'a> {
+    dir: &'a TableDir,
+    format: TableFormat,
+    growing: Option<Growing>,
+    done: Vec<Arc<TableFile>>,
+}
+
+struct Growing {
+    writer: Writer,
+    file: Unfinished,
+    zone: Zone,
+    summary: Summary,
+    /// The uncompressed bytes at which the length of the file was last read.
+    measured_at: u64,
+}
+
+/// A file that is removed unless it becomes a table.
+struct Unfinished {
+    path: PathBuf,
+    bytes: u64,
+    synced_bytes: u64,
+    is_table: bool,
+}
+
+impl TableWriter<'_> {
+    pub fn new(dir: &TableDir, format: TableFormat) -> TableWriter<'_> {
+        TableWriter {
+            dir,
+            format,
+            growing: None,
+            done: Vec::new(),
+        }
+    }
+
+    /// Adds an entry whose key is above all earlier ones.
+    pub fn write(&mut self, entry: InternalValue) -> Result<(), Fault> {
+        let zone = Zone::of(&entry.key.user_key);
+        let table_bytes = self.format.table_bytes;
+        let is_complete = |table: &Growing| {
+            table.zone != zone
+                || table.file.bytes + entry.value.len() as u64 >= table_bytes
+                || table.summary.volume.raw_bytes >= COMPRESSION_MAX * table_bytes
+        };
+        if self.growing.as_ref().is_none_or(is_complete) {
+            self.end_table()?;
+            self.growing = Some(self.begin_table(zone)?);
+        }
+        let table = self.growing.as_mut().expect("a table has begun");
+        table.summary.add(&entry);
+        guarded(WRITING, || table.writer.write(entry))?;
+        if table.summary.volume.raw_bytes >= table.measured_at + table_bytes / MEASUREMENTS {
+            table.measured_at = table.summary.volume.raw_bytes;
+            table.file.measure().map_err(|error| Fault::io(WRITING, &error))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the tables in key order. They and their names are durable.
+    pub fn finish(mut self) -> Result<Vec<Arc<TableFile>>, Fault> {
+        self.end_table()?;
+        Ok(self.done)
+    }
+
+    fn begin_table(&self, zone: Zone) -> Result<Growing, Fault> {
+        let id = self.dir.next_id.fetch_add(1, Ordering::Relaxed);
+        let mut writer = guarded(WRITING, || Writer::new(self.dir.path(id), id, 0))?;
+        // With partitions, a cache miss reads one page of the index or filter instead of all of it.
+        writer = writer.use_partitioned_index().use_partitioned_filter();
+        if self.format.is_compressed {
+            writer = writer.use_data_block_compression(CompressionType::Lz4);
+        }
+        if matches!(zone, Zone::Versions | Zone::Changes) && !self.format.filters_history {
+            writer = writer.use_bloom_policy(BloomConstructionPolicy::BitsPerKey(0.0));
+        }
+        Ok(Growing {
+            writer,
+            file: Unfinished {
+                path: self.dir.path(id),
+                bytes: 0,
+                synced_bytes: 0,
+                is_table: false,
+            },
+            zone,
+            summary: Summary::default(),
+            measured_at: 0,
+        })
+    }
+
+    fn end_table(&mut self) -> Result<(), Fault> {
+        let Some(mut table) = self.growing.take() else {
+            return Ok(());
+        };
+        let finished = guarded(WRITING, || table.writer.finish())?;
+        let (id, checksum) = finished.expect("a table begins with its first entry");
+        let file = self.dir.open(id, checksum.into_u128(), Some(table.summary))?;
+        table.file.is_table = true;
+        file.keep(false);
+        self.done.push(file);
+        Ok(())
+    }
+}
+
+impl Unfinished {
+    /// Reads the length, and syncs the file if it has grown by a piece. The kernel reports a failed write to this descriptor and to
+    /// the writer's own, so neither hides it from the other.
+    fn measure(&mut self) -> io::Result<()> {
+        self.bytes = self.path.metadata()?.len();
+        if self.bytes >= self.synced_bytes + PIECE_BYTES as u64 {
+            self.synced_bytes = self.bytes;
+            File::open(&self.path)?.sync_data()?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if !self.is_table {
+            // A file that stays is removed at the next start.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}

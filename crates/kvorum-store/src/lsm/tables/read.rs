@@ -1,0 +1,127 @@
+//! Finds the tables that a read needs. A run or table is skipped if its keys or its revisions cannot matter.
+
+use std::ops::{Bound, Range, RangeInclusive};
+
+use lsm_tree::merge::BoxedIterator;
+use lsm_tree::table::filter::standard_bloom::Builder;
+use lsm_tree::{InternalValue, SeqNo, UserKey, ValueType};
+
+use super::{Run, Stack, Tables, Zone};
+use crate::history::revision_of;
+use crate::lsm::values::Pointer;
+
+pub(in crate::lsm) type Interval = (Bound<UserKey>, Bound<UserKey>);
+
+impl Tables {
+    /// The runs that may have keys of a zone, newest first.
+    fn runs_with_segments(&self, zone: Zone) -> impl Iterator<Item = &Run> {
+        let segments = (zone == Zone::Versions).then_some(&self.segments);
+        self.runs(Stack::Of(zone))
+            .iter()
+            .chain(segments.into_iter().flatten())
+    }
+
+    /// The newest entry of a key.
+    pub fn get(&self, key: &[u8]) -> lsm_tree::Result<Option<InternalValue>> {
+        let hash = Builder::get_hash(key);
+        let revision = revision_of(key);
+        let may_have = |own: &RangeInclusive<u64>| revision.is_none_or(|revision| own.contains(&revision));
+        for run in self.runs_with_segments(Zone::of(key)) {
+            if may_have(&run.revisions)
+                && let Some(table) = run.starting_at(key).first()
+                && table.file.first_key() <= key
+                && may_have(&table.file.revisions())
+                && let Some(entry) = table.file.table.get(key, SeqNo::MAX, hash)?
+            {
+                return Ok(Some(entry));
+            }
+        }
+        Ok(None)
+    }
+
+    /// One source for each run that reaches into an interval. They may lack the versions that no read at one of `revisions` sees.
+    pub fn sources(&self, keys: &Interval, revisions: &RangeInclusive<u64>) -> Vec<BoxedIterator<'static>> {
+        let runs = zones_of(keys).flat_map(|zone| self.runs_with_segments(zone));
+        runs.filter(|run| run.matters_at(revisions))
+            .filter_map(|run| run.source(keys))
+            .collect()
+    }
+
+    /// The first entry among the versions of one name up to revision `at`. `found` is the first one in the memtables.
+    ///
+    /// Newer runs have newer revisions, so the first hit usually rules out all other runs.
+    pub fn first_version(
+        &self,
+        keys: &Interval,
+        at: u64,
+        mut found: Option<InternalValue>,
+    ) -> lsm_tree::Result<Option<InternalValue>> {
+        let revision = |entry: &InternalValue| revision_of(&entry.key.user_key);
+        for run in self.runs_with_segments(Zone::Versions) {
+            let best = found.as_ref().and_then(revision);
+            if Some(*run.revisions.end()) > best
+                && run.matters_at(&(at..=at))
+                && let Some(entry) = run
+                    .source(keys)
+                    .and_then(|mut entries| entries.next())
+                    .transpose()?
+                && revision(&entry) > best
+            {
+                found = Some(entry);
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl Run {
+    fn matters_at(&self, revisions: &RangeInclusive<u64>) -> bool {
+        let has_expired = self.expires_at != u64::MAX && self.expires_at <= *revisions.start();
+        self.revisions.start() <= revisions.end() && !has_expired
+    }
+
+    /// The entries in an interval. The tables are opened one after the other. A [`Pointer`] gets the type `Indirection`.
+    fn source(&self, keys: &Interval) -> Option<BoxedIterator<'static>> {
+        let positions = self.positions(keys);
+        if positions.is_empty() {
+            return None;
+        }
+        let (tables, keys) = (self.tables.clone(), keys.clone());
+        let entries = positions.flat_map(move |at| tables[at].file.table.range(keys.clone()));
+        Some(Box::new(entries.map(|mut entry| {
+            if let Ok(entry) = &mut entry
+                && Pointer::decode(&entry.value).is_some()
+            {
+                entry.key.value_type = ValueType::Indirection;
+            }
+            entry
+        })))
+    }
+
+    fn positions(&self, (from, to): &Interval) -> Range<usize> {
+        let start = self.tables.partition_point(|table| match from {
+            Bound::Included(key) => table.file.last_key() < &key[..],
+            Bound::Excluded(key) => table.file.last_key() <= &key[..],
+            Bound::Unbounded => false,
+        });
+        let end = self.tables.partition_point(|table| match to {
+            Bound::Included(key) => table.file.first_key() <= &key[..],
+            Bound::Excluded(key) => table.file.first_key() < &key[..],
+            Bound::Unbounded => true,
+        });
+        start..end
+    }
+}
+
+fn zones_of((from, to): &Interval) -> impl Iterator<Item = Zone> {
+    let first = match from {
+        Bound::Included(key) | Bound::Excluded(key) => Zone::of(key),
+        Bound::Unbounded => Zone::Low,
+    };
+    let last = match to {
+        Bound::Excluded(key) if key.len() == 1 => Zone::of(&[key[0].saturating_sub(1)]),
+        Bound::Included(key) | Bound::Excluded(key) => Zone::of(key),
+        Bound::Unbounded => Zone::High,
+    };
+    Zone::between(first, last)
+}
