@@ -72,6 +72,10 @@ pub(crate) const KEY_LIMIT_ONLY_RISES: u32 = 7;
 /// From this level on, a cluster can be a [site](crate::site). Earlier versions ignore its orders.
 pub const SITES: u32 = 7;
 
+/// From this level on, the store drops compacted history by itself, and snapshots leave it out. Earlier versions find that history
+/// only through its change records, which the store may drop first.
+pub(crate) const HISTORY_EXPIRES: u32 = kvorum_store::lsm::HISTORY_EXPIRES;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

@@ -12,13 +12,15 @@
 //! big-endian (`!main`: all bits flipped); in records, little-endian. `prev` is the revision of the key's change
 //! before, 0 if that is compacted or there was none: with it, removal after a compaction needs no search.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use kvorum_model::{EventKind, KeyRange, KeyValue, Revision};
-use kvorum_store::StoreError;
+use kvorum_store::{StoreError, history};
 
 pub(crate) const AUTH: u8 = b'a';
-pub(crate) const DATA: u8 = b'd';
-pub(crate) const HISTORY: u8 = b'r';
+pub(crate) const DATA: u8 = history::VERSION;
+pub(crate) const HISTORY: u8 = history::CHANGE;
 pub(crate) const SESSION: u8 = b's';
 pub(crate) const LEASE: u8 = b'l';
 pub(crate) const META: u8 = b'm';
@@ -74,6 +76,11 @@ pub(crate) fn data_key(key: &[u8], main: Revision) -> Bytes {
     let mut out = data_prefix(key);
     out.extend_from_slice(&(!(main as u64)).to_be_bytes());
     out.into()
+}
+
+/// What a reader of one revision passes to `View::versions`.
+pub(crate) fn only(revision: Revision) -> RangeInclusive<u64> {
+    revision as u64..=revision as u64
 }
 
 /// Where all versions of the keys in a range begin, and the place after them; `None` if the range is empty.

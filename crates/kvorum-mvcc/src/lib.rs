@@ -32,6 +32,7 @@ mod outcome;
 mod read;
 mod records;
 mod released;
+mod retention;
 mod samples;
 mod sessions;
 pub mod site;

@@ -229,6 +229,7 @@ impl EtcdKv {
         }
         let mut poll = tokio::time::interval(REMOVAL_POLL);
         while physical && self.0.handle.state().facts().removed < revision {
+            self.0.handle.state().hurry_removal();
             poll.tick().await;
             if std::time::Instant::now() >= context.deadline {
                 return Err(WriteError::TimedOut.into());

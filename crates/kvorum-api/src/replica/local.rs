@@ -91,6 +91,9 @@ pub trait LocalState: Send + Sync {
     /// A summary of the current state; cheap.
     fn facts(&self) -> StateSummary;
 
+    /// Says that a caller waits for [`StateSummary::removed`].
+    fn hurry_removal(&self) {}
+
     /// The present state, unchanged by later writes and compactions; `None` if this state cannot keep a view open.
     fn pinned(&self) -> Option<Arc<dyn LocalState>> {
         None
@@ -256,6 +259,10 @@ fn on_sound_view<S: Store, T>(
 }
 
 impl<S: Store> LocalState for Reader<S> {
+    fn hurry_removal(&self) {
+        Reader::hurry_removal(self);
+    }
+
     fn unread_txn(&self, txn: &TxnRequest) -> Result<Option<Unread>, StateError> {
         Ok(Some(
             on_sound_view(self, |view| Unread::of_read_only(view, txn))?.answer,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use kvorum_model::{EventKind, KeyValue, Revision};
 use kvorum_store::{Store, StoreError, View};
 
-use super::{Extras, Retention, Version};
+use super::{Extras, Version};
 use crate::layout::{
     DATA, corrupt, data_key, history_key, is_live, raw_key, read_change, read_record, record_sub,
     split_data_key,
@@ -14,6 +14,7 @@ use crate::layout::{
 use crate::leases::stored_leases;
 use crate::read::ReadView;
 use crate::records::prefixed;
+use crate::retention::Retention;
 
 /// One consistent state, for an export. Its methods may block, and keep the view from expiring.
 pub trait Contents: Send {
@@ -43,10 +44,7 @@ impl<S: Store> Contents for ReadView<S> {
 
     fn versions(&self) -> Box<dyn Iterator<Item = Result<Version, StoreError>> + '_> {
         let (view, compacted, newest) = (&self.shared().0.view, self.compacted(), self.revision());
-        let mut retention = Retention {
-            compacted,
-            ..Retention::default()
-        };
+        let mut retention = Retention::new(compacted);
         let mut stored = move |(key, record): (bytes::Bytes, bytes::Bytes)| {
             view.renew();
             let (prefix, revision) = split_data_key(&key)?;

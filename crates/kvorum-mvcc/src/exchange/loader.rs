@@ -10,7 +10,7 @@ use kvorum_model::{EventKind, Revision, limits};
 use kvorum_store::{Batch, Store, StoreError, View};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Extras, Retention, Version};
+use super::{Extras, Version};
 use crate::auth::AuthState;
 use crate::features::FEATURE_LEVEL;
 use crate::layout::{
@@ -20,6 +20,7 @@ use crate::layout::{
 use crate::leases::{LeaseRecord, attachment_write, grant_write};
 use crate::machine::{OpenError, Options, StateMachine};
 use crate::records::{Write, prefixed};
+use crate::retention::Retention;
 use crate::state::{ClusterState, STATE_KEY, State};
 
 const BATCH_BYTES: usize = 1 << 20;
@@ -192,10 +193,7 @@ impl<S: Store> Loader<S> {
     fn link(&mut self) -> Result<(u64, u64), LoadError> {
         let compacted = self.extras.compacted;
         let leases: BTreeSet<i64> = self.extras.leases.iter().map(|lease| lease.id).collect();
-        let mut retention = Retention {
-            compacted,
-            ..Retention::default()
-        };
+        let mut retention = Retention::new(compacted);
         let (mut live_keys, mut keys_without_lease, mut history) = (0, 0, 0);
         // The change that waits for its predecessor, which is the next record if that has the same key.
         let mut newer: Option<Change> = None;

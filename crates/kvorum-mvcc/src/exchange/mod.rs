@@ -94,29 +94,3 @@ impl Account {
         }
     }
 }
-
-/// Applies the rule of a compaction to the versions of a store, which come key by key and newest first.
-#[derive(Debug, Default)]
-struct Retention {
-    compacted: Revision,
-    prefix: Vec<u8>,
-    /// Whether a version of this key at or below the compaction was seen.
-    is_past: bool,
-}
-
-impl Retention {
-    /// Moves to the key with this prefix. Returns whether that is another key.
-    fn begins(&mut self, prefix: &[u8]) -> bool {
-        let is_new = prefix != self.prefix;
-        if is_new {
-            prefix.clone_into(&mut self.prefix);
-            self.is_past = false;
-        }
-        is_new
-    }
-
-    /// Whether a read or a watch can still reach the next version of the key.
-    fn keeps(&mut self, revision: Revision, is_live: bool) -> bool {
-        revision > self.compacted || !std::mem::replace(&mut self.is_past, true) && is_live
-    }
-}

@@ -208,6 +208,9 @@ type Flow = Result<ControlFlow<()>, StoreError>;
 trait Source: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
     fn range(&self, from: Bytes, to: Bytes) -> StoreIter<'_>;
+    /// The versions in an interval, for reads at `since` and later.
+    fn versions(&self, from: Bytes, to: Bytes, since: Revision) -> Records<'_>;
+    fn point_at(&self, key: &[u8], at: Revision) -> Result<Option<(Bytes, Bytes)>, StoreError>;
     fn has_lease(&self, id: i64) -> Result<bool, ReadError>;
     fn times(&self) -> &Times;
     fn replaced(&self) -> &replaced::Replaced;
@@ -220,6 +223,8 @@ trait Source: Send + Sync {
     ) -> Result<Option<KeyRange>, StoreError>;
 }
 
+type Records<'a> = Box<dyn Iterator<Item = kvorum_store::StoreItem> + 'a>;
+
 impl<S: Store> Source for ReadView<S> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.shared().0.view.get(key)
@@ -227,6 +232,16 @@ impl<S: Store> Source for ReadView<S> {
 
     fn range(&self, from: Bytes, to: Bytes) -> StoreIter<'_> {
         (self.shared().0.view).range(Bound::Included(from), Bound::Excluded(to))
+    }
+
+    fn versions(&self, from: Bytes, to: Bytes, since: Revision) -> Records<'_> {
+        let revisions = since.max(0) as u64..=u64::MAX;
+        let versions = (self.shared().0.view).versions(Bound::Included(from), Bound::Excluded(to), revisions);
+        Box::new(versions.map(|item| item.and_then(|(key, record)| Ok((key, record.read()?)))))
+    }
+
+    fn point_at(&self, key: &[u8], at: Revision) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        crate::read::point_at(&self.shared().0.view, key, at)
     }
 
     fn has_lease(&self, id: i64) -> Result<bool, ReadError> {
@@ -344,7 +359,7 @@ impl Inspector {
             Ok(ControlFlow::Continue(()))
         })?;
         let Some(range) = unindexed else { return Ok(stop) };
-        each_key(&*self.source, &range, work, |versions| {
+        each_key(&*self.source, &range, at, work, |versions| {
             Ok(match versions.live_at(at)? {
                 Some(kv) => visit(&kv.key, Metadata::of(&kv)),
                 None => ControlFlow::Continue(()),

@@ -81,26 +81,32 @@ impl Inspector {
         };
         let (mut found, mut next) = (Items::new(at), None);
         for range in &scope.ranges {
-            each_key(&*self.source, range, &mut Work::of_a_part(), |versions| {
-                while let Some(record) = versions.at(at.max(self.compacted))? {
-                    let (live, is_oldest) = (record.live()?, record.revision <= self.compacted);
-                    if is_oldest && (live.is_none() || record.revision > at) {
-                        break;
+            each_key(
+                &*self.source,
+                range,
+                self.compacted,
+                &mut Work::of_a_part(),
+                |versions| {
+                    while let Some(record) = versions.at(at.max(self.compacted))? {
+                        let (live, is_oldest) = (record.live()?, record.revision <= self.compacted);
+                        if is_oldest && (live.is_none() || record.revision > at) {
+                            break;
+                        }
+                        if found.is_full(part) {
+                            next = Some(record.revision);
+                            break;
+                        }
+                        let version = self.version(record.revision, live.as_ref(), part);
+                        let bytes = version.value.len() + scope.prefix.len();
+                        found.push(version, bytes);
+                        if is_oldest {
+                            break;
+                        }
+                        at = record.revision - 1;
                     }
-                    if found.is_full(part) {
-                        next = Some(record.revision);
-                        break;
-                    }
-                    let version = self.version(record.revision, live.as_ref(), part);
-                    let bytes = version.value.len() + scope.prefix.len();
-                    found.push(version, bytes);
-                    if is_oldest {
-                        break;
-                    }
-                    at = record.revision - 1;
-                }
-                Ok(ControlFlow::Break(()))
-            })?;
+                    Ok(ControlFlow::Break(()))
+                },
+            )?;
         }
         Ok((found.items, next))
     }
@@ -161,7 +167,7 @@ impl Inspector {
         check_revision(span.from.max(1), self.revision, self.compacted)?;
         let (mut found, mut work) = (Items::new(at), Work::of_a_part());
         for range in scope.from(&part.start) {
-            let next = each_key(&*self.source, &range, &mut work, |versions| {
+            let next = each_key(&*self.source, &range, self.compacted, &mut work, |versions| {
                 if found.is_full(part) {
                     return Ok(ControlFlow::Break(()));
                 }

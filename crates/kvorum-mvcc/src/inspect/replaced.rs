@@ -211,7 +211,7 @@ impl Inspector {
         let mut range = KeyRange::prefix(b"");
         range.key = survey.next.0.clone();
         let (mut step, mut left) = (replaced.sample().step, None);
-        let stop = each_key(&*self.source, &range, work, |versions| {
+        let stop = each_key(&*self.source, &range, self.compacted, work, |versions| {
             // After an error, the next call goes on from here.
             if versions.key != survey.next.0 {
                 survey.next = (versions.key.clone(), survey.until);

@@ -119,7 +119,7 @@ impl Inspector {
         let (mut work, mut next) = (Work::of_a_part(), None);
         for range in scope.from(&part.start) {
             next = match query.in_values {
-                true => each_key(&*self.source, &range, &mut work, |versions| {
+                true => each_key(&*self.source, &range, at, &mut work, |versions| {
                     Ok(match versions.live_at(at)? {
                         Some(kv) => look_at(&kv.key, Some(&kv.value), kv.value.len()),
                         None => ControlFlow::Continue(()),

@@ -202,7 +202,7 @@ impl Inspector {
         usage.is_history_estimated = scope.ranges.iter().filter_map(live).sum::<u64>() > EXACT_STEPS;
         for range in &scope.ranges {
             usage.is_history_estimated = usage.is_history_estimated
-                || each_key(&*self.source, range, &mut work, |versions| {
+                || each_key(&*self.source, range, self.compacted, &mut work, |versions| {
                     let left = self.each_replaced(versions, self.revision, |_, key, bytes| {
                         add(&mut history, key, bytes)
                     })?;

@@ -4,13 +4,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
-use kvorum_store::{StoreError, StoreIter, work};
+use kvorum_store::{StoreError, work};
 
-use super::{Flow, Source};
+use super::{Flow, Records, Source};
 use crate::keys::Metadata;
-use crate::layout::{
-    after, corrupt, data_bounds, data_key, data_prefix, raw_key, read_record, split_data_key,
-};
+use crate::layout::{after, corrupt, data_bounds, data_key, raw_key, read_record, split_data_key};
 
 /// Versions that are stepped over before a search, which costs as much as about this many steps.
 const STEPS_PER_SEARCH: u64 = if cfg!(test) { 2 } else { 96 };
@@ -76,7 +74,8 @@ impl Record {
 /// The versions of the key at which a walk stands.
 pub(super) struct Versions<'a> {
     source: &'a dyn Source,
-    records: StoreIter<'a>,
+    records: Records<'a>,
+    since: Revision,
     end: Bytes,
     /// The next record, which may belong to a later key.
     head: Option<Record>,
@@ -130,7 +129,7 @@ impl Versions<'_> {
 
     fn search(&mut self, from: Bytes) {
         self.work.note_search();
-        self.records = self.source.range(from, self.end.clone());
+        self.records = self.source.versions(from, self.end.clone(), self.since);
     }
 
     /// Goes to the next key; false if there is none.
@@ -150,10 +149,11 @@ impl Versions<'_> {
     }
 }
 
-/// Visits the keys of a range that have versions. Returns the key at which `visit` broke off or `work` ran out.
+/// Visits the keys of a range that have versions, for reads at `since` and later. Returns the key at which `visit` broke off or `work` ran out.
 pub(super) fn each_key(
     source: &dyn Source,
     range: &KeyRange,
+    since: Revision,
     work: &mut Work,
     mut visit: impl FnMut(&mut Versions<'_>) -> Flow,
 ) -> Result<Option<Bytes>, StoreError> {
@@ -162,7 +162,8 @@ pub(super) fn each_key(
     };
     let mut versions = Versions {
         source,
-        records: source.range(from, end.clone()),
+        records: source.versions(from, end.clone(), since),
+        since,
         end,
         head: None,
         prefix: Vec::new(),
@@ -186,9 +187,8 @@ pub(super) fn metadata_at(
     work: &mut Work,
 ) -> Result<Metadata, StoreError> {
     work.note_search();
-    let mut records = source.range(data_key(key, at), after(data_prefix(key)).into());
     let missing = || corrupt("a live key has no record");
-    let (stored, record) = records.next().ok_or_else(missing)??;
+    let (stored, record) = source.point_at(key, at)?.ok_or_else(missing)?;
     work.note_record(record.len());
     Ok(Metadata::of(&read_record(&stored, &record)?.ok_or_else(missing)?))
 }

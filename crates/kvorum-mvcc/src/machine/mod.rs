@@ -37,7 +37,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kvorum_model::{DecodeError, Error, Origin, Reply, Revision};
-use kvorum_store::{Batch, Store, StoreError, View};
+use kvorum_store::{Store, StoreError, View};
 
 use self::core::Core;
 use crate::auth::{AuthChange, AuthState};
@@ -68,8 +68,8 @@ use warmup::Warmup;
 
 /// Sessions that [`StateMachine::expired_sessions`] names at once.
 const EXPIRE_SESSIONS_MAX: usize = 1024;
-/// How long the published view may stay the same while nothing is applied, in ms.
-const VIEW_RENEW_MS: u64 = 1000;
+/// How long the published view may stay the same while nothing is applied, in ms. It holds the files that merges replace.
+const VIEW_RENEW_MS: u64 = 100;
 
 /// Settings of one state machine. They influence nothing that is replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -337,6 +337,7 @@ impl<S: Store> StateMachine<S> {
             cache: HeadCache::new(options.cache_bytes),
             keys: LiveKeys::default(),
             is_following: following.as_ref().is_some_and(|state| state.is_active()).into(),
+            is_removal_awaited: false.into(),
         });
         let core = Core {
             view_revision: state.revision,
@@ -522,36 +523,24 @@ impl<S: Store> StateMachine<S> {
     /// limit, gathers what makes look-ups fast, and renews the readers' view. `now_ms` is any monotonic clock; what it does influences no digest and
     /// no answer. An error of [`StoreError::NoSpace`] is not fatal: call again later.
     pub fn maintenance(&mut self, now_ms: u64) -> Result<Maintenance, StoreError> {
-        self.store.allow_level(self.core.cluster.feature_level);
+        // A memtable that is sealed now takes the horizon with it.
+        self.report_horizon();
         self.store.maintain()?;
         let records_max = self.removal.allowance(now_ms, self.options.removals_per_second);
-        let compacted = self.core.state.compacted;
-        let mut removed = 0;
         let view = self.store.view();
         let index_bytes = self
             .options
             .key_index_bytes
             .saturating_add(self.options.hint_bytes);
         self.warmup.step(&mut self.core, &view, index_bytes)?;
-        let forgotten = self.core.deletions_forgotten();
-        if let Some(mut step) = self.removal.step(&view, compacted, forgotten, records_max)? {
-            let writes = std::mem::take(&mut step.writes);
-            self.store.write(Batch {
-                writes,
-                mark: self.core.state.index,
-            })?;
-            removed = self.end_removal_step(step);
-            if !self.removal.is_pending(compacted) {
-                self.store.reclaim()?;
-            }
-        }
+        let removed = self.remove(records_max)?;
         let due = self
             .renewed_ms
             .is_some_and(|at| now_ms.saturating_sub(at) >= VIEW_RENEW_MS);
-        if removed > 0 || due {
+        if due {
             self.publish();
         }
-        if self.renewed_ms.is_none() || removed > 0 || due {
+        if self.renewed_ms.is_none() {
             self.renewed_ms = Some(now_ms);
         }
         let pending = self.is_removing() || self.is_warming_up();
@@ -570,23 +559,9 @@ impl<S: Store> StateMachine<S> {
 
     /// One step of removal whatever the rate limit says; whether there is more to remove.
     pub fn remove_now(&mut self) -> Result<bool, StoreError> {
-        let compacted = self.core.state.compacted;
-        let view = self.store.view();
-        if let Some(mut step) = self.removal.step(
-            &view,
-            compacted,
-            self.core.deletions_forgotten(),
-            removal::STEP_RECORDS_MAX as usize,
-        )? {
-            let writes = std::mem::take(&mut step.writes);
-            self.store.write(Batch {
-                writes,
-                mark: self.core.state.index,
-            })?;
-            self.end_removal_step(step);
-            self.publish();
-        }
-        Ok(self.removal.is_pending(compacted))
+        self.report_horizon();
+        self.remove(removal::STEP_RECORDS_MAX as usize)?;
+        Ok(self.is_removing())
     }
 
     /// Shows readers the state as it stands.

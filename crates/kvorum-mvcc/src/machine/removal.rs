@@ -5,14 +5,21 @@
 //! one walk over the records up to N finds them all: nothing is searched, and a step may be repeated. Records before N go, too; those of N stay, as a watch may begin
 //! there, and are walked again by the next compaction.
 //!
+//! From the feature level `HISTORY_EXPIRES` on, the store on disk drops versions and changes by itself, which costs far less than deleting
+//! each. A step then only deletes the checkpoints of a site, and moves the mark.
+//!
 //! The mark is this member's own. It and the removed records are all of the store that replicas may differ in.
 
 use std::ops::Bound;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use kvorum_model::{EventKind, Revision};
-use kvorum_store::{StoreError, View};
+use kvorum_store::history::Horizon;
+use kvorum_store::{Batch, Store, StoreError, View};
 
+use super::StateMachine;
+use crate::features::HISTORY_EXPIRES;
 use crate::layout::{data_key, history_key, read_change};
 use crate::records::Fields;
 use crate::site::chain::{checkpoint_key, checkpoints};
@@ -32,6 +39,8 @@ pub(super) struct Removal {
     target: Revision,
     /// When the allowance was last paid out, on the caller's clock.
     paid_ms: Option<u64>,
+    /// Set if the store drops the history by itself: the last compaction with which it is done.
+    expired: Option<Revision>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,10 +50,10 @@ struct Position {
 }
 
 /// What a step is to write, and where it leads.
-pub(super) struct Step {
+struct Step {
     /// The number of versions that it removes.
-    pub versions: u64,
-    pub writes: Vec<(Bytes, Option<Bytes>)>,
+    versions: u64,
+    writes: Vec<(Bytes, Option<Bytes>)>,
     walked: usize,
     removed: Revision,
     next: Position,
@@ -68,12 +77,14 @@ impl Removal {
             next,
             target: next.main,
             paid_ms: None,
+            expired: None,
         })
     }
 
     /// Compactions up to this revision are done.
     pub fn removed(&self) -> Revision {
-        self.removed
+        self.expired
+            .map_or(self.removed, |expired| expired.min(self.removed))
     }
 
     pub fn is_pending(&self, compacted: Revision) -> bool {
@@ -91,7 +102,7 @@ impl Removal {
     }
 
     /// Plans a step over at most `records_max` records. The caller writes it, then calls [`Removal::done`].
-    pub fn step(
+    fn step(
         &self,
         view: &impl View,
         compacted: Revision,
@@ -115,6 +126,41 @@ impl Removal {
             next: from,
             target: compacted,
         };
+        if self.expired.is_none() {
+            self.delete_history(view, deletions_forgotten, records_max, &mut step)?;
+        } else {
+            // Only the checkpoints limit the size of this step.
+            let last = checkpoints(view, from.main).nth(records_max).transpose()?;
+            step.next = first_of(last.map_or(compacted, |last| last.revision.min(compacted)));
+            if step.next.main < compacted {
+                step.removed = self.removed;
+            }
+        }
+        for checkpoint in checkpoints(view, from.main) {
+            match checkpoint?.revision {
+                revision if revision <= step.next.main => step.writes.push((checkpoint_key(revision), None)),
+                _ => break,
+            }
+        }
+        // In the store the mark never passes the target's first change: a restart knows no target.
+        let mark = step.next.min(first_of(compacted));
+        let mut record = Vec::with_capacity(20);
+        record.extend_from_slice(&step.removed.to_le_bytes());
+        record.extend_from_slice(&mark.main.to_le_bytes());
+        record.extend_from_slice(&mark.sub.to_le_bytes());
+        step.writes.push((REMOVAL_KEY, Some(record.into())));
+        Ok(Some(step))
+    }
+
+    /// Adds the deletions for at most `records_max` changes to a step, and moves it past them.
+    fn delete_history(
+        &self,
+        view: &impl View,
+        deletions_forgotten: Revision,
+        records_max: usize,
+        step: &mut Step,
+    ) -> Result<(), StoreError> {
+        let (from, compacted) = (step.next, step.target);
         let changes = view.range(
             Bound::Included(history_key(from.main, from.sub)),
             Bound::Excluded(history_key(compacted + 1, 0)),
@@ -143,26 +189,62 @@ impl Removal {
                 step.versions += 1;
             }
         }
-        for checkpoint in checkpoints(view, from.main) {
-            match checkpoint?.revision {
-                revision if revision <= step.next.main => step.writes.push((checkpoint_key(revision), None)),
-                _ => break,
-            }
-        }
-        // In the store the mark never passes the target's first change: a restart knows no target.
-        let mark = step.next.min(first_of(compacted));
-        let mut record = Vec::with_capacity(20);
-        record.extend_from_slice(&step.removed.to_le_bytes());
-        record.extend_from_slice(&mark.main.to_le_bytes());
-        record.extend_from_slice(&mark.sub.to_le_bytes());
-        step.writes.push((REMOVAL_KEY, Some(record.into())));
-        Ok(Some(step))
+        Ok(())
     }
 
     /// The step is written; how many records it walked over.
-    pub fn done(&mut self, step: Step) -> usize {
+    fn done(&mut self, step: Step) -> usize {
         (self.removed, self.next, self.target) = (step.removed, step.next, step.target);
         step.walked
+    }
+}
+
+impl<S: Store> StateMachine<S> {
+    /// Takes one step of the removal, and shows it to readers. Returns how many records it walked over.
+    pub(super) fn remove(&mut self, records_max: usize) -> Result<usize, StoreError> {
+        let compacted = self.core.state.compacted;
+        let removed_before = self.shared.published().removed;
+        let mut walked = 0;
+        let forgotten = self.core.deletions_forgotten();
+        if let Some(mut step) = self
+            .removal
+            .step(&self.core.view, compacted, forgotten, records_max)?
+        {
+            self.store.write(Batch {
+                writes: std::mem::take(&mut step.writes),
+                mark: self.core.state.index,
+            })?;
+            self.core.tally.versions_removed += step.versions;
+            walked = self.removal.done(step);
+            if self.removal.expired.is_none() && !self.removal.is_pending(compacted) {
+                self.store.reclaim()?;
+            }
+        } else if self.removal.removed() == removed_before {
+            return Ok(0);
+        }
+        self.core.tally.removal_steps += 1;
+        self.core.tally.has_removed_all = self.removal.removed() > removed_before;
+        self.publish();
+        Ok(walked)
+    }
+
+    /// Tells the store which history it may drop by itself, and learns how far it has come.
+    pub(super) fn report_horizon(&mut self) {
+        self.store.allow_level(self.core.cluster.feature_level);
+        if !self.core.cluster.has(HISTORY_EXPIRES) {
+            return;
+        }
+        let horizon = Horizon {
+            compacted: self.core.state.compacted as u64,
+            revision: self.core.state.revision as u64,
+        };
+        let is_awaited = self.shared.is_removal_awaited.swap(false, Ordering::AcqRel);
+        if let Some(expired) = self.store.expire(horizon, is_awaited) {
+            // A store that has just been opened does not know the compactions that it had finished before.
+            let known = self.removal.expired.unwrap_or(self.removal.removed);
+            self.removal.expired = Some(known.max(expired.compacted as Revision));
+            self.core.tally.versions_removed += expired.versions;
+        }
     }
 }
 

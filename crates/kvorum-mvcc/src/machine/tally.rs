@@ -3,7 +3,6 @@
 use kvorum_store::Store;
 
 use super::StateMachine;
-use super::removal::Step;
 
 /// What a state machine has done since the last [`StateMachine::take_tally`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,9 +14,9 @@ pub struct WorkTally {
     pub leases_expired: u64,
     /// Steps in the removal of compacted history.
     pub removal_steps: u64,
-    /// Versions that those steps removed.
+    /// Versions that those steps have removed, or the store itself.
     pub versions_removed: u64,
-    /// Whether the last of them has completed the removal.
+    /// Whether the last of them has completed the removal of a compaction.
     pub has_removed_all: bool,
 }
 
@@ -25,14 +24,5 @@ impl<S: Store> StateMachine<S> {
     /// Returns the counts, and resets them.
     pub fn take_tally(&mut self) -> WorkTally {
         std::mem::take(&mut self.core.tally)
-    }
-
-    /// Ends a step of removal that is written. Returns how many records it walked over.
-    pub(super) fn end_removal_step(&mut self, step: Step) -> usize {
-        self.core.tally.removal_steps += 1;
-        self.core.tally.versions_removed += step.versions;
-        let walked = self.removal.done(step);
-        self.core.tally.has_removed_all = !self.removal.is_pending(self.core.state.compacted);
-        walked
     }
 }

@@ -6,12 +6,13 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use kvorum_model::Revision;
 use kvorum_store::{StoreError, View};
 
 use super::core::Core;
 use crate::cache::{KeyFilter, hash_of};
 use crate::keys::{Gathering, Metadata};
-use crate::layout::{DATA, after, raw_key, read_record, split_data_key};
+use crate::layout::{DATA, after, only, raw_key, read_record, split_data_key};
 
 /// Records that one step walks over: well below a millisecond.
 const STEP_RECORDS: usize = 256;
@@ -103,7 +104,7 @@ impl Warmup {
     ) -> Result<bool, StoreError> {
         let end = Bound::Excluded(vec![DATA + 1].into());
         let from = Bound::Included(self.from.clone().into());
-        for (records, item) in view.lazy_range(from, end).enumerate() {
+        for (records, item) in view.versions(from, end, only(Revision::MAX)).enumerate() {
             if records == records_max {
                 return Ok(false);
             }

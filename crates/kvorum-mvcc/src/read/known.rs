@@ -9,7 +9,7 @@ use kvorum_store::{LazyIter, Store, StoreError, View, work};
 use super::{Found, ReadView, Visit, scan_at};
 use crate::cache::{Head, hash_of};
 use crate::keys::{Metadata, Packed};
-use crate::layout::{DATA, corrupt, data_key, push_data_prefix, read_record, split_data_key};
+use crate::layout::{DATA, corrupt, data_key, only, push_data_prefix, read_record, split_data_key};
 
 /// Records that are walked over on the way to one key before it is searched for, see `STEPS_BEFORE_SEEK`.
 const STEPS_MAX: usize = 96;
@@ -165,7 +165,8 @@ impl<'a, V: View> Walk<'a, V> {
                 iter => {
                     steps = 0;
                     let from = Bound::Included(data_key(key, self.at));
-                    iter.insert(self.view.lazy_range(from, Bound::Excluded(vec![DATA + 1].into())))
+                    let to = Bound::Excluded(vec![DATA + 1].into());
+                    iter.insert(self.view.versions(from, to, only(self.at)))
                 }
             };
             let Some(item) = iter.next() else {

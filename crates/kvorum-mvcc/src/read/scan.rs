@@ -8,7 +8,7 @@ use kvorum_store::{LazyIter, StoreError, View, work};
 
 use crate::cache::KeyFilter;
 use crate::keys::Metadata;
-use crate::layout::{after, data_bounds, data_key, data_prefix, is_live, read_record, split_data_key};
+use crate::layout::{after, data_bounds, data_key, data_prefix, is_live, only, read_record, split_data_key};
 
 /// Versions of one key that are walked over before the rest of them is jumped over. A jump opens the range anew, which
 /// costs as much as about this many steps (measured: 70 us against 0.75 us): at worst, twice the better of the two.
@@ -71,9 +71,7 @@ pub(crate) fn point_at(
     at: Revision,
 ) -> Result<Option<(Bytes, Bytes)>, StoreError> {
     let to = after(data_prefix(key));
-    view.range(Bound::Included(data_key(key, at)), Bound::Excluded(to.into()))
-        .next()
-        .transpose()
+    view.first_version(data_key(key, at), to.into())
 }
 
 /// Like [`point_at`], but without a search if the filter has not seen the key's hash, or if `indexed` names the version.
@@ -109,7 +107,7 @@ pub(crate) fn scan_between<V: View>(view: &V, from: Bytes, to: Bytes, at: Revisi
     let to = Bound::Excluded(to);
     RawScan {
         view,
-        iter: view.lazy_range(Bound::Included(from), to.clone()),
+        iter: view.versions(Bound::Included(from), to.clone(), only(at)),
         to,
         at,
         key: Vec::new(),
@@ -187,7 +185,7 @@ impl<V: View> RawScan<'_, V> {
         };
         self.iter = self
             .view
-            .lazy_range(Bound::Included(from.into()), self.to.clone());
+            .versions(Bound::Included(from.into()), self.to.clone(), only(self.at));
     }
 }
 

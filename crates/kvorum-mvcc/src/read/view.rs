@@ -56,6 +56,8 @@ pub(crate) struct Shared<V> {
     pub keys: LiveKeys,
     /// Whether the published state is a standby's. Each request reads it, without the lock.
     pub is_following: AtomicBool,
+    /// A caller has begun to wait for the removal of compacted history.
+    pub is_removal_awaited: AtomicBool,
 }
 
 impl<V> Shared<V> {
@@ -119,6 +121,11 @@ impl<S: Store> Reader<S> {
             shared: Arc::clone(&self.shared),
             pinned: Some(self.view().published),
         }
+    }
+
+    /// Says that a caller waits until [`ReadView::removed`] reaches the last compaction. Otherwise the store chooses its own time.
+    pub fn hurry_removal(&self) {
+        self.shared.is_removal_awaited.store(true, Ordering::Release);
     }
 
     /// Whether the cluster is a standby, and is not promoted. Cheaper than a view.

@@ -7,8 +7,10 @@ use kvorum_store::{Store, StoreError, View};
 
 use super::SnapshotHeader;
 use super::format::{ChunkWriter, Hash, end_frame};
+use crate::features::HISTORY_EXPIRES;
 use crate::machine::StateMachine;
 use crate::read::{Published, ReadView};
+use crate::retention::Retention;
 
 /// Yields the frames of a snapshot, one a call; on any thread, while entries are applied elsewhere.
 ///
@@ -137,14 +139,23 @@ impl<V: View> SnapshotReader<V> {
     }
 
     fn chunk(&mut self) -> Result<Option<Bytes>, StoreError> {
+        let leaves_compacted_out = self.header.feature_level >= HISTORY_EXPIRES;
+        let mut retention = Retention::new(self.header.compacted);
         let from = match self.chunks.last() {
-            Some((_, last, _)) => Bound::Excluded(last.clone()),
+            Some((_, last, _)) => {
+                retention.resume_after(last);
+                Bound::Excluded(last.clone())
+            }
             None => Bound::Unbounded,
         };
         let mut chunk = ChunkWriter::new(self.chunks.len() as u64);
         let mut last = Bytes::new();
-        for item in self.view.range(from, Bound::Unbounded) {
+        for item in self.view.lazy_range(from, Bound::Unbounded) {
             let (key, value) = item?;
+            if leaves_compacted_out && !retention.keeps_record(&key, value.head())? {
+                continue;
+            }
+            let value = value.read()?;
             if !chunk.takes(&key, &value) {
                 break;
             }

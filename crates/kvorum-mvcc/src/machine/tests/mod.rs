@@ -4,6 +4,7 @@
 
 mod auth;
 mod differential;
+mod expiry;
 mod follow;
 mod gaps;
 mod join_tokens;
