@@ -561,9 +561,8 @@ impl MemberOptions {
         require(self.key_bytes_max <= KEY_BYTES_CEILING, || {
             format!("key-bytes-max must be at most {KEY_BYTES_CEILING}")
         })?;
-        const MIB: usize = 1024 * 1024;
-        require(self.memtable_bytes >= MIB, || {
-            "memtable-bytes must be at least 1MiB".into()
+        require(self.memtable_bytes >= 16 * 1024, || {
+            "memtable-bytes must be at least 16KiB".into()
         })?;
         require(self.log_bytes_max >= 2 * self.memtable_bytes, || {
             "log-bytes-max must be at least twice memtable-bytes: raise it, or lower memtable-bytes".into()

@@ -1192,7 +1192,7 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     size!(
         "memtable-bytes",
-        "Size of the store's memtable, at least 1MiB",
+        "Size of the store's memtable, at least 16KiB",
         serve.memtable_bytes
     ),
     size!(

@@ -43,7 +43,9 @@ async fn the_same_requests_get_the_same_answers() {
     let members = setting("KVORUM_DIFF_MEMBERS", 3) as usize;
     println!("KVORUM_DIFF_SEED={seed} KVORUM_DIFF_STEPS={steps} KVORUM_DIFF_MEMBERS={members}");
     let started = tokio::time::Instant::now();
-    let cluster = Cluster::start(members, &["--election-timeout", ELECTION_TIMEOUT]).await;
+    // With so small a memtable, the stores flush, merge and drop history all the time.
+    let settings = ["--election-timeout", ELECTION_TIMEOUT, "--memtable-bytes=16KiB"];
+    let cluster = Cluster::start(members, &settings).await;
     // The shortest lease follows from the election timeout.
     let reference = Reference::start(&["--election-timeout=3000"]).await;
     let ours = Server::connect("kvorum", &cluster.endpoints(0)).await;

@@ -33,7 +33,12 @@ use crate::load::with_local_tasks;
 use crate::program::eventually;
 
 const MEMBERS: usize = 3;
-const SETTINGS: [&str; 4] = ["--election-timeout", "200ms", "--heartbeat-interval", "40ms"];
+/// With so small a memtable, the stores flush, merge and drop history all the time.
+const SETTINGS: [&str; 3] = [
+    "--election-timeout=200ms",
+    "--heartbeat-interval=40ms",
+    "--memtable-bytes=16KiB",
+];
 /// Revisions that are written before each fault, and during it.
 const REVISIONS: u64 = 60;
 /// Reads that wait at a paused member when it continues.
