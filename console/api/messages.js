@@ -103,7 +103,7 @@ export const Event = { time_ms: 0, kind: "", term: 0, member_id: ID, detail: "" 
 export const LogEntry = { index: 0, term: 0, kind: "", bytes: 0 };
 const Status = {
   version: "", role: "", term: 0, leader_id: ID, last_index: 0, last_term: 0, persisted_index: 0, commit_index: 0,
-  applied_index: 0, revision: 0, keys: 0, db_bytes: 0, watchers: 0, uptime_ms: 0,
+  applied_index: 0, revision: 0, keys: 0, db_bytes: 0, db_bytes_in_use: 0, watchers: 0, uptime_ms: 0,
 };
 const Backup = { revision: 0, age_ms: 0, verified_age_ms: 0, error: "" };
 export const Report = {

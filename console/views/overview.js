@@ -53,7 +53,7 @@ function Tiles() {
     status ? [{ ...status, quota_bytes }] : [],
   );
   const newest = reports.toSorted((a, b) => b.revision - a.revision).at(0);
-  const fullest = reports.toSorted((a, b) => b.db_bytes - a.db_bytes).at(0);
+  const fullest = reports.toSorted((a, b) => b.db_bytes_in_use - a.db_bytes_in_use).at(0);
   if (!newest || !fullest) return null;
   const last = clusterSamples().at(-1);
   const rate = (/** @type {number | undefined} */ calls) =>
@@ -62,6 +62,7 @@ function Tiles() {
   const isHidden = newest.keys === 0 && state.checkup?.is_auth_enabled;
   const all = members().length;
   const counted = reports.length < all ? `on ${reports.length} of ${all} members` : "on all members";
+  const used = fullest.db_bytes_in_use;
   const quota = fullest.quota_bytes;
   return html`
     ${newest.keys === 0 && !isHidden && !writesGoElsewhere() && notice("info", html`<div class="bar">
@@ -71,8 +72,7 @@ function Tiles() {
       ${isHidden
         ? tile("Keys", readableKeys(), "that you may read")
         : tile("Keys", count(newest.keys), `at revision ${count(newest.revision)}`)}
-      ${tile("Store", size(fullest.db_bytes), quota ? html`${meter(fullest.db_bytes / quota)} of ${size(quota)}`
-        : "no quota")}
+      ${tile("Store", size(used), quota ? html`${meter(used / quota)} of ${size(quota)}` : "no quota")}
       ${tile("Reads per second", rate(last?.reads), "in the last 10 s")}
       ${tile("Writes per second", rate(last?.writes), "in the last 10 s")}
       ${tile("Watchers", count(reports.reduce((sum, { watchers }) => sum + watchers, 0)), counted)}

@@ -518,9 +518,10 @@ impl Metrics {
         .sample(&[], store_metrics.disk_bytes);
         page.gauge(
             "etcd_mvcc_db_total_size_in_use_in_bytes",
-            "Bytes in use by the store; always equal to its size on disk.",
+            "Size of the store without its garbage, in bytes. The quota limits this size.",
         )
-        .sample(&[], store_metrics.disk_bytes);
+        .sample(&[], handle.store_bytes_in_use());
+        store_work::render_upkeep(page, handle.store().1.store);
         page.gauge("etcd_debugging_mvcc_keys_total", "Live keys.")
             .sample(&[], facts.keys);
         page.gauge("etcd_debugging_mvcc_current_revision", "Current revision.")

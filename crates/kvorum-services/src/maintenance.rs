@@ -59,7 +59,7 @@ impl MaintenanceService {
             raft_term: status.term,
             raft_applied_index: status.applied,
             errors,
-            db_size_in_use: db_bytes,
+            db_size_in_use: db_bytes.min(core.handle.store_bytes_in_use().max(DB_BYTES_MIN) as i64),
             is_learner: status.is_learner(),
             storage_version: storage_version(&core.options.etcd.version),
             db_size_quota: core.options.quota.bytes as i64,

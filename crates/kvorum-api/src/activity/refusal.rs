@@ -140,7 +140,7 @@ fn detail(state: Refusal, handle: &ReplicaHandle, metrics: &Metrics) -> Option<S
         Refusal::Quota => {
             let quota = metrics.detail().quota_bytes;
             when(
-                quota > 0 && handle.store_metrics().disk_bytes >= quota,
+                quota > 0 && handle.charged_bytes() >= quota,
                 "writes that need space are refused",
             )
         }

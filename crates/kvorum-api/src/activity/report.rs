@@ -174,7 +174,7 @@ pub(crate) fn replica_status(
         compact_revision: facts.compacted,
         keys: facts.keys,
         db_bytes: store_metrics.disk_bytes,
-        db_bytes_in_use: store_metrics.disk_bytes,
+        db_bytes_in_use: handle.store_bytes_in_use().min(store_metrics.disk_bytes),
         digest: facts.digest.to_be_bytes().to_vec().into(),
         sessions: store_metrics.sessions,
         watchers: metrics.watchers.load(Ordering::Relaxed),

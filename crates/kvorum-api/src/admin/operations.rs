@@ -126,7 +126,7 @@ impl Core {
     /// Whether the store would still be below its quota after growing by `bytes`.
     pub(crate) fn is_within_quota(&self, bytes: usize) -> bool {
         let quota = self.options.quota.bytes;
-        quota == 0 || self.handle.store_metrics().disk_bytes + (bytes as u64) < quota as u64
+        quota == 0 || self.handle.charged_bytes() + (bytes as u64) < quota as u64
     }
 
     /// The active `(alarm, member ID)` pairs, sorted. Besides the replicated alarms, includes NOSPACE if this member

@@ -1,10 +1,11 @@
-//! etcd's metrics of compactions, expired leases and the size of puts.
+//! The metrics of the store's merges, and etcd's metrics of compactions, expired leases and the size of puts.
 
 use std::sync::Mutex;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_metrics::Bounds;
 use kvorum_mvcc::WorkTally;
+use kvorum_mvcc::lsm::Upkeep;
 
 use super::{Counter, Exposition, Histogram, Metrics};
 
@@ -12,6 +13,7 @@ use super::{Counter, Exposition, Histogram, Metrics};
 pub(super) struct StoreWork {
     put_bytes: Counter,
     leases_expired: Counter,
+    versions_removed: Counter,
     compactions: Mutex<Compactions>,
 }
 
@@ -19,7 +21,6 @@ pub(super) struct StoreWork {
 struct Compactions {
     running_since: Option<Instant>,
     last_unix_seconds: u64,
-    versions_removed: u64,
     pauses: Histogram,
     totals: Histogram,
 }
@@ -30,11 +31,11 @@ impl Metrics {
         let work = &self.store_work;
         work.put_bytes.add(tally.put_bytes);
         work.leases_expired.add(tally.leases_expired);
+        work.versions_removed.add(tally.versions_removed);
         if tally.removal_steps == 0 {
             return;
         }
         let mut compactions = work.compactions.lock().expect("no holder of the lock panics");
-        compactions.versions_removed += tally.versions_removed;
         compactions.pauses.observe(started.elapsed());
         let since = *compactions.running_since.get_or_insert(started);
         if tally.has_removed_all {
@@ -68,7 +69,7 @@ impl StoreWork {
             "etcd_debugging_mvcc_db_compaction_keys_total",
             "Versions that compactions have removed.",
         )
-        .sample(&[], compactions.versions_removed);
+        .sample(&[], self.versions_removed.get());
         for (name, help, bounds, histogram) in [
             (
                 "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
@@ -96,4 +97,32 @@ impl StoreWork {
             );
         }
     }
+}
+
+pub(super) fn render_upkeep(page: &mut Exposition, upkeep: Upkeep) {
+    page.gauge(
+        "kvorum_store_garbage_bytes",
+        "Deleted and compacted data that the store has found and not yet freed.",
+    )
+    .sample(&[], upkeep.garbage_bytes);
+    page.gauge(
+        "kvorum_store_merge_debt_bytes",
+        "Size of the tables whose merge is due.",
+    )
+    .sample(&[], upkeep.merge_debt_bytes);
+    page.gauge(
+        "kvorum_store_runs",
+        "Sorted runs that a read of the newest revision may have to search.",
+    )
+    .sample(&[], upkeep.runs as u64);
+    page.counter(
+        "kvorum_store_merges_failed_total",
+        "Merges that found no space on the disk.",
+    )
+    .sample(&[], upkeep.failed_merges);
+    page.counter(
+        "kvorum_store_backpressure_seconds_total",
+        "Time for which writes have waited for flushes and merges.",
+    )
+    .sample_float(&[], upkeep.backpressure.as_secs_f64());
 }

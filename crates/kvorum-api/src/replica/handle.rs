@@ -56,6 +56,15 @@ pub struct StoreMetrics {
     pub sessions: u64,
 }
 
+/// The state of the store's background work, published with its [`StoreMetrics`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreUpkeep {
+    /// What the store reports.
+    pub store: kvorum_mvcc::lsm::Upkeep,
+    /// The part of the store's size that does not count against the quota, because it is garbage or may be.
+    pub exempt_bytes: u64,
+}
+
 /// Options of a [`ReplicaHandle`].
 #[derive(Clone, Copy, Debug)]
 pub struct HandleOptions {
@@ -85,7 +94,7 @@ struct Shared {
     submit: Arc<dyn Submit>,
     pending: Arc<Pending>,
     node: RwLock<Arc<NodeStatus>>,
-    store_metrics: RwLock<StoreMetrics>,
+    store_metrics: RwLock<(StoreMetrics, StoreUpkeep)>,
     problems: RwLock<Vec<String>>,
     damage: RwLock<Option<String>>,
     state: Arc<dyn LocalState>,
@@ -138,7 +147,7 @@ pub fn replica_handle<X: Send + 'static>(
         leaderless_since: watch::Sender::new((node.leader == 0).then(Instant::now)),
         is_ready: AtomicBool::new(node.readiness == Readiness::Ready),
         node: RwLock::new(Arc::new(node)),
-        store_metrics: RwLock::new(store_metrics),
+        store_metrics: RwLock::new((store_metrics, StoreUpkeep::default())),
         problems: RwLock::default(),
         damage: RwLock::default(),
         tokens: Tokens::new(options.auth.token_ttl),
@@ -220,13 +229,18 @@ impl ReplicaPort {
         }
     }
 
-    /// Publishes the store's metrics. Called after changes and periodically.
+    /// Publishes the metrics of a store that has no garbage and no background work.
     pub fn publish_store_metrics(&self, store_metrics: StoreMetrics) {
+        self.publish_store(store_metrics, StoreUpkeep::default());
+    }
+
+    /// Publishes the store's metrics. Called after changes and periodically.
+    pub fn publish_store(&self, store_metrics: StoreMetrics, upkeep: StoreUpkeep) {
         *self
             .0
             .store_metrics
             .write()
-            .expect("no holder of the lock panics") = store_metrics;
+            .expect("no holder of the lock panics") = (store_metrics, upkeep);
     }
 
     /// Publishes what delays this member's requests or keeps a peer from catching up, in words for an operator.
@@ -276,6 +290,22 @@ impl ReplicaHandle {
 
     /// The store's last published metrics.
     pub fn store_metrics(&self) -> StoreMetrics {
+        self.store().0
+    }
+
+    /// The size of the store without its known garbage, in bytes.
+    pub fn store_bytes_in_use(&self) -> u64 {
+        let (metrics, upkeep) = self.store();
+        metrics.disk_bytes.saturating_sub(upkeep.store.garbage_bytes)
+    }
+
+    /// The size that is compared with the quota, in bytes.
+    pub(crate) fn charged_bytes(&self) -> u64 {
+        let (metrics, upkeep) = self.store();
+        metrics.disk_bytes.saturating_sub(upkeep.exempt_bytes)
+    }
+
+    pub(crate) fn store(&self) -> (StoreMetrics, StoreUpkeep) {
         *self.0.store_metrics.read().expect("no holder of the lock panics")
     }
 

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use kvorum_api::metrics::Metrics;
-use kvorum_api::replica::handle::{ReplicaPort, StoreMetrics};
+use kvorum_api::replica::handle::{ReplicaPort, StoreMetrics, StoreUpkeep};
 use kvorum_api::replica::watching::WatchHandle;
 use kvorum_model::Error;
 use kvorum_mvcc::lsm::{InstallRecord, Scrub};
@@ -16,6 +16,7 @@ use kvorum_node::{ApplyDriver, Input, Staged};
 use kvorum_raft::{Entry, LogId, SnapshotMeta};
 use tokio::sync::oneshot;
 
+use crate::directory::quota::{QuotaMeter, Removing};
 use crate::directory::reserve::ReserveKeeper;
 use crate::directory::space::{Part, SpaceWatch};
 use crate::peers::snapshots::{Built, Stage};
@@ -85,6 +86,7 @@ pub(crate) struct Applier {
     pub(crate) piece_bytes: usize,
     pub(crate) space: Arc<SpaceWatch>,
     pub(crate) reserve: ReserveKeeper,
+    pub(crate) quota: QuotaMeter,
     /// Pending defragmentation requests.
     pub(crate) defragmenting: Vec<oneshot::Sender<Rewrite>>,
     pub(crate) rebuilder: Rebuilder,
@@ -348,9 +350,9 @@ impl Applier {
         }
         self.reserve.keep(self.driver.machine().store(), now_ms);
         self.defragment()?;
-        self.metrics
-            .note_store_work(self.driver.machine_mut().take_tally(), started);
-        if now_ms >= self.metrics_at {
+        let tally = self.driver.machine_mut().take_tally();
+        self.metrics.note_store_work(tally, started);
+        if now_ms >= self.metrics_at || tally.has_removed_all {
             self.metrics_at = now_ms + METRICS_INTERVAL_MS;
             self.publish_store_metrics();
             let machine = self.driver.machine();
@@ -362,12 +364,23 @@ impl Applier {
         Ok(())
     }
 
-    fn publish_store_metrics(&self) {
+    fn publish_store_metrics(&mut self) {
         let machine = self.driver.machine();
-        self.port.publish_store_metrics(StoreMetrics {
-            disk_bytes: machine.store().disk_bytes(),
-            sessions: machine.sessions() as u64,
+        let store = machine.store().upkeep();
+        let removing = machine.is_removing().then(|| Removing {
+            compacted: machine.compacted(),
+            removed: machine.reader().view().removed(),
         });
+        let metrics = StoreMetrics {
+            disk_bytes: store.bytes_in_use + store.garbage_bytes,
+            sessions: machine.sessions() as u64,
+        };
+        let charged_bytes = self
+            .quota
+            .charge(store, removing, || machine.store().request_survey());
+        let exempt_bytes = metrics.disk_bytes - charged_bytes;
+        self.port
+            .publish_store(metrics, StoreUpkeep { store, exempt_bytes });
     }
 }
 

@@ -490,7 +490,7 @@ fn soon(report: &MemberReport, bytes: u64) -> Option<u64> {
 }
 
 fn quota(report: &MemberReport, status: &StatusResponse) -> Option<Finding> {
-    let (used, quota) = (status.db_bytes, report.quota_bytes);
+    let (used, quota) = (status.db_bytes_in_use, report.quota_bytes);
     let (percent, left_ms) = (
         used.saturating_mul(100).checked_div(quota)?,
         soon(report, quota.saturating_sub(used)),
@@ -579,6 +579,7 @@ mod tests {
                 applied_index: 99_000,
                 revision: 90_000,
                 db_bytes: 1 << 30,
+                db_bytes_in_use: 1 << 30,
                 ..StatusResponse::default()
             }),
             quota_bytes: 2 << 30,

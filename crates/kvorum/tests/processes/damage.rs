@@ -353,7 +353,7 @@ async fn with_small_stores(mebibytes: [u32; 3], settings: &[&str]) -> Option<Clu
     Some(cluster)
 }
 
-fn incompressible(bytes: usize) -> Vec<u8> {
+pub fn incompressible(bytes: usize) -> Vec<u8> {
     let mut value = vec![0; bytes];
     fastrand::fill(&mut value);
     value

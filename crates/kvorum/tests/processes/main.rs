@@ -47,6 +47,7 @@ mod place;
 mod poison;
 mod privacy;
 mod program;
+mod quota;
 mod recovery;
 mod released;
 mod removal;

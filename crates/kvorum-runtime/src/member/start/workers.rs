@@ -15,6 +15,7 @@ use super::{Network, Wiring};
 use crate::directory::Directory;
 use crate::directory::free::report_free_space;
 use crate::directory::log_disk::LogDisk;
+use crate::directory::quota::QuotaMeter;
 use crate::directory::reserve::ReserveKeeper;
 use crate::directory::space::SpaceWatch;
 use crate::ending::{End, StartError};
@@ -111,6 +112,7 @@ pub(super) fn applier(
         since_full: 0,
         piece_bytes,
         reserve: ReserveKeeper::new(space.clone(), quota_bytes),
+        quota: QuotaMeter::new(quota_bytes),
         space,
         defragmenting: Vec::new(),
         rebuilder: network.rebuilder.clone(),
