@@ -320,12 +320,12 @@ async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     assert!(member.ended(PATIENCE).await.success());
     member.start_as(released(&member.command(&[])));
     assert!(!member.ended(PATIENCE).await.success());
-    let advice = if is_0_2 {
-        "use the newer version"
-    } else {
-        "upgrade this member"
-    };
-    member.wait_for_log(advice).await;
+    // It stops at the store's format if the store has written a file since the finish, and otherwise at the feature level.
+    let log = member.wait_for_log("this version").await;
+    assert!(
+        log.contains("use the newer version") || log.contains("upgrade this member"),
+        "{log}"
+    );
     member.start();
     member.wait_for_status().await;
 
