@@ -133,6 +133,8 @@ pub(super) struct Tables {
     all: Vec<Placed>,
     zones: [Vec<Run>; Zone::ALL.len()],
     segments: Vec<Run>,
+    /// No read at this revision or a later one needs any segment.
+    segments_expire_at: u64,
     bytes: u64,
 }
 
@@ -152,9 +154,11 @@ impl Tables {
             tree.iter()
                 .filter(move |table| table.zones().any(|own| own == zone))
         };
+        let expiries = segments.iter().filter_map(|table| table.place.expires_at);
         Tables {
             zones: Zone::ALL.map(|zone| runs(of_zone(zone).collect())),
             segments: runs(segments.iter().collect()),
+            segments_expire_at: expiries.fold(0, u64::max),
             bytes: all.iter().map(|table| table.file.bytes).sum(),
             all,
         }

@@ -14,7 +14,7 @@ const TIER_RATIO: u64 = 4;
 /// All runs below this part of a table count as equally small.
 const SMALL_RUN_PART: u64 = 16;
 /// Segments are not merged until they have so many runs. Most expire before that, and only a read of the whole history opens all.
-const SEGMENT_RUNS: usize = if cfg!(test) { 16 } else { 256 };
+const SEGMENT_RUNS: usize = if cfg!(test) { 16 } else { 1024 };
 
 /// Divides runs into tiers. `sizes` are newest first, and the result is oldest first.
 fn tiers(mut sizes: &[u64]) -> Vec<Range<usize>> {

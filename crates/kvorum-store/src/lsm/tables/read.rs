@@ -13,9 +13,9 @@ use crate::lsm::values::Pointer;
 pub(in crate::lsm) type Interval = (Bound<UserKey>, Bound<UserKey>);
 
 impl Tables {
-    /// The runs that may have keys of a zone, newest first.
-    fn runs_with_segments(&self, zone: Zone) -> impl Iterator<Item = &Run> {
-        let segments = (zone == Zone::Versions).then_some(&self.segments);
+    /// The runs that may have keys of a zone for a read at revision `from` or later, newest first.
+    fn runs_with_segments(&self, zone: Zone, from: u64) -> impl Iterator<Item = &Run> {
+        let segments = (zone == Zone::Versions && from < self.segments_expire_at).then_some(&self.segments);
         self.runs(Stack::Of(zone))
             .iter()
             .chain(segments.into_iter().flatten())
@@ -26,7 +26,7 @@ impl Tables {
         let hash = Builder::get_hash(key);
         let revision = revision_of(key);
         let may_have = |own: &RangeInclusive<u64>| revision.is_none_or(|revision| own.contains(&revision));
-        for run in self.runs_with_segments(Zone::of(key)) {
+        for run in self.runs_with_segments(Zone::of(key), 0) {
             if may_have(&run.revisions)
                 && let Some(table) = run.starting_at(key).first()
                 && table.file.first_key() <= key
@@ -41,7 +41,7 @@ impl Tables {
 
     /// One source for each run that reaches into an interval. They may lack the versions that no read at one of `revisions` sees.
     pub fn sources(&self, keys: &Interval, revisions: &RangeInclusive<u64>) -> Vec<BoxedIterator<'static>> {
-        let runs = zones_of(keys).flat_map(|zone| self.runs_with_segments(zone));
+        let runs = zones_of(keys).flat_map(|zone| self.runs_with_segments(zone, *revisions.start()));
         runs.filter(|run| run.matters_at(revisions))
             .filter_map(|run| run.source(keys))
             .collect()
@@ -57,7 +57,7 @@ impl Tables {
         mut found: Option<InternalValue>,
     ) -> lsm_tree::Result<Option<InternalValue>> {
         let revision = |entry: &InternalValue| revision_of(&entry.key.user_key);
-        for run in self.runs_with_segments(Zone::Versions) {
+        for run in self.runs_with_segments(Zone::Versions, at) {
             let best = found.as_ref().and_then(revision);
             if Some(*run.revisions.end()) > best
                 && run.matters_at(&(at..=at))
