@@ -14,11 +14,23 @@ use crate::Context;
 pub(crate) fn service(core: Core) -> Service<Core> {
     Service::new("kvorum.v1.Discovery", core)
         .unary("Found", |core, _: Request<FoundRequest>| {
-            Box::pin(core.counted(rpc!("Discovery/Found"), async { Ok(FoundResponse::default()) }))
+            Box::pin(core.counted(rpc!("Discovery/Found"), async { Ok(found(core)) }))
         })
         .unary("Resize", |core, request| {
             Box::pin(core.counted(rpc!("Discovery/Resize"), resize(core, request)))
         })
+}
+
+/// The cluster exists once its UUID is committed. A copy of a data directory from before that would become another cluster.
+fn found(core: &Core) -> FoundResponse {
+    let (_, cluster) = core.membership();
+    let waits_for = match cluster.uuid {
+        0 => "this member is waiting for a leader to commit the first entries of the cluster",
+        _ => "",
+    };
+    FoundResponse {
+        waits_for: waits_for.to_owned(),
+    }
 }
 
 async fn resize(core: &Core, request: Request<ResizeRequest>) -> Result<ResizeResponse, Status> {

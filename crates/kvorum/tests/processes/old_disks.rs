@@ -76,6 +76,19 @@ async fn grown_with_old_first_member() -> Cluster {
 }
 
 #[tokio::test]
+async fn cluster_is_not_reported_as_founded_before_its_first_commit() {
+    let mut cluster = planned(2).await;
+    start(&mut cluster, 0, &[]);
+    cluster.members[0].wait_for_status().await;
+    let first = cluster.members[0].client.clone();
+    let early = try_run(&["cluster", "found", "--wait", "1s", "--endpoints", &first]).await;
+    assert!(early.error().contains("waiting for a leader"), "{early:?}");
+
+    start(&mut cluster, 1, &[]);
+    run(&["cluster", "found", "--endpoints", &first]).await;
+}
+
+#[tokio::test]
 async fn old_disk_of_a_sole_voter_stops_at_the_first_contact_and_keeps_its_writes() {
     let mut cluster = grown_with_old_first_member().await;
     let [old, second, third] = &mut cluster.members[..] else {
