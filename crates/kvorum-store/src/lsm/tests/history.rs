@@ -238,6 +238,22 @@ fn replaced_versions_stay_in_the_files_of_their_flush_until_those_are_deleted() 
 }
 
 #[test]
+fn compactions_and_writes_go_on_during_a_defragmentation() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut keys = Keyspace::new(apart(LsmStore::create(dir.path(), small()).unwrap()), 1);
+    (0..3000).for_each(|n| keys.put(n * 7919 % 1000, 150));
+    for round in 0..5 {
+        let wait_for_rewrite = keys.store.rewrite();
+        (0..200).for_each(|n| keys.put(n * 5 + round, (n % 3 * 100) as usize));
+        keys.compact(keys.horizon.revision - 100);
+        keys.store.request_survey();
+        keys.check();
+        wait_for_rewrite().unwrap();
+        keys.check();
+    }
+}
+
+#[test]
 fn history_stays_until_its_compaction_is_durable() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options {

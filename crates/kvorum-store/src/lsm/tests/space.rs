@@ -151,6 +151,8 @@ fn deleting_half() {
     wait_until("replaced files are freed", || {
         keys.store.bytes_in_directory() == before
     });
+    let shared = keys.store.shared.clone();
+    let other_merge = shared.reserve(DISK_BYTES).unwrap();
     let ballast = dir.join("ballast");
     fs::write(&ballast, vec![1; 8 * DISK_BYTES as usize]).unwrap_err();
     let ballast = fs::File::options().write(true).open(ballast).unwrap();
@@ -160,12 +162,17 @@ fn deleting_half() {
             .unwrap()
     };
 
-    // A merge that does not fit is refused before it writes.
-    assert!(keys.store.shared.reserve(1).is_err());
+    // A merge that does not fit is refused before it writes, and is tried again.
     free(before / 20);
     keys.store.set_short_of_space(true);
     keys.compact(keys.horizon.revision);
-    keys.survey();
+    keys.store.request_survey();
+    wait_until("a merge has failed twice", || {
+        keys.store.upkeep().failed_merges >= 2
+    });
+    assert!(keys.store.bytes_in_directory() > before * 90 / 100);
+
+    drop(other_merge);
     wait_until("half of the space is free", || {
         keys.store.bytes_in_directory() < before * 55 / 100
     });
