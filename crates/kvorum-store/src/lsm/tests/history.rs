@@ -243,12 +243,12 @@ fn compactions_and_writes_go_on_during_a_defragmentation() {
     let mut keys = Keyspace::new(apart(LsmStore::create(dir.path(), small()).unwrap()), 1);
     (0..3000).for_each(|n| keys.put(n * 7919 % 1000, 150));
     for round in 0..5 {
-        let wait_for_rewrite = keys.store.rewrite();
+        let defragmentation = std::thread::spawn(keys.store.rewrite());
         (0..200).for_each(|n| keys.put(n * 5 + round, (n % 3 * 100) as usize));
         keys.compact(keys.horizon.revision - 100);
         keys.store.request_survey();
         keys.check();
-        wait_for_rewrite().unwrap();
+        defragmentation.join().unwrap().unwrap();
         keys.check();
     }
 }
