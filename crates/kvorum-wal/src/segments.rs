@@ -205,6 +205,15 @@ impl Spares {
         Ok(())
     }
 
+    /// Removes one spare. A crash may bring it back.
+    pub fn release<D: Disk>(&mut self, disk: &D) -> Result<(), WalError> {
+        let Some(Spare { path, .. }) = self.spares.pop() else {
+            return Ok(());
+        };
+        disk.remove(&path)
+            .map_err(|e| WalError::io("removing", &path, &e))
+    }
+
     /// Opens a spare and writes a segment header into it. Not durable and not renamed yet.
     pub fn take<D: Disk>(
         &mut self,

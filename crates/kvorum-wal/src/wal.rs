@@ -305,6 +305,19 @@ impl<D: Disk> Wal<D> {
         Ok(self.space)
     }
 
+    /// Gives the space of one spare segment back to a full disk. The log keeps as many as it has when it first reports
+    /// [`Space::Exhausted`], so it can still take the deletions that free more.
+    pub fn release_spare(&mut self) -> Result<(), WalError> {
+        self.check()?;
+        if self.ready() > self.options.spare_segments_min {
+            self.spares.release(&self.disk).map_err(|e| self.latch(e))?;
+        }
+        if self.ready() <= self.options.spare_segments_min {
+            self.space = Space::Exhausted;
+        }
+        Ok(())
+    }
+
     /// Claims and prepares what appending will need next: to be called when there is nothing to write. Otherwise
     /// `append` does it when a segment is half full. A full disk is no error here: see [`Wal::space`].
     pub fn prepare_next(&mut self) -> Result<(), WalError> {

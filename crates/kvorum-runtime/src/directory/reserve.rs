@@ -51,7 +51,8 @@ impl Reserve {
             bytes,
             is_reduced: bytes < wanted,
             is_reached: false,
-            log_floor: store.total.min(bytes / 2),
+            // Deletions free nothing until the memtables are flushed.
+            log_floor: store.total.min(bytes / 2).max(store.total - store.files),
         };
         let needed = if self.is_reached { next.resumes_at() } else { bytes };
         next.is_reached = room.saturating_sub(store.total) <= needed;

@@ -195,6 +195,12 @@ impl SpaceWatch {
             || Free::of(&self.log.dir).is_none_or(|free| free.bytes >= bytes + self.log_floor())
     }
 
+    /// Whether the store lacks the part of its reserve that the log must leave to it. A start can cause that, because the log claims a
+    /// new segment before the size of the store is known.
+    pub(crate) fn needs_log_spare(&self) -> bool {
+        self.is_full() && Free::of(&self.log.dir).is_some_and(|free| free.bytes < self.log_floor())
+    }
+
     pub(crate) fn report_reserve(&self, reserve: Reserve) {
         *self.reserve.lock().expect("no panic while held") = reserve;
         self.report(Part::Reserve, reserve.is_reached);

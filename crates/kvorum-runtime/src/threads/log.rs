@@ -55,8 +55,11 @@ pub(crate) fn run_writer<D: Disk>(
 ) -> Result<(), WalError> {
     let mut exhausted = false;
     loop {
-        let Ok(first) = work.recv() else { return Ok(()) };
-        let mut waiting = vec![first];
+        let mut waiting = match work.recv_timeout(SPACE_RETRY) {
+            Ok(first) => vec![first],
+            Err(RecvTimeoutError::Timeout) => Vec::new(),
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+        };
         waiting.extend(work.try_iter().take(WRITES_MAX));
         let mut persists = VecDeque::new();
         for item in waiting {
@@ -78,6 +81,9 @@ pub(crate) fn run_writer<D: Disk>(
         }
         write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
         metrics.note_stats(&log.wal().stats());
+        if space.needs_log_spare() {
+            fatal_to_replica(log.wal().release_spare(), inbox)?;
+        }
         // Reports whether the disk is too full to preallocate a segment. In that state, the log can still use its
         // existing segments, but the replica must reject requests that need more space.
         while exhausted != (log.wal().space() == Space::Exhausted) {

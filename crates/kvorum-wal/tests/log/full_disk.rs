@@ -132,3 +132,22 @@ fn creation_on_a_full_disk_leaves_no_log() {
     create(&disk);
     assert!(Wal::exists(&disk, dir()).unwrap());
 }
+
+#[test]
+fn a_log_gives_back_one_spare_and_keeps_what_appending_and_recovery_need() {
+    let disk = SimDisk::new(1);
+    let mut wal = Wal::create(disk.clone(), dir(), Options::small(), IDENTITY, &Write::default()).unwrap();
+    wal.prepare_next().unwrap();
+    let used = disk.used();
+    (0..3).for_each(|_| wal.release_spare().unwrap());
+    assert_eq!((wal.space(), wal.stats().spare_segments), (Space::Exhausted, 2));
+    disk.sync_dir(dir()).unwrap();
+    assert_eq!(disk.used(), used - Options::small().segment_bytes);
+
+    disk.set_capacity(Some(disk.used()));
+    let last = fill(&mut wal, 0);
+    assert!(last * 4096 > Options::small().segment_bytes);
+    drop(wal);
+    let (_, recovered) = Wal::open(disk.crash(1), dir(), Options::small(), IDENTITY).unwrap();
+    assert_eq!(recovered.last_index, last);
+}

@@ -197,6 +197,73 @@ async fn a_disk_that_is_too_small_to_begin_on() {
     member.kill().await;
 }
 
+/// A start leaves the used part of the log's last segment on the disk, and claims a new one.
+#[tokio::test]
+async fn deleting_frees_a_small_disk_whose_reserve_a_restart_has_taken() {
+    let _turn = turn().await;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut member = Member::new("n1", dir.path(), &[]);
+    if !can_mount(&member.data_dir).await {
+        return;
+    }
+    start_twice_on_small_disk(&mut member, 142).await;
+    let client = member.client();
+    // These take 10 of the 14 free MiB in the log, and 5 in the store, where half of them compress.
+    for n in 0..5 {
+        client.put(format!("plain-{n}"), vec![0; 1 << 20]).await.unwrap();
+    }
+    run(&["defrag", "--endpoints", &member.client]).await;
+    for n in 0..5 {
+        client
+            .put(format!("noise-{n}"), incompressible(1 << 20))
+            .await
+            .unwrap();
+    }
+    kill_and_await_second_start(&mut member).await;
+    member.wait_for_log("disk is full").await;
+
+    let request = DeleteRangeRequest {
+        key: "a".into(),
+        range_end: "z".into(),
+        ..DeleteRangeRequest::default()
+    };
+    let deleted = client.delete(request).await.unwrap();
+    client
+        .compact(deleted.header.unwrap().revision, false)
+        .await
+        .unwrap();
+    eventually("writes are taken again", PATIENCE, async || {
+        client.put("after", "1").await.ok()
+    })
+    .await;
+    member.kill().await;
+}
+
+/// Runs the member in a shell that starts it again, in the same file system, when it is killed.
+async fn start_twice_on_small_disk(member: &mut Member, mebibytes: u32) {
+    let serve = member.command(&[]);
+    let mut twice = std::process::Command::new("sh");
+    twice.args(["-c", "\"$@\"; exec \"$@\"", "sh"]);
+    twice
+        .arg(serve.as_std().get_program())
+        .args(serve.as_std().get_args());
+    member.start_as(on_small_disk(&member.data_dir, mebibytes, &twice));
+    member.wait_for_status().await;
+}
+
+async fn kill_and_await_second_start(member: &mut Member) {
+    let lock = format!("/proc/{}/root{}/lock", member.pid(), member.data_dir.display());
+    let holder = || fs::read_to_string(&lock).unwrap();
+    let first = holder();
+    let pid = rustix::process::Pid::from_raw(first.trim().parse().unwrap()).unwrap();
+    rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
+    eventually("the member is started again", PATIENCE, async || {
+        (holder() != first).then_some(())
+    })
+    .await;
+    member.wait_for_status().await;
+}
+
 /// Started with a full disk, a member serves what it has, refuses writes, and goes on when there is space.
 #[tokio::test]
 async fn a_full_disk_does_not_keep_a_member_from_starting() {
@@ -206,29 +273,13 @@ async fn a_full_disk_does_not_keep_a_member_from_starting() {
     if !can_mount(&member.data_dir).await {
         return;
     }
-    // A shell that starts the member again in the same file system when it is killed.
-    let serve = member.command(&[]);
-    let mut twice = std::process::Command::new("sh");
-    twice.args(["-c", "\"$@\"; exec \"$@\"", "sh"]);
-    twice
-        .arg(serve.as_std().get_program())
-        .args(serve.as_std().get_args());
-    member.start_as(on_small_disk(&member.data_dir, 256, &twice));
-    member.wait_for_status().await;
+    start_twice_on_small_disk(&mut member, 256).await;
     let client = member.client();
     client.put("before", "1").await.unwrap();
     let root = format!("/proc/{}/root{}", member.pid(), member.data_dir.display());
     let filler = PathBuf::from(&root).join("filler");
     fill_up(&filler);
-    let holder = || fs::read_to_string(Path::new(&root).join("lock")).unwrap();
-    let first = holder();
-    let pid = rustix::process::Pid::from_raw(first.trim().parse().unwrap()).unwrap();
-    rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
-    eventually("the member is started again", PATIENCE, async || {
-        (holder() != first).then_some(())
-    })
-    .await;
-    member.wait_for_status().await;
+    kill_and_await_second_start(&mut member).await;
 
     assert_eq!(&client.get("before").await.unwrap().unwrap().value[..], b"1");
     eventually("writes are refused", PATIENCE, async || {
