@@ -18,7 +18,7 @@ use lsm_tree::{InternalValue, SeqNo, ValueType};
 use super::fault::{Fault, reading};
 use super::memtable::{MemRange, Memtable};
 use super::merge::schedule::Notice;
-use super::space::garbage_bytes;
+use super::space::{GarbageBytes, garbage_bytes};
 use super::tables::{Interval, Tables};
 use super::values::hot::HotValues;
 use super::values::{Pointer, Values};
@@ -54,7 +54,7 @@ pub(super) struct Structure {
     sealed: VecDeque<(Arc<Memtable>, Sealed)>,
     tables: Arc<Tables>,
     values: Arc<Values>,
-    garbage_bytes: u64,
+    garbage_bytes: GarbageBytes,
     hot: Arc<HotValues>,
 }
 
@@ -84,7 +84,7 @@ impl Structure {
         (self.tables, self.values) = (tables, values);
     }
 
-    pub(super) fn garbage_bytes(&self) -> u64 {
+    pub(super) fn garbage_bytes(&self) -> GarbageBytes {
         self.garbage_bytes
     }
 

@@ -33,6 +33,8 @@ pub struct Footprint {
 pub struct Upkeep {
     /// The size of files and memtables, without the garbage.
     pub bytes_in_use: u64,
+    /// The part of that size which is garbage too, if the garbage compresses worse than the data around it.
+    pub doubtful_bytes: u64,
     /// The size of the deleted and compacted data that the store has found, and not yet freed.
     pub garbage_bytes: u64,
     /// Whether the store has looked for garbage since the last deletion and compaction.
@@ -80,13 +82,26 @@ impl Drop for Reservation<'_> {
     }
 }
 
-/// The bytes of these files that are known to be garbage.
-pub(super) fn garbage_bytes(tables: &Tables, values: &Values) -> u64 {
-    let mut in_tables = 0;
+/// The space that the known garbage takes.
+#[derive(Clone, Copy)]
+pub(super) struct GarbageBytes {
+    expected: u64,
+    /// It may take so much more.
+    doubtful: u64,
+}
+
+pub(super) fn garbage_bytes(tables: &Tables, values: &Values) -> GarbageBytes {
+    let (mut in_tables, mut doubtful) = (0, 0);
     let mut in_values = values.bytes();
     for table in tables.all() {
-        let garbage = table.file.garbage().volume();
-        in_tables += table.file.bytes_of(garbage);
+        let marks = table.file.garbage();
+        let garbage = marks.volume();
+        let expected = table.file.bytes_of(garbage);
+        in_tables += expected;
+        doubtful += table
+            .file
+            .bytes_at_most(marks.dead.volume)
+            .saturating_sub(expected);
         let needed = table
             .file
             .summary
@@ -94,7 +109,10 @@ pub(super) fn garbage_bytes(tables: &Tables, values: &Values) -> u64 {
             .map(|all| all.volume.value_bytes - garbage.value_bytes);
         in_values = in_values.saturating_sub(needed.unwrap_or(u64::MAX));
     }
-    in_tables + in_values
+    GarbageBytes {
+        expected: in_tables + in_values,
+        doubtful,
+    }
 }
 
 impl LsmStore {
@@ -114,9 +132,11 @@ impl LsmStore {
         let structure = lock(&self.shared.structure);
         let shape = structure.shape();
         let control = lock(&self.shared.control);
+        let garbage = structure.garbage_bytes();
         Upkeep {
-            bytes_in_use: shape.bytes() - structure.garbage_bytes(),
-            garbage_bytes: structure.garbage_bytes(),
+            bytes_in_use: shape.bytes() - garbage.expected,
+            doubtful_bytes: garbage.doubtful,
+            garbage_bytes: garbage.expected,
             knows_all_garbage: control.schedule.knows_all(notice),
             surveyed: control.schedule.surveyed.number,
             is_survey_requested: control.schedule.is_awaited(),

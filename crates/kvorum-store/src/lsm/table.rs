@@ -138,9 +138,19 @@ impl TableFile {
         (share / u128::from(all.max(1))) as u64
     }
 
-    /// The expected length of a copy without the dead entries.
+    /// The bytes of the file that a part of its entries takes, if only the other entries compress.
+    pub fn bytes_at_most(&self, part: Volume) -> u64 {
+        self.bytes_of(part).max(part.raw_bytes.min(self.bytes))
+    }
+
+    /// The length that a copy without the dead entries may have.
     pub fn live_bytes(&self) -> u64 {
-        self.bytes - self.bytes_of(self.garbage().dead.volume)
+        self.summary.get().map_or(self.bytes, |all| {
+            self.bytes_at_most(Volume {
+                raw_bytes: all.volume.raw_bytes - self.garbage().dead.volume.raw_bytes,
+                ..all.volume
+            })
+        })
     }
 
     /// Unless the file is kept, its last holder removes it.

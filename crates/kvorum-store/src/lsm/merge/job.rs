@@ -37,10 +37,10 @@ impl Job {
         }
     }
 
-    /// The expected size of the new tables.
+    /// The size that the new tables may have.
     pub fn bytes(&self) -> u64 {
         match &self.retirement {
-            Some(retirement) => self.inputs[0].file.bytes_of(retirement.current.volume),
+            Some(retirement) => self.inputs[0].file.bytes_at_most(retirement.current.volume),
             None => self.inputs.iter().map(|table| table.file.live_bytes()).sum(),
         }
     }

@@ -86,7 +86,7 @@ pub(super) fn sweeps(tables: &Tables, pressure: Pressure) -> Vec<Job> {
     let gains = tables
         .all()
         .iter()
-        .filter_map(|table| Some((gain(table)?, table)));
+        .filter_map(|table| Some((gain(table, pressure)?, table)));
     let mut due: Vec<(u64, &Placed)> = gains.filter(|(gain, _)| *gain >= gain_min).collect();
     due.sort_by_key(|(gain, _)| Reverse(*gain));
     due.into_iter()
@@ -95,10 +95,19 @@ pub(super) fn sweeps(tables: &Tables, pressure: Pressure) -> Vec<Job> {
 }
 
 /// The dead part of a table, in parts of 1024. Entries count as well as bytes, because a range walks over each.
-fn gain(table: &Placed) -> Option<u64> {
+fn gain(table: &Placed, pressure: Pressure) -> Option<u64> {
     let all = table.file.summary.get()?.volume;
     let dead = table.file.garbage().dead.volume;
-    let freed = table.file.bytes_of(dead) + dead.value_bytes;
+
+    // The dead entries may compress worse than the others, and only a sweep tells. A segment expires anyway.
+    let (expected, possible) = (table.file.bytes_of(dead), table.file.bytes_at_most(dead));
+    let in_table = match pressure {
+        Pressure::None if table.place.expires_at.is_some() => expected,
+        Pressure::None => expected.max(possible / 2),
+        Pressure::Tight | Pressure::Short => possible,
+    };
+
+    let freed = in_table + dead.value_bytes;
     let cost = table.file.bytes + all.value_bytes / VALUE_COST_PART;
     (dead.entries > 0).then(|| (1024 * freed / cost).max(1024 * dead.entries / all.entries))
 }

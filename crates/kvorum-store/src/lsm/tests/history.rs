@@ -61,15 +61,15 @@ impl Keyspace {
 
     /// A value of no bytes deletes the name.
     pub fn put(&mut self, name: u64, bytes: usize) {
+        let content = noise(self.random.next(), bytes);
+        self.put_content(name, &content);
+    }
+
+    fn put_content(&mut self, name: u64, content: &[u8]) {
         self.horizon.revision += 1;
         let mark = self.horizon.revision;
-        let value = [u8::from(bytes > 0)]
-            .into_iter()
-            .chain(noise(self.random.next(), bytes));
-        let records = [
-            (version(name, mark), value.collect()),
-            (change(mark), after(name)),
-        ];
+        let value = [&[u8::from(!content.is_empty())], content].concat();
+        let records = [(version(name, mark), value.into()), (change(mark), after(name))];
         self.model.extend(records.clone());
         self.compactions.push(self.horizon.compacted);
         let writes = records.map(|(key, value)| (key, Some(value))).into();
@@ -291,6 +291,59 @@ fn the_size_in_use_leaves_out_garbage_that_is_not_worth_a_sweep() {
         );
         assert!((8..=11).contains(&percent(after.garbage_bytes)), "{after:?}");
     }
+}
+
+/// Each tenth value is incompressible, and these take most of the table.
+fn unevenly_compressed(dir: &Path) -> Keyspace {
+    let mut keys = Keyspace::new(LsmStore::create(dir, Options::default()).unwrap(), 1);
+    for name in 0..1000 {
+        match name % 10 {
+            0 => keys.put(name, 1900),
+            _ => keys.put_content(name, &[b'a'; 1900]),
+        }
+    }
+    keys.survey();
+    keys
+}
+
+#[test]
+fn garbage_that_compresses_worse_than_the_rest_is_freed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut keys = unevenly_compressed(dir.path());
+    let before = keys.store.upkeep().bytes_in_use;
+    (0..1000).step_by(10).for_each(|name| keys.put(name, 0));
+    keys.compact(keys.horizon.revision);
+    keys.survey();
+    let after = keys.store.upkeep();
+    assert!(
+        after.bytes_in_use + after.garbage_bytes < before / 2,
+        "{before} {after:?}"
+    );
+}
+
+#[test]
+fn a_sweep_reserves_enough_for_data_that_compresses_worse_than_the_garbage() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut keys = unevenly_compressed(dir.path());
+    let largest_table = |keys: &Keyspace| {
+        let tables = keys.store.shared.tables();
+        tables
+            .all()
+            .iter()
+            .max_by_key(|table| table.file.bytes)
+            .unwrap()
+            .file
+            .clone()
+    };
+    let swept = largest_table(&keys);
+    (0..1000)
+        .filter(|name| name % 10 > 0)
+        .for_each(|name| keys.put(name, 0));
+    keys.compact(keys.horizon.revision);
+    keys.survey();
+    let copy = largest_table(&keys);
+    assert_ne!(copy.id(), swept.id());
+    assert!(swept.live_bytes() * 9 / 8 >= copy.bytes);
 }
 
 /// The collector meets the pointer of a current version in its segment, and again in its copy.
