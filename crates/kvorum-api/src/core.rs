@@ -4,6 +4,7 @@ pub mod access;
 pub mod delegation;
 mod entries;
 pub mod peers;
+mod quota;
 mod settings;
 pub mod site;
 pub mod standby;
@@ -193,10 +194,9 @@ impl Core {
             .permit_command(context, command, &limits)
             .await
             .map_err(WriteError::Refused)?;
-        if command.needs_space() && !self.is_within_quota(sized.encoded_len() + RECORD_OVERHEAD_BYTES) {
-            self.note_full();
-            self.log_largest_prefixes();
-            return Err(WriteError::Refused(Error::NoSpace));
+        let stored_bytes = sized.encoded_len() + RECORD_OVERHEAD_BYTES;
+        if command.needs_space() && !self.is_within_quota(stored_bytes) {
+            Box::pin(self.await_room(stored_bytes, context.deadline)).await?;
         }
         let turn = match sized.encoded_len() {
             // An oversized write need not wait for its error.
@@ -269,27 +269,6 @@ impl Core {
     fn follows_with_full_disk(&self) -> bool {
         let status = self.handle.status();
         status.space_exhausted && status.leader != status.id
-    }
-
-    /// Raises the NOSPACE alarm in the background after a write exceeded the quota, if `quota.alarm_stays` is set. Not
-    /// called for a full disk: space may be freed soon, but the alarm would block writes until it is disarmed.
-    fn note_full(&self) {
-        let member = self.handle.identity().member_id;
-        let alarm = (Alarm::NoSpace, member);
-        if !self.options.quota.alarm_stays || self.handle.state().cluster().alarms.contains(&alarm) {
-            return;
-        }
-        let handle = self.handle.clone();
-        let raise = Command::SetAlarm {
-            alarm: Alarm::NoSpace,
-            member,
-            raised: true,
-        };
-        tokio::spawn(async move {
-            if let Err(error) = handle.write(raise, None, None, handle.deadline(None)).await {
-                tracing::warn!("cannot raise the NOSPACE alarm: {error}");
-            }
-        });
     }
 
     /// Raises or disarms an alarm on all members. Returns whether the alarm was active before.

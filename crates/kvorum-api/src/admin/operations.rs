@@ -1,5 +1,5 @@
-//! Administrative operations that involve other components or members: membership changes, defragmentation and the
-//! quota.
+//! Administrative operations that involve other components or members: membership changes, defragmentation and
+//! alarms.
 //!
 //! Only the leader changes the membership. Other members forward the request over the peer port, and retry only if the
 //! response confirms that nothing was changed.
@@ -121,12 +121,6 @@ impl Core {
         self.write(context, Command::MoveMember { id, peer_addresses })
             .await?;
         Ok(())
-    }
-
-    /// Whether the store would still be below its quota after growing by `bytes`.
-    pub(crate) fn is_within_quota(&self, bytes: usize) -> bool {
-        let quota = self.options.quota.bytes;
-        quota == 0 || self.handle.charged_bytes() + (bytes as u64) < quota as u64
     }
 
     /// The active `(alarm, member ID)` pairs, sorted. Besides the replicated alarms, includes NOSPACE if this member

@@ -63,6 +63,8 @@ pub struct StoreUpkeep {
     pub store: kvorum_mvcc::lsm::Upkeep,
     /// The part of the store's size that does not count against the quota, because it is garbage or may be.
     pub exempt_bytes: u64,
+    /// The last compaction whose garbage is all exempt. It is `None` if the store does not look for garbage.
+    pub surveyed_compaction: Option<kvorum_model::Revision>,
 }
 
 /// Options of a [`ReplicaHandle`].

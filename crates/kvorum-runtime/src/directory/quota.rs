@@ -15,6 +15,7 @@ pub(crate) struct QuotaMeter {
     /// 0 is no limit.
     quota_bytes: u64,
     charged_bytes: u64,
+    surveyed_compaction: Revision,
     wait: Wait,
 }
 
@@ -27,13 +28,17 @@ enum Wait {
     /// The store surveys its tables for this request.
     Survey(u64),
     /// It does so once more, because a compaction or a deletion came during the first survey.
-    LastSurvey(u64),
+    LastSurvey {
+        request: u64,
+        compaction: Revision,
+    },
 }
 
-/// A compaction whose history the applier still deletes record by record.
-#[derive(Clone, Copy)]
-pub(crate) struct Removing {
-    pub(crate) compacted: Revision,
+/// The last compaction.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Compaction {
+    pub(crate) revision: Revision,
+    /// This is lower while the applier still deletes the history record by record.
     pub(crate) removed: Revision,
 }
 
@@ -42,34 +47,52 @@ impl QuotaMeter {
         QuotaMeter {
             quota_bytes,
             charged_bytes: 0,
+            surveyed_compaction: 0,
             wait: Wait::Nothing,
         }
+    }
+
+    /// The last compaction of which the charge includes no garbage that matters for the quota.
+    pub(crate) fn surveyed_compaction(&self) -> Revision {
+        self.surveyed_compaction
     }
 
     /// Returns the bytes that count against the quota. `request_survey` returns the number that [`Upkeep::surveyed`] will reach.
     pub(crate) fn charge(
         &mut self,
         store: Upkeep,
-        removing: Option<Removing>,
+        compaction: Compaction,
         request_survey: impl FnOnce() -> u64,
     ) -> u64 {
-        let in_use = store.bytes_in_use;
-        let is_near = self.quota_bytes > 0 && in_use + NEAR_BYTES >= self.quota_bytes;
-        let is_surveyed = matches!(self.wait, Wait::LastSurvey(request) if store.surveyed >= request);
-        if !is_near || is_surveyed || store.knows_all_garbage && removing.is_none() {
-            (self.charged_bytes, self.wait) = (in_use, Wait::Nothing);
-            return in_use;
+        // Near the quota, the store soon sweeps the tables that leave much doubt.
+        let least = store.bytes_in_use / CHARGED_PART;
+        let retained = least.max(store.bytes_in_use - store.doubtful_bytes);
+        let is_near = self.quota_bytes > 0 && retained + NEAR_BYTES >= self.quota_bytes;
+        let is_removing = compaction.removed < compaction.revision;
+
+        let surveyed = match self.wait {
+            _ if !is_near || store.knows_all_garbage && !is_removing => Some(compaction.revision),
+            Wait::LastSurvey { request, compaction } if store.surveyed >= request => Some(compaction),
+            _ => None,
+        };
+        if let Some(surveyed) = surveyed {
+            (self.charged_bytes, self.surveyed_compaction, self.wait) = (retained, surveyed, Wait::Nothing);
+            return retained;
         }
-        self.wait = match (self.wait, removing) {
-            (Wait::Nothing, Some(removing)) => Wait::Removal(removing.compacted),
-            (Wait::Removal(compacted), Some(removing)) if removing.removed < compacted => self.wait,
-            (Wait::Nothing | Wait::Removal(_), _) => Wait::Survey(request_survey()),
-            (Wait::Survey(request), _) if store.surveyed >= request => Wait::LastSurvey(request_survey()),
+
+        self.wait = match self.wait {
+            Wait::Nothing if is_removing => Wait::Removal(compaction.revision),
+            Wait::Removal(revision) if compaction.removed < revision => self.wait,
+            Wait::Nothing | Wait::Removal(_) => Wait::Survey(request_survey()),
+            Wait::Survey(request) if store.surveyed >= request => Wait::LastSurvey {
+                request: request_survey(),
+                compaction: compaction.removed,
+            },
             // A snapshot may have replaced the store, and with it the request.
             _ if !store.is_survey_requested => Wait::Survey(request_survey()),
             _ => self.wait,
         };
-        self.charged_bytes = self.charged_bytes.clamp(in_use / CHARGED_PART, in_use);
+        self.charged_bytes = self.charged_bytes.clamp(least, retained);
         self.charged_bytes
     }
 }
@@ -82,10 +105,10 @@ mod tests {
     const REQUEST: u64 = 7;
 
     /// Charges a store that may always have unknown garbage, as under steady compactions. Sizes are in MiB.
-    fn charge(meter: &mut QuotaMeter, in_use: u64, surveyed: u64, removing: Option<Removing>) -> u64 {
+    fn charge(meter: &mut QuotaMeter, in_use: u64, surveyed: u64, compaction: Option<Compaction>) -> u64 {
         let mut store = Upkeep::default();
         (store.bytes_in_use, store.surveyed) = (in_use * MIB, surveyed);
-        meter.charge(store, removing, || REQUEST) / MIB
+        meter.charge(store, compaction.unwrap_or_default(), || REQUEST) / MIB
     }
 
     #[test]
@@ -102,10 +125,23 @@ mod tests {
     }
 
     #[test]
+    fn a_start_with_much_garbage_confirms_no_charge_before_its_survey() {
+        let meter = &mut QuotaMeter::new(100 * MIB);
+        let compaction = Some(Compaction {
+            revision: 9,
+            removed: 9,
+        });
+        for (in_use, surveyed, expected) in [(400, 0, 0), (400, REQUEST, 0), (110, REQUEST, 9)] {
+            assert!(charge(meter, in_use, surveyed, compaction) > 100);
+            assert_eq!(meter.surveyed_compaction(), expected);
+        }
+    }
+
+    #[test]
     fn a_removal_that_never_ends_does_not_lift_the_quota() {
         let meter = &mut QuotaMeter::new(100 * MIB);
-        let removing = Some(Removing {
-            compacted: 9,
+        let removing = Some(Compaction {
+            revision: 9,
             removed: 1,
         });
         let charges = [90, 120, 150, 200].map(|in_use| charge(meter, in_use, REQUEST, removing));

@@ -16,7 +16,7 @@ use kvorum_node::{ApplyDriver, Input, Staged};
 use kvorum_raft::{Entry, LogId, SnapshotMeta};
 use tokio::sync::oneshot;
 
-use crate::directory::quota::{QuotaMeter, Removing};
+use crate::directory::quota::{Compaction, QuotaMeter};
 use crate::directory::reserve::ReserveKeeper;
 use crate::directory::space::{Part, SpaceWatch};
 use crate::peers::snapshots::{Built, Stage};
@@ -367,20 +367,26 @@ impl Applier {
     fn publish_store_metrics(&mut self) {
         let machine = self.driver.machine();
         let store = machine.store().upkeep();
-        let removing = machine.is_removing().then(|| Removing {
-            compacted: machine.compacted(),
-            removed: machine.reader().view().removed(),
-        });
+        let compaction = Compaction {
+            revision: machine.compacted(),
+            removed: match machine.is_removing() {
+                true => machine.reader().view().removed(),
+                false => machine.compacted(),
+            },
+        };
         let metrics = StoreMetrics {
             disk_bytes: store.bytes_in_use + store.garbage_bytes,
             sessions: machine.sessions() as u64,
         };
         let charged_bytes = self
             .quota
-            .charge(store, removing, || machine.store().request_survey());
-        let exempt_bytes = metrics.disk_bytes - charged_bytes;
-        self.port
-            .publish_store(metrics, StoreUpkeep { store, exempt_bytes });
+            .charge(store, compaction, || machine.store().request_survey());
+        let upkeep = StoreUpkeep {
+            store,
+            exempt_bytes: metrics.disk_bytes - charged_bytes,
+            surveyed_compaction: Some(self.quota.surveyed_compaction()),
+        };
+        self.port.publish_store(metrics, upkeep);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, PATIENCE};
 use crate::damage::incompressible;
-use crate::program::eventually;
+use crate::program::{eventually, run};
 
 const VALUE_BYTES: usize = 100_000;
 
@@ -29,4 +29,29 @@ async fn compacted_history_does_not_exhaust_the_quota_and_retained_history_does(
 
     let error = eventually("a put is refused", PATIENCE, async || put().await.err()).await;
     assert!(error.to_string().contains("space"), "{error}");
+}
+
+#[tokio::test]
+async fn the_first_write_after_a_compaction_finds_the_room_that_it_made() {
+    let cluster = Cluster::start(1, &["--quota-bytes=1MiB", "--quota-alarm-stays"]).await;
+    let member = &cluster.members[0];
+    let client = member.client();
+    let put = async || client.put("key", incompressible(VALUE_BYTES)).await;
+    for _ in 0..3 {
+        eventually("the alarm is raised", PATIENCE, async || {
+            let alarm = client.alarms().await.ok()?.alarms.pop();
+            if alarm.is_none() {
+                drop(put().await);
+            }
+            alarm
+        })
+        .await;
+        run(&["alarm", "disarm", "--endpoints", &member.client]).await;
+
+        let newest = client.get("key").await.unwrap().unwrap().mod_revision;
+        client.compact(newest, false).await.unwrap();
+        // On a slow machine the put may give up before the survey ends, but even then it raises no alarm.
+        eventually("a put succeeds", PATIENCE, async || put().await.ok()).await;
+        assert_eq!(client.alarms().await.unwrap().alarms, []);
+    }
 }
