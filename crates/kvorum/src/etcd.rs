@@ -2,14 +2,15 @@
 //!
 //! Exit codes are etcd's: 2 for flags that cannot be parsed, 1 for all other errors.
 
+mod ending;
+
 use std::ffi::OsString;
 use std::io::Write;
-use std::path::Path;
 
 use clap::Args;
 use kvorum_cli::failure::{self, Failure};
-use kvorum_server::runtime::{ServeError, has_data, is_initialized};
-use kvorum_settings::config::{LogFormat, Origins};
+use kvorum_server::runtime::has_data;
+use kvorum_settings::config::Origins;
 use kvorum_settings::etcd::{Action, read_arguments};
 
 use crate::serve::{self, Run};
@@ -38,47 +39,15 @@ pub fn run(args: EtcdArgs) -> Result<(), Failure> {
         }
         Action::Serve(plan) => {
             let format = plan.settings.log.format;
-            let data_dir = plan.settings.serve.data_dir.clone();
-            let ended = serve::run_member(Run {
+            let options = plan.settings.serve.clone();
+            let run = Run {
                 origins: Origins::default(),
                 settings: plan.settings,
                 warnings: plan.warnings,
                 notes: plan.notes,
                 until_stdin_closes: plan.until_stdin_closes,
-            });
-            ended.inspect_err(|failure| log_end(&failure.to_string(), format, &data_dir))
-        }
-    }
-}
-
-/// Logs why the member ends, in the form that start scripts wait for.
-fn log_end(error: &str, format: LogFormat, data_dir: &Path) {
-    // Scripts delete the data directory after a fatal error. They must not if it holds the data of another program or
-    // process, or writes that the other members lack.
-    let is_foreign = error.starts_with("data directory ")
-        && (!is_initialized(data_dir)
-            || error.contains("is in use by process")
-            || error.contains("another history"));
-    let is_foreign =
-        is_foreign || data_dir.join("member/snap").exists() || data_dir.join("etcd-backup").exists();
-    // Nor if a disk was mounted late, or not yet, or if data is set aside there.
-    let is_misplaced = [
-        "replaced by another directory",
-        "mount its disk",
-        "--store-dir",
-        "KVORUM_STORE_DIR",
-    ]
-    .iter()
-    .any(|words| error.contains(words));
-    let mut entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
-    let has_aside = entries.any(|entry| entry.file_name().to_string_lossy().starts_with("set-aside-"));
-    if error == ServeError::Removed.to_string() {
-        let error = "the member has been permanently removed from the cluster";
-        tracing::warn!(error, "server error");
-    } else if format == LogFormat::Json {
-        match is_foreign || is_misplaced || has_aside {
-            true => tracing::error!(error, "member failed"),
-            false => tracing::error!(target: "fatal", error, "member failed"),
+            };
+            serve::run_member(run, |error, text| ending::log(error, text, &options, format))
         }
     }
 }

@@ -105,13 +105,14 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
             settings.serve.data_dir = chosen;
         }
     }
-    run_member(Run {
+    let run = Run {
         origins,
         settings,
         warnings,
         notes,
         until_stdin_closes: args.until_stdin_closes,
-    })
+    };
+    run_member(run, |_, _| ())
 }
 
 /// The parameters of [`run_member`].
@@ -127,8 +128,9 @@ pub struct Run {
     pub until_stdin_closes: bool,
 }
 
-/// Runs a member until it is stopped by a signal or by the end of standard input.
-pub fn run_member(run: Run) -> Result<(), Failure> {
+/// Runs a member until it is stopped by a signal or by the end of standard input. If it ends by itself, `on_error` gets the error
+/// and its message.
+pub fn run_member(run: Run, on_error: impl FnOnce(&ServeError, &str)) -> Result<(), Failure> {
     process::refuse_huge_pages();
     log::start(&run.settings.log)?;
     for warning in &run.warnings {
@@ -153,8 +155,11 @@ pub fn run_member(run: Run) -> Result<(), Failure> {
     process::raise_open_files();
     allocator::keep_within(options.memory_budget);
     let started_with = options.clone();
-    let failed =
-        |error: ServeError| Failure::error(started_with.worded(&run.origins.substitute(&error.to_string())));
+    let failed = |error: ServeError| {
+        let message = started_with.worded(&run.origins.substitute(&error.to_string()));
+        on_error(&error, &message);
+        Failure::error(message)
+    };
     let stop = process::Stop::new();
     stop.on_signals()?;
     if run.until_stdin_closes {

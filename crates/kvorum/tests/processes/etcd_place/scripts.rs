@@ -93,7 +93,7 @@ async fn script_adds_a_member_and_reads_from_the_log_whether_it_still_is_one() {
 }
 
 #[tokio::test]
-async fn error_is_fatal_unless_the_data_belongs_to_another_process_or_program() {
+async fn error_is_fatal_only_for_a_directory_without_data() {
     let (_turn, dir) = (turn().await, directory());
     let (mut members, initial) = three(dir.path());
     let start = |at: usize, member: &Member| {
@@ -120,7 +120,10 @@ async fn error_is_fatal_unless_the_data_belongs_to_another_process_or_program() 
         assert!(last["error"].as_str().unwrap().contains(cause), "{ran:?}");
         ran.stderr.contains(FATAL)
     };
+    assert!(!refused(start(0, first), "in use by another process").await);
+    let in_use = std::mem::replace(&mut first.data_dir, dir.path().join("empty"));
     assert!(refused(start(0, first), "in use by another process").await);
+    first.data_dir = in_use;
     std::fs::create_dir_all(second.data_dir.join("member/snap")).unwrap();
     assert!(!refused(start(1, second), "the data of an etcd").await);
     second.data_dir = first.data_dir.clone();
