@@ -19,6 +19,7 @@ mod location;
 mod names;
 mod notice;
 mod plan;
+mod pool;
 mod prefetch;
 mod retention;
 mod salvage;
@@ -34,6 +35,7 @@ pub use location::Location;
 pub use names::Point;
 pub use notice::Verification;
 pub use plan::{Plan, Stop};
+pub use pool::share_space;
 pub use seal::Key;
 pub use writer::{Frames, Member, Options, Standing, Status, Writer};
 

@@ -1,10 +1,9 @@
 //! Keeps a backup from filling a disk of its member. It makes 43,200 files a day, so inodes may run out before bytes do.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::Shared;
-use crate::Error;
+use crate::{Error, share_space};
 
 #[derive(Clone, Copy)]
 struct Supply {
@@ -30,10 +29,22 @@ pub(super) fn check(shared: &Shared) -> Result<(), Error> {
     let Some(path) = options.directory() else {
         return Ok(());
     };
-    let Ok(space) = rustix::fs::statvfs(&path) else {
-        return Ok(());
-    };
-    let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+
+    // The member's side is measured, because a dataset with a quota of its own can be full without harm to its siblings.
+    for dir in &options.member_dirs {
+        if let Some(amount) = shortage_in(dir, shared.member.store_bytes())
+            && share_space(dir, &path)
+        {
+            return Err(Error::Unavailable(format!(
+                "it shares a disk with the member's data, and {amount} are free; move it to another disk"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn shortage_in(dir: &Path, store_bytes: u64) -> Option<String> {
+    let space = rustix::fs::statvfs(dir).ok()?;
     let bytes = Supply {
         free: space.f_bavail.saturating_mul(space.f_frsize),
         total: space.f_blocks.saturating_mul(space.f_frsize),
@@ -42,14 +53,7 @@ pub(super) fn check(shared: &Shared) -> Result<(), Error> {
         free: space.f_favail,
         total: space.f_files,
     };
-    match shortage(bytes, inodes, shared.member.store_bytes()) {
-        Some(amount) if options.member_dirs.iter().any(|dir| device(dir) == device(&path)) => {
-            Err(Error::Unavailable(format!(
-                "it shares a disk with the member's data, and {amount} are free; move it to another disk"
-            )))
-        }
-        _ => Ok(()),
-    }
+    shortage(bytes, inodes, store_bytes)
 }
 
 #[cfg(test)]

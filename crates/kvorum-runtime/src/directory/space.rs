@@ -2,7 +2,6 @@
 //! both have space again. Also logs each change.
 
 use std::fmt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -52,6 +51,14 @@ impl Need {
             Shortage::Reserve => {
                 "the reserve is used up, so deleting keys may free nothing: add space, or use `kvorum member replace`"
             }
+            Shortage::Quota { shown_bytes } => {
+                return format!(
+                    "the file system refuses writes to {} although it shows {} as free; raise its quota for this user, project or \
+                     subvolume, or on btrfs make room for metadata; deleting keys may fail until then",
+                    self.dir.display(),
+                    mebibytes(shown_bytes)
+                );
+            }
             Shortage::Inodes => {
                 return format!(
                     "{} has run out of inodes; writes are refused until other files are removed from its disk",
@@ -74,15 +81,22 @@ enum Shortage {
     /// The store cannot flush, so deletions do not reach its files.
     Reserve,
     Inodes,
+    /// The file system has a limit that its free space does not show, so no reserve was kept.
+    Quota {
+        shown_bytes: u64,
+    },
 }
 
 /// Below this, not even the flush of a few deletions is sure to fit.
 const USABLE_BYTES_MIN: u64 = 1 << 20;
 
 impl Shortage {
-    fn of(free: Option<Free>, need: &Need, is_store_stuck: bool) -> Shortage {
+    fn of(part: Part, free: Option<Free>, need: &Need, is_store_stuck: bool) -> Shortage {
         match free {
             Some(free) if free.has_few_inodes() && free.bytes >= need.bytes => Shortage::Inodes,
+            Some(free) if free.bytes >= need.bytes && part != Part::Reserve => Shortage::Quota {
+                shown_bytes: free.bytes,
+            },
             Some(free) if free.bytes < USABLE_BYTES_MIN => Shortage::Reserve,
             _ if is_store_stuck => Shortage::Reserve,
             _ => Shortage::Bytes,
@@ -103,9 +117,8 @@ pub(crate) struct SpaceWatch {
 impl SpaceWatch {
     /// Starts with the assumption that all disks have space.
     pub(crate) fn new(log: Need, store: Need, inbox: InputSender) -> Self {
-        let device = |need: &Need| need.dir.metadata().ok().map(|dir| dir.dev());
         SpaceWatch {
-            is_one_disk: device(&log) == device(&store),
+            is_one_disk: kvorum_backup::share_space(&log.dir, &store.dir),
             log,
             store,
             reserve: Mutex::default(),
@@ -163,9 +176,10 @@ impl SpaceWatch {
 
     /// What ends the lack of space, if a disk is full.
     pub(crate) fn remedy(&self) -> Option<String> {
-        let need = self.need(self.full_part()?);
+        let part = self.full_part()?;
+        let need = self.need(part);
         let is_store_stuck = self.full.lock().expect("no panic while held")[Part::Store as usize];
-        Some(need.remedy(Shortage::of(Free::of(&need.dir), &need, is_store_stuck)))
+        Some(need.remedy(Shortage::of(part, Free::of(&need.dir), &need, is_store_stuck)))
     }
 
     fn need(&self, part: Part) -> Need {
@@ -213,7 +227,7 @@ impl SpaceWatch {
         let was_full = std::mem::replace(&mut parts[part as usize], full);
         if full && !was_full {
             let need = self.need(part);
-            let shortage = Shortage::of(Free::of(&need.dir), &need, parts[Part::Store as usize]);
+            let shortage = Shortage::of(part, Free::of(&need.dir), &need, parts[Part::Store as usize]);
             tracing::error!("{}", need.disk_full_message(part, shortage));
         } else if was_full && !full {
             tracing::info!("the {part}'s disk has space again");
@@ -262,11 +276,12 @@ mod tests {
                 inodes_max: 1000,
             };
             let need = need("/data");
-            need.remedy(Shortage::of(Some(free), &need, is_store_stuck))
+            need.remedy(Shortage::of(Part::Log, Some(free), &need, is_store_stuck))
         };
         assert!(remedy(20, 50, false).contains("delete keys"));
         assert!(remedy(8, 500, true).contains("the reserve is used up"));
         assert!(remedy(0, 500, false).contains("the reserve is used up"));
+        assert!(remedy(2000, 500, false).contains("raise its quota"));
         assert!(remedy(2000, 0, true).contains("out of inodes"));
     }
 

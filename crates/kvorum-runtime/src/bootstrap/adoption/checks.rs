@@ -1,6 +1,5 @@
 //! What a member needs after the fence, checked before it.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use kvorum_wal::{Disk, RealDisk};
@@ -59,9 +58,10 @@ pub(super) fn space(files: &Files, data_bytes: u64) -> Result<(), String> {
         (existing(&files.store), data_bytes.saturating_mul(2)),
         (files.data.as_path(), 0),
     ];
-    let device = |dir: &Path| dir.metadata().ok().map(|found| found.dev());
     for (dir, _) in needs {
-        let on_this_disk = needs.iter().filter(|(other, _)| device(other) == device(dir));
+        let on_this_disk = needs
+            .iter()
+            .filter(|(other, _)| kvorum_backup::share_space(other, dir));
         let needed = on_this_disk.fold(MARGIN_BYTES, |sum, (_, bytes)| sum.saturating_add(*bytes));
         // Some file systems do not report a size.
         let disk = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0);
