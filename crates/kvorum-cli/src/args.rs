@@ -158,6 +158,7 @@ impl ClientArgs {
 
     /// The credentials and certificates of the user. Reads the password from standard input if it was not given.
     pub fn identity(&self) -> Result<Identity, Failure> {
+        crate::advice::set_connection(|| self.connection_words());
         Ok(Identity {
             credentials: self.user.as_ref().map(UserArg::credentials).transpose()?,
             tls: (&self.tls).into(),
@@ -171,16 +172,14 @@ impl ClientArgs {
     }
 
     /// The options that another command needs to reach the same cluster as the same user, as words of a shell. They
-    /// lack the password, and all that the environment or the context already gives.
+    /// lack the password, and the credentials that the environment or the context already gives.
     pub fn connection_words(&self) -> Vec<String> {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let context = context::in_use();
-        let endpoints = match context {
-            Some(_) => None,
-            None => variable("KVORUM_ENDPOINTS")
-                .or_else(|| (!context::may_apply()).then(|| DEFAULT_ENDPOINT.to_owned())),
-        };
+        // Endpoints from the environment are named too, because the variable may have been set for this command only.
+        let is_default_implied = variable("KVORUM_ENDPOINTS").is_none() && !context::may_apply();
+        let endpoints = is_default_implied.then(|| DEFAULT_ENDPOINT.to_owned());
         let is_supplied = |flag: &str| context.is_some_and(|context| context.supplied.contains(&&flag[2..]));
         let user = variable("KVORUM_USER").and_then(|user| parse_user(&user).ok());
         let name = |user: &Option<UserArg>| user.as_ref().map(|user| user.name().to_owned());

@@ -121,7 +121,7 @@ impl Failure {
     /// Prints the error and returns the exit code.
     pub fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
-            print_error(&format!("{self}{}", crate::context::remark()));
+            print_error(&(crate::advice::text(&self.to_string()) + &crate::context::remark()));
         }
         ExitCode::from(self.of_command.unwrap_or(self.code as u8))
     }

@@ -8,6 +8,7 @@
 #[macro_use]
 pub mod output;
 
+pub mod advice;
 pub mod args;
 pub mod concurrency;
 pub mod context;

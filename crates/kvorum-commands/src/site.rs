@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kvorum_api::core::site::site_name;
+use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::format_time;
 use kvorum_cli::units::format_duration;
@@ -103,7 +104,7 @@ pub(crate) fn print(args: &ClientArgs, site: &SiteStatus) -> Result<(), Failure>
     let mut out = Output::start();
     match args.json() {
         true => out.json(&to_json(site))?,
-        false => out.line(describe(site).as_bytes())?,
+        false => out.line(advice::text(&describe(site)).as_bytes())?,
     }
     out.end()
 }
@@ -121,7 +122,7 @@ pub(crate) fn unless_elsewhere(result: Result<(), Failure>, is_accepted: bool) -
 
 /// Says what a change costs, and fails unless the user accepts that.
 pub(crate) async fn confirm(cost: &str, question: &str, is_accepted: bool) -> Result<(), Failure> {
-    eprintln!("{cost}");
+    eprintln!("{}", advice::text(cost));
     if is_accepted {
         Ok(())
     } else if !guard::can_ask() {

@@ -197,7 +197,8 @@ async fn yield_to_rival(core: &Core, site: &Site, chosen: SiteId) -> Result<Opti
     let rivals: Vec<_> = rivals.filter(|_| site.role == Role::Writer).collect();
     if rivals.is_empty() {
         return Err(
-            "this site has no rival; to hand over to a standby, run `kvorum promote` there".to_owned(),
+            "this site has no rival; to hand over to a standby, run `kvorum promote --endpoints STANDBY`"
+                .to_owned(),
         );
     }
     // Otherwise both might yield.

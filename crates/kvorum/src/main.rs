@@ -27,6 +27,7 @@ use kvorum_cli::failure::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    kvorum_cli::advice::set_definition(cli::definition);
     let outcome = match cli::parse(std::env::args_os().collect()) {
         Ok(command) => command.run(),
         Err(exit) => return exit,

@@ -4,9 +4,9 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
-use kvorum_cli::escape;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
+use kvorum_cli::{advice, escape};
 use kvorum_client::Error;
 use kvorum_client::proto::v1::finding::Severity;
 use kvorum_client::proto::v1::member_report::Reach;
@@ -117,7 +117,7 @@ async fn why_no_answer(
             problem: format!("{} {problem}.", answer.endpoint),
             cause: user_message(&cause).to_owned(),
             advice: advice.to_owned(),
-            command: format!("kvorum status {}", args.connection_words().join(" ")).trim_end().to_owned(),
+            command: "kvorum status".to_owned(),
         }
     });
     Ok(findings.collect())
@@ -129,6 +129,7 @@ fn print(
     findings: &[Finding],
     ignored: usize,
 ) -> Result<(), Failure> {
+    let findings: &[Finding] = &findings.iter().map(for_caller).collect::<Vec<_>>();
     let mut out = Output::start();
     if args.json() {
         out.json(&json!({
@@ -174,6 +175,15 @@ fn print(
         out.line(summary(members, findings, ignored).as_bytes())?;
     }
     out.end()
+}
+
+fn for_caller(finding: &Finding) -> Finding {
+    Finding {
+        cause: advice::text(&finding.cause),
+        advice: advice::text(&finding.advice),
+        command: advice::command(&finding.command),
+        ..finding.clone()
+    }
 }
 
 /// Not a finding: the operator may save snapshots instead.

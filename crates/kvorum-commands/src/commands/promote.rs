@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kvorum_cli::advice;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_client::proto::v1::{
@@ -237,7 +238,7 @@ async fn print(args: &ClientArgs, client: &Client, state: &FollowResponse) -> Re
     let mut out = Output::start();
     match args.json() {
         true => out.json(&standby::to_json(state))?,
-        false => out.line(standby::describe(state).as_bytes())?,
+        false => out.line(advice::text(&standby::describe(state)).as_bytes())?,
     }
     out.end()
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::units::{bare_duration_warning, format_duration, format_size, parse_duration_in, parse_size};
@@ -229,7 +230,7 @@ fn print(args: &ClientArgs, response: &SettingsResponse) -> Result<(), Failure> 
     ];
     out.line(aligned_left_from(0, &rows.map(Vec::from)).trim_end().as_bytes())?;
     for note in notes(response) {
-        out.line(note.as_bytes())?;
+        out.line(advice::text(&note).as_bytes())?;
     }
     out.end()
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use kvorum_api::activity::{Refusal, unequal_members};
+use kvorum_cli::advice;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
 use kvorum_cli::units::format_duration;
@@ -278,13 +279,13 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         }
         out.json(&lines)?;
     } else {
-        let table = full_table(&answers, &commits, &not_started);
+        let table = advice::text(&full_table(&answers, &commits, &not_started));
         std::io::Write::write_all(&mut out, table.as_bytes())?;
         if let Some((_, state)) = &standby {
-            out.line(crate::standby::describe(state).as_bytes())?;
+            out.line(advice::text(&crate::standby::describe(state)).as_bytes())?;
         }
         if let Some((_, state)) = &site {
-            out.line(crate::site::describe(state).as_bytes())?;
+            out.line(advice::text(&crate::site::describe(state)).as_bytes())?;
         }
         let backups = backups.iter().map(|(_, backup)| backup);
         // A failure on any member comes before the freshest view.

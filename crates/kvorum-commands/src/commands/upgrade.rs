@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::units::format_duration;
@@ -67,7 +68,7 @@ pub fn run(UpgradeArgs { action }: UpgradeArgs) -> Result<(), Failure> {
                 "members": upgrade.members.iter().map(crate::commands::member::to_json).collect::<Vec<_>>(),
             }))?;
         } else {
-            out.line(describe(&upgrade).as_bytes())?;
+            out.line(advice::text(&describe(&upgrade)).as_bytes())?;
         }
         out.end()
     })

@@ -8,6 +8,7 @@ mod sites;
 use kvorum_api::activity::{LOW_DISK, Refusal, SET_ASIDE};
 use kvorum_metrics::rounded_size;
 use kvorum_model::Alarm;
+use kvorum_node::shell::word;
 use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};
 use kvorum_proto::kvorum::v1::member_report::Reach;
 use kvorum_proto::kvorum::v1::{Finding, MemberReport, Role, SiteStatus, StatusResponse, Suffrage};
@@ -205,7 +206,7 @@ impl Cluster<'_> {
                 &format!("The learner {name} has never started."),
                 "It was added, but no process has joined under its name.",
                 "Start it, or remove it.",
-                &format!("kvorum member remove {name}"),
+                &format!("kvorum member remove {}", word(name)),
             ];
             return finding("idle-learner", Warning, texts);
         }
@@ -387,7 +388,7 @@ impl Cluster<'_> {
             &format!("The learner {} has caught up, but does not vote.", name(report)),
             "A learner stays one until it is promoted, and does not help to keep a majority.",
             "Promote it, unless it is meant to serve only local reads.",
-            &format!("kvorum member promote {}", name(report)),
+            &format!("kvorum member promote {}", word(name(report))),
         ];
         finding("idle-learner", Warning, texts)
     }

@@ -134,6 +134,30 @@ async fn a_context_gives_its_credentials_only_to_its_own_endpoints() {
     assert!(listed.contains("*  a ") && !listed.contains("pw"), "{listed}");
 
     suggested_commands_stay_with_their_cluster(&user).await;
+    advice_names_its_cluster_and_no_password(&user, a).await;
+}
+
+/// The current context is b.
+async fn advice_names_its_cluster_and_no_password(user: &User, a: &str) {
+    user.run("member add idle --learner --peer 127.0.0.1:1 --context a")
+        .await;
+    for (line, options) in [
+        ("status --context a".to_owned(), "--context a".to_owned()),
+        ("doctor --context a".to_owned(), "--context a".to_owned()),
+        (
+            format!("KVORUM_ENDPOINTS={a} doctor --user root:pw"),
+            format!("--endpoints {a} --user root"),
+        ),
+    ] {
+        let output = user.try_run(&line).await.stdout;
+        let advice = format!("kvorum member remove idle {options}");
+        assert!(
+            output.contains(&advice) && !output.contains(":pw"),
+            "{line}: {output}"
+        );
+    }
+    let ran = user.try_run("put k v --lease 7 --context a").await;
+    ran.failed(1, &["`kvorum lease list --context a`"]);
 }
 
 async fn suggested_commands_stay_with_their_cluster(user: &User) {

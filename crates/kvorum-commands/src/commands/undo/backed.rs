@@ -88,7 +88,7 @@ impl Backed {
         if uuid != archive.cluster() {
             return Err(Failure::error(format!(
                 "{location} holds the backup of another cluster, or of this one before a restore; restore it beside this \
-                 cluster, and copy the keys with `kvorum export` and `kvorum import`"
+                 cluster, and copy the keys with `kvorum export --endpoints RESTORED` and `kvorum import`"
             )));
         }
         let range = match args.exact {

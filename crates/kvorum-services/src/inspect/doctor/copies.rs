@@ -37,7 +37,7 @@ pub(super) fn unequal<'a>(statuses: impl Iterator<Item = &'a StatusResponse>) ->
         &format!("{}.", unequal_members(statuses)?),
         "One of them has run on an old copy of its data, or its store is damaged.",
         "Find the member that differs from the majority, keep its directory, and run `kvorum member replace` for it.",
-        "kvorum etcdctl endpoint hashkv --cluster",
+        "kvorum etcdctl endpoint hashkv --cluster --endpoints MEMBER",
     ];
     finding("other-history", Critical, texts)
 }

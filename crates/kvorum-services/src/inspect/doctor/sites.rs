@@ -89,7 +89,7 @@ fn of_other(other: &OtherSite) -> Option<Finding> {
             [
                 &format!("Both this cluster and {name} take writes."),
                 "Both were promoted from the same source, and their data differs from then on.",
-                "Choose one, and move all clients there. At the other one, run `kvorum standby yield`.",
+                "Choose one, and move all clients there. Then run `kvorum standby yield --endpoints OTHER_SITE`.",
                 "kvorum status",
             ],
         ),

@@ -1,0 +1,107 @@
+//! Gives suggested commands the caller's connection options, so that a pasted command acts on the cluster that it was meant for.
+//!
+//! Advice is written without these options: as a command line, or as a sentence with commands in backquotes. Advice for another cluster
+//! names `--endpoints` itself, with a placeholder.
+
+use std::sync::OnceLock;
+
+const PROGRAM: &str = "kvorum";
+
+static DEFINITION: OnceLock<fn() -> clap::Command> = OnceLock::new();
+static CONNECTION: OnceLock<Vec<String>> = OnceLock::new();
+
+/// Records the program's definition, which says what commands connect to a cluster. It is built only if there is advice.
+pub fn set_definition(definition: fn() -> clap::Command) {
+    DEFINITION.get_or_init(|| definition);
+}
+
+/// Records the options with which this process connects. Only the first call counts.
+pub(crate) fn set_connection(words: impl FnOnce() -> Vec<String>) {
+    CONNECTION.get_or_init(words);
+}
+
+/// A command line for the caller's cluster.
+pub fn command(line: &str) -> String {
+    match (DEFINITION.get(), CONNECTION.get()) {
+        (Some(definition), Some(words)) if !words.is_empty() && lacks_connection(line, &definition()) => {
+            format!("{line} {}", words.join(" "))
+        }
+        _ => line.to_owned(),
+    }
+}
+
+/// A text whose commands in backquotes are for the caller's cluster.
+pub fn text(text: &str) -> String {
+    if older::is_for_another_site(text) {
+        return text.to_owned();
+    }
+
+    let opening = format!("`{PROGRAM} ");
+    let (mut rendered, mut rest) = (String::new(), text);
+    while let Some(at) = rest.find(&opening)
+        && let Some((line, after)) = rest[at + 1..].split_once('`')
+    {
+        rendered += &format!("{}`{}`", &rest[..at], command(line));
+        rest = after;
+    }
+    rendered + rest
+}
+
+/// Whether a line runs a command that connects to a cluster, and does not say to which.
+fn lacks_connection(line: &str, program: &clap::Command) -> bool {
+    let words: Vec<&str> = line.split(' ').collect();
+    let is_complete = |word: &&str| ["--endpoints", "--context", "--help", "--"].contains(word);
+    if words[0] != PROGRAM || words.iter().any(is_complete) {
+        return false;
+    }
+
+    let mut command = program;
+    for word in &words[1..] {
+        match command.find_subcommand(word) {
+            Some(inner) => command = inner,
+            None => break,
+        }
+    }
+    command
+        .get_arguments()
+        .any(|option| option.get_long() == Some("context"))
+}
+
+mod older {
+    /// Members of 0.4.0 say only in words that a command is meant for another site.
+    pub(super) fn is_for_another_site(text: &str) -> bool {
+        ["`kvorum standby yield`", "`kvorum promote` there"]
+            .iter()
+            .any(|words| text.contains(words))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Arg, Command};
+
+    use super::*;
+
+    #[test]
+    fn only_commands_for_the_callers_cluster_get_its_options() {
+        set_connection(|| vec!["--context".to_owned(), "staging".to_owned()]);
+        set_definition(|| {
+            let client = |name| Command::new(name).arg(Arg::new("context").long("context"));
+            let member = Command::new("member").subcommand(client("remove"));
+            Command::new(PROGRAM).subcommands([member, client("promote"), Command::new("restore")])
+        });
+
+        assert_eq!(
+            text("a ` is odd; run `kvorum member remove c`, or `kvorum promote`."),
+            "a ` is odd; run `kvorum member remove c --context staging`, or `kvorum promote --context staging`."
+        );
+        for unchanged in [
+            "`kvorum restore DIR`, `kvorum member`, `iostat -x 1`",
+            "`kvorum promote --help`, `kvorum promote --endpoints STANDBY`",
+            "run `kvorum promote` there",
+            "`kvorum promote",
+        ] {
+            assert_eq!(text(unchanged), unchanged);
+        }
+    }
+}
