@@ -127,6 +127,7 @@ def test_page_outlives_its_member_and_explains_a_lost_majority(blank, store):
         blank.go("overview")
         blank.sees(f"n{leader} does not answer.", ".findings")
         assert "kvorum " in blank.text(".findings .command")
+        blank.sees("This is the view of n")
         blank.sees("became the leader in term", ".events")
         blank.sees("on 2 of 3 members", ".tiles")
         blank.audit("member-down")

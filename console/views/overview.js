@@ -85,7 +85,7 @@ export function Overview() {
   const missing = checkupError ? unavailable(checkupError, "findings, charts and events") : skeleton();
   return html`
     <${Tiles} />
-    ${checkup && html`<${Findings} findings=${checkup.findings} />`}
+    ${checkup && html`<${Findings} checkup=${checkup} />`}
     ${site && html`<${Sites} site=${site} />`}
     <${Members} all=${members()} />
     ${checkup ? html`<${Charts} now=${checkup.now_ms} />` : html`<${Card} title="Health and load">${missing}<//>`}

@@ -3,13 +3,16 @@
 import { html } from "../../ui/html.js";
 import { Card, badge, notice, withCode } from "../../ui/parts.js";
 
-/** @param {{ findings: (typeof import("../../api/messages.js").Finding)[] }} props */
-export function Findings({ findings }) {
+/** @param {{ checkup: typeof import("../../api/messages.js").Checkup }} props */
+export function Findings({ checkup }) {
+  const { findings } = checkup;
   if (!findings.length)
     return notice(
       "good",
       html`<strong>No problems found</strong> in disks, network, clocks, certificates, quota and access.`,
     );
+
+  const viewer = checkup.members.find(({ member }) => member.id === checkup.member_id)?.member.name ?? "one member";
   return html`
     <${Card} title="Findings" note=${html`<code>kvorum doctor</code>`}>
       <ul class="findings">
@@ -23,5 +26,8 @@ export function Findings({ findings }) {
             </div>
           </li>`)}
       </ul>
+      <p class="note">
+        This is the view of ${viewer}. ${withCode("Give each command this cluster's `--context` or `--endpoints`.")}
+      </p>
     <//>`;
 }

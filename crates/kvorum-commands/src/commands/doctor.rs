@@ -1,5 +1,7 @@
 //! `doctor`: prints what a member finds wrong with the cluster. If no member can check, it reports why.
 
+mod view;
+
 use std::io::Write;
 use std::time::Duration;
 
@@ -45,11 +47,11 @@ pub fn run(args: DoctorArgs) -> Result<(), Failure> {
 async fn execute(args: DoctorArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     client.accept_status_login();
-    let (members, mut findings) = match client.inspect().checkup(CheckupRequest::default()).await {
-        Ok(checkup) => (checkup.members, checkup.findings),
+    let checkup = match client.inspect().checkup(CheckupRequest::default()).await {
+        Ok(checkup) => view::of_majority(&args.client, client.endpoints(), checkup).await?,
         Err(Error::Unavailable { message }) => {
             let findings = why_no_answer(&args.client, client.endpoints(), &message).await?;
-            print(&args.client, &[], &findings, 0)?;
+            print(&args.client, None, &[], &findings, 0)?;
             return Err(Failure::new(
                 Code::Unavailable,
                 "no member could check the cluster",
@@ -57,13 +59,23 @@ async fn execute(args: DoctorArgs) -> Result<(), Failure> {
         }
         Err(error) => return Err(error.into()),
     };
+
+    let (members, mut findings) = (checkup.members, checkup.findings);
+    let has_answered = |report: &&MemberReport| {
+        report
+            .member
+            .as_ref()
+            .is_some_and(|member| member.id == checkup.member_id)
+    };
+    let viewer = members.iter().find(has_answered).map(name);
     if client.endpoints().len() > 1 {
         let answers = status::ask(client.endpoints(), &args.client.identity()?, PROBE_TIMEOUT).await?;
         findings.splice(..0, status::several_clusters(&answers).map(several_clusters));
     }
+
     let all = findings.len();
     findings.retain(|finding| !args.ignore.contains(&finding.code));
-    print(&args.client, &members, &findings, all - findings.len())?;
+    print(&args.client, viewer, &members, &findings, all - findings.len())?;
     match findings.is_empty() {
         true => Ok(()),
         false => Err(Failure::error("")),
@@ -125,6 +137,7 @@ async fn why_no_answer(
 
 fn print(
     args: &ClientArgs,
+    viewer: Option<String>,
     members: &[MemberReport],
     findings: &[Finding],
     ignored: usize,
@@ -136,6 +149,7 @@ fn print(
             "healthy": findings.is_empty(),
             "findings": findings.iter().map(finding_json).collect::<Value>(),
             "ignored": ignored,
+            "seen_from": viewer,
             "hints": hint(members).as_slice(),
             "members": members.iter().map(member_json).collect::<Value>(),
         }))?;
@@ -143,6 +157,9 @@ fn print(
     }
     if !members.is_empty() {
         out.line(table(members).as_bytes())?;
+    }
+    if let Some(viewer) = viewer {
+        writeln!(out, "This is the view of {viewer}.\n")?;
     }
     for finding in findings {
         // A finding may name a key or a client.

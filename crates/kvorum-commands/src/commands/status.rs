@@ -226,7 +226,7 @@ fn awaits_initial_members(status: &v1::StatusResponse) -> bool {
 }
 
 /// Formats a client URL as an endpoint: `host:port`, or `https://host:port`.
-fn host_port(url: &str) -> &str {
+pub(crate) fn host_port(url: &str) -> &str {
     url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/')
 }
 

@@ -179,7 +179,7 @@ impl Cluster<'_> {
             ),
             false => (
                 format!(
-                    "{own} reaches only {up} of {all} voters, itself included, and a leader needs {}.",
+                    "{own} reaches only {up} of {all} voters, itself included, and a leader needs {}. If the others run, they may have one without it.",
                     all / 2 + 1
                 ),
                 match self.wanted {
@@ -192,8 +192,8 @@ impl Cluster<'_> {
                 },
             ),
         };
-        let problem = "There is no leader, so writes and linearizable reads fail.";
-        finding("no-leader", Critical, [problem, &cause, advice, "kvorum status"])
+        let problem = format!("{own} finds no leader, so writes and linearizable reads fail there.");
+        finding("no-leader", Critical, [&problem, &cause, advice, "kvorum status"])
     }
 
     fn member_down(&self, report: &MemberReport) -> Option<Finding> {

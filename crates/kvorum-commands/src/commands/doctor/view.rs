@@ -1,0 +1,157 @@
+//! Chooses the member whose view `doctor` shows. A member that is cut off cannot tell its own isolation from an outage of all others.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kvorum_cli::failure::Failure;
+use kvorum_client::proto::v1::{CheckupRequest, CheckupResponse, Finding, MemberReport, StatusResponse};
+
+use crate::commands::status;
+use crate::{ClientArgs, TIMEOUT};
+
+/// Time limit for the status of each other member, including the login.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the view of a member that has a leader, if any endpoint or member has one, and otherwise `first`.
+pub(super) async fn of_majority(
+    args: &ClientArgs,
+    endpoints: Vec<String>,
+    first: CheckupResponse,
+) -> Result<CheckupResponse, Failure> {
+    if statuses(&first).any(has_leader) {
+        return Ok(first);
+    }
+
+    let members = first.members.iter().flat_map(|report| &report.member);
+    let advertised = members
+        .flat_map(|member| &member.client_urls)
+        .map(|url| status::host_port(url).to_owned());
+    let identity = args.identity()?;
+    // A member may advertise a URL that this client cannot use, such as one without TLS.
+    let usable = advertised.filter(|endpoint| identity.client(vec![endpoint.clone()], TIMEOUT).is_ok());
+    let all: BTreeSet<String> = endpoints.into_iter().chain(usable).collect();
+    let answers = status::ask(
+        all.into_iter().collect(),
+        &identity,
+        args.timeout.unwrap_or(STATUS_TIMEOUT),
+    )
+    .await?;
+
+    let is_better = |other: &StatusResponse| {
+        has_leader(other) && statuses(&first).any(|own| own.cluster_uuid == other.cluster_uuid)
+    };
+    let Some(better) = answers
+        .into_iter()
+        .find(|answer| answer.status.as_ref().is_ok_and(is_better))
+    else {
+        return Ok(first);
+    };
+    let client = identity.client(vec![better.endpoint], args.timeout.unwrap_or(TIMEOUT))?;
+    client.accept_status_login();
+    let majority = client.inspect().checkup(CheckupRequest::default()).await?;
+    Ok(with_minority(majority, first))
+}
+
+fn statuses(view: &CheckupResponse) -> impl Iterator<Item = &StatusResponse> {
+    view.members.iter().flat_map(|report| &report.status)
+}
+
+fn has_leader(status: &StatusResponse) -> bool {
+    status.leader_id != 0 && status.majority_contact
+}
+
+/// Members that only the minority reaches are not down. They are cut off, and speak for themselves.
+fn with_minority(mut view: CheckupResponse, minority: CheckupResponse) -> CheckupResponse {
+    for report in minority.members {
+        let Some(own) = &report.status else { continue };
+        let is_about_it = |finding: &Finding| finding.member == own.name;
+        let is_it = |other: &&mut MemberReport| {
+            other.status.is_none()
+                && other
+                    .member
+                    .as_ref()
+                    .is_some_and(|member| member.id == own.member_id)
+        };
+        if let Some(unreached) = view.members.iter_mut().find(is_it) {
+            view.findings.retain(|finding| !is_about_it(finding));
+            *unreached = report.clone();
+        }
+        view.findings.push(cut_off(&own.name));
+        view.findings.extend(
+            minority
+                .findings
+                .iter()
+                .filter(|finding| is_about_it(finding))
+                .cloned(),
+        );
+    }
+
+    // The majority may reach such a member too, or another process with its ID.
+    let mut seen = BTreeSet::new();
+    view.findings.retain(|finding| {
+        seen.insert((
+            finding.member.clone(),
+            finding.problem.clone(),
+            finding.code.clone(),
+        ))
+    });
+    view.findings.sort_by_key(|finding| -finding.severity);
+    view
+}
+
+fn cut_off(name: &str) -> Finding {
+    Finding {
+        code: "cut-off".to_owned(),
+        severity: super::Severity::Critical.into(),
+        member: name.to_owned(),
+        problem: format!("{name} reaches no majority, and serves only local reads."),
+        cause: "It runs, and the other members have a leader without it.".to_owned(),
+        advice: "Check the network between it and the other members, in both directions.".to_owned(),
+        command: "kvorum status".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_client::proto::v1::Member;
+
+    use super::*;
+
+    fn view(reached: &[u64], findings: &[(&str, &str)]) -> CheckupResponse {
+        let report = |id: u64| MemberReport {
+            member: Some(Member {
+                id,
+                ..Member::default()
+            }),
+            status: reached.contains(&id).then(|| StatusResponse {
+                member_id: id,
+                name: format!("m{id}"),
+                ..StatusResponse::default()
+            }),
+            ..MemberReport::default()
+        };
+        let finding = |&(code, member): &(&str, &str)| Finding {
+            code: code.to_owned(),
+            ..cut_off(member)
+        };
+        CheckupResponse {
+            members: (1..=5).map(report).collect(),
+            findings: findings.iter().map(finding).collect(),
+            ..CheckupResponse::default()
+        }
+    }
+
+    #[test]
+    fn a_member_that_is_cut_off_is_believed_only_about_itself() {
+        let majority = view(&[1, 2, 3], &[("member-down", "m4"), ("member-down", "m5")]);
+        let minority = view(
+            &[5],
+            &[("no-leader", ""), ("member-down", "m1"), ("disk-full", "m5")],
+        );
+        let expected = view(
+            &[1, 2, 3, 5],
+            &[("member-down", "m4"), ("cut-off", "m5"), ("disk-full", "m5")],
+        );
+        assert_eq!(with_minority(majority, minority), expected);
+    }
+}
