@@ -81,7 +81,7 @@ async fn a_restricted_user_sees_and_reverts_only_its_keys() {
 
     let unasked = shell.try_run(&as_ann(&undo)).await;
     assert!(
-        suggested(&unasked.stderr).ends_with("--yes --user ann"),
+        suggested(&unasked.stderr).ends_with(&format!("--yes --endpoints {} --user ann", shell.endpoint())),
         "{unasked:?}"
     );
     let ran = shell.try_run(&as_ann(&format!("{undo} --yes"))).await;
