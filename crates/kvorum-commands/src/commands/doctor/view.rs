@@ -75,8 +75,8 @@ fn with_minority(mut view: CheckupResponse, minority: CheckupResponse) -> Checku
         if let Some(unreached) = view.members.iter_mut().find(is_it) {
             view.findings.retain(|finding| !is_about_it(finding));
             *unreached = report.clone();
+            view.findings.push(cut_off(&own.name));
         }
-        view.findings.push(cut_off(&own.name));
         view.findings.extend(
             minority
                 .findings
@@ -139,6 +139,13 @@ mod tests {
             findings: findings.iter().map(finding).collect(),
             ..CheckupResponse::default()
         }
+    }
+
+    #[test]
+    fn an_election_between_the_two_views_cuts_nobody_off() {
+        let all = [1, 2, 3, 4, 5];
+        let during = view(&all, &[("no-leader", "")]);
+        assert_eq!(with_minority(view(&all, &[]), during).findings, []);
     }
 
     #[test]
