@@ -9,6 +9,9 @@ use kvorum_server::MemberOptions;
 use kvorum_server::runtime::{ServeError, StartError, has_data};
 use kvorum_settings::config::LogFormat;
 
+/// Scripts keep notes in the data directory, such as the ID of the member. A larger file may be a snapshot.
+const NOTE_BYTES_MAX: u64 = 128;
+
 /// `text` describes the error with the names that the user gave to the settings.
 pub(super) fn log(error: &ServeError, text: &str, options: &MemberOptions, format: LogFormat) {
     if matches!(error, ServeError::Removed) {
@@ -40,12 +43,18 @@ fn is_fatal(error: &ServeError, options: &MemberOptions) -> bool {
     }
 }
 
-/// Scripts keep plain files in the data directory. The data of kvorum and of etcd is in subdirectories, also if it is set aside.
+/// The data of kvorum and of etcd is in subdirectories, also if it is set aside.
 fn is_without_data(options: &MemberOptions) -> bool {
     let mut elsewhere = options.log_dir.iter().chain(&options.store_dir);
     !has_data(&options.data_dir)
-        && has_only(&options.data_dir, |entry| entry.is_file() || is_empty(entry))
+        && has_only(&options.data_dir, |entry| is_note(entry) || is_empty(entry))
         && elsewhere.all(|dir| is_empty(dir))
+}
+
+fn is_note(entry: &Path) -> bool {
+    entry
+        .metadata()
+        .is_ok_and(|found| found.is_file() && found.len() <= NOTE_BYTES_MAX)
 }
 
 fn is_empty(dir: &Path) -> bool {
@@ -55,9 +64,7 @@ fn is_empty(dir: &Path) -> bool {
 /// A directory that cannot be read may hold anything.
 fn has_only(dir: &Path, is_harmless: fn(&Path) -> bool) -> bool {
     match dir.read_dir() {
-        Ok(mut entries) => entries.all(|entry| {
-            entry.is_ok_and(|entry| entry.file_name() == "lost+found" || is_harmless(&entry.path()))
-        }),
+        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| is_harmless(&entry.path()))),
         Err(error) => error.kind() == ErrorKind::NotFound && !dir.is_symlink(),
     }
 }
@@ -70,7 +77,14 @@ mod tests {
 
     #[test]
     fn no_error_is_fatal_beside_data() {
-        for data in ["data/log", "data/set-aside-1", "data/member/wal", "wal"] {
+        for data in [
+            "data",
+            "data/lost+found",
+            "data/log",
+            "data/set-aside-1",
+            "data/member/wal",
+            "wal",
+        ] {
             let root = tempfile::tempdir().unwrap();
             let mut options = MemberOptions::default();
             (options.data_dir, options.log_dir) = (root.path().join("data"), Some(root.path().join("wal")));
@@ -91,7 +105,7 @@ mod tests {
             assert_eq!(are_fatal(), [true, true, false, false]);
 
             fs::create_dir_all(root.path().join(data)).unwrap();
-            fs::write(root.path().join(data).join("file"), "data").unwrap();
+            fs::write(root.path().join(data).join("file"), [1; 200]).unwrap();
             assert_eq!(are_fatal(), [false; 4], "{data}");
         }
     }
