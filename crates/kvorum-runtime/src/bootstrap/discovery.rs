@@ -100,15 +100,16 @@ impl Discovery {
         report: Report<'_>,
     ) -> Result<Lobby, StartError> {
         let mut volume = Volume::open(options)?;
-        let lobby = Lobby::open(options, self, volume.holding(), &context.listeners)?;
+        let lobby = Lobby::open(options, self, volume.holding()?, &context.listeners)?;
         context.answer_peers_with("this member has not found its cluster yet", lobby.for_peers())?;
         let mut survey = Survey::new(&self.token, &self.roster, context.calls.clone());
         let incarnation = incarnation()?;
         loop {
-            lobby.hold(volume.holding(), volume.content());
+            let evidence = volume.evidence()?;
+            lobby.hold(evidence.holding(), volume.content());
             let mut own = lobby.standing();
-            own.replaces = volume.replaces();
-            own.has_met_other = volume.evidence().has_met_other();
+            own.replaces = volume.replaces()?;
+            own.has_met_other = evidence.has_met_other();
             let answers = context.unless_stopped(survey.ask(volume.member(), own))?;
             if volume.has_changed() {
                 drop(volume);
@@ -158,9 +159,10 @@ impl Discovery {
         }
         volume.note_other(false)?;
         volume.remember()?;
-        self.replaces.set(volume.replaces());
-        lobby.hold(volume.holding(), volume.content());
-        if let Holding::Data(uuid) = volume.holding() {
+        self.replaces.set(volume.replaces()?);
+        let holding = volume.holding()?;
+        lobby.hold(holding, volume.content());
+        if let Holding::Data(uuid) = holding {
             self.uuid.set(uuid);
         }
         Ok(lobby)

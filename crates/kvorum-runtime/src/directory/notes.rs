@@ -1,11 +1,15 @@
-//! What a member notes about its data, in hidden files of the data directory.
+//! What a member notes about its data, in small files of the data directory.
+//!
+//! Only this module reads them. A note that cannot be read is not the same as none: it may be the one that keeps a removed member
+//! from running, or its data from being deleted.
 
-use std::io;
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use kvorum_wal::disk::{Disk, RealDisk, replace_file_durably};
 
-/// A file with one number.
+/// The name of a note's file. Most notes hold one decimal number.
 #[derive(Clone, Copy)]
 pub(crate) struct Note(pub(crate) &'static str);
 
@@ -20,26 +24,90 @@ pub(crate) const REPLACES: Note = Note(".replaces");
 /// Stands for the cluster and the location of a backup that has been begun.
 pub(crate) const BACKUP: Note = Note(".backup-begun");
 /// Only version 0.3 writes this. Beside an identity that has not started, log and store are those of an earlier identity.
-pub(crate) const OBSOLETE: Note = Note(".obsolete");
+const OBSOLETE: Note = Note(".obsolete");
+/// The member has [yielded](super::yielded) to another history.
+pub(crate) const YIELDED: Note = Note("other-history");
+
+/// The notes that decide how a member starts, as of one look at the disk. An operator may delete a note or mount a disk while the
+/// member waits, so each decision reads them anew.
+///
+/// Each note has its own result, so that an unreadable file stops only the decisions that depend on it.
+pub(crate) struct Notes {
+    pub(crate) removed: io::Result<Option<u128>>,
+    pub(crate) removed_id: io::Result<Option<u128>>,
+    pub(crate) met_other: io::Result<Option<MetOther>>,
+    pub(crate) replaces: io::Result<Option<u128>>,
+    pub(crate) is_obsolete: io::Result<bool>,
+    pub(crate) yielded: io::Result<Option<String>>,
+}
+
+/// The data that has met another cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MetOther {
+    Incarnation(u128),
+    /// The note does not say which data it is about, as in version 0.3.
+    Unnamed,
+}
+
+impl Notes {
+    pub(crate) fn read(dir: &Path) -> Notes {
+        let met_other = |text: String| text.parse().map_or(MetOther::Unnamed, MetOther::Incarnation);
+        Notes {
+            removed: REMOVED.number(dir),
+            removed_id: REMOVED_ID.number(dir),
+            met_other: MET_OTHER.text(dir).map(|text| text.map(met_other)),
+            replaces: REPLACES.number(dir),
+            is_obsolete: OBSOLETE.exists(dir),
+            yielded: YIELDED.text(dir),
+        }
+    }
+}
 
 impl Note {
-    pub(crate) fn exists(self, dir: &Path) -> bool {
-        dir.join(self.0).exists()
+    fn exists(self, dir: &Path) -> io::Result<bool> {
+        dir.join(self.0)
+            .try_exists()
+            .map_err(|error| self.unreadable(error))
     }
 
+    fn text(self, dir: &Path) -> io::Result<Option<String>> {
+        match std::fs::read_to_string(dir.join(self.0)) {
+            Ok(text) => Ok(Some(text)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(self.unreadable(error)),
+        }
+    }
+
+    fn number(self, dir: &Path) -> io::Result<Option<u128>> {
+        let number = self.text(dir)?.map(|text| text.parse::<u128>());
+        number.transpose().map_err(|error| self.unreadable(error))
+    }
+
+    fn unreadable(self, why: impl Display) -> io::Error {
+        io::Error::other(format!("cannot read its file `{}`: {why}", self.0))
+    }
+
+    /// Reads the number for a running member, and only warns if that fails. Trouble with a [`BACKUP`] must not stop a member.
     pub(crate) fn read(self, dir: &Path) -> Option<u128> {
-        std::fs::read_to_string(dir.join(self.0)).ok()?.parse().ok()
+        self.number(dir).unwrap_or_else(|error| {
+            tracing::warn!("data directory {}: {error}; going on without it", dir.display());
+            None
+        })
     }
 
     pub(crate) fn write(self, dir: &Path, number: u128) -> io::Result<()> {
-        if self.read(dir) == Some(number) {
+        if self.number(dir).is_ok_and(|found| found == Some(number)) {
             return Ok(());
         }
-        replace_file_durably(&RealDisk, &dir.join(self.0), number.to_string().as_bytes())
+        self.write_text(dir, &number.to_string())
+    }
+
+    pub(super) fn write_text(self, dir: &Path, text: &str) -> io::Result<()> {
+        replace_file_durably(&RealDisk, &dir.join(self.0), text.as_bytes())
     }
 
     pub(crate) fn remove(self, dir: &Path) -> io::Result<()> {
-        if !self.exists(dir) {
+        if !self.exists(dir)? {
             return Ok(());
         }
         std::fs::remove_file(dir.join(self.0))?;
@@ -50,14 +118,52 @@ impl Note {
 /// Removes the notes about earlier data, before the directory gets a new identity.
 pub(crate) fn clear(dir: &Path) -> io::Result<()> {
     [
-        REMOVED,
-        REMOVED_ID,
-        MET_OTHER,
-        REPLACES,
-        BACKUP,
-        OBSOLETE,
-        Note(super::yielded::FILE),
+        REMOVED, REMOVED_ID, MET_OTHER, REPLACES, BACKUP, OBSOLETE, YIELDED,
     ]
     .iter()
     .try_for_each(|note| note.remove(dir))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_note_is_not_the_same_as_none() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path();
+        assert_eq!(Notes::read(dir).removed.unwrap(), None);
+
+        // Permissions do not bind root, but no user can read a directory as a file.
+        for note in [REMOVED, MET_OTHER, YIELDED] {
+            std::fs::create_dir(dir.join(note.0)).unwrap();
+        }
+        REMOVED_ID.write_text(dir, "no number").unwrap();
+        REPLACES.write(dir, 7).unwrap();
+
+        let notes = Notes::read(dir);
+        assert!(notes.removed.unwrap_err().to_string().contains(REMOVED.0));
+        assert!(notes.removed_id.is_err());
+        assert!(notes.met_other.is_err());
+        assert!(notes.yielded.is_err());
+        assert_eq!(notes.replaces.unwrap(), Some(7));
+    }
+
+    #[test]
+    fn empty_notes_of_version_0_3_are_readable() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path();
+        MET_OTHER.write_text(dir, "").unwrap();
+        OBSOLETE.write_text(dir, "").unwrap();
+
+        let notes = Notes::read(dir);
+        assert_eq!(notes.met_other.unwrap(), Some(MetOther::Unnamed));
+        assert!(notes.is_obsolete.unwrap());
+
+        MET_OTHER.write(dir, 7).unwrap();
+        assert_eq!(
+            Notes::read(dir).met_other.unwrap(),
+            Some(MetOther::Incarnation(7))
+        );
+    }
 }

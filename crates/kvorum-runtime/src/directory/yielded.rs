@@ -3,28 +3,25 @@
 //!
 //! The note is one line: the incarnation of the directory, and the cause. A note of an earlier member means nothing.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 use kvorum_node::shell::word;
-use kvorum_wal::RealDisk;
-use kvorum_wal::disk::replace_file_durably;
 
 use super::identity::Identity;
+use super::notes::{Notes, YIELDED};
 
-pub(crate) const FILE: &str = "other-history";
+pub(crate) const FILE: &str = YIELDED.0;
 
 pub(crate) fn note(dir: &Path, incarnation: u128, cause: &str) -> io::Result<()> {
-    let line = format!("{incarnation:032x} {cause}\n");
-    replace_file_durably(&RealDisk, &dir.join(FILE), line.as_bytes())
+    YIELDED.write_text(dir, &format!("{incarnation:032x} {cause}\n"))
 }
 
 /// Why the member in `dir` must not start, and what to do.
 pub(crate) fn objection(dir: &Path, identity: &Identity) -> Option<String> {
-    let line = match std::fs::read_to_string(dir.join(FILE)) {
-        Ok(line) => line,
-        Err(error) if error.kind() == ErrorKind::NotFound => return None,
-        Err(error) => return Some(format!("cannot read its file `{FILE}`: {error}")),
+    let line = match Notes::read(dir).yielded {
+        Ok(line) => line?,
+        Err(error) => return Some(error.to_string()),
     };
     let cause = line.strip_prefix(&format!("{:032x} ", identity.incarnation))?;
     Some(advice(dir, &identity.name, cause.trim_end()))

@@ -16,7 +16,7 @@ use crate::bootstrap::restore::{
 };
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
-use crate::directory::notes::{MET_OTHER, OBSOLETE, REMOVED, REMOVED_ID, REPLACES};
+use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, REPLACES};
 use crate::directory::placement::{self, refuse_nested_cluster};
 use crate::directory::recovery::apply_log;
 use crate::directory::recovery::recover;
@@ -79,23 +79,23 @@ impl<'a> Volume<'a> {
 
     /// The notes of version 0.3 do not say which data they are about.
     fn convert_old_notes(&mut self) -> Result<(), StartError> {
-        let dir = &self.options.data_dir;
-        let Some(identity) = self
-            .identity
-            .clone()
-            .filter(|_| matches!(self.holding(), Holding::Data(_)))
-        else {
+        let has_data = matches!(self.holding()?, Holding::Data(_));
+        let Some(identity) = self.identity.clone().filter(|_| has_data) else {
             return Ok(());
         };
-        if OBSOLETE.exists(dir) && !identity.started {
+
+        let notes = Notes::read(self.dir());
+        if !identity.started && self.readable(notes.is_obsolete)? {
             return self.set_aside(&History::default());
         }
-        if MET_OTHER.exists(dir) && MET_OTHER.read(dir).is_none() {
+        if self.readable(notes.met_other)? == Some(MetOther::Unnamed) {
             self.note_other(true)?;
         }
+
         // If its own log does not confirm a true note, a peer tells the member again.
         let is_removed = |stored: &StoredReplica| !stored.is_in_configuration;
-        let is_noted = REMOVED_ID.read(dir) == Some(identity.member.into()) && !REMOVED.exists(dir);
+        let is_noted = self.readable(notes.removed)?.is_none()
+            && self.readable(notes.removed_id)? == Some(identity.member.into());
         if is_noted && self.read().is_some_and(is_removed) {
             return self.note_removal();
         }
@@ -118,24 +118,40 @@ impl<'a> Volume<'a> {
             || self.refuse_strange_content().is_err()
     }
 
-    pub(super) fn evidence(&self) -> Evidence {
-        let dir = &self.options.data_dir;
+    pub(super) fn evidence(&self) -> Result<Evidence, StartError> {
         let mut evidence = Evidence::default();
-        evidence.owner = self.identity.as_ref().map(|identity| {
-            let mut owner = Owner::default();
-            owner.has_token = identity.token == self.options.cluster_token;
-            owner.uuid = identity.cluster_uuid;
-            owner.incarnation = identity.incarnation;
-            owner
-        });
-        evidence.removed = REMOVED.read(dir);
-        evidence.met_other = MET_OTHER.read(dir);
-        evidence.remembers = self.memory.is_some() || !aside::list(dir).is_empty();
-        evidence
+        evidence.remembers = self.memory.is_some() || !aside::list(self.dir()).is_empty();
+
+        // Without an identity, the notes are about data that is gone.
+        let Some(identity) = &self.identity else {
+            return Ok(evidence);
+        };
+        let mut owner = Owner::default();
+        owner.has_token = self.has_token(identity);
+        owner.uuid = identity.cluster_uuid;
+        owner.incarnation = identity.incarnation;
+        evidence.owner = Some(owner);
+
+        let notes = Notes::read(self.dir());
+        evidence.removed = self.readable(notes.removed)?;
+        evidence.met_other = match self.readable(notes.met_other)? {
+            Some(MetOther::Incarnation(incarnation)) => Some(incarnation),
+            Some(MetOther::Unnamed) | None => None,
+        };
+        Ok(evidence)
     }
 
-    pub(super) fn holding(&self) -> Holding {
-        self.evidence().holding()
+    pub(super) fn holding(&self) -> Result<Holding, StartError> {
+        Ok(self.evidence()?.holding())
+    }
+
+    fn has_token(&self, identity: &Identity) -> bool {
+        identity.token == self.options.cluster_token
+    }
+
+    /// Refuses the directory if a note that the lobby needs cannot be read. A guess could start a member that must not run.
+    fn readable<T>(&self, note: io::Result<T>) -> Result<T, StartError> {
+        note.map_err(|error| self.unusable(format!("{error}; check the file's owner, mode and content")))
     }
 
     /// What [`Volume::read`] has found.
@@ -148,7 +164,7 @@ impl<'a> Volume<'a> {
         let identity = self
             .identity
             .as_ref()
-            .filter(|identity| identity.started && self.holding() != Holding::Foreign)?;
+            .filter(|identity| identity.started && self.has_token(identity))?;
         let warn =
             |error: &StartError| tracing::warn!("cannot tell which revision the data directory has: {error}");
         self.stored
@@ -186,8 +202,8 @@ impl<'a> Volume<'a> {
         })
     }
 
-    pub(super) fn replaces(&self) -> u128 {
-        REPLACES.read(self.dir()).unwrap_or(0)
+    pub(super) fn replaces(&self) -> Result<u128, StartError> {
+        Ok(self.readable(Notes::read(self.dir()).replaces)?.unwrap_or(0))
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -334,10 +350,12 @@ impl<'a> Volume<'a> {
 
     /// Deletes the data afterwards if `cluster` has all of it. So a crash leaves no member with a part of its files.
     fn set_aside(&mut self, cluster: &History) -> Result<(), StartError> {
+        // A member that has yielded may have writes of another history, so an unreadable note keeps the data too.
         let is_spare = self
             .read()
             .is_some_and(|stored| !stored.content.may_be_only_copy(&stored.marks, cluster))
-            && !self.dir().join(directory::yielded::FILE).exists();
+            && matches!(Notes::read(self.dir()).yielded, Ok(None));
+
         let content = self.content();
         let place = self.write(|_| {
             aside::set_aside(self.options)
@@ -345,6 +363,7 @@ impl<'a> Volume<'a> {
         })?;
         self.identity = None;
         self.stored.take();
+
         if is_spare {
             tracing::info!(
                 "deleting the data that this member had before its removal; the cluster has all of it"
@@ -438,4 +457,26 @@ fn unusable_file(path: &Path, error: &io::Error) -> StartError {
         "founded-file {}: {error}; its directory must exist, and this user must be able to write there",
         path.display()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn member_does_not_start_while_its_note_of_removal_is_unreadable() {
+        let temporary = tempfile::tempdir().unwrap();
+        let mut options = MemberOptions::default();
+        options.data_dir = temporary.path().join("member");
+        let mut volume = Volume::open(&options).unwrap();
+        volume.found().unwrap();
+
+        let note = options.data_dir.join(REMOVED.0);
+        std::fs::create_dir(&note).unwrap();
+        let error = volume.holding().unwrap_err().to_string();
+        assert!(error.contains(REMOVED.0), "{error}");
+
+        std::fs::remove_dir(&note).unwrap();
+        assert!(matches!(volume.holding(), Ok(Holding::Data(_))));
+    }
 }
