@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_model::history::{Answer, Claim, Summary};
 use serde::{Deserialize, Serialize};
 
 /// The first command of a term.
@@ -26,22 +27,26 @@ pub struct Lineage {
     pub marks_from: Option<u64>,
 }
 
-/// All indexes are those of applied entries.
 impl Lineage {
-    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
-        self.terms.range(..=index).next_back().map(|(_, term)| *term)
+    /// A lineage does not say where the log ends, so the caller must ask the summary only about applied entries.
+    pub(crate) fn into_summary(self) -> Summary<Mark> {
+        Summary {
+            applied_index: u64::MAX,
+            applied_term: 0,
+            terms: self.terms,
+            marks: self.marks.iter().map(|mark| (mark.index, *mark)).collect(),
+            marks_from: self.marks_from,
+        }
     }
+}
 
-    pub(crate) fn mark_at(&self, index: u64) -> Option<Mark> {
-        self.marks.iter().rfind(|mark| mark.index <= index).copied()
-    }
-
-    pub(crate) fn excludes_term(&self, index: u64, term: u64) -> bool {
-        self.term_at(index).is_some_and(|own| own != term)
-    }
-
-    /// `mark` is the last one up to `index` in the other history.
-    pub(crate) fn excludes_mark(&self, index: u64, mark: Mark) -> bool {
-        self.marks_from.is_some_and(|from| from <= index) && self.mark_at(index) != Some(mark)
+/// Whether the member's log proves that a backup with this claim about the entry at `index` is of another history.
+pub(crate) fn excludes(log: &Summary<Mark>, index: u64, claim: Claim<Mark>) -> bool {
+    match log.compare(index, claim) {
+        Answer::Has => false,
+        // A backup holds only entries that its cluster has applied.
+        Answer::HasAnother | Answer::NotYet => true,
+        // A backup that has paused for many terms must be able to go on.
+        Answer::NoLongerKnown => false,
     }
 }

@@ -11,6 +11,7 @@ mod codec;
 mod command;
 mod entry;
 mod error;
+pub mod history;
 pub mod limits;
 mod released;
 mod types;

@@ -47,6 +47,7 @@ pub use auth::{AuthChange, AuthState};
 pub use features::{FEATURE_LEVEL, SITES};
 pub use join_tokens::{JoinToken, JoinTokens};
 pub use keys::Metadata;
+pub use kvorum_model::history::TermMark;
 pub use kvorum_store::work::walk_at_most;
 pub use kvorum_store::{
     Batch, LazyIter, LazyValue, LsmStore, MemStore, MemView, SimStore, Store, StoreError, StoreItem,
@@ -69,5 +70,4 @@ pub use snapshot::{
     SnapshotSink, frame_bytes,
 };
 pub use state::{ClusterState, HISTORY_MS, Settings};
-pub use term_marks::TermMark;
 pub use terms::Terms;

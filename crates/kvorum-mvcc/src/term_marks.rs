@@ -5,27 +5,12 @@
 
 use std::sync::Arc;
 
+use kvorum_model::history::TermMark;
 use kvorum_store::{StoreError, View};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::records::{Fields, Write};
 use crate::state::TERM_MARKS_KEY;
-
-/// The first command of a term.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TermMark {
-    /// The index of its entry.
-    pub index: u64,
-    /// The term of its entry.
-    pub term: u64,
-    /// The hash of its envelope.
-    pub hash: u64,
-}
-
-impl TermMark {
-    /// How many marks a state keeps: the newest.
-    pub const KEPT: usize = 256;
-}
 
 /// The marks in ascending order; part of the replicated state. Clones are cheap.
 #[derive(Clone, Debug, Default)]

@@ -12,6 +12,7 @@ mod rivals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use kvorum_model::history::{Answer, Claim, Summary};
 use kvorum_mvcc::{ReadView, Store, TermMark};
 use kvorum_raft::{Configuration, DecodeError, Index, LogId, MemberId, Term};
 
@@ -113,29 +114,35 @@ impl History {
 
     /// A fact of this history that `other` should have, and lacks.
     fn contradiction(&self, other: &History) -> Option<Difference> {
-        let runs = self.terms.iter().map(|(&index, &term)| LogId { term, index });
-        if let Some(entry) = runs.chain([self.applied]).find(|entry| other.excludes(*entry)) {
-            return Some(Difference::Entry(entry.index));
+        let log = other.summary();
+        let runs = self
+            .terms
+            .iter()
+            .map(|(&index, &term)| (index, Claim::Term(term)));
+        let last = (self.applied.index, Claim::Term(self.applied.term));
+        let marks = self
+            .marks
+            .iter()
+            .map(|mark| (mark.index, Claim::Mark(Some(*mark))));
+        for (index, claim) in runs.chain([last]).chain(marks) {
+            match log.compare(index, claim) {
+                Answer::HasAnother => return Some(Difference::Entry(index)),
+                // A member that is far behind must be able to catch up, so only a proof counts as a difference.
+                Answer::Has | Answer::NotYet | Answer::NoLongerKnown => {}
+            }
         }
-        if let Some(mark) = self.marks.iter().find(|mark| other.lacks(mark)) {
-            return Some(Difference::Entry(mark.index));
-        }
+
         let is_shorter = self.applied.index <= other.applied.index;
         (is_shorter && !other.membership.can_follow(&self.membership)).then_some(Difference::Members)
     }
 
-    /// Whether this history does not have the entry, and never will.
-    fn excludes(&self, entry: LogId) -> bool {
-        if entry.index > self.applied.index {
-            // Terms never fall.
-            return entry.term < self.applied.term;
+    pub(crate) fn summary(&self) -> Summary<TermMark> {
+        Summary {
+            applied_index: self.applied.index,
+            applied_term: self.applied.term,
+            terms: self.terms.clone(),
+            marks: self.marks.iter().map(|mark| (mark.index, *mark)).collect(),
+            marks_from: Some(TermMark::complete_from(&self.marks)),
         }
-        let run = self.terms.range(..=entry.index).next_back();
-        run.is_some_and(|(_, term)| *term != entry.term)
-    }
-
-    fn lacks(&self, mark: &TermMark) -> bool {
-        let is_dropped = self.marks.len() >= TermMark::KEPT && mark.index < self.marks[0].index;
-        mark.index <= self.applied.index && !is_dropped && !self.marks.contains(mark)
     }
 }

@@ -237,14 +237,14 @@ impl Shipper {
 
     /// Moves the tip to `point`, whose entries are stored.
     fn advance(&self, tick: &Tick, point: Point) -> Head {
-        let lineage = self.shared.member.lineage();
+        let log = self.shared.member.lineage().into_summary();
         self.shared.change_tip(|tip| {
             tip.writer = tick.standing.id;
             tip.writer_name.clone_from(&tick.standing.name);
             tip.stamp = u64::from_le_bytes(seal::random());
             tip.point = point;
-            tip.ledger.term = lineage.term_at(point.index);
-            tip.ledger.mark = lineage.mark_at(point.index);
+            tip.ledger.term = log.term_at(point.index);
+            tip.ledger.mark = log.mark_at(point.index);
             tip.ledger.quiet_ms = match tick.pace {
                 Pace::Quiet => (IDLE_HEAD_INTERVAL + BUSY_HEAD_INTERVAL).as_millis() as u64,
                 Pace::Free | Pace::Compatible => 0,

@@ -2,10 +2,12 @@
 
 use std::cmp::Reverse;
 
+use kvorum_model::history::Claim;
 use kvorum_raft::{Entry, EntryKind};
 
 use super::Member;
 use crate::archive::Head;
+use crate::lineage::{Mark, excludes};
 use crate::names::{Changes, Point};
 use crate::{Archive, Catalog, Error};
 
@@ -25,10 +27,11 @@ pub(super) enum Evidence {
 
 /// The member must have applied entries at these indexes.
 pub(super) fn weigh(member: &dyn Member, stored: &[Entry]) -> Evidence {
-    let lineage = member.lineage();
+    let log = member.lineage().into_summary();
     let differs = |entry: &Entry| {
         let own = member.entries(entry.index, entry.index, 1);
-        lineage.excludes_term(entry.index, entry.term) || own.is_ok_and(|own| own.first() != Some(entry))
+        excludes(&log, entry.index, Claim::Term(entry.term))
+            || own.is_ok_and(|own| own.first() != Some(entry))
     };
     // Equal commands have equal predecessors: a command has its origin and its time.
     let command = stored.iter().rposition(|entry| entry.kind == EntryKind::Command);
@@ -51,17 +54,14 @@ impl Comparison<'_> {
     }
 
     pub fn excludes_head(&self, head: &Head) -> Result<bool, Error> {
-        let lineage = self.member.lineage();
-        let index = head.point.index;
+        let log = self.member.lineage().into_summary();
+        let differs = |claim: Claim<Mark>| excludes(&log, head.point.index, claim);
         Ok(self.excludes_point(&head.point)
-            || head
-                .ledger
-                .term
-                .is_some_and(|term| lineage.excludes_term(index, term))
+            || head.ledger.term.is_some_and(|term| differs(Claim::Term(term)))
             || head
                 .ledger
                 .mark
-                .is_some_and(|mark| lineage.excludes_mark(index, mark))
+                .is_some_and(|mark| differs(Claim::Mark(Some(mark))))
             || self.excludes_changes(head.last.as_slice())?)
     }
 

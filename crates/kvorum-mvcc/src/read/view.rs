@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use kvorum_model::history::TermMark;
 use kvorum_model::{
     Alarm, KeyRange, KeyValue, RangeRequest, RangeResponse, RequestOp, ResponseOp, Revision, TxnRequest,
     TxnResponse,
@@ -24,7 +25,7 @@ use crate::keys::{LiveKeys, Waiting};
 use crate::layout::{data_key, read_record};
 use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
 use crate::state::{ClusterState, State};
-use crate::term_marks::{TermMark, TermMarks};
+use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Times;
 

@@ -212,13 +212,9 @@ impl<S: Store> Feed for ReadView<S> {
     }
 }
 
-fn trail<S: Store>(view: &ReadView<S>) -> Trail<'_> {
-    Trail {
-        site: view.cluster().uuid as SiteId,
-        applied: view.applied().1,
-        terms: view.terms(),
-        marks: view.term_marks(),
-    }
+fn trail<S: Store>(view: &ReadView<S>) -> Trail {
+    let site = view.cluster().uuid as SiteId;
+    Trail::new(site, view.applied(), view.terms(), view.term_marks())
 }
 
 fn refuse_if_corrupt<S: Store>(view: &ReadView<S>) -> Result<(), Error> {

@@ -1,7 +1,8 @@
 //! A place in the Raft log of a site. It shows whether that site has lost entries since, also those that take no revision.
 
+use kvorum_model::history::{Answer, Claim, Summary, TermMark};
+
 use super::SiteId;
-use crate::term_marks::TermMark;
 use crate::terms::Terms;
 
 /// An applied entry of a site. The default names none.
@@ -18,31 +19,50 @@ pub struct Position {
 }
 
 /// What a site remembers of its applied entries.
-pub(crate) struct Trail<'a> {
-    pub site: SiteId,
-    pub applied: u64,
-    pub terms: &'a Terms,
-    pub marks: &'a [TermMark],
+pub(crate) struct Trail {
+    site: SiteId,
+    /// The marks are hashes, as in a [`Position`].
+    log: Summary<u64>,
 }
 
-impl Trail<'_> {
+impl Trail {
+    pub fn new(
+        site: SiteId,
+        (applied_term, applied_index): (u64, u64),
+        terms: &Terms,
+        marks: &[TermMark],
+    ) -> Trail {
+        let log = Summary {
+            applied_index,
+            applied_term,
+            terms: terms.runs().collect(),
+            marks: marks.iter().map(|mark| (mark.index, mark.hash)).collect(),
+            marks_from: Some(TermMark::complete_from(marks)),
+        };
+        Trail { site, log }
+    }
+
     /// The position of the last applied entry.
     pub fn end(&self) -> Position {
-        self.at(self.applied)
+        let index = self.log.applied_index;
+        Position {
+            site: self.site,
+            index,
+            term: self.log.term_at(index).unwrap_or(0),
+            mark: self.log.mark_at(index).unwrap_or(0),
+        }
     }
 
     /// Whether this site cannot vouch for a position of its own: it has another entry there, none, or has forgotten that term.
     pub fn lacks(&self, position: Position) -> bool {
-        position.site == self.site && (position.index > self.applied || self.at(position.index) != position)
-    }
-
-    fn at(&self, index: u64) -> Position {
-        let mark = self.marks.iter().rfind(|mark| mark.index <= index);
-        Position {
-            site: self.site,
-            index,
-            term: self.terms.at(index).unwrap_or(0),
-            mark: mark.map_or(0, |mark| mark.hash),
-        }
+        let lacks = |claim: Claim<u64>| match self.log.compare(position.index, claim) {
+            Answer::Has => false,
+            // The standby has copied the entry from this site, so a log that ends before it has lost it.
+            Answer::HasAnother | Answer::NotYet => true,
+            // The standby may have the only copy, so it stops, unless its position names nothing that could be lost.
+            Answer::NoLongerKnown => !matches!(claim, Claim::Term(0) | Claim::Mark(None)),
+        };
+        let mark = (position.mark != 0).then_some(position.mark);
+        position.site == self.site && (lacks(Claim::Term(position.term)) || lacks(Claim::Mark(mark)))
     }
 }

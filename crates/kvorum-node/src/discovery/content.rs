@@ -1,6 +1,7 @@
 //! What a member's disk holds, and what that is worth.
 
 use kvorum_model::Revision;
+use kvorum_model::history::{Answer, Claim};
 use kvorum_mvcc::TermMark;
 use kvorum_raft::LogId;
 
@@ -42,13 +43,18 @@ impl Content {
     /// the same UUID, and other entries under the same terms and indexes. But an equal mark shows that one process has led the
     /// last term in both, and then equal indexes mean equal logs.
     pub fn may_be_only_copy(&self, marks: &[TermMark], cluster: &History) -> bool {
+        let log = cluster.summary();
+        let cluster_has = |index: u64, claim: Claim<TermMark>| match log.compare(index, claim) {
+            Answer::Has => true,
+            // A deletion cannot be undone, so the data is kept unless another copy is proven.
+            Answer::HasAnother | Answer::NotYet | Answer::NoLongerKnown => false,
+        };
+
         let LogId { term, index } = self.last;
         let has_same_leader = marks
             .iter()
-            .any(|mark| mark.term == term && cluster.marks.contains(mark));
-        let run = cluster.terms.range(..=index).next_back();
-        let has_entry = index <= cluster.applied.index && run.is_some_and(|(_, found)| *found == term);
-        index > 0 && !(has_same_leader && has_entry)
+            .any(|mark| mark.term == term && cluster_has(mark.index, Claim::Mark(Some(*mark))));
+        index > 0 && !(has_same_leader && cluster_has(index, Claim::Term(term)))
     }
 }
 
