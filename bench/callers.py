@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Self
 
 from common import ROOT, fail
+from waiting import within
 
 GO_CALLER = f"{ROOT}/target/clients/caller"
 JAVA_BUILD = f"{ROOT}/target/clients/java"
@@ -87,13 +88,12 @@ class Client:
                     self.last_success_start = max(self.last_success_start, call.start)
 
     def _wait(self, what: str, has_happened: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + PATIENCE
-        while self.reader.is_alive() and time.monotonic() < deadline:
+        def is_over() -> bool:
             with self.lock:
-                if has_happened():
-                    return
-            time.sleep(0.01)
-        fail(f"{self.name} ended, or waited {PATIENCE:.0f} s for {what}; its last call: {self.calls[-1:]}")
+                return not self.reader.is_alive() or has_happened()
+
+        if not within(PATIENCE, is_over, 0.01) or not self.reader.is_alive():
+            fail(f"{self.name} ended, or waited {PATIENCE:.0f} s for {what}; its last call: {self.calls[-1:]}")
 
     def wait_for_success(self) -> None:
         """Waits for the success of a put that starts from now on."""

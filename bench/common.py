@@ -13,7 +13,8 @@ import tempfile
 from typing import Any
 
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "tools", "cluster"))
-from members import Cluster, Kvorum, ended_by_signals, fail, free_ports, get, metrics
+from gateway import get, metrics
+from members import Cluster, Kvorum, ended_by_signals, fail, free_ports
 
 __all__ = ["Cluster", "Kvorum", "ended_by_signals", "fail", "free_ports", "get", "metrics"]
 

@@ -4,15 +4,12 @@ One bridge connects the members with their clients, another with each other. A p
 connections for a member that is dead. The process must run under `ISOLATED`, which has no route to anything else.
 """
 
-import contextlib
-import http.client
-import json
 import random
-import time
 from dataclasses import dataclass
 from typing import Any
 
-from common import Cluster, Etcd, EtcdRef, Kvorum, fail
+from common import Cluster, Etcd, EtcdRef, Kvorum
+from gateway import call
 from namespaces import prepare_namespaces, run
 
 # Reserved for documentation (RFC 5737).
@@ -81,12 +78,7 @@ class Hosts(Cluster):
         return len(reset.splitlines())
 
     def maintenance(self, n: int, method: str, request: dict[str, str]) -> dict[str, Any]:
-        with contextlib.closing(http.client.HTTPConnection(self.client(n), timeout=10)) as connection:
-            connection.request("POST", f"/v3/maintenance/{method}", json.dumps(request))
-            response = connection.getresponse()
-            if response.status != 200:
-                raise http.client.HTTPException(response.read())
-            return json.load(response)
+        return call(self.client(n), f"maintenance/{method}", request, timeout_s=10)
 
     def status(self, n: int) -> Status:
         answer = self.maintenance(n, "status", {})
@@ -99,28 +91,29 @@ class Hosts(Cluster):
 
     def settled_leader(self) -> int:
         """The leader, once all members name it and have caught up."""
-        deadline = time.monotonic() + PATIENCE
         goal = 0
-        while time.monotonic() < deadline:
-            for n, process in self.processes.items():
-                if process.poll() is not None:
-                    fail(f"a member of {self.name} ended with code {process.returncode}\n{self.log_tail(n)}")
-            with contextlib.suppress(OSError, http.client.HTTPException):
-                statuses = [self.status(n) for n in range(self.size)]
-                goal = goal or max(status.applied for status in statuses)
-                for n, candidate in enumerate(statuses):
-                    if all(status.leader == candidate.member and status.applied >= goal for status in statuses):
-                        return n
-            time.sleep(0.05)
-        fail(f"the members of {self.name} agree on no leader after {PATIENCE:.0f} s\n{self.log_tail(0)}")
+        leaders: list[int] = []
+
+        def is_settled() -> bool:
+            nonlocal goal
+            statuses = [self.status(n) for n in range(self.size)]
+            goal = goal or max(status.applied for status in statuses)
+            for n, candidate in enumerate(statuses):
+                if all(status.leader == candidate.member and status.applied >= goal for status in statuses):
+                    leaders.append(n)
+            return bool(leaders)
+
+        self.wait_until(f"the members of {self.name} agree on a leader", is_settled, PATIENCE)
+        return leaders[0]
 
     def make_follower(self, n: int) -> None:
-        deadline = time.monotonic() + PATIENCE
-        while self.settled_leader() == n:
-            if time.monotonic() > deadline:
-                fail(f"the leader of {self.name} does not hand over\n{self.log_tail(n)}")
-            with contextlib.suppress(OSError, http.client.HTTPException):
-                self.maintenance(n, "transfer-leadership", {"targetID": self.status((n + 1) % self.size).member})
+        def hand_over() -> bool:
+            if self.settled_leader() != n:
+                return True
+            self.maintenance(n, "transfer-leadership", {"targetID": self.status((n + 1) % self.size).member})
+            return False
+
+        self.wait_until(f"the leader of {self.name} hands over", hand_over, PATIENCE, pause_s=0, member=n)
 
     def term(self) -> int:
         return self.status(self.settled_leader()).term

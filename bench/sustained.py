@@ -1,7 +1,5 @@
 """Sustained puts on a cluster that is compacted as Kubernetes does it, and samples of the members' costs meanwhile."""
 
-import http.client
-import json
 import os
 import threading
 import time
@@ -11,7 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from common import Cluster, fail, run_load
+from gateway import call
 from tables import Result
+from waiting import NotYet
 
 KEYS = 100_000
 KEY_BYTES = 32
@@ -142,14 +142,7 @@ class Sustained:
 
     def call(self, path: str, **request: int) -> dict[str, Any]:
         """Calls the JSON gateway of the first member."""
-        connection = http.client.HTTPConnection(self.cluster.client(0), timeout=CALL_TIMEOUT)
         try:
-            connection.request("POST", f"/v3/{path}", json.dumps(request))
-            response = connection.getresponse()
-            if response.status != 200:
-                fail(f"{path} on {self.cluster.name}: {response.read().decode()}")
-            return json.load(response)
-        except (OSError, http.client.HTTPException) as error:
-            fail(f"{path} on {self.cluster.name}: {error}\n{self.cluster.log_tail(0)}")
-        finally:
-            connection.close()
+            return call(self.cluster.client(0), path, request, CALL_TIMEOUT)
+        except NotYet as error:
+            fail(f"{self.cluster.name}: {error}\n{self.cluster.log_tail(0)}")

@@ -9,10 +9,10 @@ import os
 import socket
 import struct
 import subprocess
-import time
 import unittest
 
 from members import Kvorum
+from waiting import until
 
 PATIENCE = 60
 LENGTH = struct.Struct("=Q")
@@ -29,10 +29,8 @@ class Server:
         test.addCleanup(self.process.kill)
         self.socket = test.enterContext(socket.socket(socket.AF_UNIX))
         self.socket.settimeout(PATIENCE)
-        deadline = time.monotonic() + PATIENCE
-        while self.socket.connect_ex(path) != 0:
-            assert self.process.poll() is None and time.monotonic() < deadline, "vineyardd does not start"
-            time.sleep(0.05)
+        until("vineyardd starts", lambda: self.process.poll() is not None or not self.socket.connect_ex(path), PATIENCE)
+        assert self.process.poll() is None, "vineyardd does not start"
         self.answers = test.enterContext(self.socket.makefile("rb"))
         self.instance = self.ask("register", version="0.24.2", store_type="Normal")["instance_id"]
 

@@ -2,8 +2,6 @@
 
 import base64
 import contextlib
-import http.client
-import json
 import os
 import re
 import subprocess
@@ -12,7 +10,10 @@ import sys
 from page import PATIENCE
 
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "tools", "cluster"))
-from members import Kvorum, free_ports, get
+from gateway import call, get, prefix_range
+from gateway import encode as encoded
+from members import Kvorum, free_ports
+from processes import clean_environment
 
 __all__ = ["KVORUM", "ME", "ROOT", "Store", "encoded", "free_ports", "get", "prefix_range", "served"]
 
@@ -20,21 +21,12 @@ KVORUM = os.environ["KVORUM"]
 ROOT, ME = ("root", "r00t"), ("me", "secret of me")
 
 
-def encoded(data):
-    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
-
-
-def prefix_range(prefix):
-    return {"key": encoded(prefix), "range_end": encoded(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
-
-
 class Store(Kvorum):
     token = None
 
     def __exit__(self, *error):
         # An orderly stop would wait for the browser's connections.
-        for n in list(self.processes):
-            self.kill(n)
+        self.kill_all()
         super().__exit__(*error)
 
     def url(self, n=0):
@@ -44,14 +36,8 @@ class Store(Kvorum):
         return [self.client(n) for n in range(self.size)]
 
     def call(self, path, **request):
-        connection = http.client.HTTPConnection("127.0.0.1", self.client_ports[min(self.processes)], timeout=PATIENCE)
-        with contextlib.closing(connection):
-            headers = {"Authorization": self.token} if self.token else {}
-            connection.request("POST", f"/v3/{path}", json.dumps(request), headers)
-            response = connection.getresponse()
-            answer = json.load(response)
-        assert response.status == 200, answer
-        return answer
+        headers = {"Authorization": self.token} if self.token else {}
+        return call(self.client_ports[min(self.processes)], path, request, PATIENCE, headers)
 
     def put(self, pairs, lease=0):
         """Returns the last revision."""
@@ -89,8 +75,7 @@ class Store(Kvorum):
 @contextlib.contextmanager
 def served(*words):
     """Runs a command that serves the console, and gives the URL that it prints."""
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("KVORUM_")}
-    with subprocess.Popen([KVORUM, *words], stdout=subprocess.PIPE, text=True, env=environment) as process:
+    with subprocess.Popen([KVORUM, *words], stdout=subprocess.PIPE, text=True, env=clean_environment()) as process:
         try:
             url = re.compile(r"http://127\.0\.0\.1:\d+/(#\S+)?")
             yield next(found[0] for line in process.stdout if (found := url.search(line)))

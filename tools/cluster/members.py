@@ -4,7 +4,6 @@ Every process that is started here is ended here, by its own handle. `kvorum ser
 """
 
 import contextlib
-import http.client
 import itertools
 import os
 import shutil
@@ -15,7 +14,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import NoReturn, Self
+
+from gateway import get, metrics
+from processes import Process
+from waiting import Overdue, Violation, until
 
 START_TIMEOUT = 60.0
 STOP_TIMEOUT = 15.0
@@ -54,27 +58,6 @@ def free_ports(count: int) -> list[int]:
     return [free_port() for _ in range(count)]
 
 
-def get(port: int, path: str, timeout: float = 2.0) -> tuple[int, str]:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
-    try:
-        connection.request("GET", path)
-        answer = connection.getresponse()
-        return answer.status, answer.read().decode()
-    finally:
-        connection.close()
-
-
-def metrics(port: int) -> dict[str, float]:
-    """The samples without labels of a member's metrics page."""
-    _, page = get(port, "/metrics")
-    samples: dict[str, float] = {}
-    for line in page.splitlines():
-        name, _, value = line.rpartition(" ")
-        if name and not line.startswith("#") and "{" not in name:
-            samples[name] = float(value)
-    return samples
-
-
 class Cluster:
     """New members on loopback. A context: leaving it stops them and deletes their data.
 
@@ -90,7 +73,7 @@ class Cluster:
         self.program = program
         self.parent = parent or tempfile.gettempdir()
         self.size = size
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.processes: dict[int, Process] = {}
 
     def __enter__(self) -> Self:
         self.directory = tempfile.mkdtemp(prefix=self.name + "-", dir=self.parent)
@@ -109,8 +92,7 @@ class Cluster:
             process.terminate()
         deadline = time.monotonic() + STOP_TIMEOUT
         for n, process in list(self.processes.items()):
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                process.wait(max(0.0, deadline - time.monotonic()))
+            process.ends_within(max(0.0, deadline - time.monotonic()))
             self.kill(n)
         shutil.rmtree(self.directory, ignore_errors=True)
 
@@ -141,6 +123,9 @@ class Cluster:
     def data_dir(self, n: int) -> str:
         return os.path.join(self.directory, self.member_name(n))
 
+    def log_path(self, n: int) -> Path:
+        return Path(f"{self.data_dir(n)}.log")
+
     def initial_cluster(self, scheme: str = "") -> str:
         return ",".join(f"{self.member_name(n)}={scheme}{self.peer(n)}" for n in range(self.size))
 
@@ -156,15 +141,22 @@ class Cluster:
         ]
 
     def start(self, n: int) -> None:
-        with open(f"{self.data_dir(n)}.log", "ab") as log:
-            environment = {k: v for k, v in os.environ.items() if not k.startswith(("KVORUM_", "ETCD_"))}
-            self.processes[n] = subprocess.Popen(
-                self.command(n), stdin=subprocess.PIPE, stdout=log, stderr=log, env=environment
-            )
+        self.processes[n] = Process(self.command(n), {}, self.log_path(n))
 
     def kill(self, n: int) -> None:
         with self.processes.pop(n) as process:
             process.kill()
+
+    def kill_all(self) -> None:
+        for process in self.processes.values():
+            process.kill()
+        for n in list(self.processes):
+            self.kill(n)
+
+    def check_members(self) -> None:
+        for n, process in list(self.processes.items()):
+            if not process.is_alive():
+                raise Violation(f"a member of {self.name} ended with code {process.returncode}\n{self.log_tail(n)}")
 
     def pids(self) -> list[int]:
         return [process.pid for process in self.processes.values()]
@@ -194,25 +186,31 @@ class Cluster:
 
     def wait_until_ready(self) -> None:
         """Every member answers, and knows a leader."""
-        self._wait_for_all("has no leader", lambda port: metrics(port).get("etcd_server_has_leader") == 1)
+        self._wait_for_all("has a leader", lambda port: metrics(port).get("etcd_server_has_leader") == 1)
 
     def wait_until_serving(self) -> None:
         """Every member passes its readiness probe."""
-        self._wait_for_all("does not serve", lambda port: get(port, "/readyz", timeout=5)[0] == 200)
+        self._wait_for_all("serves", lambda port: get(port, "/readyz", timeout_s=5)[0] == 200)
 
-    def _wait_for_all(self, complaint: str, probe: Callable[[int], bool]) -> None:
-        deadline = time.monotonic() + START_TIMEOUT
+    def _wait_for_all(self, state: str, probe: Callable[[int], bool]) -> None:
         for n in range(self.size):
-            while True:
-                for other, process in self.processes.items():
-                    if process.poll() is not None:
-                        fail(f"a member of {self.name} ended with code {process.returncode}\n{self.log_tail(other)}")
-                with contextlib.suppress(OSError, http.client.HTTPException):
-                    if probe(self.probe_port(n)):
-                        break
-                if time.monotonic() > deadline:
-                    fail(f"{self.name} {complaint} after {START_TIMEOUT:.0f} s\n{self.log_tail(n)}")
-                time.sleep(0.05)
+            self.wait_until(f"{self.name} {state}", lambda n=n: probe(self.probe_port(n)), START_TIMEOUT, member=n)
+
+    def wait_until(
+        self, expectation: str, condition: Callable[[], object], seconds: float, pause_s: float = 0.05, member: int = 0
+    ) -> None:
+        """Ends the script as soon as any member ends, or at the deadline with the log of `member`."""
+
+        def holds() -> object:
+            self.check_members()
+            return condition()
+
+        try:
+            until(expectation, holds, seconds, pause_s)
+        except Overdue as overdue:
+            fail(f"{overdue}\n{self.log_tail(member)}")
+        except Violation as violation:
+            fail(str(violation))
 
     def restart(self, n: int, kvorum: str) -> float:
         """Kills a member. Returns the seconds from its next start until it answers a linearizable read."""
@@ -224,13 +222,12 @@ class Cluster:
         subprocess.run([*read, "get", "bench/"], check=True, stdout=subprocess.DEVNULL, timeout=120)
         return time.monotonic() - started
 
-    def log_tail(self, n: int) -> str:
-        with open(f"{self.data_dir(n)}.log", errors="replace") as log:
-            lines = log.read().strip().splitlines() or ["it logged nothing"]
-        return "\n".join([f"--- end of the log of {self.member_name(n)}", *lines[-LOG_LINES_SHOWN:]])
+    def log(self, n: int) -> str:
+        return self.log_path(n).read_text(errors="replace")
 
-    def last_line(self, n: int) -> str:
-        return self.log_tail(n).splitlines()[-1]
+    def log_tail(self, n: int) -> str:
+        lines = self.log(n).strip().splitlines()
+        return "\n".join([f"--- end of the log of {self.member_name(n)}", *lines[-LOG_LINES_SHOWN:]])
 
 
 class Kvorum(Cluster):

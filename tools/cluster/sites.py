@@ -4,19 +4,19 @@ The script's own namespace is next to both, and forwards no packets. The process
 """
 
 import contextlib
-import os
 import shutil
 import subprocess
 import tempfile
-from dataclasses import dataclass
 
-from connection import Connection, Json, encode
+from gateway import Json, call, encode
 from members import Kvorum
 from namespaces import prepare_namespaces, run
+from processes import Outcome, begin, clean_environment, finish
 from relay import Link
-from waiting import PATIENCE_S, NotYet, Violation, eventually
+from waiting import NotYet, eventually
 
 ROUND_TRIP_S = 0.08
+CALL_TIMEOUT_S = 10.0
 # Reserved for documentation (RFC 5737).
 NETS = {"east": "192.0.2", "west": "198.51.100"}
 LINK_HOST = "203.0.113.1"
@@ -34,13 +34,6 @@ def connect_regions() -> Link:
         run(f"ip -n {region} link set uplink up")
         run(f"ip -n {region} route add {LINK_HOST} via {net}.254")
     return Link(LINK_HOST, ROUND_TRIP_S)
-
-
-@dataclass(frozen=True)
-class Outcome:
-    succeeded: bool
-    stdout: str
-    stderr: str
 
 
 class Site(Kvorum):
@@ -69,25 +62,13 @@ class Site(Kvorum):
             if n not in self.processes:
                 self.start(n)
 
-    def kill_all(self) -> None:
-        for process in self.processes.values():
-            process.kill()
-        for n in list(self.processes):
-            self.kill(n)
-
     def delete(self) -> None:
         self.kill_all()
         shutil.rmtree(self.directory)
 
-    def check_members(self) -> None:
-        for n, process in list(self.processes.items()):
-            if process.poll() is not None:
-                raise Violation(f"a member of {self.name} ended with code {process.returncode}\n{self.log_tail(n)}")
-
     def call(self, n: int, method: str, request: Json) -> Json:
         self.check_members()
-        with contextlib.closing(Connection(self.client(n))) as connection:
-            return connection.call(method, request)
+        return call(self.client(n), method, request, CALL_TIMEOUT_S)
 
     def wait_until_serving(self) -> None:
         for n in range(self.size):
@@ -114,15 +95,8 @@ class Site(Kvorum):
 
     def begin(self, *arguments: str) -> subprocess.Popen[str]:
         """Starts a command of kvorum at this site."""
-        variables = {name: value for name, value in os.environ.items() if not name.startswith("KVORUM_")}
-        return subprocess.Popen(
-            [self.program, *arguments, "--context=none", f"--endpoints={self.endpoints()}"],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            env=variables,
-        )
+        command = [self.program, *arguments, "--context=none", f"--endpoints={self.endpoints()}"]
+        return begin(command, clean_environment())
 
     def insist(self, *arguments: str) -> Outcome:
         """Repeats a command until it succeeds, because an election may come between."""
@@ -139,14 +113,3 @@ class Site(Kvorum):
 
 def role_of(status: Json) -> str:
     return status.get("role", "none").removeprefix("SITE_ROLE_").lower()
-
-
-def finish(command: subprocess.Popen[str], timeout_s: float = PATIENCE_S) -> Outcome:
-    try:
-        stdout, stderr = command.communicate(timeout=timeout_s)
-    except subprocess.TimeoutExpired:
-        command.kill()
-        raise Violation(f"{command.args} does not end: {command.communicate()}") from None
-    if "panicked at" in stderr:
-        raise Violation(f"{command.args} panicked: {stderr}")
-    return Outcome(command.returncode == 0, stdout, stderr.strip())

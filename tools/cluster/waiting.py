@@ -15,11 +15,21 @@ class Violation(Exception):
     """The program broke a rule."""
 
 
+class Overdue(Violation):
+    """A wait reached its deadline."""
+
+
 class NotYet(Exception):
     """A request or a condition failed, and may succeed later."""
 
 
-def eventually(expectation: str, attempt: Callable[[], T], pause_s: float = 0.05, patience_s: float = PATIENCE_S) -> T:
+def eventually(
+    expectation: str,
+    attempt: Callable[[], T],
+    pause_s: float = 0.05,
+    patience_s: float = PATIENCE_S,
+    pause_s_max: float = 1.0,
+) -> T:
     """Repeats `attempt` while it raises `NotYet`. The pauses grow, because polling takes time from the members."""
     deadline = time.monotonic() + patience_s
     while True:
@@ -27,16 +37,25 @@ def eventually(expectation: str, attempt: Callable[[], T], pause_s: float = 0.05
             return attempt()
         except NotYet as reason:
             if time.monotonic() > deadline:
-                raise Violation(f"expected within {patience_s:.0f} s that {expectation}, but: {reason}") from None
+                raise Overdue(f"expected within {patience_s:.0f} s that {expectation}, but: {reason}") from None
         time.sleep(pause_s)
-        pause_s = min(pause_s * 1.25, 1.0)
+        pause_s = min(pause_s * 1.25, pause_s_max)
+
+
+def until(expectation: str, condition: Callable[[], object], patience_s: float, pause_s: float = 0.05) -> None:
+    """Waits until `condition` is true. The pauses do not grow, so a benchmark can time the wait."""
+
+    def attempt() -> None:
+        if not condition():
+            raise NotYet("it did not happen")
+
+    eventually(expectation, attempt, pause_s, patience_s, pause_s_max=pause_s)
 
 
 def within(seconds: float, condition: Callable[[], bool], pause_s: float = 0.1) -> bool:
-    """Gives something that need not happen the time to happen. No violation may follow from `False`."""
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(pause_s)
+    """Returns whether `condition` becomes true in time. On a slow machine, a short wait proves nothing."""
+    try:
+        until("the condition holds", condition, seconds, pause_s)
+    except Overdue:
+        return False
     return True

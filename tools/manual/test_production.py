@@ -15,8 +15,8 @@ from pathlib import Path
 from pages import CHECKOUT
 from transcript import Terminal, blocks
 
-sys.path += [str(CHECKOUT / "tools/operator"), str(CHECKOUT / "tools/cluster")]
-from backups.bucket import Bucket
+sys.path.append(str(CHECKOUT / "tools/cluster"))
+from bucket import Bucket, Directory
 
 SITE = CHECKOUT / "tools/manual/site"
 WORKSTATION = "10.0.0.254"
@@ -32,7 +32,7 @@ class BucketWithTls(Bucket):
     def __init__(self, work):
         self.work = work
         sh(f"kvorum cert member s3 --host {S3_HOST} --dir {work}/s3 && chmod a+rX {work}/s3 {work}/s3/ca.crt")
-        super().__init__(work / "bucket", seed=0)
+        super().__init__(Directory(work / "bucket"), seed=0)
 
     def server_bind(self):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

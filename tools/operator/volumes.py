@@ -27,7 +27,7 @@ def copy_disks(world: World) -> None:
         member_ids = {member: member.member_id for member in cluster.members}
         world.copies.append(Copy(home.name, cluster, cluster.changes, disks, member_ids, world.oracle.owed))
         for process in processes:
-            process.send(signal.SIGCONT)
+            process.send_signal(signal.SIGCONT)
     world.start(cluster.members)
 
 

@@ -13,7 +13,7 @@ from cluster import Cluster, Data, Kind, Machine, endpoints, names
 from disks import Disk, bind
 from gateway import Write
 from oracle import Oracle
-from processes import Outcome, Process, Programs, append, execute
+from processes import Outcome, Process, append, execute
 from waiting import PATIENCE_S, NotYet, Violation, eventually
 from writer import Writer
 
@@ -24,6 +24,13 @@ RESTART_DELAY_S = 1.0
 ETCD_STOP_S = 2.0
 # About the time of a write, so that signals meet writes in each stage.
 WRITE_S = 0.02
+
+
+@dataclass(frozen=True)
+class Programs:
+    kvorum: Path
+    etcd: Path
+    etcdutl: Path
 
 
 @dataclass(frozen=True)
@@ -122,10 +129,10 @@ class World:
             self.writer.write_now()
             time.sleep(random.uniform(0.0, WRITE_S))
         for process in processes.values():
-            process.send(signal.SIGKILL if kill else signal.SIGTERM)
+            process.send_signal(signal.SIGKILL if kill else signal.SIGTERM)
         for machine, process in processes.items():
             if self.cluster.kind is Kind.ETCD and not process.ends_within(ETCD_STOP_S):
-                process.send(signal.SIGKILL)
+                process.send_signal(signal.SIGKILL)
             if not process.ends_within(PATIENCE_S):
                 raise Violation(f"{machine.name} does not end after a signal")
             machine.process = None

@@ -7,7 +7,7 @@ import time
 import traceback
 from contextlib import suppress
 
-from connection import Connection, Json, Refused, encode
+from gateway import Connection, Json, Refused, encode
 from ledger import LEASED, Change, Hold, Ledger, Write, era
 from sites import Site
 from waiting import NotYet, Violation

@@ -12,7 +12,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT), str(ROOT / "deploy/helm/test")]
 
-from connection import Json, decode, encode
+from gateway import Json, decode, encode
 from relay import Cut, Link
 from waiting import NotYet, Violation, eventually
 from world import World

@@ -6,7 +6,7 @@ from functools import partial
 
 import rules
 from actors import Client, Keeper, Locker, Roamer, Writer
-from connection import ALL_KEYS, Json, Refused, encode
+from gateway import ALL_KEYS, Json, Refused, encode
 from ledger import LEASED, Change, Ledger, State, Write, era, state_of
 from sites import Site
 from waiting import NotYet, Violation, eventually

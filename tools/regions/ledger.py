@@ -3,7 +3,7 @@
 import threading
 from dataclasses import dataclass, field
 
-from connection import Json, decode
+from gateway import Json, decode
 
 # A forced switch adds at least this to the revision. A run makes far fewer writes.
 JUMP = 1_000_000_000

@@ -7,7 +7,8 @@ from contextlib import suppress
 
 from audit import Audit
 from ledger import era
-from sites import ROUND_TRIP_S, finish, role_of
+from processes import finish
+from sites import ROUND_TRIP_S, role_of
 from waiting import NotYet, Violation, within
 from world import World
 

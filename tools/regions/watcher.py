@@ -4,7 +4,7 @@ import time
 from dataclasses import dataclass, field
 
 from actors import Client
-from connection import ALL_KEYS, Json
+from gateway import ALL_KEYS, Json
 from ledger import Change, Ledger, State, apply, era, record, state_of
 from sites import Site
 from waiting import NotYet, Violation

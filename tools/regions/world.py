@@ -3,9 +3,9 @@
 import random
 import time
 from collections import Counter
-from datetime import UTC, datetime
 from pathlib import Path
 
+from processes import append
 from relay import Cut
 from sites import Site, connect_regions
 
@@ -24,8 +24,7 @@ class World:
         self.wait_for_roles()
 
     def note(self, text: str) -> None:
-        with (self.root / "steps.log").open("a") as journal:
-            print(f"{datetime.now(UTC):%H:%M:%S.%f}"[:-3], text, file=journal)
+        append(self.root / "steps.log", text)
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability

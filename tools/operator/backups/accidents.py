@@ -8,9 +8,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from bucket import Habits
 from waiting import NotYet, Violation
 
-from .bucket import Habits
 from .rules import check, reports, restore_newest
 from .site import Site
 

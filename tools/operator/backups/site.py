@@ -4,18 +4,16 @@ import contextlib
 import itertools
 import os
 import random
-import subprocess
 import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
 import gateway
+from bucket import Bucket, Directory
 from members import Kvorum
 from processes import Outcome, append, execute
 from waiting import PATIENCE_S, NotYet, Violation, eventually
-
-from .bucket import Bucket
 
 
 class Members(Kvorum):
@@ -42,20 +40,15 @@ class Members(Kvorum):
         for n in [] if kill else members:
             self.processes[n].terminate()
         for n in members:
-            try:
-                if not kill:
-                    self.processes[n].wait(PATIENCE_S)
-            except subprocess.TimeoutExpired:
-                raise Violation(f"{self.member_name(n)} does not stop") from None
+            if not kill and not self.processes[n].ends_within(PATIENCE_S):
+                raise Violation(f"{self.member_name(n)} does not stop")
             self.kill(n)
 
-    def log(self, n: int) -> str:
-        return Path(f"{self.data_dir(n)}.log").read_text(errors="replace")
-
     def check_alive(self) -> None:
-        for n, process in self.processes.items():
-            if process.poll() is not None or "panicked at" in self.log(n):
-                raise Violation(f"a member has ended or panicked\n{self.log_tail(n)}")
+        self.check_members()
+        for n in self.processes:
+            if "panicked at" in self.log(n):
+                raise Violation(f"a member has panicked\n{self.log_tail(n)}")
 
     def read(self) -> gateway.View:
         def attempt() -> gateway.View:
@@ -93,7 +86,7 @@ class Site:
         self.random = random.Random(seed)
         self._numbers = itertools.count(1)
         self.is_s3 = seed % 2 == 0
-        self.bucket = Bucket(directory, seed)
+        self.bucket = Bucket(Directory(directory), seed)
         os.environ.update(AWS_ACCESS_KEY_ID="test", AWS_SECRET_ACCESS_KEY="test", AWS_REGION="us-east-1")
         os.environ["AWS_ENDPOINT_URL"] = f"http://127.0.0.1:{self.bucket.server_port}"
         self._settings: dict[str, str] = {}
