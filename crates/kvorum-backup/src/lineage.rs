@@ -50,3 +50,64 @@ pub(crate) fn excludes(log: &Summary<Mark>, index: u64, claim: Claim<Mark>) -> b
         Answer::NoLongerKnown => false,
     }
 }
+
+#[cfg(test)]
+mod old {
+    use kvorum_model::history::TermMark;
+
+    use super::*;
+    use crate::random_histories::pair;
+
+    impl Lineage {
+        pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
+            self.terms.range(..=index).next_back().map(|(_, term)| *term)
+        }
+
+        pub(crate) fn mark_at(&self, index: u64) -> Option<Mark> {
+            self.marks.iter().rfind(|mark| mark.index <= index).copied()
+        }
+
+        pub(crate) fn excludes_term(&self, index: u64, term: u64) -> bool {
+            self.term_at(index).is_some_and(|own| own != term)
+        }
+
+        /// `mark` is the last one up to `index` in the other history.
+        pub(crate) fn excludes_mark(&self, index: u64, mark: Mark) -> bool {
+            self.marks_from.is_some_and(|from| from <= index) && self.mark_at(index) != Some(mark)
+        }
+    }
+
+    #[test]
+    fn lineage_agrees_with_old() {
+        let mut counts = [0; 2];
+        for seed in 0..1_000 {
+            let (own, other) = pair(seed);
+            let short = |TermMark { index, hash, .. }| Mark { index, hash };
+            let old = Lineage {
+                terms: own.terms.iter().copied().collect(),
+                marks: own.marks.iter().copied().map(short).collect(),
+                marks_from: (seed >= 50).then_some(TermMark::complete_from(&own.marks)),
+            };
+            let new = old.clone().into_summary();
+            for (index, term, mark) in other.entries() {
+                assert_eq!(new.term_at(index), old.term_at(index), "seed {seed}");
+                assert_eq!(new.mark_at(index), old.mark_at(index), "seed {seed}");
+                assert_eq!(
+                    excludes(&new, index, Claim::Term(term)),
+                    old.excludes_term(index, term),
+                    "seed {seed}"
+                );
+                if let Some(mark) = mark.map(short) {
+                    let expected = old.excludes_mark(index, mark);
+                    assert_eq!(
+                        excludes(&new, index, Claim::Mark(Some(mark))),
+                        expected,
+                        "seed {seed}"
+                    );
+                    counts[usize::from(expected)] += 1;
+                }
+            }
+        }
+        assert!(!counts.contains(&0), "{counts:?}");
+    }
+}

@@ -146,3 +146,64 @@ impl History {
         }
     }
 }
+
+#[cfg(test)]
+mod old {
+    use super::*;
+    use crate::random_histories::{Log, pair};
+
+    impl History {
+        fn old_contradiction(&self, other: &History) -> Option<Difference> {
+            let runs = self.terms.iter().map(|(&index, &term)| LogId { term, index });
+            if let Some(entry) = runs.chain([self.applied]).find(|entry| other.excludes(*entry)) {
+                return Some(Difference::Entry(entry.index));
+            }
+            if let Some(mark) = self.marks.iter().find(|mark| other.lacks(mark)) {
+                return Some(Difference::Entry(mark.index));
+            }
+            let is_shorter = self.applied.index <= other.applied.index;
+            (is_shorter && !other.membership.can_follow(&self.membership)).then_some(Difference::Members)
+        }
+
+        /// Whether this history does not have the entry, and never will.
+        fn excludes(&self, entry: LogId) -> bool {
+            if entry.index > self.applied.index {
+                // Terms never fall.
+                return entry.term < self.applied.term;
+            }
+            let run = self.terms.range(..=entry.index).next_back();
+            run.is_some_and(|(_, term)| *term != entry.term)
+        }
+
+        fn lacks(&self, mark: &TermMark) -> bool {
+            let is_dropped = self.marks.len() >= TermMark::KEPT && mark.index < self.marks[0].index;
+            mark.index <= self.applied.index && !is_dropped && !self.marks.contains(mark)
+        }
+    }
+
+    fn history(log: &Log) -> History {
+        History {
+            uuid: 1,
+            applied: LogId {
+                term: log.term,
+                index: log.index,
+            },
+            terms: log.terms.iter().copied().collect(),
+            marks: log.marks.clone(),
+            ..History::default()
+        }
+    }
+
+    #[test]
+    fn contradiction_agrees_with_old() {
+        let mut counts = [0; 2];
+        for seed in 0..10_000 {
+            let (own, other) = pair(seed);
+            let (own, other) = (history(&own), history(&other));
+            let old = own.old_contradiction(&other);
+            assert_eq!(own.contradiction(&other), old, "seed {seed}");
+            counts[usize::from(old.is_some())] += 1;
+        }
+        assert!(!counts.contains(&0), "{counts:?}");
+    }
+}

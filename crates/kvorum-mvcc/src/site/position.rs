@@ -66,3 +66,72 @@ impl Trail {
         position.site == self.site && (lacks(Claim::Term(position.term)) || lacks(Claim::Mark(mark)))
     }
 }
+
+#[cfg(test)]
+mod old {
+    use super::{Position, SiteId, TermMark, Terms};
+    use crate::random_histories::pair;
+
+    pub(crate) struct Trail<'a> {
+        pub site: SiteId,
+        pub applied: u64,
+        pub terms: &'a Terms,
+        pub marks: &'a [TermMark],
+    }
+
+    impl Trail<'_> {
+        /// The position of the last applied entry.
+        pub fn end(&self) -> Position {
+            self.at(self.applied)
+        }
+
+        /// Whether this site cannot vouch for a position of its own: it has another entry there, none, or has forgotten that term.
+        pub fn lacks(&self, position: Position) -> bool {
+            position.site == self.site
+                && (position.index > self.applied || self.at(position.index) != position)
+        }
+
+        fn at(&self, index: u64) -> Position {
+            let mark = self.marks.iter().rfind(|mark| mark.index <= index);
+            Position {
+                site: self.site,
+                index,
+                term: self.terms.at(index).unwrap_or(0),
+                mark: mark.map_or(0, |mark| mark.hash),
+            }
+        }
+    }
+
+    #[test]
+    fn trail_agrees_with_old() {
+        let mut counts = [0; 2];
+        for seed in 0..1_000 {
+            let (own, other) = pair(seed);
+            let runs = own.terms.iter().flat_map(|&(index, term)| [index, term]);
+            let record: Vec<u8> = runs.flat_map(u64::to_le_bytes).collect();
+            let terms = Terms::decode(&record).unwrap();
+            let old = Trail {
+                site: 1,
+                applied: own.index,
+                terms: &terms,
+                marks: &own.marks,
+            };
+            let new = super::Trail::new(1, (own.term, own.index), &terms, &own.marks);
+            assert_eq!(new.end(), old.end(), "seed {seed}");
+            for (index, term, mark) in other.entries() {
+                for site in [1, 2] {
+                    let position = Position {
+                        site,
+                        index,
+                        term,
+                        mark: mark.map_or(0, |mark| mark.hash),
+                    };
+                    let expected = old.lacks(position);
+                    assert_eq!(new.lacks(position), expected, "seed {seed}: {position:?}");
+                    counts[usize::from(expected)] += 1;
+                }
+            }
+        }
+        assert!(!counts.contains(&0), "{counts:?}");
+    }
+}

@@ -134,3 +134,53 @@ mod tests {
         assert!(ending_at(19).may_be_only_copy(&[mark], &History::default()));
     }
 }
+
+#[cfg(test)]
+mod old {
+    use super::*;
+    use crate::random_histories::{Log, pair};
+
+    impl Content {
+        fn old_may_be_only_copy(&self, marks: &[TermMark], cluster: &History) -> bool {
+            let LogId { term, index } = self.last;
+            let has_same_leader = marks
+                .iter()
+                .any(|mark| mark.term == term && cluster.marks.contains(mark));
+            let run = cluster.terms.range(..=index).next_back();
+            let has_entry = index <= cluster.applied.index && run.is_some_and(|(_, found)| *found == term);
+            index > 0 && !(has_same_leader && has_entry)
+        }
+    }
+
+    fn history(log: &Log) -> History {
+        History {
+            uuid: 1,
+            applied: LogId {
+                term: log.term,
+                index: log.index,
+            },
+            terms: log.terms.iter().copied().collect(),
+            marks: log.marks.clone(),
+            ..History::default()
+        }
+    }
+
+    #[test]
+    fn only_copy_agrees_with_old() {
+        let mut counts = [0; 2];
+        for seed in 0..300 {
+            let (own, other) = pair(seed);
+            let cluster = history(&other);
+            for (index, term, _) in own.entries() {
+                let content = Content {
+                    last: LogId { term, index },
+                    ..Content::default()
+                };
+                let old = content.old_may_be_only_copy(&own.marks, &cluster);
+                assert_eq!(content.may_be_only_copy(&own.marks, &cluster), old, "seed {seed}");
+                counts[usize::from(old)] += 1;
+            }
+        }
+        assert!(!counts.contains(&0), "{counts:?}");
+    }
+}
