@@ -91,7 +91,3 @@ fn now_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(0, |since| since.as_millis() as u64)
 }
-
-#[cfg(test)]
-#[path = "../../kvorum-testkit/src/random_histories.rs"]
-mod random_histories;

@@ -71,7 +71,3 @@ pub use snapshot::{
 };
 pub use state::{ClusterState, HISTORY_MS, Settings};
 pub use terms::Terms;
-
-#[cfg(test)]
-#[path = "../../kvorum-testkit/src/random_histories.rs"]
-mod random_histories;

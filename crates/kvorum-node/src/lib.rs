@@ -68,7 +68,3 @@ pub use wire::{
     ForwardId, Lane, LaneMessage, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, TermBody,
     TermMessage, WireError,
 };
-
-#[cfg(test)]
-#[path = "../../kvorum-testkit/src/random_histories.rs"]
-mod random_histories;
