@@ -1,13 +1,12 @@
 //! Single rules, by name.
 
-use std::ops::Bound;
-
 use kvorum_model::{
     Compare, CompareResult, CompareTarget, DecodeError, DeleteRangeRequest, Error, KeyRange, MemberRecord,
     PutRequest, RangeRequest, Reply, RequestOp, Setting, TxnRequest, limits,
 };
-use kvorum_store::{Batch, MemView, Store, StoreError, StoreIter, View};
+use kvorum_store::{Store, StoreError};
 
+use super::counted::Counted;
 use super::*;
 use crate::features::COMPACTION_FORGETS_DELETIONS;
 use crate::machine::{Fatal, SkipEntry};
@@ -475,62 +474,6 @@ fn only_the_entry_that_was_named_is_skipped() {
     }
 }
 
-/// A store in which looking up one key meets a bug.
-struct Buggy(MemStore);
-
-#[derive(Clone)]
-struct BuggyView(MemView);
-
-fn meet_bug(key: &[u8]) {
-    assert!(!key.windows(3).any(|part| part == b"bug"), "a bug");
-}
-
-impl View for BuggyView {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        meet_bug(key);
-        self.0.get(key)
-    }
-
-    fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
-        if let Bound::Included(key) | Bound::Excluded(key) = &from {
-            meet_bug(key);
-        }
-        self.0.range(from, to)
-    }
-}
-
-impl Store for Buggy {
-    type View = BuggyView;
-
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.0.get(key)
-    }
-
-    fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.0.write(batch)
-    }
-
-    fn view(&self) -> BuggyView {
-        BuggyView(self.0.view())
-    }
-
-    fn maintain(&self) -> Result<(), StoreError> {
-        self.0.maintain()
-    }
-
-    fn flush(&self) -> Result<(), StoreError> {
-        self.0.flush()
-    }
-
-    fn flushed_mark(&self) -> u64 {
-        self.0.flushed_mark()
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        self.0.disk_bytes()
-    }
-}
-
 /// Such an entry stops every member as one does that cannot be read; once there was no way out.
 #[test]
 fn an_entry_that_panics_is_named_and_can_be_skipped() {
@@ -539,7 +482,7 @@ fn an_entry_that_panics_is_named_and_can_be_skipped() {
         entry(2, put("bug", "2")),
         entry(3, put("b", "3")),
     ];
-    let mut machine = StateMachine::open(Buggy(MemStore::lazy()), Options::default()).unwrap();
+    let mut machine = StateMachine::open(Counted::new(), Options::default()).unwrap();
     let error = machine.apply(&entries).unwrap_err();
     let Fatal::Panic { entry: name } = &error else {
         panic!("{error}")
@@ -549,7 +492,7 @@ fn an_entry_that_panics_is_named_and_can_be_skipped() {
         "{error}"
     );
     assert_eq!(machine.apply(&entries), Err(Fatal::Stopped));
-    let mut machine = skipping(Buggy(MemStore::lazy()), name);
+    let mut machine = skipping(Counted::new(), name);
     let results = machine.apply(&entries).unwrap().replies;
     let skipped: Vec<bool> = results
         .iter()

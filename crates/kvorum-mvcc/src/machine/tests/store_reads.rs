@@ -1,102 +1,17 @@
 //! How often requests read the store. The answers themselves are checked in `differential`.
 
-use std::ops::{Bound, ControlFlow};
+use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
 use kvorum_model::{
     Compare, CompareResult, CompareTarget, KeyRange, RangeRequest, Reply, SortOrder, TxnRequest,
 };
-use kvorum_store::{Batch, HEAD_BYTES, LazyIter, LazyValue, MemView, Store, StoreError, StoreIter, View};
+use kvorum_store::Store;
 
+use super::counted::Counted;
 use super::*;
 use crate::watch::{CatchUpBudget, Hub, HubOptions, Previous, WatchOutput, WatchRequest};
-
-/// A store or a view that counts gets and ranges, except those in [`View::read_each`].
-#[derive(Clone)]
-struct Counted<T>(T, Arc<AtomicUsize>, Arc<Disk>);
-
-/// Counts how often a reader waits for a long value. One wait brings all that were requested.
-#[derive(Default)]
-struct Disk {
-    has_requests: AtomicBool,
-    waits: AtomicUsize,
-}
-
-impl View for Counted<MemView> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.1.fetch_add(1, Relaxed);
-        self.request(key)?.map(LazyValue::read).transpose()
-    }
-
-    fn request(&self, key: &[u8]) -> Result<Option<LazyValue>, StoreError> {
-        let disk = self.2.clone();
-        Ok(self.0.get(key)?.map(|value| {
-            if value.len() <= HEAD_BYTES {
-                return value.into();
-            }
-            disk.has_requests.store(true, Relaxed);
-            LazyValue::unread(value.slice(..HEAD_BYTES), value.len(), move || {
-                disk.waits
-                    .fetch_add(disk.has_requests.swap(false, Relaxed).into(), Relaxed);
-                Ok(value)
-            })
-        }))
-    }
-
-    fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
-        self.1.fetch_add(1, Relaxed);
-        self.0.range(from, to)
-    }
-
-    fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
-        self.1.fetch_add(1, Relaxed);
-        self.0.lazy_range(from, to)
-    }
-
-    fn read_each<T: Send>(
-        &self,
-        keys: &[Bytes],
-        read: impl Fn(&Bytes) -> Result<T, StoreError> + Sync,
-    ) -> Result<Vec<T>, StoreError> {
-        let before = self.1.load(Relaxed);
-        let results = self.0.read_each(keys, read);
-        self.1.store(before, Relaxed);
-        results
-    }
-}
-
-impl Store for Counted<MemStore> {
-    type View = Counted<MemView>;
-
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.view().get(key)
-    }
-
-    fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.0.write(batch)
-    }
-
-    fn view(&self) -> Self::View {
-        Counted(self.0.view(), self.1.clone(), self.2.clone())
-    }
-
-    fn maintain(&self) -> Result<(), StoreError> {
-        self.0.maintain()
-    }
-
-    fn flush(&self) -> Result<(), StoreError> {
-        self.0.flush()
-    }
-
-    fn flushed_mark(&self) -> u64 {
-        self.0.flushed_mark()
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        self.0.disk_bytes()
-    }
-}
 
 type Machine = StateMachine<Counted<MemStore>>;
 
@@ -110,8 +25,7 @@ fn filled_with_cache(has_index: bool, cache_bytes: usize) -> Machine {
         cache_bytes,
         ..Options::default()
     };
-    let mut machine =
-        StateMachine::open(Counted(MemStore::lazy(), Arc::default(), Arc::default()), options).unwrap();
+    let mut machine = StateMachine::open(Counted::new(), options).unwrap();
     machine.set_reads_previous(false);
     if has_index {
         machine.maintenance(0).unwrap();
