@@ -31,8 +31,16 @@ pub(crate) struct Keeping {
     /// Whether digests were added since the last comparison that found no difference.
     needs_comparison: bool,
     next_look: Micros,
-    /// The newest index at which a member's digest differed from this one's, for the status.
+    /// The newest index at which a member's digest differed from this one's, unless the two have agreed since.
     pub(crate) divergence: Option<(Index, MemberId)>,
+}
+
+impl Keeping {
+    /// Whether a peer has had the same digest as this member after `index`. A snapshot has replaced the wrong state then.
+    fn agrees_after(&self, index: Index, peer: MemberId) -> bool {
+        let mut later = self.own.iter().filter(|(at, _)| *at > index);
+        later.any(|(at, own)| self.heard.get(at).and_then(|heard| heard.get(&peer)) == Some(own))
+    }
 }
 
 impl Node {
@@ -89,11 +97,14 @@ impl Node {
         }
         let differs = |(index, own): &(Index, u128)| {
             let mut heard = self.keeping.heard.get(index)?.iter();
-            let (&other, &theirs) = heard.find(|(_, digest)| *digest != own)?;
+            let (&other, &theirs) =
+                heard.find(|(peer, digest)| *digest != own && !self.keeping.agrees_after(*index, **peer))?;
             Some((*index, *own, other, theirs))
         };
         let Some((index, own, other, theirs)) = self.keeping.own.iter().rev().find_map(differs) else {
             self.keeping.needs_comparison = false;
+            let known = self.keeping.divergence;
+            self.keeping.divergence = known.filter(|&(index, peer)| !self.keeping.agrees_after(index, peer));
             return;
         };
         self.keeping.divergence = Some((index, other));

@@ -134,7 +134,10 @@ impl Node {
             leases: self.leases.lessor.len(),
             leases_renewed: self.leases.lessor.renewed,
             leader_changes: self.leader_changes,
-            divergence: self.keeping.divergence,
+            divergence: self
+                .keeping
+                .divergence
+                .filter(|(_, peer)| self.raft.latest_configuration().contains(*peer)),
             is_published: self.is_published,
             readiness: self.readiness(),
             is_stranded: self.is_stranded(),

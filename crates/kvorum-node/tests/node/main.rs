@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod common;
+mod digests;
 mod forwards;
 mod founding;
 mod join_tokens;

@@ -15,8 +15,8 @@ const HOUR: Micros = 60 * MINUTE;
 /// Timeouts are a hundred times the usual ones, so that a day takes few steps.
 const STEP: Micros = 10_000_000;
 
-struct Cluster {
-    members: BTreeMap<u64, (Node, ApplyDriver<MemStore>)>,
+pub struct Cluster {
+    pub members: BTreeMap<u64, (Node, ApplyDriver<MemStore>)>,
     now: Micros,
     /// A member that gets no messages, and whose own are lost.
     away: u64,
@@ -26,7 +26,7 @@ struct Cluster {
 
 impl Cluster {
     /// A new cluster of a version that runs this level.
-    fn new(level: u32) -> Cluster {
+    pub fn new(level: u32) -> Cluster {
         let member = |id: u64| {
             let mut options = options(MemberRecord {
                 id,
@@ -84,7 +84,7 @@ impl Cluster {
         }
     }
 
-    fn step(&mut self, id: u64, input: Input) {
+    pub fn step(&mut self, id: u64, input: Input) {
         let mut inputs = VecDeque::from([(id, input)]);
         while let Some((id, input)) = inputs.pop_front() {
             let ((node, applier), mut effects) = (self.members.get_mut(&id).unwrap(), Vec::new());
@@ -119,7 +119,7 @@ impl Cluster {
         }
     }
 
-    fn leader(&self) -> u64 {
+    pub fn leader(&self) -> u64 {
         let leaders = self
             .members
             .iter()
@@ -127,7 +127,7 @@ impl Cluster {
         leaders.map(|(id, _)| *id).next().unwrap()
     }
 
-    fn follower(&self) -> u64 {
+    pub fn follower(&self) -> u64 {
         self.leader() % 3 + 1
     }
 
@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     /// An operator's command, through a follower.
-    fn propose(&mut self, command: Command) {
+    pub fn propose(&mut self, command: Command) {
         let envelope = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
