@@ -86,6 +86,13 @@ pub fn fuzz(input: &[u8]) -> bool {
     catalog.plan_newest().is_ok() && catalog.gaps().is_empty() && entries.is_some()
 }
 
+/// Reads a table of mounts. Returns whether it has the pool of `/data`.
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub fn fuzz_mounts(input: &[u8]) -> bool {
+    pool::pool_of("/data".as_ref(), &String::from_utf8_lossy(input)).is_some()
+}
+
 /// The wall clock in Unix ms.
 fn now_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

@@ -19,7 +19,7 @@ pub fn share_space(one: &Path, other: &Path) -> bool {
 }
 
 /// The name of the ZFS pool below a canonical path, or else the number of its whole file system.
-fn pool_of<'a>(dir: &Path, mounts: &'a str) -> Option<&'a str> {
+pub(crate) fn pool_of<'a>(dir: &Path, mounts: &'a str) -> Option<&'a str> {
     let escape =
         |path: String, special: char| path.replace(special, &format!("\\{:03o}", u32::from(special)));
     let dir = ['\\', ' ', '\t', '\n']

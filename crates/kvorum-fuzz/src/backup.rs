@@ -1,13 +1,21 @@
-//! The names of a backup's objects, and the entries in one of them.
+//! The names of a backup's objects, the entries in one of them, and the table of mounts below its location.
 
 use crate::Target;
 
-pub(crate) const TARGETS: &[Target] = &[Target {
-    name: "backup",
-    examples,
-    check: kvorum_backup::fuzz,
-    rounds: 5000,
-}];
+pub(crate) const TARGETS: &[Target] = &[
+    Target {
+        name: "backup",
+        examples,
+        check: kvorum_backup::fuzz,
+        rounds: 5000,
+    },
+    Target {
+        name: "mounts",
+        examples: || vec![b"23 20 0:50 / /data rw - zfs tank/data rw\n".to_vec()],
+        check: kvorum_backup::fuzz_mounts,
+        rounds: 1000,
+    },
+];
 
 fn examples() -> Vec<Vec<u8>> {
     let point = |index: u64| format!("{index:020}-{index}-{index}000-{index}000-{index:032x}");
