@@ -151,6 +151,15 @@ data:
               summary: "{{ $labels.instance }} is not ready for requests ({{ $labels.state }})."
               action: kvorum doctor names the cause and the next step.
 
+          - alert: KvorumMemberCondition
+            expr: kvorum_condition{job="raft-kv-store", alert="KvorumMemberCondition"} == 1
+            for: 5m
+            labels:
+              severity: "{{ $labels.severity }}"
+            annotations:
+              summary: "{{ $labels.instance }} is not well ({{ $labels.condition }})."
+              action: kvorum doctor names the cause and the next step.
+
           - alert: KvorumDiskLow
             expr: kvorum_disk_low{job="raft-kv-store"} == 1
             for: 5m

@@ -130,6 +130,21 @@ tests:
               summary: a refuses requests (quota).
               action: kvorum doctor names the cause and the next step.
 
+  - name: a is not well (digest-differs)
+    interval: 1m
+    input_series:
+      - series: 'kvorum_condition{job="raft-kv-store", instance="a", alert="KvorumMemberCondition", condition="digest-differs", severity="critical"}'
+        values: 0x10 1x20
+    alert_rule_test:
+      - {alertname: KvorumMemberCondition, eval_time: 11m}
+      - alertname: KvorumMemberCondition
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: a, alert: KvorumMemberCondition, condition: digest-differs, severity: critical}
+            exp_annotations:
+              summary: a is not well (digest-differs).
+              action: kvorum doctor names the cause and the next step.
+
   - name: a is not ready for requests (cut-off)
     interval: 1m
     input_series:

@@ -1,10 +1,12 @@
 //! The data and functions that all services of a member share.
 
 pub mod access;
+pub mod conditions;
 pub mod delegation;
 mod entries;
 pub mod peers;
 mod quota;
+pub mod report;
 mod settings;
 pub mod site;
 pub mod standby;
@@ -25,17 +27,19 @@ use tonic::{Response, Status};
 
 use self::access::answers::Answer;
 use self::access::reads::Reads;
+use self::conditions::Conditions;
 use self::peers::PeerCalls;
+use self::report::Reporter;
 use self::site::AskSites;
 use self::standby::AskSource;
-use crate::activity::{BackupReport, Reporter, trace};
+use crate::activity::{BackupReport, trace};
 use crate::admin::operations::Defragment;
 use crate::audit::Audit;
 use crate::auth::jwt::Jwt;
 use crate::grpc::context::Context;
-use crate::grpc::rpc::Rpc;
 use crate::memory::write_budget::WriteBudget;
 use crate::memory::write_queue::{BYPASS_BYTES_MAX, NoTurn, Turn};
+use crate::methods::rpc::Rpc;
 use crate::metrics::{Metrics, SLOW_READ_INDEX};
 use crate::replica::errors::{ReadError, WriteError, not_by_learner};
 use crate::replica::handle::ReplicaHandle;
@@ -94,6 +98,11 @@ impl std::fmt::Debug for Core {
 }
 
 impl Core {
+    /// Says what is wrong with this member.
+    pub fn conditions(&self) -> &Conditions {
+        &self.reporter.conditions
+    }
+
     /// Maximum size of a received gRPC message, in bytes.
     pub fn wire_bytes_max(&self) -> usize {
         self.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES

@@ -3,12 +3,9 @@
 pub mod answering;
 mod aside;
 pub mod context;
-pub mod leader_need;
-pub mod methods;
 pub mod received;
 pub mod resuming;
 pub mod routes;
-pub mod rpc;
 pub mod service;
 pub mod streamed;
 pub mod unary;

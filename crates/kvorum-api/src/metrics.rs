@@ -29,7 +29,7 @@ pub use self::clients::ClientRequests;
 pub use self::peers::{PeerMetrics, Peers, Transfers};
 pub use self::watch_sends::{WatchSend, WatchSends};
 use crate::activity::Activity;
-use crate::grpc::rpc::{Rpc, RpcLabels};
+use crate::methods::rpc::{Rpc, RpcLabels};
 #[allow(deprecated)]
 pub use crate::released::{PeerFigures, method::Method};
 use crate::replica::handle::ReplicaHandle;

@@ -20,6 +20,7 @@ use kvorum_mvcc::Applied;
 use tonic::Status;
 
 use crate::auth::passwords::Passwords;
+use crate::condition::Condition;
 use crate::core::access::reads::Reads;
 use crate::memory::budget::Held;
 use crate::metrics::PeerMetrics;
@@ -64,6 +65,12 @@ impl Reads {
 }
 
 impl ReplicaPort {
+    /// Publishes what delays this member's requests or keeps a peer from catching up, in words for an operator.
+    #[deprecated = "use `noted`"]
+    pub fn publish_problems(&self, problems: Vec<String>) {
+        self.noted().set(Condition::Other, problems);
+    }
+
     /// The former name of [`Self::publish_store_metrics`].
     #[deprecated = "use `publish_store_metrics`"]
     pub fn publish_figures(&self, store_metrics: StoreMetrics) {
@@ -72,6 +79,13 @@ impl ReplicaPort {
 }
 
 impl ReplicaHandle {
+    /// See [`ReplicaPort::publish_problems`].
+    #[deprecated = "use `Core::conditions`"]
+    pub fn problems(&self) -> Vec<String> {
+        let delays = Condition::all().filter(|condition| condition.row().code == Condition::Other.row().code);
+        delays.flat_map(|condition| self.noted().get(condition)).collect()
+    }
+
     /// The former name of [`Self::refuse_as_standby`].
     #[deprecated = "use `refuse_as_standby`"]
     pub async fn refuse_as_follower(&self, deadline: Instant) -> Result<(), Status> {

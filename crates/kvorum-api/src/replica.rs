@@ -6,4 +6,5 @@ pub mod handle;
 pub mod local;
 pub mod mailbox;
 pub mod pending;
+pub mod standby_checks;
 pub mod watching;

@@ -30,6 +30,7 @@ use kvorum_cli::help::example;
 use kvorum_cli::password::{UserArg, parse_user, without_line_end};
 use kvorum_cli::units::{parse_duration, parse_seconds, parse_size};
 use kvorum_client::TlsOptions;
+use kvorum_client::proto::EtcdError;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -462,7 +463,7 @@ fn log_in(args: &BenchArgs, access: &Access) -> Result<Option<String>, Failure> 
     let failed = |what: String| Failure::error(format!("cannot log in at {endpoint}: {what}"));
     match answer {
         Ok(answer) => text_field(&answer, 2).map(Some).map_err(failed),
-        Err(text) if text.contains("authentication is not enabled") => Ok(None),
+        Err(text) if EtcdError::AuthenticationOff.is_in(&text) => Ok(None),
         Err(text) => Err(failed(text)),
     }
 }

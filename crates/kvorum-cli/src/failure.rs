@@ -7,6 +7,8 @@ use std::process::ExitCode;
 #[allow(deprecated)]
 pub use crate::released::plain_words;
 use kvorum_client::Error;
+use kvorum_client::proto::{EtcdError, Reason};
+use kvorum_client::words::{CERTIFICATE_REQUIRED, SPEAKS_TLS, UNKNOWN_AUTHORITY};
 
 /// The exit code of a failed command. Code 6 has no variant: `lock` and `elect` use it if another client holds the lock
 /// or election until `--timeout`.
@@ -110,7 +112,7 @@ impl Failure {
 
     /// True if the cluster refused a write because of its quota or a full disk.
     pub fn is_out_of_space(&self) -> bool {
-        self.message.contains("etcdserver: mvcc: database space exceeded")
+        EtcdError::NoSpace.is_in(&self.message)
     }
 
     /// True if a write may have been applied.
@@ -156,69 +158,72 @@ pub const READ_BACK: &str = "check whether the write was applied before you repe
 
 /// Looks up advice for a server's error message. Servers use etcd's messages, which do not suggest a fix.
 fn advice_on(words: &str) -> Option<&'static str> {
-    const ADVICE: [(&str, &str); 14] = [
+    const OF_HANDSHAKES: [(&str, &str); 3] = [
+        (SPEAKS_TLS, "give the CA certificate of the server with --cacert"),
         (
-            "the server speaks TLS",
-            "give the CA certificate of the server with --cacert",
-        ),
-        (
-            "signed by an unknown authority",
+            UNKNOWN_AUTHORITY,
             "give the certificate of that authority with --cacert",
         ),
+        (CERTIFICATE_REQUIRED, "give one with --cert and --key"),
+    ];
+    const OF_ETCD: [(EtcdError, &str); 11] = [
         (
-            "a client certificate is required",
-            "give one with --cert and --key",
-        ),
-        (
-            "request is too large",
+            EtcdError::RequestTooLarge,
             "the limit is the members' --request-bytes-max, 1.5MiB by default (with etcd's flags: --max-request-bytes)",
         ),
         (
-            "received message larger than max",
+            EtcdError::MessageTooLarge,
             "the limit is the members' --request-bytes-max (1.5MiB by default) plus 512KiB (with etcd's flags: --max-request-bytes)",
         ),
         (
-            "too many operations in txn",
+            EtcdError::TooManyOperations,
             "the compare, success and failure lists are each limited by the members' --max-txn-ops, 128 by default",
         ),
         (
-            "database space exceeded",
+            EtcdError::NoSpace,
             "if `kvorum status` reports a full disk, free space on it; otherwise the store has reached its quota: \
              compact and defragment it",
         ),
         (
-            "requested lease not found",
+            EtcdError::LeaseNotFound,
             "it has ended or never existed: `kvorum lease list` lists the active leases",
         ),
-        ("user name is empty", "authentication is enabled: use --user NAME"),
-        ("invalid user ID or password", "check the name and the password"),
+        (EtcdError::NoUser, "authentication is enabled: use --user NAME"),
+        (EtcdError::AuthenticationFailed, "check the name and the password"),
         (
-            "permission denied",
+            EtcdError::PermissionDenied,
             "`kvorum user get` and `kvorum role get` show a user's permissions; the role root has all permissions",
         ),
         (
-            "invalid auth management",
+            EtcdError::InvalidAuthManagement,
             "a permission needs a non-empty key range; the user root and its role root cannot be removed while \
              authentication is enabled",
         ),
-        ("root user does not exist", "create it: `kvorum user add root`"),
+        (EtcdError::NoRootUser, "create it: `kvorum user add root`"),
         (
-            "root user does not have root role",
+            EtcdError::NoRootRole,
             "grant it: `kvorum user grant-role root root`",
         ),
     ];
+
     // Such an error is about a call between sites, which no option of this command changes.
     if words.contains("--standby-") {
         return None;
     }
-    let found = ADVICE.iter().find(|(text, _)| words.contains(text));
-    found.map(|(_, advice)| *advice)
+    let of_handshake = OF_HANDSHAKES
+        .iter()
+        .find_map(|(text, advice)| words.contains(text).then_some(*advice));
+    of_handshake.or_else(|| {
+        OF_ETCD
+            .iter()
+            .find_map(|(error, advice)| error.is_in(words).then_some(*advice))
+    })
 }
 
 /// Adapts a server's error message to the command line. Strips the prefixes `rpc error: …` and `kvorum:`. Replaces a
 /// message about a missing auth token with the advice to use `--user`.
 pub fn user_message(message: &str) -> &str {
-    if message.contains("authentication is on; send a token") {
+    if Reason::TokenNeeded.is_in(message) {
         return "authentication is enabled: use --user NAME";
     }
     // The error of a refused watch has the form `rpc error: code = … desc = TEXT`. Keep only TEXT.
@@ -235,7 +240,7 @@ impl From<Error> for Failure {
         let message = error.to_string();
         match error {
             Error::Unknown { .. } => Failure::new(Code::Unknown, message).advise(READ_BACK),
-            Error::Unavailable { .. } if message.ends_with("a serializable read still works") => {
+            Error::Unavailable { .. } if Reason::OnlyLocalReads.is_in(&message) => {
                 Failure::new(Code::Unavailable, message)
             }
             Error::Unavailable { .. } => Failure::new(Code::Unavailable, message)
@@ -244,10 +249,11 @@ impl From<Error> for Failure {
             Error::Rejected {
                 code: kvorum_client::Code::Unimplemented,
                 ..
-            } => match message.split_once(": this is a member's peer port") {
-                Some((_, rest)) => {
-                    Failure::error(format!("check --endpoints: this is a member's peer port{rest}"))
-                }
+            } => match message
+                .split_once(": ")
+                .filter(|_| Reason::PeerPort.is_in(&message))
+            {
+                Some((_, purpose)) => Failure::error(format!("check --endpoints: {purpose}")),
                 None => Failure::error(format!("the server does not support this command: {message}")),
             },
             Error::Rejected { .. } => {

@@ -19,6 +19,7 @@ use tonic::{Request, Response, Status};
 
 use crate::endpoint::Unreachable;
 use crate::error::{Error, Verdict, describe, is_want_of_members, judge, rejected, restored};
+use crate::kind::with_auth_code;
 use crate::login::Relogin;
 use crate::proto::v1;
 use crate::session::{Admission, Permit};
@@ -207,20 +208,6 @@ impl Call {
             true => restored(status),
             false => with_auth_code(status),
         }
-    }
-}
-
-/// The Maintenance service of etcd 3.4 and 3.5 refuses a caller without a code, and in other words than the other services.
-fn with_auth_code(status: Status) -> Status {
-    match status.message() {
-        _ if status.code() != tonic::Code::Unknown => status,
-        "auth: invalid auth token" => Status::unauthenticated("etcdserver: invalid auth token"),
-        "auth: user name is empty" => Status::invalid_argument("etcdserver: user name is empty"),
-        "auth: revision in header is old" => {
-            Status::invalid_argument("etcdserver: revision of auth store is old")
-        }
-        "auth: permission denied" => Status::permission_denied("etcdserver: permission denied"),
-        _ => status,
     }
 }
 

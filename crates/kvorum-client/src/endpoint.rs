@@ -10,6 +10,7 @@ use tonic::transport::{Channel, Endpoint as Transport};
 use crate::TlsOptions;
 use crate::error::Error;
 use crate::shared::Shared;
+use crate::words::{BAD_ENDPOINT, NOT_CONNECTED};
 
 /// Time limit for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,7 +66,7 @@ impl Endpoint {
     fn parse(text: &str, tls: &TlsOptions) -> Result<Self, Error> {
         let malformed = |why: &str| {
             Error::Config(format!(
-                "endpoint `{text}` {why}; write host:port, for example 127.0.0.1:2379"
+                "{BAD_ENDPOINT} `{text}` {why}; write host:port, for example 127.0.0.1:2379"
             ))
         };
         if let Some(path) = text.strip_prefix("unix://").or(text.strip_prefix("unix:")) {
@@ -131,7 +132,7 @@ impl Endpoint {
                 opening.await.map_err(|why| Unreachable {
                     message: match is_timeout(&why) {
                         true => timed_out(&name, &deepest(&why)),
-                        false => format!("cannot connect to {name}: {}", deepest(&why)),
+                        false => format!("{NOT_CONNECTED} to {name}: {}", deepest(&why)),
                     },
                     is_final: is_refused(&why),
                 })
@@ -155,7 +156,7 @@ impl Endpoint {
 /// The message for an attempt that took too long. It names DNS in place of `why` if the lookup has not ended.
 fn timed_out(name: &str, why: &str) -> String {
     let of_dns = dns::unanswered(name.trim_start_matches("https://"));
-    format!("cannot connect to {name}: {}", of_dns.as_deref().unwrap_or(why))
+    format!("{NOT_CONNECTED} to {name}: {}", of_dns.as_deref().unwrap_or(why))
 }
 
 fn is_timeout(error: &(dyn std::error::Error + 'static)) -> bool {

@@ -1,7 +1,9 @@
 //! Errors of calls. Above all, they tell whether a write may have taken effect.
 
-use kvorum_proto::Outcome;
+use kvorum_proto::{EtcdError, Outcome, Reason};
 use tonic::{Code, Status};
+
+use crate::words::SPEAKS_TLS;
 
 /// Why a call failed. The message is one line for people; programs use [`Error::kind`].
 #[derive(Clone, Debug, thiserror::Error)]
@@ -82,15 +84,15 @@ pub(crate) fn judge(status: &Status) -> Verdict {
     if std::error::Error::source(status).is_some() {
         return Verdict::Unknown;
     }
-    if status.code() == Code::FailedPrecondition && status.message().contains("session expired") {
+    if status.code() == Code::FailedPrecondition && Reason::of(status) == Some(Reason::SessionExpired) {
         return Verdict::SessionExpired;
     }
-    if status.code() == Code::FailedPrecondition && status.message().contains("not leader") {
+    if status.code() == Code::FailedPrecondition && EtcdError::NotLeader.is_in(status.message()) {
         return Verdict::Retry;
     }
     // A learner, or a member that is cut off from the others.
     if status.code() == Code::FailedPrecondition
-        && (status.message().contains("not supported for learner") || is_want_of_members(status))
+        && (EtcdError::Learner.is_in(status.message()) || is_want_of_members(status))
     {
         return Verdict::Elsewhere;
     }
@@ -122,12 +124,12 @@ pub(crate) fn judge(status: &Status) -> Verdict {
 
 /// Whether a change was refused because too few members run.
 pub(crate) fn is_want_of_members(status: &Status) -> bool {
-    status.message().contains("too few members answer")
+    Reason::of(status) == Some(Reason::TooFewMembers)
 }
 
 /// Overload is temporary. A full store, too many sessions or an oversize message are not.
 fn code_passes(status: &Status) -> bool {
-    status.code() != Code::ResourceExhausted || status.message().contains("too many requests")
+    status.code() != Code::ResourceExhausted || EtcdError::TooManyRequests.is_in(status.message())
 }
 
 /// The final error of a refused request.
@@ -141,7 +143,7 @@ pub(crate) fn rejected(status: &Status) -> Error {
 /// One line about a status: the server's message, or what broke the connection.
 pub(crate) fn describe(status: &Status) -> String {
     if wants_tls(status) {
-        return "the server speaks TLS: write the endpoint as https://HOST:PORT".to_owned();
+        return format!("{SPEAKS_TLS}: write the endpoint as https://HOST:PORT");
     }
     let text = broken_by(status).unwrap_or_else(|| match status.message() {
         "" => status.code().description().to_owned(),
@@ -158,7 +160,7 @@ fn broken_by(status: &Status) -> Option<String> {
 
 /// Whether a server closed the connection because the client used plaintext. Nothing was executed.
 fn wants_tls(status: &Status) -> bool {
-    broken_by(status).is_some_and(|cause| cause.contains("this port speaks TLS"))
+    broken_by(status).is_some_and(|cause| Reason::TlsNeeded.is_in(&cause))
 }
 
 /// The services of locks and elections report every failed step as `Unknown`. This restores the code from the message.
@@ -167,14 +169,14 @@ pub(crate) fn restored(status: Status) -> Status {
     if status.code() != Code::Unknown || std::error::Error::source(&status).is_some() {
         return status;
     }
-    const PASSING: [&str; 5] = [
-        "etcdserver: request timed out",
-        "etcdserver: no leader",
-        "etcdserver: leader changed",
-        "etcdserver: server stopped",
-        "etcdserver: too many requests",
+    const PASSING: [EtcdError; 5] = [
+        EtcdError::TimedOut,
+        EtcdError::NoLeader,
+        EtcdError::LeaderChanged,
+        EtcdError::Stopped,
+        EtcdError::TooManyRequests,
     ];
-    let passes = PASSING.iter().any(|text| status.message().starts_with(text));
+    let passes = PASSING.iter().any(|error| error.is_in(status.message()));
     let code = if passes {
         Code::Unavailable
     } else {

@@ -14,11 +14,11 @@ use tokio::task::JoinSet;
 use crate::call::{Backoff, Call};
 use crate::claim::{Progress, key_of};
 use crate::into_bytes::copied;
-use crate::kind::LOCK_LOST;
 use crate::proto::etcd::{request_op::Request, response_op::Response};
 use crate::proto::mvcc::KeyValue;
 use crate::proto::{election, lock};
 use crate::renewal::lease_lost;
+use crate::words::LOCK_LOST;
 use crate::{Client, Code, Committed, Condition, Error, Lease, Op, Txn, Update};
 
 /// The pause between two reads of a key that the server refuses to watch.

@@ -1,5 +1,6 @@
 //! The service `kvorum.v1.Inspect`: what is in the store, who uses it, what is wrong, and undo.
 
+use kvorum_proto::{Reason, current};
 use prost::Message;
 
 use crate::call::{Call, answer};
@@ -117,6 +118,13 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Checkup", request).await
     }
 
+    /// Like [`Self::checkup`], with the fields that the released message lacks. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn current_checkup(&self) -> Result<current::CheckupResponse, Error> {
+        self.read("/kvorum.v1.Inspect/Checkup", v1::CheckupRequest::default())
+            .await
+    }
+
     /// The continuous backup, as one member sees it.
     pub async fn backup(&self) -> Result<v1::BackupStatus, Error> {
         self.read("/kvorum.v1.Inspect/Backup", v1::BackupRequest {}).await
@@ -148,7 +156,7 @@ impl Client {
         for _ in 0..self.inner.endpoints.len() {
             match send().await {
                 Err(Error::Rejected { code: found, message })
-                    if found == code && !message.contains("peer port") => {}
+                    if found == code && !Reason::PeerPort.is_in(&message) => {}
                 answer => return answer,
             }
         }

@@ -1,12 +1,10 @@
 //! Kinds of errors. etcd's protocol tells many errors apart only by their text, so this module reads the text.
 
-use tonic::Code;
+use kvorum_proto::{EtcdError, Reason};
+use tonic::{Code, Status};
 
 use crate::Error;
-
-/// How the messages begin that the client creates itself.
-pub(crate) const LEASE_LOST: &str = "the lease is lost";
-pub(crate) const LOCK_LOST: &str = "the lock or leadership is lost";
+use crate::words::{LEASE_LOST, LOCK_LOST};
 
 /// What went wrong, for programs; see [`Error::kind`]. Only after [`ErrorKind::OutcomeUnknown`] and
 /// [`ErrorKind::Protocol`] may a write have been applied.
@@ -45,29 +43,26 @@ pub enum ErrorKind {
     Other,
 }
 
-/// Parts of the servers' messages. They come before the code, because locks and watches report all errors with one code.
-const MESSAGES: [(&str, ErrorKind); 21] = [
-    (LEASE_LOST, ErrorKind::LeaseLost),
-    (LOCK_LOST, ErrorKind::LockLost),
-    ("election: not leader", ErrorKind::LockLost),
-    ("revision has been compacted", ErrorKind::Compacted),
-    ("requested lease not found", ErrorKind::LeaseLost),
-    ("session is expired", ErrorKind::LeaseLost),
-    ("user name is empty", ErrorKind::Unauthenticated),
-    ("invalid auth token", ErrorKind::Unauthenticated),
-    ("authentication failed", ErrorKind::Unauthenticated),
-    ("etcdserver: permission denied", ErrorKind::PermissionDenied),
-    ("request is too large", ErrorKind::TooLarge),
-    ("answer is too large", ErrorKind::TooLarge),
-    ("response is larger than", ErrorKind::TooLarge),
-    ("message larger than max", ErrorKind::TooLarge),
-    ("message length too large", ErrorKind::TooLarge),
-    ("too many operations", ErrorKind::TooLarge),
-    ("database space exceeded", ErrorKind::NoSpace),
-    ("key not found", ErrorKind::NotFound),
-    ("name not found", ErrorKind::NotFound),
-    ("already exists", ErrorKind::AlreadyExists),
-    ("is a future revision", ErrorKind::Invalid),
+/// These come before the code, because locks and watches report all errors with one code.
+const OF_ETCD: [(EtcdError, ErrorKind); 18] = [
+    (EtcdError::ElectionLost, ErrorKind::LockLost),
+    (EtcdError::Compacted, ErrorKind::Compacted),
+    (EtcdError::LeaseNotFound, ErrorKind::LeaseLost),
+    (EtcdError::LockExpired, ErrorKind::LeaseLost),
+    (EtcdError::NoUser, ErrorKind::Unauthenticated),
+    (EtcdError::InvalidToken, ErrorKind::Unauthenticated),
+    (EtcdError::AuthenticationFailed, ErrorKind::Unauthenticated),
+    (EtcdError::PermissionDenied, ErrorKind::PermissionDenied),
+    (EtcdError::RequestTooLarge, ErrorKind::TooLarge),
+    (EtcdError::ResponseTooLarge, ErrorKind::TooLarge),
+    (EtcdError::MessageTooLarge, ErrorKind::TooLarge),
+    (EtcdError::MessageTooLong, ErrorKind::TooLarge),
+    (EtcdError::TooManyOperations, ErrorKind::TooLarge),
+    (EtcdError::NoSpace, ErrorKind::NoSpace),
+    (EtcdError::KeyNotFound, ErrorKind::NotFound),
+    (EtcdError::NameNotFound, ErrorKind::NotFound),
+    (EtcdError::AlreadyExists, ErrorKind::AlreadyExists),
+    (EtcdError::FutureRevision, ErrorKind::Invalid),
 ];
 
 impl Error {
@@ -87,8 +82,11 @@ impl Error {
     /// ```
     pub fn kind(&self) -> ErrorKind {
         match self {
+            Error::Rejected { message, .. } if message.contains(LEASE_LOST) => ErrorKind::LeaseLost,
+            Error::Rejected { message, .. } if message.contains(LOCK_LOST) => ErrorKind::LockLost,
+            Error::Rejected { message, .. } if Reason::AnswerTooLarge.is_in(message) => ErrorKind::TooLarge,
             Error::Rejected { code, message } => {
-                let known = MESSAGES.iter().find(|(words, _)| message.contains(words));
+                let known = OF_ETCD.iter().find(|(error, _)| error.is_in(message));
                 known.map_or_else(|| of_code(*code), |(_, kind)| *kind)
             }
             Error::Unknown { .. } => ErrorKind::OutcomeUnknown,
@@ -97,6 +95,26 @@ impl Error {
             Error::Config(_) => ErrorKind::Invalid,
             Error::Protocol(_) => ErrorKind::Protocol,
         }
+    }
+
+    /// Whether a server has refused the call with this error of etcd's protocol. It is internal to kvorum.
+    #[doc(hidden)]
+    pub fn is(&self, error: EtcdError) -> bool {
+        matches!(self, Error::Rejected { message, .. } if error.is_in(message))
+    }
+}
+
+/// The Maintenance service of etcd 3.4 and 3.5 refuses a caller without a code, and in other words than the other services.
+pub(crate) fn with_auth_code(status: Status) -> Status {
+    match status.message() {
+        _ if status.code() != Code::Unknown => status,
+        "auth: invalid auth token" => Status::unauthenticated("etcdserver: invalid auth token"),
+        "auth: user name is empty" => Status::invalid_argument("etcdserver: user name is empty"),
+        "auth: revision in header is old" => {
+            Status::invalid_argument("etcdserver: revision of auth store is old")
+        }
+        "auth: permission denied" => Status::permission_denied("etcdserver: permission denied"),
+        _ => status,
     }
 }
 

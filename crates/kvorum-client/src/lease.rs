@@ -4,13 +4,9 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use crate::call::Call;
-use crate::proto::etcd;
+use crate::proto::{EtcdError, etcd};
 use crate::shared::to_the_end;
 use crate::{Client, Error};
-
-/// How servers' messages end if a lease exists already, and if it does not exist.
-const EXISTS: &str = "lease already exists";
-const NOT_FOUND: &str = "lease not found";
 
 /// Limit on the random IDs that are remembered.
 const RANDOM_IDS_MAX: usize = 64;
@@ -35,11 +31,6 @@ impl RandomIds {
     }
 }
 
-/// Whether the server refused a request with this message.
-fn is_refused_as(error: &Error, words: &str) -> bool {
-    matches!(error, Error::Rejected { message, .. } if message.ends_with(words))
-}
-
 impl Client {
     /// Grants a lease of `ttl_s` seconds. With `id` 0, the client chooses an ID. The answer has the actual TTL, because
     /// the cluster has a minimum. The lease is not renewed; that of [`Client::lease`] is.
@@ -58,7 +49,7 @@ impl Client {
         }
         match self.write_idempotent(path, request).await {
             // An attempt of this call granted it, but the answer was lost.
-            (Err(error), true) if is_refused_as(&error, EXISTS) => {
+            (Err(error), true) if error.is(EtcdError::AlreadyExists) => {
                 let granted = self.lease_time_to_live(id, false).await?;
                 Ok(etcd::LeaseGrantResponse {
                     header: granted.header,
@@ -90,7 +81,7 @@ impl Client {
         }
         match self.write_idempotent(path, request).await {
             // An attempt of this call ended it, but the answer was lost.
-            (Err(error), true) if is_refused_as(&error, NOT_FOUND) => {
+            (Err(error), true) if error.is(EtcdError::LeaseNotFound) => {
                 let found = self.lease_time_to_live(id, false).await;
                 let header = found.ok().and_then(|found| found.header);
                 Ok(etcd::LeaseRevokeResponse { header })

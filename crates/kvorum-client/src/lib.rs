@@ -115,6 +115,8 @@ mod txn;
 mod updates;
 mod upgrade;
 mod watch;
+#[doc(hidden)]
+pub mod words;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -155,6 +157,8 @@ pub mod proto {
     pub use kvorum_proto::mvccpb as mvcc;
     pub use kvorum_proto::v3electionpb as election;
     pub use kvorum_proto::v3lockpb as lock;
+    #[doc(hidden)]
+    pub use kvorum_proto::{EtcdError, Reason, current};
 }
 
 /// Largest answer that is accepted, in bytes: a server's memory limit for unary answers, plus headers.
@@ -447,6 +451,12 @@ impl Client {
     pub async fn status(&self) -> Result<v1::StatusResponse, Error> {
         let request = v1::StatusRequest {};
         self.read("/kvorum.v1.Kvorum/Status", request).await
+    }
+
+    /// Like [`Client::status`], with the fields that the released message lacks. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn current_status(&self) -> Result<proto::current::StatusResponse, Error> {
+        self.read("/kvorum.v1.Kvorum/Status", v1::StatusRequest {}).await
     }
 
     /// The members, read linearizably.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum_proto::codec::decode;
+use kvorum_proto::{EtcdError, Reason};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -96,7 +97,7 @@ async fn authenticate(
     };
     let has_line_end = trimmed != credentials;
     match request_token(channel.clone(), credentials, flag, patience).await {
-        Err(status) if has_line_end && status.message().contains("authentication failed") => {
+        Err(status) if has_line_end && EtcdError::AuthenticationFailed.is_in(status.message()) => {
             request_token(channel, trimmed, flag, patience).await
         }
         answer => answer,
@@ -130,7 +131,7 @@ async fn request_token(
 }
 
 fn is_off(status: &Status) -> bool {
-    let off = status.message().contains("authentication is not enabled");
+    let off = EtcdError::AuthenticationOff.is_in(status.message());
     status.code() == Code::Unimplemented || (status.code() == Code::FailedPrecondition && off)
 }
 
@@ -146,13 +147,13 @@ pub(crate) enum Relogin {
 impl Relogin {
     /// Classifies the text of a refusal.
     pub(crate) fn of(text: &str) -> Option<Relogin> {
-        let is = |words| text.contains(words);
-        if is("etcdserver: invalid auth token") || is("etcdserver: user name is empty") {
+        if EtcdError::InvalidToken.is_in(text)
+            || EtcdError::NoUser.is_in(text)
+            || Reason::TokenNeeded.is_in(text)
+        {
             Some(Relogin::Unknown)
-        } else if is("etcdserver: revision of auth store is old") {
+        } else if EtcdError::OldAuthRevision.is_in(text) {
             Some(Relogin::Outdated)
-        } else if is("kvorum: authentication is on") {
-            Some(Relogin::Unknown)
         } else {
             None
         }

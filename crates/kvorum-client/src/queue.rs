@@ -11,12 +11,9 @@ use crate::call::{Backoff, Call, LOGINS_MAX, answer};
 use crate::claim::Progress;
 use crate::error::{Verdict, describe, judge, rejected, restored};
 use crate::proto::election::election_client::ElectionClient;
-use crate::proto::{election, lock};
+use crate::proto::{EtcdError, election, lock};
 use crate::shared::{Source, Steps, to_the_end};
 use crate::{Client, Error};
-
-/// The message of etcd's servers if the key no longer exists when the lock becomes free.
-const EXPIRED: &str = "session is expired";
 
 impl Client {
     /// Waits until the lease holds the lock `name`, without a deadline. With `lease` 0, the call creates a lease of 60
@@ -136,7 +133,7 @@ impl Client {
             match judge(&status) {
                 // The server deleted the key of a lost connection, perhaps after another connection had found the key
                 // again.
-                Verdict::Refused if status.message().ends_with(EXPIRED) => {
+                Verdict::Refused if EtcdError::LockExpired.is_in(status.message()) => {
                     match self.lease_time_to_live(lease, false).await {
                         Ok(lease) if lease.ttl < 0 => return Err(rejected(&status)),
                         Err(error @ Error::Rejected { .. }) => return Err(error),

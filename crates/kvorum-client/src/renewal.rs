@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::kind::LEASE_LOST;
 use crate::proto::etcd;
+use crate::words::LEASE_LOST;
 use crate::{Client, Code, Error, ErrorKind, txn};
 
 /// Shortest pause between two renewals.

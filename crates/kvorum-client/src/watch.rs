@@ -12,7 +12,7 @@ use tonic::{Request, Streaming};
 use crate::call::Backoff;
 use crate::error::{Error, Verdict, describe, judge, rejected};
 use crate::into_bytes::copied;
-use crate::proto::{etcd, mvcc};
+use crate::proto::{EtcdError, etcd, mvcc};
 use crate::shared::{Source, Steps};
 use crate::{Client, MESSAGE_BYTES_MAX, prefix_range};
 
@@ -398,7 +398,7 @@ impl Watching {
                 let compact_revision = answer.compact_revision;
                 return Err(Loss::Final(Error::Compacted { compact_revision }));
             }
-            if answer.cancel_reason.contains("no leader") {
+            if EtcdError::NoLeader.is_in(&answer.cancel_reason) {
                 return Err(Loss::Passing(answer.cancel_reason));
             }
             let message = match answer.cancel_reason.as_str() {

@@ -4,6 +4,7 @@
 
 #![allow(deprecated)]
 
+mod former_status;
 pub(crate) mod paths;
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@ use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::format_time;
 use kvorum_cli::units::format_duration;
+use kvorum_client::proto::Reason;
 use kvorum_client::proto::v1::{OtherSite, SiteRelation, SiteRole, SiteStatus};
 use serde_json::{Value, json};
 
@@ -112,7 +113,7 @@ pub(crate) fn print(args: &ClientArgs, site: &SiteStatus) -> Result<(), Failure>
 /// For `--if-writable`: a refusal because another site takes the writes is no failure. That site's changes arrive by copying.
 pub(crate) fn unless_elsewhere(result: Result<(), Failure>, is_accepted: bool) -> Result<(), Failure> {
     match result {
-        Err(refusal) if is_accepted && refusal.to_string().contains(" go to site ") => {
+        Err(refusal) if is_accepted && Reason::WritesElsewhere.is_in(&refusal.to_string()) => {
             eprintln!("nothing was changed: {refusal}");
             Ok(())
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::ArgMatches;
 use kvorum_cli::password::parse_user;
 use kvorum_client::proto::auth::{Permission, UserAddOptions, permission::Type};
-use kvorum_client::proto::etcd;
+use kvorum_client::proto::{EtcdError, etcd};
 use kvorum_client::{Client, Error, permission, prefix_range};
 
 use crate::keys::bytes;
@@ -48,17 +48,15 @@ pub async fn auth(global: &Global, what: &str, matches: &ArgMatches) -> Result<(
 
 /// Enables authentication. If the user root lacks the role root, creates the role and grants it first.
 async fn enable(client: &Client) -> Result<(), Error> {
-    let is =
-        |error: &Error, text| matches!(error, Error::Rejected { message, .. } if message.ends_with(text));
     match client.auth_enable(etcd::AuthEnableRequest {}).await {
-        Err(error) if is(&error, "root user does not have root role") => {}
+        Err(error) if error.is(EtcdError::NoRootRole) => {}
         outcome => return outcome.map(drop),
     }
     match client
         .role_add(etcd::AuthRoleAddRequest { name: ROOT.into() })
         .await
     {
-        Err(error) if !is(&error, "role name already exists") => return Err(error),
+        Err(error) if !error.is(EtcdError::AlreadyExists) => return Err(error),
         _ => {}
     }
     let (user, role) = (ROOT.into(), ROOT.into());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use kvorum_cli::password::{parse_user, without_line_end};
+use kvorum_client::words::BAD_ENDPOINT;
 use kvorum_client::{Client, Credentials, Error, Options, TlsOptions};
 
 use crate::Failed;
@@ -110,7 +111,7 @@ impl Access {
             Some(token) => Client::with_token(options, &self.tls, token),
             None => Client::over_tls(options, &self.tls),
         };
-        client.map_err(|error| match error.to_string().starts_with("endpoint") {
+        client.map_err(|error| match error.to_string().starts_with(BAD_ENDPOINT) {
             true => error.into(),
             // A file of certificates, or the token.
             false => Failed::arguments(error.to_string()),

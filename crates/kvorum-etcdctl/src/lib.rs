@@ -41,6 +41,7 @@ use std::pin::Pin;
 use global::Global;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_client::Error;
+use kvorum_client::proto::Reason;
 use line::Line;
 
 /// The program name under which kvorum acts as `etcdctl`.
@@ -95,7 +96,7 @@ impl From<Error> for Failed {
     fn from(error: Error) -> Self {
         Failed::error(match error {
             // The refusal of the session that precedes a write. etcdctl gets the refusal of the write itself.
-            Error::Rejected { message, .. } if message.starts_with("kvorum: authentication is on") => {
+            Error::Rejected { message, .. } if Reason::TokenNeeded.is_in(&message) => {
                 "etcdserver: user name is empty".to_owned()
             }
             Error::Rejected { message, .. } => message,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use kvorum_client::proto::EtcdError;
 use kvorum_client::proto::etcd::{self, AlarmMember, AlarmType};
 use kvorum_client::{
     Bytes, Client, Code, Credentials, Error, Op, Options, Txn, WatchOptions, Watcher, prefix_range,
@@ -97,13 +98,14 @@ pub(crate) const REFUSED: &str = "etcd has authentication on, and refuses this s
                                   password in --standby-user, or its certificate in --standby-cert";
 
 fn describe(error: &Error) -> String {
-    let (text, refusals) = (
-        error.to_string(),
-        ["permission denied", "user name is empty", "authentication failed"],
-    );
-    match matches!(error, Error::Rejected { .. }) && refusals.iter().any(|words| text.contains(words)) {
+    let refusals = [
+        EtcdError::PermissionDenied,
+        EtcdError::NoUser,
+        EtcdError::AuthenticationFailed,
+    ];
+    match refusals.into_iter().any(|refusal| error.is(refusal)) {
         true => REFUSED.to_owned(),
-        false => text,
+        false => error.to_string(),
     }
 }
 
@@ -118,13 +120,9 @@ impl From<Error> for Failure {
     }
 }
 
-fn is_compacted(error: &Error) -> bool {
-    matches!(error, Error::Rejected { message, .. } if message.ends_with("has been compacted"))
-}
-
 fn unless_compacted<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
     match answer {
-        Err(error) if is_compacted(&error) => Ok(None),
+        Err(error) if error.is(EtcdError::Compacted) => Ok(None),
         answer => answer.map(Some),
     }
 }
@@ -279,7 +277,7 @@ impl Etcd {
     /// The revision of the last compaction, if that is above `known`.
     pub async fn compacted_above(&self, known: Revision) -> Result<Option<Revision>, Error> {
         match self.read_at(known.max(1)).await {
-            Err(error) if is_compacted(&error) => {}
+            Err(error) if error.is(EtcdError::Compacted) => {}
             other => return other.map(|_| None),
         }
         // Only a refused watch tells the revision.
@@ -389,7 +387,7 @@ impl Etcd {
             .commit(Txn::new().otherwise(Op::delete(ANY_KEY)))
             .await
         {
-            Err(error) if error.to_string().contains("corrupt cluster") => Ok(true),
+            Err(error) if EtcdError::Corrupt.is_in(&error.to_string()) => Ok(true),
             other => other.map(|_| false),
         }
     }

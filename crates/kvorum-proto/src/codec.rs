@@ -13,6 +13,15 @@ use prost::Message;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
+/// Size of gRPC's message prefix: a one-byte compression flag and a four-byte length.
+pub const PREFIX_BYTES: usize = 5;
+
+/// The size of a message with its prefix, if `start` contains the prefix.
+pub fn announced_bytes(start: &[u8]) -> Option<usize> {
+    let [_, length @ ..] = start.first_chunk::<PREFIX_BYTES>()?;
+    (u32::from_be_bytes(*length) as usize).checked_add(PREFIX_BYTES)
+}
+
 /// A message to send. Cheap to clone, so that a request can be sent again.
 #[derive(Clone)]
 pub struct Outgoing(Arc<dyn Encode>);

@@ -13,8 +13,14 @@
 
 pub mod codec;
 pub mod convert;
+#[allow(missing_docs, clippy::all, rustdoc::all)]
+pub mod current;
+mod etcd_error;
+mod reason;
 mod status;
 
+pub use etcd_error::EtcdError;
+pub use reason::{REASON, Reason};
 pub use status::{OUTCOME, Outcome, Rejected, refused, status_of};
 
 /// The request metadata that chooses the format of `Maintenance.Snapshot`: `etcd` or `kvorum`.

@@ -4,6 +4,8 @@ use kvorum_model::{Error, ErrorKind};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
+use crate::Reason;
+
 /// Trailer (gRPC) or header (REST) of every failed write; see [`Outcome`].
 pub const OUTCOME: &str = "kvorum-outcome";
 
@@ -75,7 +77,10 @@ pub fn status_of(error: &Error) -> Status {
         ErrorKind::Denied => Code::PermissionDenied,
         ErrorKind::Unauthenticated => Code::Unauthenticated,
     };
-    Status::new(code, error.to_string())
+    match error {
+        Error::SessionExpired => Reason::SessionExpired.refusal(code, error.to_string()),
+        _ => Status::new(code, error.to_string()),
+    }
 }
 
 /// The status of a refused write: [`status_of`] with the outcome that the error implies.

@@ -7,7 +7,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_api::activity::{BACKUP_BROKEN, BackupReport, now_ms};
+use kvorum_api::activity::{BackupReport, now_ms};
+use kvorum_api::condition::{Condition, Present, backup_error};
+use kvorum_api::core::conditions::Detect;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_backup::{Frames, Key, Lineage, Location, Mark, Member, Options, Point, Standing, Status, Writer};
@@ -101,7 +103,11 @@ impl RunningBackup {
             BackupStatus {
                 location: location.clone(),
                 is_encrypted,
-                error: error_text(&status),
+                error: broken(&status)
+                    .as_ref()
+                    .map(backup_error)
+                    .or(status.error)
+                    .unwrap_or_default(),
                 writer: status.writer,
                 revision: status.revision.unwrap_or(0),
                 age_ms: status.age.as_millis() as u64,
@@ -109,6 +115,17 @@ impl RunningBackup {
                     .verified_ms
                     .map_or(0, |at| now_ms().saturating_sub(at).max(1)),
             }
+        })
+    }
+
+    pub(crate) fn detector(&self) -> Detect {
+        let writer = Arc::downgrade(&self.writer);
+        Arc::new(move |condition| {
+            let present = writer.upgrade().and_then(|writer| broken(&writer.status()));
+            let cases = present
+                .into_iter()
+                .filter(|present| present.condition == condition);
+            cases.map(|present| present.detail).collect()
         })
     }
 
@@ -133,12 +150,12 @@ impl RunningBackup {
     }
 }
 
-fn error_text(status: &Status) -> String {
+fn broken(status: &Status) -> Option<Present> {
     match (&status.damage, &status.error) {
-        (Some(damage), Some(error)) => format!("{BACKUP_BROKEN}: {damage}; {error}"),
-        (Some(damage), None) => format!("{BACKUP_BROKEN}: {damage}"),
-        (None, Some(error)) if status.is_refused => format!("{error}; until then {BACKUP_BROKEN}"),
-        (None, error) => error.clone().unwrap_or_default(),
+        (Some(damage), Some(error)) => Some(Condition::BackupDamaged.with(format!("{damage}; {error}"))),
+        (Some(damage), None) => Some(Condition::BackupDamaged.with(damage)),
+        (None, Some(error)) if status.is_refused => Some(Condition::BackupRefused.with(error)),
+        (None, _) => None,
     }
 }
 
@@ -255,11 +272,7 @@ impl Member for Backed {
                 .iter()
                 .map(|&TermMark { index, hash, .. }| Mark { index, hash })
                 .collect(),
-            marks_from: Some(if marks.len() < TermMark::KEPT {
-                0
-            } else {
-                marks[0].index
-            }),
+            marks_from: Some(TermMark::complete_from(marks)),
         }
     }
 

@@ -12,10 +12,10 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use kvorum_api::activity::Reporter;
 use kvorum_api::auth::jwt::Jwt;
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::Reads;
+use kvorum_api::core::report::Reporter;
 use kvorum_api::grpc::routes::{Routes, RoutesBuilder};
 use kvorum_api::memory::budget::Budget;
 use kvorum_api::memory::write_budget::WriteBudget;
@@ -63,7 +63,7 @@ pub(super) struct Member {
     wanted: Option<Arc<Wanted>>,
     pub(super) standby: Arc<Standby>,
     backup: Option<RunningBackup>,
-    reporter: Arc<Reporter>,
+    pub(crate) reporter: Arc<Reporter>,
     metrics: Arc<Metrics>,
     writes: WriteBudget,
     ended: watch::Receiver<Option<End>>,
@@ -87,12 +87,12 @@ pub(super) struct Member {
 impl Member {
     /// The state that all services share.
     pub(super) fn core(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>) -> Core {
-        let audit = self.reporter.audit.clone();
+        let audit = self.reporter.conditions.audit.clone();
         self.metrics.source({
             let audit = audit.clone();
             move |page| audit.render(page)
         });
-        activity::show_refusals(&self.metrics, &self.reporter);
+        activity::show_conditions(&self.metrics, &self.reporter);
         let apply_work = self.apply_work.clone();
         Core {
             options: Arc::new(options.clone()),

@@ -21,6 +21,7 @@ pub(crate) mod history;
 mod incoming;
 pub(crate) mod lanes;
 pub(crate) mod membership_check;
+pub(crate) mod older;
 pub(crate) mod outage_log;
 pub(crate) mod refusals;
 pub(crate) mod requests;

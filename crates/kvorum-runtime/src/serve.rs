@@ -117,7 +117,7 @@ pub fn run_member(
     let end = runtime.block_on(async {
         let reporting = async {
             if let Some(report) = &mut observer.availability {
-                availability::report(&member.handle, report).await;
+                availability::report(&member.reporter.conditions, report).await;
             }
             std::future::pending().await
         };

@@ -3,7 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod clock;
 pub(crate) mod compactor;
-pub(crate) mod condition;
+pub(crate) mod delays;
 pub(crate) mod full_peers;
 pub(crate) mod inbox;
 pub(crate) mod leadership;

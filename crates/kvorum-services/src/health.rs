@@ -9,7 +9,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::{Streamed, requires_leader};
+use kvorum_api::condition::Check;
 use kvorum_api::core::Core;
+use kvorum_api::core::conditions::Conditions;
 use kvorum_api::rpc;
 
 /// The services whose health can be queried. The empty name means the whole server.
@@ -37,11 +39,15 @@ impl HealthService {
     }
 }
 
-/// How often a stream checks whether the store is damaged.
-const DAMAGE_POLL: std::time::Duration = std::time::Duration::from_secs(1);
+/// How often a stream looks at the conditions.
+const CONDITION_POLL: std::time::Duration = std::time::Duration::from_secs(1);
 
-fn answer(phase: Phase, is_damaged: bool) -> HealthCheckResponse {
-    let status = if phase == Phase::Serving && !is_damaged {
+fn fails(conditions: &Conditions) -> bool {
+    conditions.failing(Check::Grpc).next().is_some()
+}
+
+fn answer(phase: Phase, is_failing: bool) -> HealthCheckResponse {
+    let status = if phase == Phase::Serving && !is_failing {
         ServingStatus::Serving
     } else {
         ServingStatus::NotServing
@@ -61,7 +67,7 @@ impl Health for HealthService {
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let check = async {
             match SERVICES.contains(&request.get_ref().service.as_str()) {
-                true => Ok(answer(*self.0.phase.borrow(), self.0.handle.damage().is_some())),
+                true => Ok(answer(*self.0.phase.borrow(), fails(self.0.conditions()))),
                 false => Err(Status::not_found("unknown service")),
             }
         };
@@ -74,12 +80,12 @@ impl Health for HealthService {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (changes, receiver) = tokio::sync::mpsc::channel(1);
         let is_known = SERVICES.contains(&request.get_ref().service.as_str());
-        let (mut phase, replica) = (self.0.phase.clone(), self.0.handle.clone());
+        let (mut phase, conditions) = (self.0.phase.clone(), self.0.conditions().clone());
         tokio::spawn(async move {
             loop {
-                let is_damaged = replica.damage().is_some();
+                let is_failing = fails(&conditions);
                 let change = match is_known {
-                    true => answer(*phase.borrow_and_update(), is_damaged),
+                    true => answer(*phase.borrow_and_update(), is_failing),
                     false => HealthCheckResponse {
                         status: ServingStatus::ServiceUnknown.into(),
                     },
@@ -88,13 +94,13 @@ impl Health for HealthService {
                 if changes.send(Ok(change)).await.is_err() || is_over {
                     return;
                 }
-                let damage_changed = async {
-                    while replica.damage().is_some() == is_damaged {
-                        tokio::time::sleep(DAMAGE_POLL).await;
+                let verdict_changed = async {
+                    while fails(&conditions) == is_failing {
+                        tokio::time::sleep(CONDITION_POLL).await;
                     }
                 };
                 tokio::select! {
-                    () = damage_changed, if is_known => {}
+                    () = verdict_changed, if is_known => {}
                     changed = phase.changed() => if changed.is_err() { return },
                     () = changes.closed() => return,
                 }

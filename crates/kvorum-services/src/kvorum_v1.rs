@@ -7,9 +7,9 @@ use kvorum_model::{Command, KeyRange, MemberRecord, Reply};
 use kvorum_node::{AdminRequest, NodeStatus};
 use kvorum_proto::kvorum::v1::kvorum_server::Kvorum;
 use kvorum_proto::kvorum::v1::{self as pb, MemberSelector};
-use kvorum_proto::{Outcome, refused, status_of};
+use kvorum_proto::{EtcdError, Outcome, Reason, current, refused, status_of};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::etcd_kv::holding;
 use crate::relay::relayed;
@@ -57,8 +57,17 @@ impl KvorumService {
         }
     }
 
-    fn status_of_member(&self) -> pb::StatusResponse {
-        self.0.reporter.status(&self.0.metrics)
+    /// Answers `Kvorum.Status` with all fields, which the released trait cannot.
+    pub(crate) async fn current_status(
+        &self,
+        request: Request<pb::StatusRequest>,
+    ) -> Result<Response<current::StatusResponse>, Status> {
+        let call = async {
+            let context = Context::of(&request, &self.0.handle)?;
+            self.0.require_observer(&context).await?;
+            Ok(self.0.reporter.status(&self.0.metrics))
+        };
+        self.0.counted(rpc!("Kvorum/Status"), call).await
     }
 
     /// Resolves `selector` to a member ID. Waits for a read barrier first, because the local member list can be
@@ -140,14 +149,15 @@ impl KvorumService {
     /// lists each peer's address and last error. The code becomes `FailedPrecondition`, so that clients do not retry
     /// automatically: retries would fail until more members are reachable.
     fn explained(&self, status: Status) -> Status {
-        let needs_others = status.message() == "etcdserver: unhealthy cluster" || self.0.handle.leader() == 0;
+        let needs_others = EtcdError::Unhealthy.is_in(status.message()) || self.0.handle.leader() == 0;
         if !needs_others || Outcome::of(&status) != Some(Outcome::NotApplied) {
             return status;
         }
         let peers = self.0.peers.describe();
-        Outcome::NotApplied.mark(Status::failed_precondition(format!(
-            "kvorum: too few members answer for this change; {peers}"
-        )))
+        Outcome::NotApplied.mark(Reason::TooFewMembers.refusal(
+            Code::FailedPrecondition,
+            format!("kvorum: too few members answer for this change; {peers}"),
+        ))
     }
 
     /// Waits until `shows` returns `true` for the published status, or until a timeout. Returns the status.
@@ -451,12 +461,7 @@ impl Kvorum for KvorumService {
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let call = async {
-            let context = Context::of(&request, &self.0.handle)?;
-            self.0.require_observer(&context).await?;
-            Ok(self.status_of_member())
-        };
-        self.0.counted(rpc!("Kvorum/Status"), call).await
+        Ok(self.current_status(request).await?.map(Into::into))
     }
 
     async fn members(

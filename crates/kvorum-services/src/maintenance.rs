@@ -10,10 +10,11 @@ use tonic::{Request, Response, Status};
 
 use crate::snapshot::{SnapshotStream, stream};
 use crate::{Context, Streamed, requires_leader};
-use kvorum_api::admin::names::{alarm_type, minor_version, storage_version};
 use kvorum_api::audit::Subject;
+use kvorum_api::condition::{Check, Condition, Present};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::{blocking, state_status};
+use kvorum_api::names::{alarm_type, minor_version, storage_version};
 use kvorum_api::rpc;
 
 /// Interval at which `MoveLeader` checks whether the target has become the leader.
@@ -40,16 +41,23 @@ impl MaintenanceService {
             core.handle.store_metrics(),
         );
         let db_bytes = store_metrics.disk_bytes.max(DB_BYTES_MIN) as i64;
-        let mut errors = Vec::new();
-        if status.leader == 0 {
-            errors.push("etcdserver: no leader".to_owned());
-        }
+
+        let line = |present: Present| match present.condition {
+            Condition::NoLeader => "etcdserver: no leader".to_owned(),
+            _ => present.to_string(),
+        };
+        let failing = core.conditions().failing(Check::EtcdStatus);
+        let mut errors: Vec<String> = failing
+            .filter(|present| present.condition.row().alarm.is_none())
+            .map(line)
+            .collect();
         // Alarms have etcd's format: Go's text form of a protobuf message, including the trailing space.
         errors.extend(
             core.alarms().into_iter().map(|(alarm, member)| {
                 format!("memberID:{member} alarm:{} ", alarm_type(alarm).as_str_name())
             }),
         );
+
         pb::StatusResponse {
             header: Some(core.header(facts.revision)),
             version: core.options.etcd.version.clone(),

@@ -1,4 +1,4 @@
-//! The handler of each gRPC method. [`kvorum_api::grpc::methods`] describes the methods.
+//! The handler of each gRPC method. [`kvorum_api::methods`] describes the methods.
 
 use std::convert::identity;
 
@@ -169,7 +169,9 @@ fn kvorum(kvorum: KvorumService) -> Service<KvorumService> {
         .unary("RegisterSession", |kvorum, request| {
             kvorum.register_session(request)
         })
-        .unary("Status", |kvorum, request| kvorum.status(request))
+        .unary("Status", |kvorum, request| {
+            Box::pin(kvorum.current_status(request))
+        })
         .unary("Members", |kvorum, request| kvorum.members(request))
         .unary("MemberAdd", |kvorum, request| kvorum.member_add(request))
         .unary("MemberAddLearner", |kvorum, request| {

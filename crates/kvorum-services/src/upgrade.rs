@@ -1,9 +1,10 @@
 //! The service `kvorum.v1.Upgrade`: shows, holds and finishes the upgrade to a newer feature level.
 
 use kvorum_api::admin::member_list::members;
-use kvorum_api::admin::names::member_label;
 use kvorum_api::audit::Subject;
+use kvorum_api::condition::Condition;
 use kvorum_api::core::Core;
+use kvorum_api::names::member_label;
 use kvorum_api::rpc;
 use kvorum_model::Command;
 use kvorum_node::{NodeStatus, Upgrade};
@@ -62,7 +63,7 @@ impl UpgradeService {
                 self.write(&context, raise).await?;
             } else if upgrade.target > upgrade.level {
                 // A member with another history cannot publish its version, so upgrading it would not help.
-                if let Some(conflict) = (self.0.reporter.rivals)().first() {
+                if let Some(conflict) = self.0.conditions().cases(Condition::OtherHistory).first() {
                     return Err(refusal(format!(
                         "cannot finish the upgrade to feature level {}: {conflict}",
                         upgrade.target

@@ -186,6 +186,10 @@ impl ServerCertVerifier for Servers {
     }
 }
 
+/// The reason if this side does not trust the certificate of the other.
+pub const UNKNOWN_AUTHORITY: &str = "the certificate is signed by an unknown authority";
+/// The reason if the client has shown no certificate.
+pub const CERTIFICATE_REQUIRED: &str = "a client certificate is required";
 /// The reason if the other side answers in plaintext.
 pub(crate) const NO_TLS: &str = "the other side does not speak TLS";
 
@@ -209,9 +213,7 @@ fn words(error: &Error) -> String {
         Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => {
             format!("the certificate is not valid before {}", date(*not_before))
         }
-        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "the certificate is signed by an unknown authority".to_owned()
-        }
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => UNKNOWN_AUTHORITY.to_owned(),
         Error::InvalidCertificate(CertificateError::BadSignature) => {
             "the certificate is signed by another authority of the same name".to_owned()
         }
@@ -234,7 +236,7 @@ fn words(error: &Error) -> String {
             format!("the certificate is not for {expected}, but for {names}")
         }
         Error::NoCertificatesPresented | Error::AlertReceived(Alert::CertificateRequired) => {
-            "a client certificate is required".to_owned()
+            CERTIFICATE_REQUIRED.to_owned()
         }
         Error::AlertReceived(
             Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate,

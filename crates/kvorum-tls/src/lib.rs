@@ -34,7 +34,7 @@ use std::sync::{Arc, OnceLock};
 use rustls::crypto::CryptoProvider;
 
 pub use certificate::{Hosts, common_name};
-pub use client::ClientOptions;
+pub use client::{CERTIFICATE_REQUIRED, ClientOptions, UNKNOWN_AUTHORITY};
 pub use connector::{Connector, Opening, Refused, open, open_plain};
 pub use peers::{PeerOptions, PeerTls};
 pub use port::ServerTls;

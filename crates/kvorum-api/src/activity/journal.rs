@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use kvorum_model::{Alarm, LogEntry};
 use kvorum_node::NodeStatus;
-use kvorum_proto::kvorum::v1 as pb;
-use kvorum_proto::kvorum::v1::event::Kind;
+use kvorum_proto::current as pb;
+use kvorum_proto::current::event::Kind;
 use kvorum_raft::{EntryKind, Persist};
 
 use super::durations::Durations;
 use super::now_ms;
-use crate::admin::names::alarm_name;
+use crate::names::alarm_name;
 
 const SAMPLES_MAX: usize = 360;
 const EVENTS_MAX: usize = 200;

@@ -5,8 +5,6 @@
 
 mod durations;
 mod journal;
-mod refusal;
-mod report;
 mod sampling;
 mod slow;
 mod top;
@@ -17,13 +15,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_node::NodeStatus;
-use kvorum_proto::kvorum::v1 as pb;
+use kvorum_proto::current as pb;
 use kvorum_raft::Persist;
 
 use self::journal::Journal;
-pub use self::refusal::Refusal;
-pub(crate) use self::report::replica_status;
-pub use self::report::{Reporter, unequal_members};
 use self::slow::{Slow, Stall};
 use self::top::Top;
 pub use self::top::merge_top;
@@ -43,28 +38,14 @@ pub fn now_ms() -> u64 {
 
 /// Lists the certificates of a member. It may read files.
 pub type Certificates = Arc<dyn Fn() -> Vec<pb::Certificate> + Send + Sync>;
-/// Begins the error of a backup that is damaged, and ends that of a member whose location does not hold its backup.
-pub const BACKUP_BROKEN: &str = "the backup is broken";
 /// Tells how the backup stands; cheap.
 pub type BackupReport = Arc<dyn Fn() -> pb::BackupStatus + Send + Sync>;
-
-/// Lists facts about a member, in words for an operator.
-pub type Lines = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
-
-/// How the error in a member's status begins that names a peer with other committed entries.
-pub const OTHER_HISTORY: &str = "another history";
-/// How the error in a member's report begins that names a directory with data that was set aside.
-pub const SET_ASIDE: &str = "data was set aside in ";
-/// How the error in a member's report begins that names a disk with few free bytes or inodes.
-pub const LOW_DISK: &str = "a disk is nearly full: ";
 
 /// The recent activity of one member.
 pub struct Activity {
     top: Mutex<Top>,
     slow: Mutex<Slow>,
     journal: Mutex<Journal>,
-    refusals: Mutex<refusal::Details>,
-    low_disks: Mutex<Vec<String>>,
     pub(crate) released: ActivitySlots,
     /// When the log last named the largest prefixes.
     quota_logged: Mutex<Option<Instant>>,
@@ -78,8 +59,6 @@ impl Default for Activity {
             top: Mutex::new(Top::new(Instant::now())),
             slow: Mutex::default(),
             journal: Mutex::new(Journal::new(now_ms())),
-            refusals: Mutex::default(),
-            low_disks: Mutex::default(),
             released: ActivitySlots::default(),
             quota_logged: Mutex::default(),
             disk_free_bytes: AtomicU64::new(0),
@@ -98,9 +77,18 @@ impl Activity {
         lock(&self.journal).note_status(status, now_ms());
     }
 
-    /// Notes what this member's disks are short of, in words for an operator.
-    pub fn note_low_disks(&self, warnings: Vec<String>) {
-        *lock(&self.low_disks) = warnings;
+    /// The part of a checkup that the journal knows.
+    pub(crate) fn checkup(&self, request: &pb::CheckupRequest) -> pb::MemberReport {
+        lock(&self.journal).report(request)
+    }
+
+    /// The busiest clients and keys, and the last slow requests.
+    pub(crate) fn top(&self) -> pb::TopResponse {
+        let slow_requests = Vec::from(lock(&self.slow).requests.clone());
+        pb::TopResponse {
+            slow_requests,
+            ..lock(&self.top).report(Instant::now())
+        }
     }
 
     /// Notes a write to the log, before it is made.

@@ -25,8 +25,7 @@ use super::sampling::Recent;
 use super::top::{Counts, NAME_BYTES_MAX, Names};
 use super::{lock, now_ms, slow};
 use crate::auth::passwords::HASHES_AT_ONCE;
-use crate::grpc::answering::HttpCall;
-use crate::grpc::methods::Traced;
+use crate::methods::{HttpCall, Traced};
 use crate::metrics::Metrics;
 
 /// More of a user agent is not kept, in bytes.

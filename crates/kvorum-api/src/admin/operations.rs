@@ -14,16 +14,17 @@ use kvorum_model::{Alarm, Command, MemberRecord};
 use kvorum_mvcc::ClusterState;
 use kvorum_node::shell::word;
 use kvorum_node::{AdminError, AdminReply, AdminRequest, NodeStatus};
-use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::peer_change_request::Change;
 use kvorum_proto::kvorum::v1::{Member, MemberReplacement, PeerChangeRequest, PeerChangeResponse, Suffrage};
+use kvorum_proto::{EtcdError, Outcome};
 use kvorum_raft::Configuration;
 use tonic::{Code, Status};
 
 use crate::admin::etcd_ids::etcd_member_id;
-use crate::admin::names::member_name;
+use crate::condition::{Check, Scope};
 use crate::core::Core;
 use crate::grpc::context::Context;
+use crate::names::member_name;
 use crate::replica::handle::ReplicaHandle;
 pub use kvorum_options::Quota;
 
@@ -126,12 +127,15 @@ impl Core {
     /// The active `(alarm, member ID)` pairs, sorted. Besides the replicated alarms, includes NOSPACE if this member
     /// has a full disk or has reached the quota.
     pub fn alarms(&self) -> Vec<(Alarm, u64)> {
-        let status = self.handle.status();
         let mut alarms = self.handle.state().cluster().alarms.clone();
-        let over_quota = !self.options.quota.alarm_stays && !self.is_within_quota(0);
-        if status.space_exhausted || over_quota {
-            alarms.insert((Alarm::NoSpace, status.id));
-        }
+        let rows = self
+            .conditions()
+            .failing(Check::EtcdStatus)
+            .map(|present| present.condition.row());
+        let own = rows
+            .filter(|row| row.scope == Scope::Member)
+            .filter_map(|row| row.alarm);
+        alarms.extend(own.map(|alarm| (alarm, self.handle.identity().member_id)));
         alarms.into_iter().collect()
     }
 }
@@ -198,7 +202,7 @@ async fn is_removal_done(core: &Core, request: &AdminRequest, deadline: Instant)
 }
 
 fn is_not_leader(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition && status.message().starts_with(NOT_LEADER)
+    status.code() == Code::FailedPrecondition && EtcdError::NotLeader.is_in(status.message())
 }
 
 /// Executes a membership change. Fails if this member is not the leader.

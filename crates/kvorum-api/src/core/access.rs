@@ -29,8 +29,8 @@ use kvorum_model::{
 };
 use kvorum_mvcc::watch::WatchRequest;
 use kvorum_mvcc::{AuthState, LeaseRecord, Page};
-use kvorum_proto::{refused, status_of};
-use tonic::Status;
+use kvorum_proto::{Reason, refused, status_of};
+use tonic::{Code, Status};
 
 use self::list::List;
 use self::reads::Answered;
@@ -41,24 +41,12 @@ use crate::core::Core;
 use crate::grpc::context::Context;
 use crate::replica::errors::ReadError;
 use crate::replica::local::AtRevision;
+pub use crate::replica::watching::MayWatch;
 
 /// Proof that this caller passed a permission check. After the read, `Core::confirm` refuses the answer if permissions
 /// have changed since the check.
 #[must_use]
 struct Passed(Option<Caller>);
-
-/// Proof that the caller may watch a range; required to create a watcher.
-#[derive(Debug)]
-pub struct MayWatch {
-    pub(crate) user: Option<String>,
-}
-
-#[cfg(test)]
-impl MayWatch {
-    pub(crate) fn in_a_test() -> Self {
-        MayWatch { user: None }
-    }
-}
 
 /// Methods that identify and authorize the caller.
 impl Core {
@@ -281,7 +269,7 @@ impl Core {
         let text = "kvorum: authentication is on; send a token as `Authorization: Bearer TOKEN` (get one from \
                     etcdserverpb.Auth/Authenticate)";
         context.audit.denied(subject, &text);
-        Err(Status::unauthenticated(text))
+        Err(Reason::TokenNeeded.refusal(Code::Unauthenticated, text))
     }
 }
 

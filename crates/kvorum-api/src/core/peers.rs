@@ -1,6 +1,6 @@
 //! What services ask of other members. The runtime has the connections.
 
-use kvorum_proto::kvorum::v1::{
+use kvorum_proto::current::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,
 };

@@ -67,6 +67,12 @@ pub fn site_name(id: SiteId, urls: &[String]) -> String {
     }
 }
 
+/// The site that takes the writes, for people.
+pub fn writer_name(site: &SiteStatus) -> String {
+    let writer = site.others.iter().find(|other| other.id == site.writer);
+    site_name(site.writer, writer.map_or(&[], |other| &other.urls))
+}
+
 impl Core {
     /// Proposes an order of another site, which has shown its right to that.
     pub async fn obey(&self, context: &Context, order: Order) -> Result<(), WriteError> {

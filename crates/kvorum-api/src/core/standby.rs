@@ -1,15 +1,13 @@
 //! What is different for requests while the cluster is a standby: writes are refused, and linearizable reads ask the source.
 
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use kvorum_model::{Alarm, Revision};
 use kvorum_mvcc::follow::{Following, Phase};
 use kvorum_mvcc::site::{Role, Site};
-use kvorum_proto::Outcome;
-use tokio::sync::oneshot;
-use tonic::Status;
+use kvorum_proto::{Outcome, Reason};
+use tonic::{Code, Status};
 
 use crate::core::Core;
 use crate::core::site::site_name;
@@ -26,45 +24,6 @@ pub type SourceRevision = Pin<Box<dyn Future<Output = Result<Revision, String>> 
 /// Reads the revision of a standby's source linearizably. It gets the standby's state and revision.
 pub type AskSource = Box<dyn Fn(&Following, Revision) -> SourceRevision + Send + Sync>;
 
-/// The requests of operators to compare a standby with its source. Those that wait together share one hash.
-#[derive(Debug, Default)]
-pub struct StandbyChecks(Mutex<Vec<CheckCaller>>);
-
-type CheckCaller = oneshot::Sender<Result<(), String>>;
-
-impl StandbyChecks {
-    /// Adds a request. Dropping the receiver withdraws it.
-    pub fn ask(&self) -> oneshot::Receiver<Result<(), String>> {
-        let (caller, answer) = oneshot::channel();
-        self.callers().push(caller);
-        answer
-    }
-
-    /// Whether a request waits.
-    pub fn is_asked(&self) -> bool {
-        !self.callers().is_empty()
-    }
-
-    /// Removes the waiting requests, for a check that begins now.
-    pub fn take(&self) -> StandbyChecks {
-        StandbyChecks(Mutex::new(std::mem::take(&mut *self.callers())))
-    }
-
-    /// Answers all requests.
-    pub fn answer(self, result: &Result<(), String>) {
-        for caller in self.callers().drain(..) {
-            // The caller may have given up.
-            let _ = caller.send(result.clone());
-        }
-    }
-
-    fn callers(&self) -> MutexGuard<'_, Vec<CheckCaller>> {
-        let mut callers = self.0.lock().expect("no panic while held");
-        callers.retain(|caller| !caller.is_closed());
-        callers
-    }
-}
-
 impl ReplicaHandle {
     /// Fails if the cluster is a standby. It costs a read barrier, so hot paths first ask [`crate::replica::local::LocalState::is_following`].
     pub async fn refuse_as_standby(&self, deadline: Instant) -> Result<(), Status> {
@@ -80,13 +39,18 @@ impl ReplicaHandle {
     #[cold]
     pub fn standby_refusal(&self) -> Status {
         let following = self.state().following();
-        let text = match following.as_ref().and_then(|following| following.site.as_ref()) {
-            Some(site) => format!("kvorum: {}", elsewhere(site)),
-            None => "kvorum: this cluster is a standby of etcd and serves only reads and watches; send the request to etcd, or \
-                     run `kvorum promote`"
-                .to_owned(),
+        let refusal = match following.as_ref().and_then(|following| following.site.as_ref()) {
+            Some(site) if site.role == Role::Writer => {
+                Status::failed_precondition(format!("kvorum: {}", elsewhere(site)))
+            }
+            Some(site) => Reason::WritesElsewhere
+                .refusal(Code::FailedPrecondition, format!("kvorum: {}", elsewhere(site))),
+            None => Status::failed_precondition(
+                "kvorum: this cluster is a standby of etcd and serves only reads and watches; send the request to etcd, or \
+                 run `kvorum promote`",
+            ),
         };
-        Outcome::NotApplied.mark(Status::failed_precondition(text))
+        Outcome::NotApplied.mark(refusal)
     }
 }
 
@@ -185,20 +149,18 @@ impl Core {
             })
         });
         reached.map_err(|why| {
-            let text = |why| format!("kvorum: {why}; a serializable read still works");
-            match state
-                .following()
-                .as_ref()
-                .and_then(|following| following.site.as_ref())
-            {
+            let following = state.following();
+            let (code, why) = match following.as_ref().and_then(|following| following.site.as_ref()) {
                 Some(site) if matches!(site.role, Role::Fenced { .. }) => {
-                    Status::failed_precondition(text(elsewhere(site)))
+                    (Code::FailedPrecondition, elsewhere(site))
                 }
-                Some(site) if site.role != Role::Standby => Status::unavailable(text(elsewhere(site))),
-                _ => Status::unavailable(text(format!(
-                    "this cluster is a standby, and may lack the newest writes: {why}"
-                ))),
-            }
+                Some(site) if site.role != Role::Standby => (Code::Unavailable, elsewhere(site)),
+                _ => (
+                    Code::Unavailable,
+                    format!("this cluster is a standby, and may lack the newest writes: {why}"),
+                ),
+            };
+            Reason::OnlyLocalReads.refusal(code, format!("kvorum: {why}; a serializable read still works"))
         })
     }
 }

@@ -12,21 +12,13 @@ use tonic::{Code, Status};
 
 use crate::grpc::unary::too_large;
 use crate::memory::budget::hold;
+pub use crate::methods::HttpCall;
 
 /// A future that resolves to an HTTP response.
 pub type Answering = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
 /// The future of a gRPC service's response.
 pub type GrpcAnswering = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
-
-/// Identifies the method of a non-gRPC request in the audit log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HttpCall {
-    /// A JSON gateway request, with the names of the target gRPC service and method.
-    Method(&'static str, &'static str),
-    /// A REST route: HTTP method and path. Parameters in the path are in braces, for example `/kv/{key}`.
-    Route(&'static str, &'static str),
-}
 
 /// The future of the response to a routed request.
 pub enum Routed {

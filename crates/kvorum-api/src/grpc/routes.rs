@@ -27,12 +27,12 @@ use crate::grpc::answering::normalize_error;
 pub use crate::grpc::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::grpc::aside::{Candidate, Screened, StepAside};
 use crate::grpc::context::{accepts_status_token, header, requires_leader, timeout_of};
-use crate::grpc::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;
 use crate::grpc::service::{Service, Table};
 use crate::memory::ClientMemory;
 use crate::memory::write_budget::{Arriving, WriteBudget};
+use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::metrics::Metrics;
 #[allow(deprecated)]
 pub use crate::released::Asked;

@@ -1,4 +1,4 @@
-//! A gRPC service as a table of its handlers. [`crate::grpc::methods`] describes the methods.
+//! A gRPC service as a table of its handlers. [`crate::methods`] describes the methods.
 //!
 //! tonic's generated servers compile a copy of tonic's generic code for each message type. This table replaces them, so
 //! that most methods share one copy (see [`kvorum_proto::codec`]).
@@ -17,9 +17,9 @@ use tonic::server::{ClientStreamingService, Grpc, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::grpc::answering::GrpcAnswering;
-use crate::grpc::methods::{MethodInfo, describe};
 use crate::grpc::received::Received;
 use crate::grpc::unary::{self, Encoded, EncodedStream};
+use crate::methods::{MethodInfo, describe};
 
 /// The future of a method's response.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'a>>;
@@ -98,7 +98,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         self.plain(name, false, handler)
     }
 
-    /// Adds a unary method that writes and has no row in [`crate::grpc::methods`]. Errors that occur before `call` runs are
+    /// Adds a unary method that writes and has no row in [`crate::methods`]. Errors that occur before `call` runs are
     /// marked "not applied".
     pub fn write<Q, A>(
         self,

@@ -10,7 +10,7 @@ use tokio_stream::Stream;
 use tonic::{Code, Response, Status};
 
 use crate::core::Core;
-use crate::grpc::rpc::Rpc;
+use crate::methods::rpc::Rpc;
 use crate::metrics::{Call, Metrics};
 use crate::replica::errors::ReadError;
 use crate::replica::handle::ReplicaHandle;

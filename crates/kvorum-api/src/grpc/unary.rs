@@ -12,6 +12,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt;
+use kvorum_proto::codec::{PREFIX_BYTES, announced_bytes};
 use prost::Message;
 use tokio_stream::Stream;
 use tonic::body::Body;
@@ -22,8 +23,6 @@ use crate::grpc::context::header;
 use crate::grpc::received::Received;
 use crate::memory::PIECE_BYTES;
 
-/// Size of gRPC's message prefix: a one-byte compression flag and a four-byte length.
-pub(crate) const PREFIX_BYTES: usize = 5;
 /// gRPC's default limit on a received message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
@@ -72,12 +71,6 @@ pub(crate) async fn read_framed(
         ));
     }
     Ok(received)
-}
-
-/// The size of a message with its prefix, if `start` contains the prefix.
-pub(crate) fn announced_bytes(start: &[u8]) -> Option<usize> {
-    let [_, length @ ..] = start.first_chunk::<PREFIX_BYTES>()?;
-    (u32::from_be_bytes(*length) as usize).checked_add(PREFIX_BYTES)
 }
 
 pub(crate) fn refuse_compression(headers: &HeaderMap) -> Result<(), Status> {

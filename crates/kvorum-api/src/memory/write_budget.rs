@@ -187,7 +187,7 @@ impl<B: Body> Arriving<B> {
     /// The size of the whole body, if its header or its `first` data states it.
     fn announced(&self, first: &[u8]) -> Option<usize> {
         match self.is_message {
-            true => crate::grpc::unary::announced_bytes(first),
+            true => kvorum_proto::codec::announced_bytes(first),
             false => usize::try_from(self.body.size_hint().exact()?)
                 .ok()?
                 .checked_add(first.len()),

@@ -3,8 +3,8 @@
 use kvorum_metrics::Bounds;
 
 use super::{Exposition, Histogram, Metrics};
-use crate::admin::names::alarm_name;
-use crate::grpc::rpc::{Rpc, RpcLabels};
+use crate::methods::rpc::{Rpc, RpcLabels};
+use crate::names::alarm_name;
 use crate::replica::handle::ReplicaHandle;
 use crate::rpc;
 

@@ -96,6 +96,7 @@ impl From<&Core> for Current {
     fn from(core: &Core) -> Current {
         let mut reporter = core.metrics.activity().released.reporter(&core.handle);
         reporter.started = core.started;
+        reporter.conditions.quota = core.operations.quota;
         Current {
             options: Arc::new(core.options()),
             handle: core.handle.clone(),
@@ -145,9 +146,9 @@ impl PeerCalls for Core {
         &self,
         peer: u64,
         request: pb::PeerReportRequest,
-    ) -> Result<pb::PeerReportResponse, Status> {
+    ) -> Result<kvorum_proto::current::PeerReportResponse, Status> {
         match self.metrics.activity().ask_peer() {
-            Some(ask) => ask(peer, request).await,
+            Some(ask) => ask(peer, request).await.map(Into::into),
             None => Err(Status::unavailable("kvorum: the member does not answer")),
         }
     }
@@ -163,7 +164,7 @@ macro_rules! callback {
         let peers = $core.peers.clone();
         Arc::new(move |peer, request| {
             let peers = peers.clone();
-            Box::pin(async move { peers.$method(peer, request).await })
+            Box::pin(async move { peers.$method(peer, request).await.map(Into::into) })
         })
     }};
 }

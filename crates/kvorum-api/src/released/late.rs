@@ -4,10 +4,10 @@ use http::Request;
 
 use super::core::Core;
 use crate::core::Core as Current;
-use crate::grpc::methods::{MethodInfo, describe};
 use crate::grpc::received::Received;
 use crate::grpc::routes::{Grpc, GrpcAnswering, RoutesBuilder};
 use crate::grpc::service::Service;
+use crate::methods::{MethodInfo, describe};
 
 type Make = fn(Current) -> Service<Current>;
 

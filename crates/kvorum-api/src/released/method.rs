@@ -1,6 +1,6 @@
 //! The methods that release 0.3.0 counted.
 
-use crate::grpc::rpc::Rpc;
+use crate::methods::rpc::Rpc;
 use crate::metrics::{Call, Metrics};
 use crate::rpc;
 

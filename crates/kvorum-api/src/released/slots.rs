@@ -5,12 +5,15 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
 use kvorum_node::discovery::Wanted;
+use kvorum_options::Quota;
 use kvorum_proto::kvorum::v1 as pb;
 use tonic::Status;
 
-use crate::activity::{Activity, BackupReport, Certificates, Reporter, lock, replica_status};
+use crate::activity::{Activity, BackupReport, Certificates, lock};
 use crate::admin::operations::Answer;
 use crate::audit::Audit;
+use crate::core::conditions::Conditions;
+use crate::core::report::Reporter;
 use crate::core::standby::AskSource;
 use crate::metrics::Metrics;
 use crate::replica::handle::ReplicaHandle;
@@ -62,18 +65,19 @@ impl ActivitySlots {
             started: self.started,
             handle: handle.clone(),
             watch: surroundings.watch.unwrap_or_else(WatchHandle::stopped),
-            audit: Audit::default(),
+            conditions: Conditions {
+                handle: handle.clone(),
+                audit: Audit::default(),
+                quota: Quota::default(),
+                of_runtime: Arc::new(|_| Vec::new()),
+            },
             backup: surroundings.backup,
             certificates: surroundings.certificates,
-            rivals: Arc::new(Vec::new),
-            set_aside: Arc::new(Vec::new),
             is_exposed: surroundings.is_exposed,
             compacts: surroundings.compacts,
         };
         if let Some(lender) = &*lock(&self.lender) {
-            reporter.audit = lender.reporter.audit.clone();
-            reporter.rivals = lender.reporter.rivals.clone();
-            reporter.set_aside = lender.reporter.set_aside.clone();
+            reporter.conditions = lender.conditions().clone();
         }
         reporter
     }
@@ -105,7 +109,8 @@ impl Activity {
 /// See [`Reporter::status`].
 #[deprecated = "use `Reporter::status`"]
 pub fn status_of_member(handle: &ReplicaHandle, metrics: &Metrics, started: Instant) -> pb::StatusResponse {
-    replica_status(handle, metrics, started)
+    let reporter = metrics.activity().released.reporter(handle);
+    Reporter { started, ..reporter }.status(metrics).into()
 }
 
 /// See [`Reporter::answer`].
@@ -121,6 +126,7 @@ pub async fn answer_peer(
         .reporter(handle)
         .answer(metrics, request)
         .await
+        .map(Into::into)
 }
 
 #[derive(Default)]

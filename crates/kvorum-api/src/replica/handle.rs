@@ -19,7 +19,7 @@ use tonic::Status;
 
 use crate::auth::passwords::Passwords;
 use crate::auth::tokens::Tokens;
-use crate::core::standby::StandbyChecks;
+use crate::condition::Noted;
 #[allow(deprecated)]
 pub use crate::released::StoreFigures;
 use crate::released::slots::HandleSlots;
@@ -27,6 +27,7 @@ pub use crate::replica::errors::{ReadError, WriteError};
 use crate::replica::local::LocalState;
 use crate::replica::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
 use crate::replica::pending::{Answer, Kind, Pending};
+use crate::replica::standby_checks::StandbyChecks;
 use kvorum_options::AuthOptions;
 
 /// Limit for the records in the answer to [`ReplicaHandle::write`], in bytes. Writes of clients have a budget instead.
@@ -97,7 +98,7 @@ struct Shared {
     pending: Arc<Pending>,
     node: RwLock<Arc<NodeStatus>>,
     store_metrics: RwLock<(StoreMetrics, StoreUpkeep)>,
-    problems: RwLock<Vec<String>>,
+    noted: Noted,
     damage: RwLock<Option<String>>,
     state: Arc<dyn LocalState>,
     tokens: Tokens,
@@ -150,7 +151,7 @@ pub fn replica_handle<X: Send + 'static>(
         is_ready: AtomicBool::new(node.readiness == Readiness::Ready),
         node: RwLock::new(Arc::new(node)),
         store_metrics: RwLock::new((store_metrics, StoreUpkeep::default())),
-        problems: RwLock::default(),
+        noted: Noted::default(),
         damage: RwLock::default(),
         tokens: Tokens::new(options.auth.token_ttl),
         passwords: Passwords::new(options.auth.bcrypt_cost),
@@ -245,9 +246,9 @@ impl ReplicaPort {
             .expect("no holder of the lock panics") = (store_metrics, upkeep);
     }
 
-    /// Publishes what delays this member's requests or keeps a peer from catching up, in words for an operator.
-    pub fn publish_problems(&self, problems: Vec<String>) {
-        *self.0.problems.write().expect("no holder of the lock panics") = problems;
+    /// The conditions that this member's threads have noticed.
+    pub fn noted(&self) -> &Noted {
+        &self.0.noted
     }
 
     /// Publishes the damage of this member's store and the next step, or `None` after the rebuild.
@@ -307,17 +308,14 @@ impl ReplicaHandle {
         metrics.disk_bytes.saturating_sub(upkeep.exempt_bytes)
     }
 
-    pub(crate) fn store(&self) -> (StoreMetrics, StoreUpkeep) {
+    /// The store's last published metrics, with the state of its background work.
+    pub fn store(&self) -> (StoreMetrics, StoreUpkeep) {
         *self.0.store_metrics.read().expect("no holder of the lock panics")
     }
 
-    /// See [`ReplicaPort::publish_problems`].
-    pub fn problems(&self) -> Vec<String> {
-        self.0
-            .problems
-            .read()
-            .expect("no holder of the lock panics")
-            .clone()
+    /// The conditions that this member's threads have noticed.
+    pub fn noted(&self) -> &Noted {
+        &self.0.noted
     }
 
     /// See [`ReplicaPort::publish_damage`].

@@ -22,7 +22,6 @@ use kvorum_mvcc::{ReadError, Reader, RevisionEvents, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::activity::trace;
-use crate::core::access::MayWatch;
 use crate::memory::PIECE_BYTES;
 use crate::memory::budget::{Budget, Held};
 use crate::metrics::Metrics;
@@ -56,6 +55,19 @@ const LARGE_REVISION_BYTES: usize = 4 << 20;
 
 /// Answers for one stream, their memory, and the large revisions among them.
 type Batch = (Vec<WatchOutput>, Vec<Held>, Vec<LargeRevision>);
+
+/// Proof that the caller may watch a range; required to create a watcher.
+#[derive(Debug)]
+pub struct MayWatch {
+    pub(crate) user: Option<String>,
+}
+
+#[cfg(test)]
+impl MayWatch {
+    pub(crate) fn in_a_test() -> Self {
+        MayWatch { user: None }
+    }
+}
 
 /// A message from a watch stream to the hub's thread.
 #[derive(Debug)]

@@ -10,9 +10,9 @@ use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
 use kvorum_cli::{advice, escape};
 use kvorum_client::Error;
-use kvorum_client::proto::v1::finding::Severity;
-use kvorum_client::proto::v1::member_report::Reach;
-use kvorum_client::proto::v1::{CheckupRequest, Finding, MemberReport};
+use kvorum_client::proto::current::finding::Severity;
+use kvorum_client::proto::current::member_report::Reach;
+use kvorum_client::proto::current::{Finding, MemberReport};
 use serde_json::{Value, json};
 
 use crate::commands::status;
@@ -47,7 +47,7 @@ pub fn run(args: DoctorArgs) -> Result<(), Failure> {
 async fn execute(args: DoctorArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     client.accept_status_login();
-    let checkup = match client.inspect().checkup(CheckupRequest::default()).await {
+    let checkup = match client.inspect().current_checkup().await {
         Ok(checkup) => view::of_majority(&args.client, client.endpoints(), checkup).await?,
         Err(Error::Unavailable { message }) => {
             let findings = why_no_answer(&args.client, client.endpoints(), &message).await?;
@@ -327,7 +327,7 @@ fn member_json(report: &MemberReport) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_client::proto::v1::BackupStatus;
+    use kvorum_client::proto::current::BackupStatus;
 
     use super::*;
 

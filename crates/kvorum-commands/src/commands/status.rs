@@ -5,12 +5,15 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
-use kvorum_api::activity::{Refusal, unequal_members};
+use kvorum_api::condition::{self, Check, Condition};
+use kvorum_api::core::report::unequal_members;
 use kvorum_cli::advice;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
 use kvorum_cli::units::format_duration;
+use kvorum_client::proto::current::StatusResponse;
 use kvorum_client::proto::v1::{self, Role, Suffrage};
+use kvorum_client::words::NOT_CONNECTED;
 use kvorum_client::{Client, Error};
 use kvorum_metrics::rounded_size;
 use serde_json::{Value, json};
@@ -50,7 +53,7 @@ pub struct Answer {
     /// `host:port`, or `https://host:port`.
     pub endpoint: String,
     /// The server's status, or the error if the request failed.
-    pub status: Result<v1::StatusResponse, Error>,
+    pub status: Result<StatusResponse, Error>,
 }
 
 /// Requests the status of several servers concurrently. Results are in the same order as `endpoints`.
@@ -99,10 +102,10 @@ async fn status_of(
     endpoint: &str,
     client: &Client,
     anonymous: Option<Client>,
-) -> Result<v1::StatusResponse, Error> {
-    match (client.status().await, anonymous) {
-        (Err(Error::Unavailable { message }), Some(anonymous)) if !message.starts_with("cannot connect") => {
-            match anonymous.status().await {
+) -> Result<StatusResponse, Error> {
+    match (client.current_status().await, anonymous) {
+        (Err(Error::Unavailable { message }), Some(anonymous)) if !message.starts_with(NOT_CONNECTED) => {
+            match anonymous.current_status().await {
                 Err(Error::Rejected {
                     code: kvorum_client::Code::Unauthenticated,
                     ..
@@ -122,7 +125,7 @@ pub(crate) fn is_from_member(error: &Error) -> bool {
     matches!(error, Error::Unavailable { message } if marks.iter().any(|mark| message.contains(mark)))
 }
 
-fn answered(answers: &[Answer]) -> impl Iterator<Item = &v1::StatusResponse> {
+fn answered(answers: &[Answer]) -> impl Iterator<Item = &StatusResponse> {
     answers.iter().filter_map(|answer| answer.status.as_ref().ok())
 }
 
@@ -157,7 +160,7 @@ pub(crate) fn several_clusters(answers: &[Answer]) -> Option<String> {
         .map(|lists| format!("one cluster has {lists}"))
 }
 
-fn lag(status: &v1::StatusResponse, commits: &Commits) -> u64 {
+fn lag(status: &StatusResponse, commits: &Commits) -> u64 {
     let newest = commits.get(&status.cluster_uuid).copied().unwrap_or(0);
     newest.saturating_sub(status.applied_index)
 }
@@ -174,7 +177,7 @@ async fn confirm_lag(answers: &mut [Answer], clients: Vec<Client>, commits: &Com
         {
             asked.spawn(async move {
                 tokio::time::sleep(LAG_GRACE).await;
-                (position, client.status().await)
+                (position, client.current_status().await)
             });
         }
     }
@@ -221,7 +224,7 @@ async fn backups(answers: &[Answer], clients: &[Client]) -> Vec<(usize, v1::Back
 }
 
 /// Whether the member has never had a leader: its log has only the entry that it began with.
-fn awaits_initial_members(status: &v1::StatusResponse) -> bool {
+fn awaits_initial_members(status: &StatusResponse) -> bool {
     status.leader_id == 0 && status.last_index == 1 && status.members.len() > 1
 }
 
@@ -319,16 +322,12 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         };
         return Err(Failure::new(Code::Unavailable, message));
     }
-    let is_cut_off = |answer: &Answer| {
-        answer
-            .status
-            .as_ref()
-            .is_ok_and(|status| !status.majority_contact)
-    };
+
+    // A member of 0.4.0 shows its fence only in the state of its site.
     let has_stopped = standby.is_some_and(|(_, state)| state.phase() == v1::FollowPhase::Stopped)
         || site.is_some_and(|(_, state)| state.is_stopped || state.role() == v1::SiteRole::Fenced);
-    let has_rival = answered(&answers).any(|status| Refusal::OtherHistory.reported_in(status).is_some());
-    match has_stopped || has_rival || answers.iter().any(is_cut_off) {
+    let mut conditions = answered(&answers).flat_map(condition::reported);
+    match has_stopped || conditions.any(|present| present.condition.fails(Check::Status)) {
         true => Err(Failure::new(Code::Unavailable, "")),
         false => Ok(()),
     }
@@ -336,11 +335,11 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
 
 /// Explains why the cluster is not making progress; `None` if the responses show no cause.
 pub fn diagnosis(answers: &[Answer]) -> Option<String> {
-    let answered: Vec<(&str, &v1::StatusResponse)> = answers
+    let answered: Vec<(&str, &StatusResponse)> = answers
         .iter()
         .filter_map(|answer| Some((answer.endpoint.as_str(), answer.status.as_ref().ok()?)))
         .collect();
-    let reported = |state: Refusal| {
+    let reported = |state: Condition| {
         answered.iter().find_map(|(endpoint, status)| {
             let line = state.reported_in(status)?;
             Some(format!(
@@ -354,13 +353,13 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
         .iter()
         .any(|(_, status)| status.majority_contact && status.leader_id != 0)
     {
-        return [Refusal::DiskFull, Refusal::CatchingUp, Refusal::Shedding]
+        return [Condition::DiskFull, Condition::CatchingUp, Condition::Shedding]
             .into_iter()
             .find_map(reported)
             .filter(|_| answered.len() == 1);
     }
     // Such a member is cut off, too, but starting other members does not help it.
-    if let Some(conflict) = reported(Refusal::OtherHistory) {
+    if let Some(conflict) = reported(Condition::OtherHistory) {
         return Some(conflict);
     }
     let (endpoint, status) = answered.first()?;
@@ -389,7 +388,7 @@ fn other_members(answers: &[Answer]) -> Vec<v1::Member> {
 }
 
 /// The role of the member in one word.
-pub fn role(status: &v1::StatusResponse) -> &'static str {
+pub fn role(status: &StatusResponse) -> &'static str {
     match (status.suffrage(), status.role()) {
         (Suffrage::Learner, _) => "learner",
         (_, Role::Leader) => "leader",
@@ -400,7 +399,7 @@ pub fn role(status: &v1::StatusResponse) -> &'static str {
 }
 
 /// The problems of a member.
-pub fn notes(status: &v1::StatusResponse) -> Vec<String> {
+pub fn notes(status: &StatusResponse) -> Vec<String> {
     let mut notes = Vec::new();
     if awaits_initial_members(status) {
         notes.push(format!("{AWAITS_MEMBERS}: start them"));
@@ -410,7 +409,10 @@ pub fn notes(status: &v1::StatusResponse) -> Vec<String> {
         notes.push("no leader known".to_owned());
     }
     // Skip the server's "cut off" error if `notes` already has the "CUT OFF" note.
-    let is_shown = |error: &&String| status.majority_contact || Refusal::of(error) != Some(Refusal::CutOff);
+    let cut_off = Condition::CutOff
+        .reported_in(status)
+        .map(|present| present.to_string());
+    let is_shown = |error: &&String| status.majority_contact || cut_off.as_ref() != Some(*error);
     notes.extend(status.errors.iter().filter(is_shown).cloned());
     notes
 }
@@ -522,6 +524,11 @@ fn to_json(answer: &Answer) -> Value {
         .iter()
         .map(crate::commands::member::to_json)
         .collect();
+    let conditions: Vec<Value> = condition::reported(status)
+        .iter()
+        .map(|present| json!({"name": present.condition.row().name, "detail": present.detail}))
+        .collect();
+
     json!({
         "endpoint": answer.endpoint,
         "version": status.version,
@@ -553,6 +560,7 @@ fn to_json(answer: &Answer) -> Value {
         "feature_level": status.feature_level,
         "cluster_feature_level": status.cluster_feature_level,
         "errors": status.errors,
+        "conditions": conditions,
         "members": members,
     })
 }
@@ -566,8 +574,8 @@ fn hex(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn member(name: &str, role: Role, commit: u64, applied: u64) -> v1::StatusResponse {
-        let mut status = v1::StatusResponse {
+    fn member(name: &str, role: Role, commit: u64, applied: u64) -> StatusResponse {
+        let mut status = StatusResponse {
             name: name.to_owned(),
             term: 3,
             leader_id: 1,
@@ -641,8 +649,8 @@ the upgrade to feature level 5 is not finished; see `kvorum upgrade status`
         let mut status = member("node-2", Role::Candidate, 100, 99);
         status.majority_contact = false;
         status.errors = vec![
-            Refusal::CutOff.line("writes wait"),
-            Refusal::OtherHistory.line("on node-1"),
+            Condition::CutOff.with("writes wait").to_string(),
+            Condition::OtherHistory.with("node-1").to_string(),
         ];
         let advice = diagnosis(&[Answer {
             endpoint: "h:7402".into(),

@@ -169,7 +169,8 @@ pub mod snapshot {
 
 #[deprecated = "moved to `commands`"]
 pub mod status {
-    pub use crate::commands::status::{Answer, StatusArgs, ask, diagnosis, notes, role, table};
+    pub use crate::commands::status::StatusArgs;
+    pub use crate::released::former_status::{Answer, ask, diagnosis, notes, role, table};
     async_command!(run(StatusArgs) => status);
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kvorum_api::core::site::{Question, Silence, Unanswered};
+use kvorum_client::proto::EtcdError;
 use kvorum_client::{Bytes, Client, Code, Error, Pieces};
 use kvorum_mvcc::site::{Call, Card, Page, Wish};
 use kvorum_options::standby::StandbyOptions;
@@ -183,7 +184,7 @@ fn unanswered(url: &str, fences: bool, error: &Error) -> Unanswered {
             format!("{url} refuses this site's user; grant it the role {role}"),
         ),
         Error::Rejected { code, message }
-            if *code == Code::Unauthenticated || message.contains("authentication failed") =>
+            if *code == Code::Unauthenticated || EtcdError::AuthenticationFailed.is_in(message) =>
         {
             let advice =
                 "give a user and its password in --standby-user, or its certificate in --standby-cert";

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 use http::{Request as HttpRequest, Response as HttpResponse, StatusCode};
 use hyper::body::Incoming;
-use kvorum_api::admin::names::state_name;
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
 use kvorum_api::grpc::context::Context;
+use kvorum_api::names::state_name;
 use kvorum_api::rpc;
 use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest};
 use kvorum_proto::kv_pb::{self as pb, kv_service_server::KvService};

@@ -10,10 +10,10 @@ use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use hyper::body::Incoming;
-use kvorum_api::admin::names::{leader_name, other_names, state_name};
 use kvorum_api::audit::Subject;
 use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
 use kvorum_api::grpc::context::Context;
+use kvorum_api::names::{leader_name, other_names, state_name};
 use kvorum_api::replica::handle::WriteError;
 use kvorum_api::rpc;
 use kvorum_model::{

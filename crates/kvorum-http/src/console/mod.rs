@@ -14,7 +14,7 @@ use http::header::{
 };
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
-use kvorum_api::admin::names::member_name;
+use kvorum_api::names::member_name;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::NodeStatus;
 use kvorum_port::plain;

@@ -28,10 +28,10 @@ use hyper::body::Incoming;
 use kvorum_api::audit::RequestAudit;
 use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
 use kvorum_api::grpc::context::{CertificateUser, Context};
-use kvorum_api::grpc::methods::{METHODS, MethodInfo};
 use kvorum_api::grpc::routes::Services;
 use kvorum_api::memory::WholeFrames;
 use kvorum_api::memory::budget::{Held, hold};
+use kvorum_api::methods::{METHODS, MethodInfo};
 use kvorum_proto::{OUTCOME, Outcome};
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use serde_json::json;
@@ -342,7 +342,7 @@ mod tests {
 
     #[test]
     fn the_table_has_the_shapes_of_the_proto_files_and_no_path_twice() {
-        use kvorum_api::grpc::methods::Shape;
+        use kvorum_api::methods::Shape;
         let pool = DescriptorPool::decode(kvorum_proto::DESCRIPTORS).unwrap();
         for row in METHODS.iter().filter(|row| !row.gateway.is_empty()) {
             let service = pool.get_service_by_name(row.service).unwrap();

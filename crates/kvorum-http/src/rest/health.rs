@@ -3,12 +3,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::{Response, StatusCode};
-use kvorum_api::admin::names::{alarm_name, leader_name, member_label, state_name};
+use kvorum_api::condition::{Check, Condition, Present};
 use kvorum_api::core::Core;
+use kvorum_api::names::{alarm_name, leader_name, state_name};
 use kvorum_api::replica::local::StateError;
 use kvorum_api::time::rfc_3339;
-use kvorum_model::{Alarm, Error, KeyRange, RangeRequest};
-use kvorum_mvcc::follow;
+use kvorum_model::{Error, KeyRange, RangeRequest};
 use kvorum_node::Readiness;
 use kvorum_port::http::Phase;
 use kvorum_port::plain;
@@ -39,15 +39,25 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
     let query = parameters(query);
     let is_local = query.iter().find(|(name, _)| *name == "serializable") == Some(&("serializable", "true"));
     let status = core.handle.status();
-    let mut alarms = core.alarms().into_iter().map(|(alarm, _)| alarm_name(alarm));
-    let alarm = alarms.find(|name| !query.contains(&("exclude", name)));
+
+    let is_excluded = |present: &Present| {
+        let alarm = present.condition.row().alarm;
+        alarm.is_some_and(|alarm| query.contains(&("exclude", alarm_name(alarm))))
+    };
+    let check = if is_local {
+        Check::LocalHealth
+    } else {
+        Check::Health
+    };
+    let failing = core
+        .conditions()
+        .failing(check)
+        .find(|present| !is_excluded(present));
     let local = local_read(core);
     let mut serves = local.is_ok();
-    let mut failure = (core.handle.damage())
-        .or_else(|| alarm.map(|name| format!("ALARM {name}")))
-        .or_else(|| (status.leader == 0 && !is_local).then(|| "RAFT NO LEADER".to_owned()))
-        .or_else(|| local.err().map(|why| format!("RANGE ERROR:{why}")))
-        .or_else(|| stopped_standby(core).filter(|_| !is_local));
+    let mut failure = failing
+        .map(health_reason)
+        .or_else(|| local.err().map(|why| format!("RANGE ERROR:{why}")));
     if core.options.surfaces.health_as_etcd {
         if failure.is_none() && !is_local {
             let confirmed = linearizable_read(core).await;
@@ -55,6 +65,7 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
         }
         serves = failure.is_none();
     }
+
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let is_healthy = failure.is_none();
     match serves {
@@ -77,10 +88,14 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
     json_response(code, &body)
 }
 
-/// Why this cluster copies its source no more.
-fn stopped_standby(core: &Core) -> Option<String> {
-    let following = core.handle.state().following()?;
-    (following.phase == follow::Phase::Stopped).then(|| format!("STANDBY STOPPED:{}", following.why))
+/// The `reason` of `/health`, in etcd's words where it has some.
+fn health_reason(Present { condition, detail }: Present) -> String {
+    match (condition, condition.row().alarm) {
+        (_, Some(alarm)) => format!("ALARM {}", alarm_name(alarm)),
+        (Condition::NoLeader, _) => "RAFT NO LEADER".to_owned(),
+        (Condition::StandbyStopped | Condition::SiteStopped, _) => format!("STANDBY STOPPED:{detail}"),
+        _ => detail,
+    }
 }
 
 /// Reads one key of this member's own state, to check that the store works.
@@ -149,10 +164,9 @@ impl Probe {
             if only.is_empty() && is_excluded(check) {
                 continue;
             }
-            let result = match (core.handle.damage(), self) {
-                // A restart does not repair the store, and would make the rebuild begin again.
-                (Some(_), Probe::Livez) => Ok(()),
-                (Some(damage), Probe::Readyz) if *check != "non_learner" => Err(damage),
+            let result = match self {
+                // A restart ends no condition, and would make the rebuild of a damaged store begin again.
+                Probe::Livez if passes(core, Check::LocalRead).is_err() => Ok(()),
                 _ => perform(core, check).await,
             };
             let endpoint = if self == Probe::Livez { "livez" } else { "readyz" };
@@ -175,33 +189,30 @@ impl Probe {
 
 /// Checks that a quorum confirms a read in time.
 async fn linearizable_read(core: &Core) -> Result<(), String> {
+    passes(core, Check::LinearizableRead)?;
     let deadline = core.handle.deadline(Some(PROBE_TIMEOUT));
     let confirmed = core.handle.read_barrier(deadline).await;
-    confirmed.map_err(|error| error.to_string())?;
-    match core.handle.state().following() {
-        // A site stays ready, because the commands that repair it must reach it.
-        Some(following) if following.phase == follow::Phase::Stopped && following.site.is_none() => {
-            Err(format!("stopped copying etcd: {}", following.why))
-        }
-        _ => Ok(()),
-    }
+    confirmed.map_err(|error| error.to_string())
+}
+
+/// Fails with the first condition that fails a check of `/readyz`.
+fn passes(core: &Core, check: Check) -> Result<(), String> {
+    let Some(Present { condition, detail }) = core.conditions().failing(check).next() else {
+        return Ok(());
+    };
+    Err(match (condition, condition.row().alarm) {
+        (_, Some(alarm)) => format!("alarm activated: {}", alarm_name(alarm)),
+        (Condition::StandbyStopped, _) => format!("stopped copying etcd: {detail}"),
+        _ => detail,
+    })
 }
 
 async fn perform(core: &Core, check: &str) -> Result<(), String> {
     let status = core.handle.status();
     match check {
-        "serializable_read" => local_read(core),
+        "serializable_read" => passes(core, Check::LocalRead).and_then(|()| local_read(core)),
         "linearizable_read" => linearizable_read(core).await,
-        "data_corruption" if core.alarms().iter().any(|(alarm, _)| *alarm == Alarm::Corrupt) => {
-            Err("alarm activated: CORRUPT".to_owned())
-        }
-        "data_corruption" => match status.divergence {
-            Some((index, member)) => Err(format!(
-                "the digest at index {index} differs from that of member {}",
-                member_label(&status, &core.handle.identity().founders, member)
-            )),
-            None => Ok(()),
-        },
+        "data_corruption" => passes(core, Check::Corruption),
         "non_learner" if status.configuration.is_voter(status.id) => Ok(()),
         "non_learner" => Err("not supported for learner".to_owned()),
         _ => unreachable!("`Probe::checks` lists only the checks above"),

@@ -1,6 +1,6 @@
 //! The identity of an initial member, which follows from its options.
 
-use kvorum_node::peers::{BootstrapRefusals, OTHER_CLUSTER};
+use kvorum_node::peers::BootstrapRefusals;
 use kvorum_options::MemberOptions;
 
 use crate::directory::identity::{Identity, configured_member_id, configured_token_hash};
@@ -8,7 +8,7 @@ use crate::directory::{incarnation, others};
 use crate::ending::StartError;
 use crate::peers::dial::Calls;
 use crate::peers::handshake::own_hello;
-use crate::peers::refusals::forbids;
+use crate::peers::refusals::{Ground, forbids};
 
 pub(super) fn identity(options: &MemberOptions) -> Result<Identity, StartError> {
     let token = &options.cluster_token;
@@ -51,7 +51,7 @@ pub(super) fn ask_peers(
         match answer {
             Ok(_) => {}
             Err(status) if forbids(&mut beginning, &status, &address, identity.member) => {
-                let advice = match status.message().starts_with(OTHER_CLUSTER) {
+                let advice = match Ground::against(identity.member, &status) == Ground::OtherFounders {
                     true => "; if this member was added to a running cluster, start it with --join",
                     false => "",
                 };

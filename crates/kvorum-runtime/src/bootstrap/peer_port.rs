@@ -7,27 +7,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::grpc::service::{Answer, Service};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
-use kvorum_proto::kvorum::v1::peer_server::Peer;
-use kvorum_proto::kvorum::v1::{
-    Adoption, Frame, Hello, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest,
-    PeerChangeResponse, PeerJoinRequest, PeerWriteRequest, PeerWriteResponse, SnapshotChunk, SnapshotDone,
-};
+use kvorum_proto::current::{Adoption, Frame, Hello, IntroduceRequest, IntroduceResponse};
 use kvorum_raft::MEMBERS_MAX;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::ending::StartError;
 use crate::listeners::Listeners;
-use crate::peers::dial::{Calls, timed_out};
-use crate::peers::service::{self as peer_service, FrameStream};
+use crate::peers::dial::{Calls, FRAME_BYTES_MAX, timed_out, unary};
+use crate::peers::older;
+use crate::peers::service::FrameStream;
 
 /// How long to wait for the response of one member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The metadata in which the request and the response of an introduction carry more than their released messages can.
-const ATTACHMENT: &str = "kvorum-adoption-bin";
 
 /// The peer service of a starting member. Clones share the introduction.
 #[derive(Clone)]
@@ -37,14 +32,8 @@ pub(crate) struct PeerPort {
     introduction: Arc<Mutex<IntroduceResponse>>,
     /// The last member of a running cluster that has called.
     caller: watch::Sender<Option<Hello>>,
-    attachments: Arc<Mutex<Attachments>>,
-}
-
-#[derive(Default)]
-struct Attachments {
-    own: Option<Bytes>,
-    /// The last one of each caller, by member ID.
-    received: BTreeMap<u64, Bytes>,
+    /// The last `adoption_report` of each caller, by member ID.
+    reports: Arc<Mutex<BTreeMap<u64, Bytes>>>,
 }
 
 impl PeerPort {
@@ -57,7 +46,7 @@ impl PeerPort {
             why: Arc::default(),
             introduction: Arc::new(Mutex::new(introduction)),
             caller: watch::Sender::new(None),
-            attachments: Arc::default(),
+            reports: Arc::default(),
         }
     }
 
@@ -82,16 +71,14 @@ impl PeerPort {
         (own.cluster_id, own.member_id, own.adoption) = (cluster_id, member_id, adoption);
     }
 
-    /// Sends these bytes with each question and each answer from now on.
-    pub(crate) fn attach(&self, attachment: Bytes) {
-        self.attachments().own = Some(attachment);
+    /// Sends this report with each question and each answer from now on.
+    pub(crate) fn announce_report(&self, report: Bytes) {
+        self.introduction().adoption_report = report;
     }
 
-    /// What callers have attached since the last call.
-    pub(crate) fn take_attachments(&self) -> Vec<Bytes> {
-        std::mem::take(&mut self.attachments().received)
-            .into_values()
-            .collect()
+    /// The reports that callers have sent since the last call.
+    pub(crate) fn take_reports(&self) -> Vec<Bytes> {
+        std::mem::take(&mut *self.reports()).into_values().collect()
     }
 
     /// Tells callers whether this member wants to force a new cluster.
@@ -106,53 +93,32 @@ impl PeerPort {
         runtime: &Handle,
         addresses: &[String],
     ) -> Vec<(String, Found)> {
-        let replies = self.exchange(calls, runtime, addresses).into_iter();
-        replies.map(|reply| (reply.address, reply.found)).collect()
-    }
-
-    /// Like [`PeerPort::survey`], with the attachments of the answers.
-    pub(crate) fn exchange(&self, calls: &Calls, runtime: &Handle, addresses: &[String]) -> Vec<Reply> {
         let ask = |address: &String| runtime.spawn(self.clone().ask(calls.clone(), address.clone()));
         let asked: Vec<_> = addresses.iter().map(ask).collect();
-        let replies = asked.into_iter().zip(addresses).map(|(reply, address)| {
-            runtime.block_on(reply).unwrap_or_else(|error| Reply {
-                address: address.clone(),
-                found: Found::Nothing(error.to_string()),
-                attachment: None,
-            })
+        let found = asked.into_iter().map(|found| {
+            runtime
+                .block_on(found)
+                .unwrap_or_else(|error| Found::Nothing(error.to_string()))
         });
-        replies.collect()
+        addresses.iter().cloned().zip(found).collect()
     }
 
-    async fn ask(self, calls: Calls, address: String) -> Reply {
-        let IntroduceResponse { name, member_id, .. } = self.introduction().clone();
-        let mut request = Request::new(IntroduceRequest { name, member_id });
-        self.attach_to(request.metadata_mut());
-        let answer = send(&calls, &address, request).await;
-        let attachment = answer
-            .as_ref()
-            .ok()
-            .and_then(|answer| attachment(answer.metadata()));
-        let found = match answer {
-            Ok(answer) => Found::Kvorum(answer.into_inner()),
+    async fn ask(self, calls: Calls, address: String) -> Found {
+        let own = self.introduction().clone();
+        let request = IntroduceRequest {
+            name: own.name,
+            member_id: own.member_id,
+            adoption_report: own.adoption_report,
+        };
+        match send(&calls, &address, request).await {
+            Ok(answer) => Found::Kvorum(answer),
             Err(_) if calls.is_etcd_at(&address).await => Found::Etcd,
             Err(status) => Found::Nothing(status.message().to_owned()),
-        };
-        Reply {
-            address,
-            found,
-            attachment,
         }
     }
 
-    fn attach_to(&self, metadata: &mut MetadataMap) {
-        if let Some(own) = &self.attachments().own {
-            metadata.insert_bin(ATTACHMENT, MetadataValue::from_bytes(own));
-        }
-    }
-
-    fn attachments(&self) -> std::sync::MutexGuard<'_, Attachments> {
-        self.attachments.lock().expect("no panic while held")
+    fn reports(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Bytes>> {
+        self.reports.lock().expect("no panic while held")
     }
 
     fn introduction(&self) -> std::sync::MutexGuard<'_, IntroduceResponse> {
@@ -162,7 +128,7 @@ impl PeerPort {
     /// Serves the peer port, with `more` services, until the server is dropped. The drop blocks.
     pub(crate) fn serve(&self, listeners: &Listeners, more: RoutesBuilder) -> Result<HttpServer, StartError> {
         let socket = listeners.peer_socket().map_err(StartError::other)?;
-        let routes = more.service(peer_service::methods(self.clone()));
+        let routes = more.service(self.methods());
         let (phase, _) = watch::channel(Phase::Serving);
         let routes = routes.build();
         let mut sockets = vec![(socket, routes.clone())];
@@ -176,7 +142,7 @@ impl PeerPort {
         .map_err(StartError::other)
     }
 
-    async fn note<T>(&self, calls: Request<Streaming<Frame>>) -> Result<Response<T>, Status> {
+    async fn note(&self, calls: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {
         let hello = calls.into_inner().message().await?.and_then(|frame| frame.hello);
         let is_of_a_cluster =
             |hello: &Hello| !hello.cluster_uuid.is_empty() && !hello.peer_addresses.is_empty();
@@ -191,50 +157,37 @@ impl PeerPort {
             *self.why.lock().expect("no panic while held"),
         ))
     }
-}
 
-#[tonic::async_trait]
-impl Peer for PeerPort {
-    type VotesStream = FrameStream;
-    type AppendsStream = FrameStream;
-
-    async fn votes(&self, calls: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {
-        self.note(calls).await
-    }
-
-    async fn appends(&self, calls: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {
-        self.note(calls).await
-    }
-
-    async fn snapshot(&self, _: Request<Streaming<SnapshotChunk>>) -> Result<Response<SnapshotDone>, Status> {
-        self.not_yet()
-    }
-
-    async fn join(&self, _: Request<PeerJoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        self.not_yet()
-    }
-
-    async fn change(&self, _: Request<PeerChangeRequest>) -> Result<Response<PeerChangeResponse>, Status> {
-        self.not_yet()
-    }
-
-    async fn write(&self, _: Request<PeerWriteRequest>) -> Result<Response<PeerWriteResponse>, Status> {
-        self.not_yet()
-    }
-
-    async fn introduce(
-        &self,
-        request: Request<IntroduceRequest>,
-    ) -> Result<Response<IntroduceResponse>, Status> {
-        if let Some(attachment) = attachment(request.metadata()) {
-            let received = &mut self.attachments().received;
-            if received.len() < MEMBERS_MAX {
-                received.insert(request.get_ref().member_id, attachment);
-            }
+    fn methods(&self) -> Service<PeerPort> {
+        /// Any message decodes as the empty one.
+        fn refuse<Q: 'static>(port: &PeerPort, _: Request<Q>) -> Answer<'_, ()> {
+            Box::pin(std::future::ready(port.not_yet()))
         }
+
+        Service::new("kvorum.v1.Peer", self.clone())
+            .message_bytes_max(FRAME_BYTES_MAX)
+            .unary("Introduce", |port, request| {
+                Box::pin(std::future::ready(Ok(port.answer(request))))
+            })
+            .bidirectional("Votes", |port, calls| Box::pin(port.note(calls)))
+            .bidirectional("Appends", |port, calls| Box::pin(port.note(calls)))
+            .upload("Snapshot", refuse::<Streaming<()>>)
+            .unary("Join", refuse::<()>)
+            .unary("Change", refuse::<()>)
+            .unary("Write", refuse::<()>)
+    }
+
+    fn answer(&self, request: Request<IntroduceRequest>) -> Response<IntroduceResponse> {
+        let (headers, _, mut request) = request.into_parts();
+        older::complete_adoption(&mut request.adoption_report, &headers);
+        let mut reports = self.reports();
+        if !request.adoption_report.is_empty() && reports.len() < MEMBERS_MAX {
+            reports.insert(request.member_id, request.adoption_report);
+        }
+
         let mut response = Response::new(self.introduction().clone());
-        self.attach_to(response.metadata_mut());
-        Ok(response)
+        *response.metadata_mut() = older::adoption_headers(&response.get_ref().adoption_report);
+        response
     }
 }
 
@@ -245,30 +198,31 @@ pub(crate) async fn introduce(
     name: &str,
     member_id: u64,
 ) -> Result<IntroduceResponse, Status> {
-    let name = name.to_owned();
-    let request = Request::new(IntroduceRequest { name, member_id });
-    send(calls, address, request).await.map(Response::into_inner)
+    let request = IntroduceRequest {
+        name: name.to_owned(),
+        member_id,
+        adoption_report: Bytes::new(),
+    };
+    send(calls, address, request).await
 }
 
-async fn send(
-    calls: &Calls,
-    address: &str,
-    request: Request<IntroduceRequest>,
-) -> Result<Response<IntroduceResponse>, Status> {
-    let question = async { calls.connect(address).await?.introduce(request).await };
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, question).await;
-    answer.unwrap_or_else(|_| Err(timed_out(address, "no answer")))
-}
+async fn send(calls: &Calls, address: &str, request: IntroduceRequest) -> Result<IntroduceResponse, Status> {
+    let mut request = Request::new(request);
+    *request.metadata_mut() = older::adoption_headers(&request.get_ref().adoption_report);
+    let question = async {
+        unary(
+            calls.channel(address).await?,
+            "/kvorum.v1.Peer/Introduce",
+            request,
+        )
+        .await
+    };
+    let response = tokio::time::timeout(ANSWER_TIMEOUT, question).await;
+    let response: Response<IntroduceResponse> = response.map_err(|_| timed_out(address, "no answer"))??;
 
-fn attachment(metadata: &MetadataMap) -> Option<Bytes> {
-    metadata.get_bin(ATTACHMENT)?.to_bytes().ok()
-}
-
-/// The result of a question to one address.
-pub(crate) struct Reply {
-    pub(crate) address: String,
-    pub(crate) found: Found,
-    pub(crate) attachment: Option<Bytes>,
+    let (headers, mut answer, _) = response.into_parts();
+    older::complete_adoption(&mut answer.adoption_report, &headers);
+    Ok(answer)
 }
 
 /// What runs at a peer address.

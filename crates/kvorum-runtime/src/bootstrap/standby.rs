@@ -1,6 +1,7 @@
 //! Finds out what the source of a new standby is. If it is etcd, fills the empty directory of the first member from its snapshot.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use kvorum_follow::SourceKind;
@@ -44,6 +45,9 @@ pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -
             ..RestoreOptions::default()
         },
     );
+
+    // The restore notes its end before it closes the pipe, so a write that fails because of that finds the note.
+    let has_ended = &AtomicBool::new(false);
     let restore = move || {
         let mut progress = |step: &str, done: u64, total: u64| {
             if reported.elapsed() >= REPORT_INTERVAL {
@@ -52,8 +56,11 @@ pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -
             }
         };
         discard_partial(&options.data_dir);
-        restore_from(options, Source::Stream(&mut reader), &how, &mut progress)
+        let restored = restore_from(options, Source::Stream(&mut reader), &how, &mut progress);
+        has_ended.store(true, Ordering::SeqCst);
+        restored
     };
+
     let (received, restored) = std::thread::scope(|scope| {
         let (restoring, mut stopped) = (scope.spawn(restore), stopped.clone());
         let received = runtime.block_on(async {
@@ -62,14 +69,13 @@ pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -
                 _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped),
             }
         });
-        let has_failed = restoring.is_finished();
+        let has_ended = has_ended.load(Ordering::SeqCst);
         drop(writer);
         let restored = restoring.join().expect("a restore does not panic");
         // Each side fails if the other does. The first failure is the cause.
-        let is_closed =
-            matches!(&received, Err(error) if error.to_string().contains("cannot write the snapshot"));
-        (if has_failed || is_closed { Ok(()) } else { received }, restored)
+        (if has_ended { Ok(()) } else { received }, restored)
     });
+
     received?;
     let report = restored.map_err(|error| cannot(error.to_string()))?;
     report.notes.iter().for_each(|note| tracing::warn!("{note}"));

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use kvorum_api::activity::{LOW_DISK, Refusal};
+use kvorum_api::condition::Condition;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_metrics::Exposition;
@@ -144,8 +144,8 @@ pub(crate) async fn report_free_space(
         if !warnings.is_empty() && Instant::now() >= warn_from {
             warn_from = Instant::now() + WARNING_INTERVAL;
             tracing::warn!(
-                "{LOW_DISK}{}; free space, or enlarge the disk",
-                warnings.join("; ")
+                "{}; free space, or enlarge the disk",
+                Condition::LowDisk.with(warnings.join("; "))
             );
         }
         let activity = metrics.activity();
@@ -153,8 +153,8 @@ pub(crate) async fn report_free_space(
         activity
             .disk_free_bytes
             .store(least.unwrap_or(0), Ordering::Relaxed);
-        activity.note_low_disks(warnings);
-        activity.note_refusal(Refusal::DiskFull, space.remedy());
+        replica.noted().set(Condition::LowDisk, warnings);
+        replica.noted().set(Condition::DiskFull, space.remedy());
         *shown.lock().expect("no panic while held") = disks;
         tokio::time::sleep(INTERVAL).await;
     }

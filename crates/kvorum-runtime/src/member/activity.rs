@@ -3,16 +3,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_api::activity::{Refusal, Reporter, SAMPLE_INTERVAL, now_ms};
+use kvorum_api::activity::{SAMPLE_INTERVAL, now_ms};
+use kvorum_api::condition::{self, Condition, Occasion};
+use kvorum_api::core::conditions::Detect;
+use kvorum_api::core::report::Reporter;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::{Endpoint, Listener, Serves};
 
+use crate::backup::RunningBackup;
 use crate::directory::aside;
+use crate::peers::PeerNet;
+
+/// Detects the conditions of the peers, the data directory and the backup.
+pub(super) fn detector(options: MemberOptions, net: PeerNet, backup: Option<&RunningBackup>) -> Detect {
+    let of_backup = backup.map(RunningBackup::detector);
+    Arc::new(move |condition| match (condition, &of_backup) {
+        (Condition::OtherHistory, _) => net.describe_rivals(),
+        (Condition::SetAside, _) => set_aside(&options),
+        (Condition::BackupDamaged | Condition::BackupRefused, Some(detect)) => detect(condition),
+        _ => Vec::new(),
+    })
+}
 
 /// The directories with data that was set aside.
-pub(super) fn set_aside(options: &MemberOptions) -> Vec<String> {
+fn set_aside(options: &MemberOptions) -> Vec<String> {
     let dirs = [&options.data_dir]
         .into_iter()
         .chain(&options.log_dir)
@@ -35,16 +51,13 @@ pub(super) fn is_exposed(options: &MemberOptions) -> bool {
         || options.etcd.listeners.iter().any(is_open)
 }
 
-/// Adds the states in which the member refuses requests to its metrics.
-pub(super) fn show_refusals(metrics: &Arc<Metrics>, reporter: &Arc<Reporter>) {
-    // Strong references would form a cycle, which would keep the store of a stopped member open.
-    let own = Arc::downgrade(metrics);
+/// Adds the member's conditions to its metrics.
+pub(super) fn show_conditions(metrics: &Metrics, reporter: &Arc<Reporter>) {
+    // A strong reference would form a cycle, which would keep the store of a stopped member open.
     let reporter = Arc::downgrade(reporter);
     metrics.source(move |page| {
-        if let Some(metrics) = own.upgrade()
-            && let Some(reporter) = reporter.upgrade()
-        {
-            Refusal::render(&reporter.status(&metrics), page);
+        if let Some(reporter) = reporter.upgrade() {
+            condition::render(&reporter.conditions.present(Occasion::Status), page);
             kvorum_api::core::site::render(&reporter.handle.site_status(), page);
         }
     });

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_node::Readiness;
+use kvorum_api::condition::{Check, Condition};
+use kvorum_api::core::conditions::Conditions;
 
 /// Interval of the checks until the member is ready.
 const STARTING_POLL: Duration = Duration::from_millis(50);
@@ -24,10 +24,11 @@ pub struct Availability {
 }
 
 /// Calls `report` at least every few seconds. Never returns.
-pub(crate) async fn report(handle: &ReplicaHandle, report: &mut dyn FnMut(&Availability)) {
+pub(crate) async fn report(conditions: &Conditions, report: &mut dyn FnMut(&Availability)) {
+    let handle = &conditions.handle;
     let mut was_ready = false;
     loop {
-        let mut obstacle = obstacle(handle);
+        let mut obstacle = obstacle(conditions);
         if !was_ready && obstacle.is_none() {
             // The readiness may be from the beginning of a long catch-up.
             was_ready = handle
@@ -47,23 +48,26 @@ pub(crate) async fn report(handle: &ReplicaHandle, report: &mut dyn FnMut(&Avail
 const CATCHING_UP: &str = "catching up with the cluster";
 
 /// What keeps this member from taking part.
-fn obstacle(handle: &ReplicaHandle) -> Option<String> {
-    if let Some(damage) = handle.damage() {
-        return Some(damage);
-    }
-    let status = handle.status();
+fn obstacle(conditions: &Conditions) -> Option<String> {
+    let status = conditions.handle.status();
     let record = status.cluster.members.get(&status.id);
     let awaits_vote = record.is_some_and(|record| record.promote_when_ready) && status.is_learner();
-    let text = if status.awaits_initial_members() {
-        "waiting for a majority of the initial members of this new cluster: start them"
-    } else if !status.connected || status.leader == 0 {
-        "no majority of the members is reachable: start those that are down"
-    } else if status.readiness != Readiness::Ready || !status.is_published {
-        CATCHING_UP
-    } else if awaits_vote {
-        "waiting to become a voter"
-    } else {
-        return None;
+
+    let failing = conditions.failing(Check::Supervisor).next();
+    let text = match failing.as_ref().map(|present| present.condition) {
+        None | Some(Condition::CutOff | Condition::NoLeader | Condition::CatchingUp)
+            if status.awaits_initial_members() =>
+        {
+            "waiting for a majority of the initial members of this new cluster: start them"
+        }
+        Some(Condition::CutOff | Condition::NoLeader) => {
+            "no majority of the members is reachable: start those that are down"
+        }
+        Some(Condition::CatchingUp) => CATCHING_UP,
+        Some(_) => return failing.map(|present| present.detail),
+        None if !status.is_published => CATCHING_UP,
+        None if awaits_vote => "waiting to become a voter",
+        None => return None,
     };
     Some(text.to_owned())
 }

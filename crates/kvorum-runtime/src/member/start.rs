@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use kvorum_api::activity::Reporter;
 use kvorum_api::audit::Audit;
+use kvorum_api::core::conditions::Conditions;
+use kvorum_api::core::report::Reporter;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::{Detail, Metrics};
 use kvorum_api::replica::handle::{
@@ -28,6 +29,7 @@ use kvorum_options::etcd::{Compaction, WATCH_PROGRESS_MIN};
 use kvorum_port::Share;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::sockets::Socket;
+use kvorum_proto::Reason;
 use kvorum_proto::kvorum::v1::Adoption;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
@@ -53,7 +55,7 @@ use crate::peers::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::peers::service::{self as peer_service, DrainSignal, PeerService};
 use crate::peers::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
 use crate::peers::{PeerNet, WINDOW_BYTES};
-use crate::threads::condition::Condition;
+use crate::threads::delays::Delays;
 use crate::threads::inbox::{InputSender, Notice, NoticeSender};
 use crate::threads::leadership::Leadership;
 use crate::threads::rebuild::Rebuilder;
@@ -284,7 +286,7 @@ struct Network {
     net: PeerNet,
     built: Built,
     stage: Stage,
-    condition: Condition,
+    delays: Delays,
     rebuilder: Rebuilder,
     sender: SnapshotSender,
     phase: watch::Sender<Phase>,
@@ -348,13 +350,13 @@ impl Network {
         net.watch_leader(&options.data_dir);
         let _ = net.learn(&cluster);
         let (built, stage) = (Built::default(), Stage::default());
-        let condition = Condition::new(port.clone(), metrics, initial_member_names(options));
+        let delays = Delays::new(handle.clone(), metrics, initial_member_names(options));
         let rebuilder = Rebuilder::new(
             directory.store_dir(),
             net.clone(),
             port.clone(),
             notices.clone(),
-            condition.health.clone(),
+            delays.health.clone(),
         );
         if let Some(why) = damage {
             rebuilder.begin(why.clone());
@@ -404,7 +406,7 @@ impl Network {
             net,
             built,
             stage,
-            condition,
+            delays,
             rebuilder,
             sender,
             phase,
@@ -459,7 +461,7 @@ fn run_threads(
         peers: network.net.clone(),
         cluster_changed: network.cluster_watcher(options, directory, &wiring),
         send_snapshot: Box::new(move |message| network.sender.send(message)),
-        publish: publisher(options, &wiring, network.condition),
+        publish: publisher(options, &wiring, network.delays),
     };
     let replica = workers::replica(node, outlets, &wiring);
     Ok(Member {
@@ -538,16 +540,18 @@ fn start_reports(
         wiring.metrics.clone(),
         wiring.handle.clone(),
     ));
-    let dirs = options.clone();
     Reporter {
         started: Instant::now(),
         handle: wiring.handle.clone(),
         watch: wiring.watch.clone(),
-        audit: wiring.audit.clone(),
+        conditions: Conditions {
+            handle: wiring.handle.clone(),
+            audit: wiring.audit.clone(),
+            quota: options.quota,
+            of_runtime: activity::detector(options.clone(), net, backup),
+        },
         backup: backup.map(RunningBackup::report),
         certificates: expiry::watch(options, &wiring.metrics, &wiring.runtime),
-        rivals: Arc::new(move || net.describe_rivals()),
-        set_aside: Arc::new(move || activity::set_aside(&dirs)),
         is_exposed: activity::is_exposed(options),
         compacts: options.etcd.compaction.map(|policy| policy != Compaction::Off),
     }
@@ -557,7 +561,7 @@ fn start_reports(
 fn publisher(
     options: &MemberOptions,
     wiring: &Wiring,
-    mut condition: Condition,
+    mut delays: Delays,
 ) -> Box<dyn FnMut(NodeStatus, Health) + Send> {
     let leadership = Leadership::new(
         &options.etcd.version,
@@ -569,7 +573,7 @@ fn publisher(
     Box::new(move |status, health| {
         metrics.activity().note_status(&status);
         leadership.note(&status, health.rebuild.is_some());
-        condition.note(clock::now(), &status, health);
+        delays.note(clock::now(), &status, health);
         port.publish_node(status);
     })
 }
@@ -579,8 +583,13 @@ fn open_peer_port(
     listeners: Vec<Socket>,
     service: PeerService,
 ) -> Result<HttpServer, ServeError> {
+    const PURPOSE: &str =
+        "this is a member's peer port; clients use its client port (--listen-client or --listen-client-urls)";
     let routes = peer_service::routes(&service)
-        .purpose("this is a member's peer port; clients use its client port (--listen-client or --listen-client-urls)")
+        .purpose(PURPOSE)
+        .otherwise(|| {
+            Reason::PeerPort.refusal(tonic::Code::Unimplemented, format!("unknown service: {PURPOSE}"))
+        })
         .build();
     let limits = HttpLimits {
         share: Share::Peers,

@@ -13,14 +13,17 @@ use std::time::Duration;
 use kvorum_node::Lane;
 use kvorum_node::peers::{Hello, PATIENCE};
 use kvorum_options::{Address, MemberOptions};
+use kvorum_proto::Reason;
+use kvorum_proto::codec::{Outgoing, Received};
 use kvorum_proto::kvorum::v1::Frame;
 use kvorum_proto::kvorum::v1::peer_client::PeerClient;
 use kvorum_tls::{ClientOptions, Connector, HTTP_2, PeerTls, Refused, dns, open, open_plain};
+use prost::Message;
 use rustls::ClientConfig;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 pub(crate) use self::plaintext_peers::PlaintextPeers;
 use crate::peers::handshake::{decode, encode};
@@ -267,6 +270,23 @@ pub(super) fn client_on(channel: Channel) -> PeerClient<Channel> {
         .max_encoding_message_size(FRAME_BYTES_MAX)
 }
 
+/// Calls a unary method whose messages have grown. The generated clients know only their released form.
+pub(crate) async fn unary<A: Message + Default + 'static>(
+    channel: Channel,
+    path: &'static str,
+    request: Request<impl Message + 'static>,
+) -> Result<Response<A>, Status> {
+    let mut client = tonic::client::Grpc::new(channel);
+    client
+        .ready()
+        .await
+        .map_err(|error| Status::from_error(error.into()))?;
+    let path = tonic::codegen::http::uri::PathAndQuery::from_static(path);
+    client
+        .unary(request.map(Outgoing::new), path, Received::<A>::default())
+        .await
+}
+
 /// The failed TLS handshake, if the error is one.
 fn refusal<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Refused> {
     error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()
@@ -319,7 +339,7 @@ pub(crate) async fn greet(
 pub(crate) fn speaks_tls(status: &Status) -> bool {
     status
         .source()
-        .is_some_and(|error| cause(error).contains(kvorum_port::REFUSAL))
+        .is_some_and(|error| Reason::TlsNeeded.is_in(&cause(error)))
 }
 
 /// Converts a transport error to an `Unavailable` status that names the root cause. Other errors are unchanged.
@@ -337,6 +357,11 @@ pub(crate) fn explained(status: Status) -> Status {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_refusal_of_plaintext_is_recognized() {
+        assert_eq!(Reason::of_text(kvorum_port::REFUSAL), Some(Reason::TlsNeeded));
+    }
 
     #[tokio::test]
     async fn closed_port_is_a_refusal() {

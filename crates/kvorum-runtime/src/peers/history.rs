@@ -10,9 +10,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::{Duration, Instant};
 
-use kvorum_api::activity::OTHER_HISTORY;
-use kvorum_api::admin::names::member_name;
 use kvorum_api::grpc::service::Service;
+use kvorum_api::names::member_name;
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::NodeStatus;
 use kvorum_node::history::{Difference, History, Witness};
@@ -201,7 +200,7 @@ impl Shared {
         }
         self.yield_if_outvoted();
         Err(Status::failed_precondition(format!(
-            "it has {OTHER_HISTORY}: {difference}"
+            "it has another history: {difference}"
         )))
     }
 
@@ -257,7 +256,7 @@ impl Shared {
         if let Some(difference) = difference.filter(|_| is_new) {
             tracing::error!(
                 peer = name,
-                "the peer has {OTHER_HISTORY}: {difference}; the two refuse each other; run `kvorum doctor`"
+                "the peer has another history: {difference}; the two refuse each other; run `kvorum doctor`"
             );
         }
         Ok(difference)
@@ -272,7 +271,7 @@ impl Shared {
         let dir = &self.history.data_dir;
         self.history.yielding.call_once(|| {
             let cause = format!(
-                "{} has {OTHER_HISTORY} of this cluster ({})",
+                "{} has another history of this cluster ({})",
                 winner.witness.name, winner.difference
             );
             // This blocks the replica for an fsync, which does no harm to a member that stops.
@@ -333,7 +332,7 @@ impl Side<'_> {
             )
         };
         format!(
-            "{OTHER_HISTORY} is on {peer}: {difference}; {remedy}; if no side has a majority, or it has the wrong data, stop all \
+            "{peer}: {difference}; {remedy}; if no side has a majority, or it has the wrong data, stop all \
              members and run `kvorum restore DIR --data-dir NEW_DIR` with the directory to keep"
         )
     }
@@ -341,7 +340,7 @@ impl Side<'_> {
 
 fn describe_namesake(name: &str) -> String {
     format!(
-        "{OTHER_HISTORY} is on {name}: this cluster was founded twice, as by a first member on an empty, restored or old disk; stop \
+        "{name}: this cluster was founded twice, as by a first member on an empty, restored or old disk; stop \
          the side with the wrong data, move its directories aside, and add its members again with `kvorum member replace NAME`"
     )
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use kvorum_api::admin::names::member_label;
+use kvorum_api::names::member_label;
 use kvorum_node::peers::{Failure, Hello, Leaderless, Responder, Verdict};
 use kvorum_node::shell::word;
 use kvorum_options::wording::worded;

@@ -1,12 +1,15 @@
 //! Converts a handshake rejection ([`kvorum_node::peers::Rejection`]) to and from a gRPC status. The rejected member
 //! uses the status to decide whether it must stop.
 //!
-//! The message text is part of the peer protocol: earlier kvorum versions send no metadata, so their rejections are
-//! recognized by the text. The status code is not enough: a 403 from any HTTP server also becomes `PermissionDenied`.
+//! The ground of a rejection travels as a code. The status code is not enough: a 403 from any HTTP server also becomes
+//! `PermissionDenied`.
 
-use kvorum_node::peers::{BootstrapRefusals, OTHER_CLUSTER, OTHER_HISTORY, Rejection, Responder, Verdict};
+use kvorum_node::peers::{BootstrapRefusals, Rejection, Responder, Verdict};
+use kvorum_proto::REASON;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
+
+use super::older;
 
 /// Metadata key for the rejecting member's cluster UUID. Send it only on a cluster mismatch: receivers, including
 /// earlier versions, read any rejection with this key as a mismatch.
@@ -14,15 +17,66 @@ const CLUSTER_UUID: &str = "kvorum-cluster-uuid-bin";
 /// Metadata key for the ID of the rejecting member.
 const MEMBER_ID: &str = "kvorum-member-id-bin";
 
+/// The part of a rejection on which the rejected member acts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ground {
+    Removed(u64),
+    LostData(u64),
+    OtherFounders,
+    OtherHistory,
+    Other,
+}
+
+impl Ground {
+    fn of(rejection: &Rejection) -> Ground {
+        match *rejection {
+            Rejection::Removed(member) => Ground::Removed(member),
+            Rejection::LostData { member, .. } => Ground::LostData(member),
+            Rejection::OtherFounders => Ground::OtherFounders,
+            Rejection::OtherHistory(_) => Ground::OtherHistory,
+            _ => Ground::Other,
+        }
+    }
+
+    fn code(self) -> String {
+        match self {
+            Ground::Removed(member) => format!("removed-{member:x}"),
+            Ground::LostData(member) => format!("lost-data-{member:x}"),
+            Ground::OtherFounders => "other-founders".to_owned(),
+            Ground::OtherHistory => "other-history".to_owned(),
+            Ground::Other => "rejected".to_owned(),
+        }
+    }
+
+    /// What a refusal says about the member `own`. One that is about another member counts as [`Ground::Other`].
+    pub(crate) fn against(own: u64, refusal: &Status) -> Ground {
+        let Some(sent) = refusal.metadata().get(REASON) else {
+            return older::ground(refusal, own);
+        };
+        [
+            Ground::Removed(own),
+            Ground::LostData(own),
+            Ground::OtherFounders,
+            Ground::OtherHistory,
+        ]
+        .into_iter()
+        .find(|ground| *sent == ground.code())
+        .unwrap_or(Ground::Other)
+    }
+}
+
 /// Encodes a rejection as a gRPC status. `own` is this member's ID.
 pub(crate) fn refusal(rejection: &Rejection, own: u64) -> Status {
-    let text = rejection.to_string();
+    let ground = Ground::of(rejection);
+    let text = older::rejection_text(ground, rejection.to_string());
     let mut refusal = match rejection {
         Rejection::Removed(_) => Status::permission_denied(text),
         Rejection::NotAwaited { .. } => Status::not_found(text),
         _ => Status::failed_precondition(text),
     };
+
     let metadata = refusal.metadata_mut();
+    metadata.insert(REASON, ground.code().parse().expect("a code is ASCII"));
     if let Rejection::OtherCluster { own, .. } = rejection {
         metadata.insert_bin(CLUSTER_UUID, MetadataValue::from_bytes(&own.to_be_bytes()));
     }
@@ -49,15 +103,12 @@ pub(crate) fn parse_refusal(refusal: &Status, address: &str, own: u64) -> Option
 }
 
 fn verdict(refusal: &Status, own: u64) -> Option<Verdict> {
-    let begins = |text: &str| refusal.message().starts_with(text);
-    if refusal.code() == Code::PermissionDenied && begins(&format!("member {own:016x} was removed")) {
-        return Some(Verdict::Removed);
-    }
-    match number(refusal, CLUSTER_UUID).map(u128::from_be_bytes) {
-        Some(uuid) => Some(Verdict::OtherCluster(uuid)),
-        None if begins(OTHER_CLUSTER) => Some(Verdict::OtherCluster(0)),
-        None if refusal.message().contains(OTHER_HISTORY) => Some(Verdict::OtherHistory),
-        None => None,
+    match (Ground::against(own, refusal), number(refusal, CLUSTER_UUID)) {
+        (Ground::Removed(_), _) => Some(Verdict::Removed),
+        (_, Some(uuid)) => Some(Verdict::OtherCluster(u128::from_be_bytes(uuid))),
+        (Ground::OtherFounders, None) => Some(Verdict::OtherCluster(0)),
+        (Ground::OtherHistory, None) => Some(Verdict::OtherHistory),
+        (Ground::LostData(_) | Ground::Other, None) => None,
     }
 }
 
@@ -67,10 +118,11 @@ pub(crate) fn forbids(beginning: &mut BootstrapRefusals, refusal: &Status, addre
     if !matches!(refusal.code(), Code::FailedPrecondition | Code::PermissionDenied) {
         return false;
     }
-    let knows_it = refusal.message().starts_with(&format!("member {own:016x} "));
+    let ground = Ground::against(own, refusal);
+    let knows_it = matches!(ground, Ground::Removed(_) | Ground::LostData(_));
     // A cluster mismatch normally prevents the bootstrap only if a majority reports it. With two initial members, one
     // report is enough, because this member cannot form a majority without its only peer.
-    let is_of_another_cluster = beginning.founders() == 2 && refusal.message().starts_with(OTHER_CLUSTER);
+    let is_of_another_cluster = beginning.founders() == 2 && ground == Ground::OtherFounders;
     beginning.refused(responder(refusal, address), knows_it) || is_of_another_cluster
 }
 
@@ -116,6 +168,24 @@ mod tests {
             parse_refusal(&from_5153b51, "h:1", OWN),
             Some((responder, Verdict::Removed))
         );
+    }
+
+    #[test]
+    fn a_reworded_rejection_means_the_same_to_members_of_all_versions() {
+        for rejection in [
+            Rejection::Removed(OWN),
+            lost_data(OWN),
+            Rejection::OtherFounders,
+            Rejection::OtherHistory("a".to_owned()),
+        ] {
+            let (ground, sent) = (Ground::of(&rejection), refusal(&rejection, 7));
+            let only_code = Status::with_metadata(sent.code(), "new words", sent.metadata().clone());
+            let only_text = Status::new(sent.code(), older::rejection_text(ground, "new words".to_owned()));
+            assert_eq!(
+                [only_code, only_text].map(|status| Ground::against(OWN, &status)),
+                [ground; 2]
+            );
+        }
     }
 
     #[test]

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kvorum_api::core::peers::PeerCalls;
-use kvorum_proto::kvorum::v1::peer_inspect_client::PeerInspectClient;
-use kvorum_proto::kvorum::v1::{
+use kvorum_proto::current::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,
 };
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
 use crate::peers::PeerNet;
+use crate::peers::dial::unary;
 use crate::peers::handshake::encode;
 
 pub(crate) struct PeerRequests {
@@ -78,7 +78,12 @@ impl PeerRequests {
         peer: u64,
         request: PeerReportRequest,
     ) -> Result<PeerReportResponse, Status> {
-        let response = PeerInspectClient::new(channel.clone()).report(request).await?;
+        let response = unary(
+            channel.clone(),
+            "/kvorum.v1.PeerInspect/Report",
+            Request::new(request),
+        )
+        .await?;
         let mut channels = self.channels();
         channels.insert(peer, channel);
         channels.retain(|peer, _| self.net.is_member(*peer));

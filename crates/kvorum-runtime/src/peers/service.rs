@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_api::activity::Reporter;
 use kvorum_api::admin::joining;
 use kvorum_api::admin::operations;
 use kvorum_api::core::delegation;
+use kvorum_api::core::report::Reporter;
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::memory::write_budget::WriteBudget;
@@ -19,11 +19,12 @@ use kvorum_node::discovery::Wanted;
 use kvorum_node::peers::announcing;
 use kvorum_node::{Input, LaneMessage, PeerBody, PeerMessage, Refusal};
 use kvorum_port::http::Phase;
+use kvorum_proto::current::PeerReportResponse;
 use kvorum_proto::kvorum::v1::peer_server::Peer;
 use kvorum_proto::kvorum::v1::{
     self as wire, Frame, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest,
-    PeerChangeResponse, PeerJoinRequest, PeerReportRequest, PeerReportResponse, PeerWriteRequest,
-    PeerWriteResponse, SnapshotChunk, SnapshotDone,
+    PeerChangeResponse, PeerJoinRequest, PeerReportRequest, PeerWriteRequest, PeerWriteResponse,
+    SnapshotChunk, SnapshotDone,
 };
 use kvorum_raft::MessageBody;
 use tokio::sync::{mpsc, watch};
@@ -44,7 +45,7 @@ use crate::threads::log_metrics::note_message;
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 
 /// Routes each gRPC method of `kvorum.v1.Peer` to its handler in `service`.
-pub(crate) fn methods<S: Peer>(service: S) -> Service<S> {
+fn methods(service: PeerService) -> Service<PeerService> {
     Service::new("kvorum.v1.Peer", service)
         .message_bytes_max(FRAME_BYTES_MAX)
         .bidirectional("Votes", |peer, request| peer.votes(request))

@@ -3,24 +3,23 @@
 //! Followers store whatever the leader sends. If a majority used up its reserve, no deletion could be committed any more. Raft's
 //! messages only say that a peer is hindered, which a damaged store or a snapshot causes, too. So the leader asks for the reason.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_api::activity::Refusal;
+use kvorum_api::condition::Condition;
 use kvorum_api::core::peers::PeerCalls;
-use kvorum_api::metrics::Metrics;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_proto::kvorum::v1::{CheckupRequest, PeerReportRequest};
 
 use crate::peers::PeerNet;
 use crate::peers::requests::PeerRequests;
-use crate::threads::condition::SharedHealth;
+use crate::threads::delays::SharedHealth;
 use crate::threads::inbox::{Notice, NoticeSender};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until the runtime stops. Sends no request while a majority is unhindered.
-pub(crate) async fn watch(net: PeerNet, health: SharedHealth, metrics: Arc<Metrics>, notices: NoticeSender) {
+pub(crate) async fn watch(net: PeerNet, health: SharedHealth, replica: ReplicaHandle, notices: NoticeSender) {
     let requests = PeerRequests::new(net.clone());
     let mut known = Vec::new();
     loop {
@@ -30,7 +29,7 @@ pub(crate) async fn watch(net: PeerNet, health: SharedHealth, metrics: Arc<Metri
             let names: Vec<String> = known.iter().map(|peer| net.shared.label(*peer)).collect();
             format!("writes are refused until there is space on {}", names.join(", "))
         });
-        metrics.activity().note_refusal(Refusal::MajorityFull, detail);
+        replica.noted().set(Condition::MajorityFull, detail);
         let mut full = Vec::new();
         for peer in now.needed_hindered {
             if is_full(&requests, peer).await.unwrap_or(known.contains(&peer)) {
@@ -52,5 +51,5 @@ async fn is_full(requests: &PeerRequests, peer: u64) -> Option<bool> {
     };
     let answer = tokio::time::timeout(ANSWER_TIMEOUT, requests.report(peer, question)).await;
     let status = answer.ok()?.ok()?.report?.status?;
-    Some(Refusal::DiskFull.reported_in(&status).is_some())
+    Some(Condition::DiskFull.reported_in(&status).is_some())
 }

@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kvorum_api::admin::names::member_label;
+use kvorum_api::names::member_label;
 use kvorum_node::{NodeStatus, Readiness};
 
 use crate::directory::placement::rescue_command;

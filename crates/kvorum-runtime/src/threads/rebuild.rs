@@ -14,7 +14,7 @@ use tokio::task::AbortHandle;
 use tonic::Code;
 
 use crate::peers::PeerNet;
-use crate::threads::condition::SharedHealth;
+use crate::threads::delays::SharedHealth;
 use crate::threads::inbox::{Notice, NoticeSender};
 
 /// The pause before each round of requests to the peers. Before the first one, a damaged leader hands over.

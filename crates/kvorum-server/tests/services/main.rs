@@ -13,6 +13,7 @@ mod auth;
 mod calls;
 mod cluster;
 mod concurrency;
+mod conditions;
 mod delegation;
 mod dist_kv;
 mod etcd_kv;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kvorum_api::activity::Surroundings;
+use kvorum_api::condition::Condition;
 use kvorum_api::released::Lent;
 use kvorum_proto::etcdserverpb::{self as pb, kv_server::Kv};
 use kvorum_proto::kvorum::v1::{BackupRequest, BackupStatus, inspect_client::InspectClient};
@@ -43,7 +44,8 @@ async fn parts_outlast_both_conversions_and_are_let_go() {
     surroundings.backup = Some(Arc::new(Default::default));
     server.metrics.activity().set_surroundings(surroundings);
     let mut core = kvorum_api::core::Core::from(&server.core);
-    Arc::make_mut(&mut core.reporter).rivals = Arc::new(|| vec!["a rival".to_owned()]);
+    Arc::make_mut(&mut core.reporter).conditions.of_runtime =
+        Arc::new(|condition| Vec::from_iter((condition == Condition::Other).then(|| "a rival".to_owned())));
     let lent = Lent::new(&core);
     let back = kvorum_api::core::Core::from(&lent.0);
     assert!(back.backup.is_some());

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use kvorum_api::activity::{merge_top, now_ms};
 use kvorum_api::admin::member_list::members;
-use kvorum_api::admin::names::member_name;
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
+use kvorum_api::names::member_name;
 use kvorum_node::{NodeStatus, Upgrade};
-use kvorum_proto::kvorum::v1 as pb;
-use kvorum_proto::kvorum::v1::member_report::Reach;
+use kvorum_proto::current as pb;
+use kvorum_proto::current::member_report::Reach;
 use tonic::{Code, Status};
 
 use super::doctor::Cluster;
@@ -82,7 +82,6 @@ pub(super) async fn checkup(
             .filter(|record| record.promote_when_ready)
             .map(|record| record.id)
             .collect(),
-        alarms: status.cluster.alarms.iter().copied().collect(),
         upgrade: Some(Upgrade::of(&status))
             .filter(|upgrade| upgrade.target > upgrade.level)
             .map(|upgrade| (upgrade.older, upgrade.is_held)),

@@ -1,17 +1,16 @@
 //! What is wrong with a cluster: findings from the reports of its members. `docs/operations/doctor.md` lists them.
 
 mod backup;
-mod copies;
-mod refusals;
+mod conditions;
 mod sites;
 
-use kvorum_api::activity::{LOW_DISK, Refusal, SET_ASIDE};
+use kvorum_api::condition::Condition;
+use kvorum_api::core::report::unequal_members;
 use kvorum_metrics::rounded_size;
-use kvorum_model::Alarm;
 use kvorum_node::shell::word;
-use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};
-use kvorum_proto::kvorum::v1::member_report::Reach;
-use kvorum_proto::kvorum::v1::{Finding, MemberReport, Role, SiteStatus, StatusResponse, Suffrage};
+use kvorum_proto::current::finding::Severity::{self, Critical, Warning};
+use kvorum_proto::current::member_report::Reach;
+use kvorum_proto::current::{Finding, MemberReport, Role, SiteStatus, StatusResponse, Suffrage};
 
 const FSYNC_P50_MAX_US: u64 = 50_000;
 const FSYNC_P99_MAX_US: u64 = 1_000_000;
@@ -41,7 +40,6 @@ pub(super) struct Cluster<'a> {
     pub election_timeout_ms: u64,
     /// The learners that become voters by themselves.
     pub joining: Vec<u64>,
-    pub alarms: Vec<(Alarm, u64)>,
     /// Of an unfinished upgrade: the members that run an older version, and whether it is held.
     pub upgrade: Option<(Vec<u64>, bool)>,
     /// Of a cluster that looks after itself: the names that it wants.
@@ -89,14 +87,12 @@ impl Cluster<'_> {
     pub fn findings(&self) -> Vec<Finding> {
         let of_cluster = [
             self.no_leader(),
-            self.alarm(),
-            copies::unequal(self.statuses()),
+            self.unequal(),
             self.no_compaction(),
             self.unfinished_upgrade(),
             self.even_voters(),
             self.absent_members(),
             self.open_access(),
-            backup::broken(self.reports),
             backup::apart(self.reports),
             backup::stale(self.reports),
             backup::unverified(self.reports),
@@ -106,33 +102,53 @@ impl Cluster<'_> {
             .chain(sites::findings(&self.site))
             .flatten()
             .collect();
-        for report in self.reports {
-            let of_member = match &report.status {
-                Some(status) => vec![
-                    copies::set_aside(status),
-                    slow_disk(report),
-                    self.slow_member(status),
-                    self.slow_network(report),
-                    self.clock(report),
-                    self.certificate(report),
-                    quota(report, status),
-                    low_disk(status).or_else(|| disk_space(report)),
-                    slow_watchers(report),
-                    backup::failing(report),
-                    self.idle_learner(report, status),
-                ],
-                None => vec![self.member_down(report)],
+
+        // A condition and a measurement may find the same, and several members may report one condition. The first finding stays.
+        for found in self
+            .reports
+            .iter()
+            .flat_map(|report| self.of_member(report))
+            .flatten()
+        {
+            let is_same = |other: &Finding| {
+                other.code == found.code
+                    && other.member == found.member
+                    && (!found.member.is_empty() || other.problem == found.problem)
             };
-            let member = || name(report).to_owned();
-            findings.extend(of_member.into_iter().flatten().map(|found| Finding {
-                member: member(),
-                ..found
-            }));
-            if let Some(status) = &report.status {
-                refusals::add(&mut findings, name(report), status);
+            if !findings.iter().any(is_same) {
+                findings.push(found);
             }
         }
-        findings.sort_by_key(|finding| -finding.severity);
+        findings.sort_by_key(|finding| (-finding.severity, !finding.member.is_empty()));
+        findings
+    }
+
+    fn of_member(&self, report: &MemberReport) -> Vec<Option<Finding>> {
+        let named = |found: Option<Finding>| {
+            Some(Finding {
+                member: name(report).to_owned(),
+                ..found?
+            })
+        };
+        let Some(status) = &report.status else {
+            return vec![named(self.member_down(report))];
+        };
+
+        // Only the measurement of the quota says more than its condition, so only it comes first.
+        let mut findings = vec![named(quota(report, status))];
+        findings.extend(self.conditions(report));
+        let measured = [
+            slow_disk(report),
+            self.slow_member(report, status),
+            self.slow_network(report),
+            self.clock(report),
+            self.certificate(report),
+            disk_space(report),
+            slow_watchers(report),
+            backup::failing(report),
+            self.idle_learner(report, status),
+        ];
+        findings.extend(measured.map(named));
         findings
     }
 
@@ -237,38 +253,28 @@ impl Cluster<'_> {
         )
     }
 
-    fn alarm(&self) -> Option<Finding> {
-        let (alarm, _) = self.alarms.iter().max()?;
-        let raisers = self.names(|report| self.alarms.contains(&(*alarm, id(report))));
-        let texts = match alarm {
-            Alarm::NoSpace => [
-                "The alarm NOSPACE is active, so all members refuse writes.",
-                &format!("The store has passed its quota on: {raisers}."),
-                "Delete keys, run `kvorum compact` and `kvorum defrag`, and then `kvorum alarm disarm`.",
-                "kvorum du",
-            ],
-            Alarm::Corrupt => [
-                "The alarm CORRUPT is active, so all members refuse reads and writes.",
-                &format!("The data was reported as damaged on: {raisers}."),
-                "Replace that member, and then run `kvorum alarm disarm`.",
-                "kvorum alarm list",
-            ],
-        };
-        finding("alarm", Critical, texts)
+    fn unequal(&self) -> Option<Finding> {
+        let texts = [
+            &format!("{}.", unequal_members(self.statuses())?),
+            "One of them has run on an old copy of its data, or its store is damaged.",
+            "Find the member that differs from the majority, keep its directory, and run `kvorum member replace` for it.",
+            "kvorum etcdctl endpoint hashkv --cluster --endpoints MEMBER",
+        ];
+        finding("other-history", Critical, texts)
     }
 
-    fn slow_member(&self, status: &StatusResponse) -> Option<Finding> {
+    fn slow_member(&self, report: &MemberReport, status: &StatusResponse) -> Option<Finding> {
         let behind = self.leader()?.commit_index.saturating_sub(status.applied_index);
-        let (problem, cause) = match status.errors.iter().find(|error| !has_own_finding(error)) {
-            Some(error) => (format!("{} is not well.", status.name), format!("It reports: {error}.")),
-            None if behind > ENTRIES_BEHIND_MAX => (
-                format!("{} is {behind} entries behind the leader.", status.name),
-                "It is catching up after a pause, or its disk, processor or network is too slow for the load.".to_owned(),
-            ),
-            None => return None,
-        };
-        let advice = "Read its log, and look for a client that overloads it.";
-        finding("slow-member", Warning, [&problem, &cause, advice, "kvorum top"])
+        if behind <= ENTRIES_BEHIND_MAX || conditions::has(report, Condition::MergeDebt) {
+            return None;
+        }
+        let texts = [
+            &format!("{} is {behind} entries behind the leader.", status.name),
+            "It is catching up after a pause, or its disk, processor or network is too slow for the load.",
+            "Read its log, and look for a client that overloads it.",
+            "kvorum top",
+        ];
+        finding("slow-member", Warning, texts)
     }
 
     fn slow_network(&self, report: &MemberReport) -> Option<Finding> {
@@ -446,25 +452,6 @@ impl Cluster<'_> {
     }
 }
 
-fn has_own_finding(error: &str) -> bool {
-    Refusal::of(error).is_some() || error.starts_with(SET_ASIDE) || error.starts_with(LOW_DISK)
-}
-
-fn low_disk(status: &StatusResponse) -> Option<Finding> {
-    let warnings: Vec<&str> = status
-        .errors
-        .iter()
-        .filter_map(|error| error.strip_prefix(LOW_DISK))
-        .collect();
-    let texts: [&str; 4] = [
-        &format!("A disk of {} is nearly full.", status.name),
-        &format!("It reports: {}.", warnings.join("; ")),
-        "Free space, or enlarge the disk. With a full disk, the member refuses writes.",
-        "kvorum du",
-    ];
-    finding("disk-space", Warning, texts).filter(|_| !warnings.is_empty())
-}
-
 fn slow_disk(report: &MemberReport) -> Option<Finding> {
     if report.fsync_p50_us <= FSYNC_P50_MAX_US && report.fsync_p99_us <= FSYNC_P99_MAX_US {
         return None;
@@ -557,7 +544,8 @@ fn slow_watchers(report: &MemberReport) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_proto::kvorum::v1::{Certificate, Member};
+    use kvorum_api::condition::{Occasion, Scope};
+    use kvorum_proto::current::{Certificate, Member};
 
     use super::*;
 
@@ -597,7 +585,7 @@ mod tests {
         change(&mut reports[1]);
         let cluster = Cluster {
             reports: &reports,
-            own_id: 1,
+            own_id: 2,
             now_ms: 1000 * HOUR_MS,
             election_timeout_ms: 1000,
             ..Cluster::default()
@@ -659,28 +647,37 @@ mod tests {
         assert_eq!(found(0, 1, "the backup is broken: rot"), "backup-broken ");
     }
 
+    fn add(report: &mut MemberReport, condition: Condition) {
+        condition
+            .with("its {details}")
+            .add_to(report.status.as_mut().unwrap(), Occasion::Checkup);
+    }
+
     #[test]
-    fn each_state_that_refuses_requests_has_one_documented_finding() {
-        let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/doctor.md");
-        let manual = std::fs::read_to_string(manual).unwrap();
-        for state in Refusal::ALL {
-            let line = state.line("its details");
-            let found = findings(|b| b.status.as_mut().unwrap().errors.push(line.clone()));
-            let [found] = &found[..] else {
-                panic!("{state:?}: {found:?}")
-            };
-            assert_eq!(found.member, "b");
-            assert!(
-                found.cause.contains(&line) || found.advice.contains(&line),
-                "{found:?}"
-            );
-            assert!(manual.contains(&format!("`{}`", found.code)), "{found:?}");
+    fn each_condition_has_one_finding_with_its_details() {
+        for condition in Condition::all().filter(|condition| condition.row().scope != Scope::Election) {
+            let found = findings(|b| add(b, condition));
+            assert_eq!(found.len(), 1, "{condition:?}: {found:?}");
+            assert!(format!("{found:?}").contains("its {details}"), "{found:?}");
         }
+        assert_eq!(codes(|b| add(b, Condition::NoLeader)), "");
+    }
+
+    #[test]
+    fn a_differing_digest_and_late_merges_are_no_slow_member() {
+        assert_eq!(codes(|b| add(b, Condition::DigestDiffers)), "digest-differs b");
+        let merging = codes(|b| {
+            b.status.as_mut().unwrap().applied_index = 1;
+            for condition in [Condition::Behind, Condition::Paced, Condition::MergeDebt] {
+                add(b, condition);
+            }
+        });
+        assert_eq!(merging, "merge-debt b");
     }
 
     #[test]
     fn a_disk_with_few_inodes_is_found() {
-        let warning = format!("{LOW_DISK}/data has 7 inodes left");
+        let warning = "a disk is nearly full: /data has 7 inodes left".to_owned();
         assert_eq!(
             codes(|b| b.status.as_mut().unwrap().errors.push(warning)),
             "disk-space b"

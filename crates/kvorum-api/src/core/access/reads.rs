@@ -10,8 +10,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use kvorum_model::{KeyValue, RangeRequest, RangeResponse, ResponseOp, TxnRequest, TxnResponse};
 use kvorum_mvcc::{LeaseRecord, Listing, Reserve, StoreError, walk_at_most};
+use kvorum_proto::Reason;
 use tokio::sync::Semaphore;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::answers::Answer;
 pub use crate::blocking::blocking;
@@ -314,8 +315,8 @@ fn if_short<T>(read: impl FnOnce() -> Result<T, StateError>) -> Option<Result<T,
 pub fn state_status(error: StateError) -> Status {
     match error {
         StateError::Refused(error) => kvorum_proto::status_of(&error),
-        StateError::TooLarge => Status::resource_exhausted(
-            "kvorum: the answer must be built in memory and exceeds KVORUM_RANGE_BYTES_MAX; set `limit` in the request, \
+        StateError::TooLarge => Reason::AnswerTooLarge.refusal(Code::ResourceExhausted,
+            "kvorum: the answer is too large: it must be built in memory and exceeds KVORUM_RANGE_BYTES_MAX; set `limit` in the request, \
              or read the range in key order with Range or RangeStream",
         ),
         StateError::Failed(_) => Status::unavailable(error.to_string()),

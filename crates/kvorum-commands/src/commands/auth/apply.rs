@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_client::proto::auth::{Permission, UserAddOptions};
-use kvorum_client::proto::etcd;
+use kvorum_client::proto::{EtcdError, etcd};
 use kvorum_client::{Client, Code, Credentials, Error, ErrorKind};
 use serde_json::json;
 
@@ -67,7 +67,7 @@ pub(crate) async fn apply(args: &ApplyArgs, client: &Client) -> Result<(), Failu
         }
     }
     let is_login = |failure: &Failure| {
-        args.client.user.is_none() && failure.to_string().contains("authentication failed")
+        args.client.user.is_none() && EtcdError::AuthenticationFailed.is_in(&failure.to_string())
     };
     let advice = "if the file has a new password for root, give the old one with --user";
     let applied = site::unless_elsewhere(applied, args.if_writable);

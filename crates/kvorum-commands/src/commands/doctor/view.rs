@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kvorum_api::condition::Condition;
 use kvorum_cli::failure::Failure;
-use kvorum_client::proto::v1::{CheckupRequest, CheckupResponse, Finding, MemberReport, StatusResponse};
+use kvorum_client::proto::current::{CheckupResponse, Finding, MemberReport, StatusResponse};
 
 use crate::commands::status;
 use crate::{ClientArgs, TIMEOUT};
@@ -48,7 +49,7 @@ pub(super) async fn of_majority(
     };
     let client = identity.client(vec![better.endpoint], args.timeout.unwrap_or(TIMEOUT))?;
     client.accept_status_login();
-    let majority = client.inspect().checkup(CheckupRequest::default()).await?;
+    let majority = client.inspect().current_checkup().await?;
     Ok(with_minority(majority, first))
 }
 
@@ -100,20 +101,16 @@ fn with_minority(mut view: CheckupResponse, minority: CheckupResponse) -> Checku
 }
 
 fn cut_off(name: &str) -> Finding {
+    let found = Condition::CutOff.finding(name, &[Condition::CutOff.with("")], "");
     Finding {
-        code: "cut-off".to_owned(),
-        severity: super::Severity::Critical.into(),
-        member: name.to_owned(),
-        problem: format!("{name} reaches no majority, and serves only local reads."),
         cause: "It runs, and the other members have a leader without it.".to_owned(),
-        advice: "Check the network between it and the other members, in both directions.".to_owned(),
-        command: "kvorum status".to_owned(),
+        ..found.expect("the condition is present")
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use kvorum_client::proto::v1::Member;
+    use kvorum_client::proto::current::Member;
 
     use super::*;
 

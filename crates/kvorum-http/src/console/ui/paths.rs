@@ -1,7 +1,7 @@
 //! Which requests `kvorum ui` forwards, and which of them change the cluster.
 
 use http::Method;
-use kvorum_api::grpc::methods::{METHODS, MethodInfo, Shape};
+use kvorum_api::methods::{METHODS, MethodInfo, Shape};
 
 /// What a forwarded request may do to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_node::adoption::{Choice, Evidence, Span};
-use kvorum_proto::kvorum::v1::IntroduceResponse;
+use kvorum_proto::current::IntroduceResponse;
 use prost::Message;
 use tokio::runtime::Handle;
 
@@ -57,7 +57,7 @@ impl Survey {
         report.addresses = self.own_addresses.clone();
         report.data_bytes = data_bytes;
         // First, because a standing without a report is that of a version that does not compare.
-        self.service.attach(report.encode_to_vec().into());
+        self.service.announce_report(report.encode_to_vec().into());
         let adoption = message::encode(self.cluster_id, &own.standing);
         self.service.identify(self.cluster_id, own.id(), Some(adoption));
     }
@@ -67,20 +67,15 @@ impl Survey {
     /// # Errors
     /// The cluster runs as kvorum already, and this member must not join it.
     pub(super) fn ask(&mut self, own: &Evidence) -> Result<Round, String> {
-        let callers = self
-            .service
-            .take_attachments()
-            .into_iter()
-            .flat_map(Report::decode);
+        let callers = self.service.take_reports().into_iter().flat_map(Report::decode);
         for caller in callers.filter(|caller| caller.cluster_id == self.cluster_id) {
             self.spans.extend(caller.spans());
             self.addresses.extend(caller.addresses);
         }
         let addresses = Vec::from_iter(self.addresses.iter().cloned());
         let mut round = Round::default();
-        for reply in self.service.exchange(&self.calls, &self.runtime, &addresses) {
-            let address = reply.address;
-            match reply.found {
+        for (address, found) in self.service.survey(&self.calls, &self.runtime, &addresses) {
+            match found {
                 Found::Kvorum(answer) => {
                     let Some(adoption) = answer
                         .adoption
@@ -101,7 +96,9 @@ impl Survey {
                             .push(format!("{address} runs as kvorum, without a leader"));
                         continue;
                     }
-                    if let Some(report) = reply.attachment.and_then(|bytes| Report::decode(bytes).ok()) {
+                    if !answer.adoption_report.is_empty()
+                        && let Ok(report) = Report::decode(answer.adoption_report)
+                    {
                         report.complete(&mut peer);
                         round.data_bytes = round.data_bytes.max(report.data_bytes);
                     }

@@ -105,7 +105,7 @@ impl Lobby {
     /// Tells clients, the log and the supervisor why the member waits.
     pub(crate) fn wait_for(&self, why: &str, report: Report<'_>) {
         let mut state = self.desk.state();
-        if !without_revisions(&state.waits_for).eq(without_revisions(why)) {
+        if !without_numbers(&state.waits_for).eq(without_numbers(why)) {
             state.unlogged_since = Some(Instant::now());
         }
         why.clone_into(&mut state.waits_for);
@@ -125,9 +125,9 @@ impl Lobby {
 }
 
 /// The parts of a reason that stay the same while another cluster takes writes.
-fn without_revisions(why: &str) -> impl Iterator<Item = &str> {
-    why.split(['(', ')'])
-        .filter(|part| !part.contains("log up to entry"))
+fn without_numbers(why: &str) -> impl Iterator<Item = &str> {
+    why.split([' ', ',', ')'])
+        .filter(|word| word.parse::<u64>().is_err())
 }
 
 fn serve(sockets: std::io::Result<Vec<(Socket, RoutesBuilder)>>) -> Result<HttpServer, StartError> {

@@ -7,16 +7,17 @@ use kvorum_node::discovery::Standing;
 use kvorum_node::history::History;
 use kvorum_options::InitialMember;
 use kvorum_options::formation::Roster;
+use kvorum_proto::current::SurveyResponse;
 use kvorum_proto::kvorum::v1::history_witness::Mark;
 use kvorum_proto::kvorum::v1::peer_discovery_client::PeerDiscoveryClient;
 use kvorum_proto::kvorum::v1::peer_history_client::PeerHistoryClient;
 use kvorum_proto::kvorum::v1::{self as wire, AdmitRequest, SurveyRequest};
 use kvorum_raft::{Configuration, LogId};
 use tokio::task::JoinSet;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::directory::identity::Identity;
-use crate::peers::dial::{Calls, explained, timed_out};
+use crate::peers::dial::{Calls, explained, timed_out, unary};
 use crate::peers::discovery::ADMISSION_TIMEOUT;
 use crate::peers::discovery::message::{decode, number};
 
@@ -161,8 +162,11 @@ async fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Statu
 }
 
 async fn ask(calls: &Calls, peer: &InitialMember, member_id: u64) -> Result<Standing, Status> {
-    let mut client = PeerDiscoveryClient::new(calls.channel(&peer.address.to_string()).await?);
-    let (metadata, answer, _) = client.survey(SurveyRequest { member_id }).await?.into_parts();
+    let channel = calls.channel(&peer.address.to_string()).await?;
+    let request = Request::new(SurveyRequest { member_id });
+    let response: Response<SurveyResponse> =
+        unary(channel, "/kvorum.v1.PeerDiscovery/Survey", request).await?;
+    let (metadata, answer, _) = response.into_parts();
     // A stale name may lead to another member, whose answer must not count twice.
     match answer.name == peer.name {
         true => Ok(decode(answer, &metadata)),

@@ -50,8 +50,8 @@ pub(super) fn watch_space(
     let space = Arc::new(SpaceWatch::new(log_need, store_need, wiring.inbox.clone()));
     wiring.runtime.spawn(full_peers::watch(
         network.net.clone(),
-        network.condition.health.clone(),
-        wiring.metrics.clone(),
+        network.delays.health.clone(),
+        wiring.handle.clone(),
         wiring.notices.clone(),
     ));
     wiring.runtime.spawn(report_free_space(

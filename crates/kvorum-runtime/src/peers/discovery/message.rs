@@ -1,20 +1,12 @@
 //! Conversion of a [`Standing`] to and from the answer to a survey.
 
 use kvorum_node::discovery::{Content, Holding, Standing};
-use kvorum_proto::kvorum::v1::{self as wire, SurveyResponse};
+use kvorum_proto::current::{self as wire, SurveyResponse};
 use kvorum_raft::LogId;
 use tonic::Response;
 use tonic::metadata::MetadataMap;
 
-/// Metadata of an answer, each a list of numbers with commas between them. Version 0.3 sends none. This one has
-/// [`Standing::content`]: 1 if it has the state, the revision, and the term and index of the last entry.
-const CONTENT: &str = "kvorum-content";
-
-/// [`Standing::voters`], with `-` for an unknown ordinal.
-const VOTERS: &str = "kvorum-voters";
-
-/// [`Standing::replaces`]: the upper and the lower half.
-const REPLACES: &str = "kvorum-replaces";
+use crate::peers::older;
 
 /// A number of 16 bytes; 0 for any other length.
 pub(crate) fn number(bytes: &[u8]) -> u128 {
@@ -29,6 +21,8 @@ pub(crate) fn encode(name: String, standing: Standing) -> Response<SurveyRespons
         Holding::Data(uuid) => (wire::Holding::Data, uuid),
         _ => (wire::Holding::Foreign, 0),
     };
+    let ordinal = |voter: &Option<usize>| voter.map_or(-1, |ordinal| ordinal as i64);
+
     let mut response = Response::new(SurveyResponse {
         name,
         cluster_token: standing.token,
@@ -41,45 +35,22 @@ pub(crate) fn encode(name: String, standing: Standing) -> Response<SurveyRespons
         is_permitted: standing.is_permitted,
         has_removed_caller: standing.has_removed_caller,
         has_snapshot: standing.has_snapshot,
+        content: standing.content.map(|content| wire::DataExtent {
+            has_state: content.has_state,
+            revision: content.revision,
+            last_term: content.last.term,
+            last_index: content.last.index,
+        }),
+        voters: standing.voters.iter().map(ordinal).collect(),
+        replaces: standing.replaces.to_be_bytes().to_vec().into(),
     });
-    let mut add = |key, text: String| {
-        response
-            .metadata_mut()
-            .insert(key, text.parse().expect("numbers are ASCII"));
-    };
-    if let Some(Content {
-        has_state,
-        revision,
-        last,
-        ..
-    }) = standing.content
-    {
-        add(
-            CONTENT,
-            format!("{},{revision},{},{}", u8::from(has_state), last.term, last.index),
-        );
-    }
-    let voters = standing
-        .voters
-        .iter()
-        .map(|voter| voter.map_or("-".to_owned(), |ordinal| ordinal.to_string()));
-    add(
-        REPLACES,
-        format!("{},{}", standing.replaces >> 64, standing.replaces as u64),
-    );
-    add(VOTERS, voters.collect::<Vec<_>>().join(","));
+    *response.metadata_mut() = older::survey_headers(response.get_ref());
     response
 }
 
-fn numbers(metadata: &MetadataMap, key: &str) -> Vec<Option<u64>> {
-    let text = metadata.get(key).and_then(|value| value.to_str().ok());
-    text.unwrap_or_default()
-        .split_terminator(',')
-        .map(|number| number.parse().ok())
-        .collect()
-}
+pub(crate) fn decode(mut answer: SurveyResponse, metadata: &MetadataMap) -> Standing {
+    older::complete_survey(&mut answer, metadata);
 
-pub(crate) fn decode(answer: SurveyResponse, metadata: &MetadataMap) -> Standing {
     let (mut standing, uuid) = (Standing::default(), number(&answer.cluster_uuid));
     standing.holding = match wire::Holding::try_from(answer.holding) {
         Ok(wire::Holding::Nothing) => Holding::Nothing,
@@ -93,16 +64,45 @@ pub(crate) fn decode(answer: SurveyResponse, metadata: &MetadataMap) -> Standing
     (standing.has_leader, standing.leads_in) = (answer.has_leader, answer.leads_in);
     (standing.can_remember, standing.is_permitted) = (answer.can_remember, answer.is_permitted);
     (standing.has_removed_caller, standing.has_snapshot) = (answer.has_removed_caller, answer.has_snapshot);
-    if let [Some(has_state), Some(revision), Some(term), Some(index), ..] = numbers(metadata, CONTENT)[..] {
+
+    if let Some(data) = answer.content {
         let content = standing.content.insert(Content::default());
-        content.has_state = has_state == 1;
-        content.revision = revision as i64;
-        content.last = LogId { term, index };
+        (content.has_state, content.revision) = (data.has_state, data.revision);
+        content.last = LogId {
+            term: data.last_term,
+            index: data.last_index,
+        };
     }
-    if let [Some(upper), Some(lower)] = numbers(metadata, REPLACES)[..] {
-        standing.replaces = u128::from(upper) << 64 | u128::from(lower);
-    }
-    let voters = numbers(metadata, VOTERS).into_iter();
-    standing.voters = voters.map(|voter| usize::try_from(voter?).ok()).collect();
+    standing.replaces = number(&answer.replaces);
+    standing.voters = answer
+        .voters
+        .into_iter()
+        .map(|voter| usize::try_from(voter).ok())
+        .collect();
     standing
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_proto::kvorum::v1;
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn fields_and_headers_each_carry_the_whole_standing() {
+        let mut standing = Standing::default();
+        (standing.voters, standing.replaces) = (vec![Some(0), None, Some(2)], (5 << 64) + 6);
+        let content = standing.content.insert(Content::default());
+        (content.has_state, content.revision, content.last) = (true, 7, LogId { term: 8, index: 9 });
+        let (headers, answer, _) = encode("a".to_owned(), standing.clone()).into_parts();
+        assert_eq!(decode(answer.clone(), &MetadataMap::new()), standing);
+
+        let sent = ["kvorum-content", "kvorum-voters", "kvorum-replaces"]
+            .map(|key| headers.get(key).unwrap().to_str().unwrap());
+        assert_eq!(sent, ["1,7,8,9", "0,-,2", "5,6"]);
+        let released = v1::SurveyResponse::decode(&answer.encode_to_vec()[..]).unwrap();
+        let of_older = SurveyResponse::decode(&released.encode_to_vec()[..]).unwrap();
+        assert_eq!(decode(of_older, &headers), standing);
+    }
 }

@@ -1,9 +1,10 @@
 //! The findings about the continuous backup. A cluster without one has none.
 
-use kvorum_api::activity::BACKUP_BROKEN;
-use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
-use kvorum_proto::kvorum::v1::{BackupStatus, Finding, MemberReport};
+use kvorum_api::condition::Condition;
+use kvorum_proto::current::finding::Severity::{Critical, Warning};
+use kvorum_proto::current::{BackupStatus, Finding, MemberReport};
 
+use super::conditions::has;
 use super::{HOUR_MS, finding, name, span};
 
 /// As in `deploy/alerts.yaml`.
@@ -11,48 +12,25 @@ const AGE_MAX_MS: u64 = 60_000;
 const UNVERIFIED_MAX_MS: u64 = 8 * 24 * HOUR_MS;
 
 /// The view of the member that knows the newest moment.
-fn freshest(reports: &[MemberReport]) -> Option<&BackupStatus> {
-    let backups = reports.iter().flat_map(|report| &report.backup);
-    backups.min_by_key(|backup| (backup.revision == 0, backup.age_ms))
+fn freshest(reports: &[MemberReport]) -> Option<(&MemberReport, &BackupStatus)> {
+    let backups = reports
+        .iter()
+        .filter_map(|report| Some((report, report.backup.as_ref()?)));
+    backups.min_by_key(|(_, backup)| (backup.revision == 0, backup.age_ms))
 }
 
-fn command(action: &str, backup: &BackupStatus) -> String {
+/// The arguments of `kvorum backup` that name this backup.
+pub(super) fn arguments(backup: &BackupStatus) -> String {
     let key = if backup.is_encrypted {
         " --backup-key-file FILE"
     } else {
         ""
     };
-    format!(
-        "kvorum backup {action} {}{key}",
-        kvorum_node::shell::word(&backup.location)
-    )
+    format!("{}{key}", kvorum_node::shell::word(&backup.location))
 }
 
-/// One member's word is enough: the others may not have looked yet.
-pub(super) fn broken(reports: &[MemberReport]) -> Option<Finding> {
-    let mut backups = reports
-        .iter()
-        .filter_map(|report| Some((name(report), report.backup.as_ref()?)));
-    let (member, backup) = backups.find(|(_, backup)| backup.error.contains(BACKUP_BROKEN))?;
-    let cause = format!("{member} reports: {}.", backup.error);
-    let is_damaged = backup.error.starts_with(BACKUP_BROKEN);
-    let advice = match is_damaged {
-        true => {
-            "Find what damages the objects, ask for a new base, and verify it. The members store one by themselves at most once an hour."
-        }
-        false => "Repair the location, or give all members a new one.",
-    };
-    let command = command(if is_damaged { "base" } else { "list" }, backup);
-    finding(
-        "backup-broken",
-        Critical,
-        [
-            "The backup may not restore the newest writes.",
-            &cause,
-            advice,
-            &command,
-        ],
-    )
+fn command(action: &str, backup: &BackupStatus) -> String {
+    format!("kvorum backup {action} {}", arguments(backup))
 }
 
 /// Two paths may lead to one directory, but then both have the same writer.
@@ -81,8 +59,8 @@ pub(super) fn apart(reports: &[MemberReport]) -> Option<Finding> {
 }
 
 pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
-    let backup = freshest(reports)
-        .filter(|backup| backup.age_ms > AGE_MAX_MS && !backup.error.starts_with(BACKUP_BROKEN))?;
+    let (_, backup) = freshest(reports)
+        .filter(|(report, backup)| backup.age_ms > AGE_MAX_MS && !has(report, Condition::BackupDamaged))?;
     let problem = match backup.revision {
         0 => "No moment of the backup is known that can be restored.".to_owned(),
         revision => format!(
@@ -108,7 +86,7 @@ pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
 }
 
 pub(super) fn unverified(reports: &[MemberReport]) -> Option<Finding> {
-    let backup = freshest(reports).filter(|backup| backup.revision > 0)?;
+    let (_, backup) = freshest(reports).filter(|(_, backup)| backup.revision > 0)?;
     // The members learn of a verification one after the other.
     let views = reports.iter().flat_map(|report| &report.backup);
     let ages = views
@@ -133,7 +111,7 @@ pub(super) fn failing(report: &MemberReport) -> Option<Finding> {
     let backup = report
         .backup
         .as_ref()
-        .filter(|backup| !backup.error.is_empty() && !backup.error.starts_with(BACKUP_BROKEN))?;
+        .filter(|backup| !backup.error.is_empty() && !has(report, Condition::BackupDamaged))?;
     let texts: [&str; 4] = [
         &format!("{} cannot back up to {}.", name(report), backup.location),
         &format!("It reports: {}.", backup.error),

@@ -1,6 +1,6 @@
 //! Findings about the role of a cluster among its sites.
 
-use kvorum_api::core::site::site_name;
+use kvorum_api::core::site::{site_name, writer_name};
 use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
 use kvorum_proto::kvorum::v1::{Finding, OtherSite, SiteRelation, SiteRole, SiteStatus};
 
@@ -12,8 +12,7 @@ const LAG_MAX_MS: u64 = 10_000;
 const SEALED_MAX_MS: u64 = 5000;
 
 pub(super) fn findings(site: &SiteStatus) -> Vec<Option<Finding>> {
-    let writer = site.others.iter().find(|other| other.id == site.writer);
-    let writer = site_name(site.writer, writer.map_or(&[], |other| &other.urls));
+    let writer = writer_name(site);
     match site.role() {
         SiteRole::None => Vec::new(),
         SiteRole::Writer => site.others.iter().map(of_other).collect(),
@@ -29,19 +28,8 @@ pub(super) fn findings(site: &SiteStatus) -> Vec<Option<Finding>> {
                 "kvorum status",
             ],
         )],
-        SiteRole::Fenced => vec![finding(
-            "site-fenced",
-            Critical,
-            [
-                "This cluster is fenced, and takes no writes.",
-                &format!(
-                    "It was replaced by {writer}, which lacks its changes after revision {}.",
-                    site.branch
-                ),
-                "Move the clients. Export the changes that you need, and then run `kvorum standby rejoin`.",
-                "kvorum standby changes",
-            ],
-        )],
+        // This is a condition of each member.
+        SiteRole::Fenced => Vec::new(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Shows the replica's [`Health`] to operators: as metrics, in the log, and among the errors of `status`.
+//! Shows the replica's [`Health`] to operators: as metrics, in the log, and as conditions.
 //!
 //! Metrics show every value at once. The log and `status` show a problem only after it has lasted for a while, because
 //! short delays are normal.
@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kvorum_api::activity::Refusal;
-use kvorum_api::admin::names::member_label;
+use kvorum_api::condition::Condition;
 use kvorum_api::metrics::Metrics;
-use kvorum_api::replica::handle::ReplicaPort;
+use kvorum_api::names::member_label;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_metrics::Exposition;
+use kvorum_mvcc::lsm::Upkeep;
 use kvorum_node::{Health, NodeStatus, Setback};
 use kvorum_raft::Micros;
 
@@ -24,63 +25,73 @@ const PERSISTENCE: Micros = 2_000_000;
 /// The least time between two warnings about one problem. A problem that lasts is repeated at this interval.
 const WARNING_INTERVAL: Micros = 60_000_000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Problem {
-    Behind,
-    Shedding,
-    SlowCommits,
-    Paced,
-    Setback,
-}
+/// The conditions that this module detects, each with the log message for its end.
+const ENDINGS: [(Condition, &str); 6] = [
+    (Condition::MergeDebt, "the store has caught up with its merges"),
+    (Condition::Behind, "this member has caught up"),
+    (Condition::Shedding, "this member accepts requests again"),
+    (
+        Condition::SlowCommits,
+        "writes no longer wait for the disks of a majority",
+    ),
+    (
+        Condition::Paced,
+        "writes are no longer delayed for the appliers of a majority",
+    ),
+    (
+        Condition::Setback,
+        "no member lacks the log after its snapshot any more",
+    ),
+];
 
-impl Problem {
-    /// The log message for the end of the problem.
-    fn ended(self) -> &'static str {
-        match self {
-            Problem::Behind => "this member has caught up",
-            Problem::Shedding => "this member accepts requests again",
-            Problem::SlowCommits => "writes no longer wait for the disks of a majority",
-            Problem::Paced => "writes are no longer delayed for the appliers of a majority",
-            Problem::Setback => "no member lacks the log after its snapshot any more",
-        }
-    }
-}
-
-/// The problems that `health` shows, each with its description.
-fn problems(health: &Health, label: impl Fn(u64) -> String) -> BTreeMap<Problem, String> {
+/// The problems that the replica and the store show, each with its description.
+fn problems(health: &Health, store: &Upkeep, label: impl Fn(u64) -> String) -> BTreeMap<Condition, String> {
     let time = |micros: Micros| Duration::from_millis(micros / 1000);
     let mut problems = BTreeMap::new();
+
+    // A store that delays the applier is the known cause of its lag.
+    let mut cause = "check its disk, processor and network";
+    if store.delays_writes {
+        cause = "its store is behind with its merges";
+        let debt = mebibytes(store.merge_debt_bytes);
+        problems.insert(
+            Condition::MergeDebt,
+            format!("the store delays writes, because {debt} wait for their merges"),
+        );
+    }
     if health.is_shedding {
         let text = format!(
             "this member is {:?} behind the cluster and refuses writes and linearizable reads until it has caught up: \
-             check its disk, processor and network",
+             {cause}",
             time(health.apply_lag)
         );
-        problems.insert(Problem::Shedding, Refusal::Shedding.line(&text));
+        problems.insert(Condition::Shedding, text);
     } else if health.apply_lag >= LAG_NORMAL && health.rebuild.is_none() {
         let text = format!(
-            "requests to this member wait {:?} until it has applied the entries: check its disk, processor and network",
+            "requests to this member wait {:?} until it has applied the entries: {cause}",
             time(health.apply_lag)
         );
-        problems.insert(Problem::Behind, text);
+        problems.insert(Condition::Behind, text);
     }
+
     if health.commit_lag >= LAG_NORMAL {
         let text = format!(
             "writes wait {:?} until a majority has them on disk: check the members' disks and the network",
             time(health.commit_lag)
         );
-        problems.insert(Problem::SlowCommits, text);
+        problems.insert(Condition::SlowCommits, text);
     }
     if health.write_delay > 0 {
         let lagging: Vec<String> = health.lagging.iter().map(|id| label(*id)).collect();
         let text = format!(
-            "heavy write loads are delayed by {:?} because no majority applies them faster: check the disks and \
-             processors of {}",
+            "heavy write loads are delayed by {:?} because no majority applies them faster: `kvorum doctor` shows what \
+             slows {}",
             time(health.write_delay),
             lagging.join(", ")
         );
-        problems.insert(Problem::Paced, text);
+        problems.insert(Condition::Paced, text);
     }
+
     let setbacks = health.setbacks.iter().map(|(id, setback)| {
         let why = match setback {
             Setback::LogBound(bytes) => format!(
@@ -93,7 +104,7 @@ fn problems(health: &Health, label: impl Fn(u64) -> String) -> BTreeMap<Problem,
         format!("member {} cannot catch up from its snapshot, because {why}", label(*id))
     });
     if !health.setbacks.is_empty() {
-        problems.insert(Problem::Setback, setbacks.collect::<Vec<_>>().join("; "));
+        problems.insert(Condition::Setback, setbacks.collect::<Vec<_>>().join("; "));
     }
     problems
 }
@@ -125,24 +136,28 @@ impl Tracked {
 pub(crate) type SharedHealth = Arc<Mutex<Health>>;
 
 /// Used only by the replica thread.
-pub(crate) struct Condition {
-    port: ReplicaPort,
+pub(crate) struct Delays {
+    handle: ReplicaHandle,
     /// Configured names of the initial members, by ID.
     initial_members: BTreeMap<u64, String>,
     pub(crate) health: SharedHealth,
-    tracked: BTreeMap<Problem, Tracked>,
+    tracked: BTreeMap<Condition, Tracked>,
     noted_at: Micros,
 }
 
-impl Condition {
-    pub(crate) fn new(port: ReplicaPort, metrics: &Metrics, initial_members: BTreeMap<u64, String>) -> Self {
+impl Delays {
+    pub(crate) fn new(
+        handle: ReplicaHandle,
+        metrics: &Metrics,
+        initial_members: BTreeMap<u64, String>,
+    ) -> Self {
         let health = SharedHealth::default();
         metrics.source({
             let health = health.clone();
             move |page| render(&health.lock().expect("no panic while held"), page)
         });
-        Condition {
-            port,
+        Delays {
+            handle,
             initial_members,
             health,
             tracked: BTreeMap::new(),
@@ -153,24 +168,27 @@ impl Condition {
     pub(crate) fn note(&mut self, now: Micros, status: &NodeStatus, health: Health) {
         // One sample after a pause of the process says little about that pause.
         let elapsed = (now - std::mem::replace(&mut self.noted_at, now)).min(PERSISTENCE / 4);
-        let mut present = problems(&health, |id| member_label(status, &self.initial_members, id));
-        for problem in present.keys() {
-            self.tracked.entry(*problem).or_default();
-        }
-        for (problem, tracked) in &mut self.tracked {
-            tracked.update(elapsed, present.remove(problem));
+        let store = self.handle.store().1.store;
+        let mut present = problems(&health, &store, |id| {
+            member_label(status, &self.initial_members, id)
+        });
+
+        for (condition, ending) in ENDINGS {
+            let tracked = self.tracked.entry(condition).or_default();
+            let was_reported = tracked.is_reported;
+            tracked.update(elapsed, present.remove(&condition));
+            if was_reported || tracked.is_reported {
+                self.handle
+                    .noted()
+                    .set(condition, tracked.is_reported.then(|| tracked.text.clone()));
+            }
             if tracked.is_reported && now >= tracked.warn_from {
                 (tracked.is_logged, tracked.warn_from) = (true, now + WARNING_INTERVAL);
-                tracing::warn!("{}", tracked.text);
+                tracing::warn!("{}", condition.with(&tracked.text));
             } else if !tracked.is_reported && std::mem::take(&mut tracked.is_logged) {
-                tracing::info!("{}", problem.ended());
+                tracing::info!("{ending}");
             }
         }
-        let reported = self.tracked.values().filter(|tracked| tracked.is_reported);
-        self.port
-            .publish_problems(reported.map(|tracked| tracked.text.clone()).collect());
-        self.tracked
-            .retain(|_, tracked| tracked.weight > 0 || now < tracked.warn_from);
 
         let handovers = health.slow_handovers;
         let before = std::mem::replace(&mut *self.health.lock().expect("no panic while held"), health);
@@ -270,12 +288,18 @@ mod tests {
     #[test]
     fn each_cause_of_a_delay_is_described() {
         let mut health = Health::default();
-        assert!(problems(&health, |id| id.to_string()).is_empty());
+        assert!(problems(&health, &Upkeep::default(), |id| id.to_string()).is_empty());
         (health.apply_lag, health.commit_lag, health.write_delay) = (300_000, 450_000, 70_000);
         health.lagging = vec![2, 3];
-        let found = problems(&health, |id| format!("m{id}"));
-        assert!(found[&Problem::Behind].contains("wait 300ms"));
-        assert!(found[&Problem::SlowCommits].contains("wait 450ms"));
-        assert!(found[&Problem::Paced].contains("70ms") && found[&Problem::Paced].ends_with("m2, m3"));
+        let found = problems(&health, &Upkeep::default(), |id| format!("m{id}"));
+        assert!(found[&Condition::Behind].contains("wait 300ms"));
+        assert!(found[&Condition::SlowCommits].contains("wait 450ms"));
+        assert!(found[&Condition::Paced].contains("70ms") && found[&Condition::Paced].ends_with("m2, m3"));
+
+        let mut store = Upkeep::default();
+        (store.delays_writes, store.merge_debt_bytes) = (true, 5 << 20);
+        let found = problems(&health, &store, |id| id.to_string());
+        assert!(found[&Condition::MergeDebt].contains("5 MiB"));
+        assert!(!found[&Condition::Behind].contains("network"));
     }
 }

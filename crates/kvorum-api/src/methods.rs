@@ -3,14 +3,26 @@
 //! A new method needs a row here and a handler in its service. Tests compare the table with `proto/`, and call each
 //! method as five kinds of callers to check its [`Permission`].
 
+pub mod leader_need;
+pub mod rpc;
+
 use self::Audited::{ByContent, Never};
 use self::Permission::{Admin, Anyone, Keys, User};
 use self::Shape::{Bidirectional, ServerStream};
 use self::Start::{Always, AtOnce, Confirmed};
 use self::Traced::Untimed;
-use super::leader_need::LeaderNeed::{
+use self::leader_need::LeaderNeed::{
     self, EachCall, LinearizableMemberList, LinearizableRange, LinearizableTxn, UnlessLocal,
 };
+
+/// Identifies the method of a non-gRPC request in the audit log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HttpCall {
+    /// A JSON gateway request, with the names of the target gRPC service and method.
+    Method(&'static str, &'static str),
+    /// A REST route: HTTP method and path. Parameters in the path are in braces, for example `/kv/{key}`.
+    Route(&'static str, &'static str),
+}
 
 /// The description of one gRPC method.
 #[derive(Clone, Copy, Debug)]

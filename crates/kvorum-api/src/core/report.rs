@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use kvorum_node::NodeStatus;
-use kvorum_proto::kvorum::v1 as pb;
+use kvorum_proto::current as pb;
 use kvorum_raft::Role;
 use tonic::Status;
 
-use super::{BackupReport, Certificates, LOW_DISK, Lines, OTHER_HISTORY, SET_ASIDE, lock, now_ms, refusal};
+use crate::activity::{BackupReport, Certificates, now_ms};
 use crate::admin::member_list::{members, suffrage};
-use crate::admin::names::member_label;
-use crate::audit::Audit;
 use crate::blocking::blocking;
+use crate::condition::Occasion;
+use crate::core::conditions::Conditions;
 use crate::metrics::Metrics;
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::watching::WatchHandle;
@@ -29,16 +28,12 @@ pub struct Reporter {
     pub handle: ReplicaHandle,
     /// The watch hub.
     pub watch: WatchHandle,
-    /// The audit log.
-    pub audit: Audit,
+    /// What is wrong with the member.
+    pub conditions: Conditions,
     /// The continuous backup.
     pub backup: Option<BackupReport>,
     /// The member's certificates.
     pub certificates: Option<Certificates>,
-    /// The peers with another history; cheap.
-    pub rivals: Lines,
-    /// The directories with data that was set aside. It reads the disk.
-    pub set_aside: Lines,
     /// Whether other hosts can reach a client port that does not require certificates.
     pub is_exposed: bool,
     /// Whether the member's own options compact the history; `None` if the cluster's setting decides.
@@ -49,11 +44,9 @@ impl Reporter {
     /// How this member is, without asking the others.
     pub fn status(&self, metrics: &Metrics) -> pb::StatusResponse {
         let mut status = replica_status(&self.handle, metrics, self.started);
-        if self.audit.refuses() {
-            let detail = "audited requests are refused until it can be written";
-            status.errors.push(refusal::Refusal::AuditFailing.line(detail));
+        for present in self.conditions.present(Occasion::Status) {
+            present.add_to(&mut status, Occasion::Status);
         }
-        status.errors.extend((self.rivals)());
         status
     }
 
@@ -86,16 +79,15 @@ impl Reporter {
             Some(read) => blocking(move || read()).await?,
             None => Vec::new(),
         };
-        let mut status = self.status(metrics);
-        let set_aside = self.set_aside.clone();
-        for dir in blocking(move || set_aside()).await? {
-            status.errors.push(format!("{SET_ASIDE}{dir}"));
+
+        let conditions = self.conditions.clone();
+        let all = blocking(move || conditions.present(Occasion::Checkup)).await?;
+        let mut status = replica_status(&self.handle, metrics, self.started);
+        for present in all {
+            present.add_to(&mut status, Occasion::Checkup);
         }
+
         let activity = metrics.activity();
-        for warning in lock(&activity.low_disks).iter() {
-            status.errors.push(format!("{LOW_DISK}{warning}"));
-        }
-        let journal = lock(&activity.journal).report(request);
         let history_ms = self.handle.state().cluster().settings.history_ms;
         Ok(pb::MemberReport {
             status: Some(status),
@@ -106,7 +98,7 @@ impl Reporter {
             backup: self.backup.as_ref().map(|report| report()),
             is_exposed: self.is_exposed,
             compacts: self.compacts.unwrap_or(history_ms > 0),
-            ..journal
+            ..activity.checkup(request)
         })
     }
 
@@ -117,24 +109,16 @@ impl Reporter {
         for slow in &mut slow_watchers {
             slow.member.clone_from(name);
         }
-        let activity = metrics.activity();
-        let mut slow_requests = Vec::from(lock(&activity.slow).requests.clone());
-        for slow in &mut slow_requests {
+        let mut top = metrics.activity().top();
+        for slow in &mut top.slow_requests {
             slow.member.clone_from(name);
         }
-        pb::TopResponse {
-            slow_watchers,
-            slow_requests,
-            ..lock(&activity.top).report(Instant::now())
-        }
+        pb::TopResponse { slow_watchers, ..top }
     }
 }
 
-pub(crate) fn replica_status(
-    handle: &ReplicaHandle,
-    metrics: &Metrics,
-    started: Instant,
-) -> pb::StatusResponse {
+/// The status without the conditions.
+fn replica_status(handle: &ReplicaHandle, metrics: &Metrics, started: Instant) -> pb::StatusResponse {
     let status = handle.status();
     let facts = handle.state().facts();
     let store_metrics = handle.store_metrics();
@@ -186,11 +170,8 @@ pub(crate) fn replica_status(
             .get(&status.id)
             .map_or(0, |record| record.feature_level),
         cluster_feature_level: status.cluster.feature_level,
-        errors: refusal::lines(handle, metrics)
-            .into_iter()
-            .chain(divergence(&status))
-            .chain(handle.problems())
-            .collect(),
+        errors: Vec::new(),
+        conditions: Vec::new(),
         members: members(&status),
     }
 }
@@ -207,19 +188,11 @@ pub fn unequal_members<'a>(statuses: impl Iterator<Item = &'a pb::StatusResponse
                 .or_insert(status);
             (first.digest != status.digest).then(|| {
                 format!(
-                    "{} has {OTHER_HISTORY} than {}: their data differs at index {index}",
+                    "{} has another history than {}: their data differs at index {index}",
                     status.name, first.name
                 )
             })
         })
-}
-
-fn divergence(status: &NodeStatus) -> Option<String> {
-    let (index, member) = status.divergence?;
-    Some(format!(
-        "the digest at index {index} differs from that of member {}",
-        member_label(status, &BTreeMap::new(), member)
-    ))
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! The number of a method's row in [`METHODS`]. The compiler looks it up, so counting a call needs no search.
 
-use super::methods::{METHODS, Shape};
+use super::{METHODS, Shape};
 
 /// The [`Rpc`] of `"Service/Method"`, without the package. A method that has no row does not compile.
 #[macro_export]
 macro_rules! rpc {
     ($name:expr) => {
-        const { $crate::grpc::rpc::Rpc::named($name) }
+        const { $crate::methods::rpc::Rpc::named($name) }
     };
 }
 
@@ -39,7 +39,7 @@ impl Rpc {
             }
             index += 1;
         }
-        panic!("the method has no row in kvorum-api/src/grpc/methods.rs")
+        panic!("the method has no row in kvorum-api/src/methods.rs")
     }
 
     /// Less than [`Self::COUNT`].

@@ -5,8 +5,6 @@ use http::HeaderMap;
 use kvorum_proto::codec::decode;
 use kvorum_proto::etcdserverpb as pb;
 
-use crate::grpc::context::header;
-
 /// When the calls of a method need a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderNeed {
@@ -26,9 +24,9 @@ impl LeaderNeed {
         match self {
             LeaderNeed::Never => false,
             LeaderNeed::EachCall => true,
-            LeaderNeed::UnlessLocal => {
-                header(headers, "kvorum-consistency").is_none_or(|value| value != "local")
-            }
+            LeaderNeed::UnlessLocal => headers
+                .get("kvorum-consistency")
+                .is_none_or(|value| value != "local"),
             LeaderNeed::LinearizableRange => {
                 decode(message).is_ok_and(|range: pb::RangeRequest| !range.serializable)
             }

@@ -1,0 +1,298 @@
+//! The table of conditions. A check that gives only one reason gives that of the first row.
+
+use kvorum_model::Alarm;
+use kvorum_proto::current::finding::Severity;
+
+use super::Check::{
+    Corruption, EtcdStatus, Grpc, Health, LinearizableRead, LocalHealth, LocalRead, Status, Supervisor,
+    TrialRead,
+};
+use super::{Row, Scope};
+
+/// Defines the enum together with its list and its rows, so that nothing can miss a condition.
+macro_rules! conditions {
+    ($($(#[$doc:meta])* $condition:ident => $row:expr,)*) => {
+        /// Something that is wrong with a running member.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Condition {
+            $($(#[$doc])* $condition,)*
+        }
+
+        impl Condition {
+            /// All conditions, in the order of the table.
+            pub fn all() -> impl Iterator<Item = Condition> {
+                [$(Condition::$condition),*].into_iter()
+            }
+
+            /// What follows from this condition.
+            pub fn row(self) -> Row {
+                match self {
+                    $(Condition::$condition => $row,)*
+                }
+            }
+        }
+    };
+}
+
+/// Unless its row says more, a condition fails no check, and gets a finding of its name and the general alert.
+fn warning(name: &'static str) -> Row {
+    Row {
+        name,
+        fails: &[],
+        alarm: None,
+        refusing: None,
+        alert: Some("KvorumMemberCondition"),
+        reads_disk: false,
+        scope: Scope::Member,
+        code: name,
+        severity: Severity::Warning,
+        problem: "{member} is not well.",
+        cause: "It reports: {report}.",
+        advice: "Read its log.",
+        command: "kvorum status",
+    }
+}
+
+fn critical(name: &'static str) -> Row {
+    Row {
+        severity: Severity::Critical,
+        ..warning(name)
+    }
+}
+
+conditions! {
+    /// Its store is damaged.
+    Damaged => Row {
+        fails: &[Health, LocalHealth, Corruption, LocalRead, LinearizableRead, Grpc, Supervisor],
+        refusing: Some("damaged"),
+        alert: Some("KvorumStoreDamaged"),
+        problem: "{member} has a damaged store, and serves no requests.",
+        advice: "It rebuilds the store by itself unless it reports an obstacle. Check its disk afterwards.",
+        ..critical("damaged")
+    },
+    /// It reaches no majority.
+    CutOff => Row {
+        fails: &[TrialRead, Supervisor, Status],
+        refusing: Some("cut-off"),
+        alert: Some("KvorumMemberNotReady"),
+        problem: "{member} reaches no majority, and serves only local reads.",
+        advice: "Check the network between it and the other members, in both directions.",
+        ..critical("cut-off")
+    },
+    /// It has met a peer with other committed entries, and the two refuse each other. The side with a majority goes on serving.
+    OtherHistory => Row {
+        fails: &[Status],
+        refusing: Some("other-history"),
+        alert: Some("KvorumMemberRefusing"),
+        problem: "{member} has met a member that has committed other writes.",
+        cause: "A member was started on an old copy of its data, or the cluster was forced while others went on. Each side may have writes that the other lacks.",
+        advice: "Choose one side. {member} reports: {report}.",
+        ..critical("other-history")
+    },
+    /// Its disk is full, or has only the reserve left. It stays ready, because deletions must reach it.
+    DiskFull => Row {
+        fails: &[Health, LocalHealth, EtcdStatus],
+        alarm: Some(Alarm::NoSpace),
+        refusing: Some("disk-full"),
+        alert: Some("KvorumDiskFull"),
+        problem: "{member} has a full disk.",
+        advice: "Free space as the member advises. Writes then resume by themselves.",
+        command: "kvorum du",
+        ..critical("disk-full")
+    },
+    /// It leads, and each majority has a member with a full disk. The checks fail on those members.
+    MajorityFull => Row {
+        refusing: Some("majority-full"),
+        alert: Some("KvorumMemberRefusing"),
+        problem: "{member} refuses writes, because the disks of other members are full.",
+        advice: "Delete keys and run `kvorum compact`, or add space. Writes resume by themselves.",
+        command: "kvorum du",
+        ..critical("majority-full")
+    },
+    /// Its store has reached the quota.
+    Quota => Row {
+        fails: &[Health, LocalHealth, EtcdStatus],
+        alarm: Some(Alarm::NoSpace),
+        refusing: Some("quota"),
+        alert: Some("KvorumMemberRefusing"),
+        problem: "{member} has reached its quota.",
+        advice: "Delete keys, then run `kvorum compact` and `kvorum defrag`; or raise the quota.",
+        command: "kvorum du",
+        ..critical("quota")
+    },
+    /// It has reached the quota with etcd's flags. As in etcd, the checks pass until a refused write raises the alarm.
+    QuotaBeforeAlarm => Row {
+        name: "quota-before-alarm",
+        fails: &[],
+        alarm: None,
+        ..Condition::Quota.row()
+    },
+    /// The alarm NOSPACE is active.
+    NoSpaceAlarm => Row {
+        fails: &[Health, LocalHealth, EtcdStatus],
+        alarm: Some(Alarm::NoSpace),
+        refusing: Some("alarm"),
+        alert: Some("KvorumMemberRefusing"),
+        scope: Scope::Cluster,
+        code: "alarm",
+        problem: "The alarm NOSPACE is active, so all members refuse writes.",
+        cause: "{details}.",
+        advice: "Delete keys, run `kvorum compact` and `kvorum defrag`, and then `kvorum alarm disarm`.",
+        command: "kvorum du",
+        ..critical("alarm-nospace")
+    },
+    /// The alarm CORRUPT is active.
+    CorruptAlarm => Row {
+        name: "alarm-corrupt",
+        fails: &[Health, LocalHealth, Corruption, EtcdStatus],
+        alarm: Some(Alarm::Corrupt),
+        problem: "The alarm CORRUPT is active, so all members refuse reads and writes.",
+        advice: "Replace that member, and then run `kvorum alarm disarm`.",
+        command: "kvorum alarm list",
+        ..Condition::NoSpaceAlarm.row()
+    },
+    /// A peer has applied the same entries with another result.
+    DigestDiffers => Row {
+        fails: &[Corruption, Status],
+        problem: "The data of {member} differs from that of another member.",
+        advice: "A member that a majority contradicts stops by itself. Keep its directory, check its disk and memory, and run `kvorum member replace` for it.",
+        ..critical("digest-differs")
+    },
+    /// It knows no leader.
+    NoLeader => Row {
+        fails: &[Health, TrialRead, EtcdStatus, Supervisor],
+        alert: Some("KvorumNoLeader"),
+        scope: Scope::Election,
+        ..critical("no-leader")
+    },
+    /// It has not caught up since its start, or since a rebuild.
+    CatchingUp => Row {
+        fails: &[TrialRead, Supervisor],
+        refusing: Some("catching-up"),
+        alert: Some("KvorumMemberNotReady"),
+        problem: "{member} serves no requests until it has caught up.",
+        advice: "Wait. If the number of applied entries does not grow, read its log.",
+        ..warning("catching-up")
+    },
+    /// It cannot write the audit log, and must not serve without it.
+    AuditFailing => Row {
+        refusing: Some("audit-failing"),
+        alert: Some("KvorumMemberRefusing"),
+        problem: "{member} cannot write its audit log.",
+        advice: "Its log has the error. Check the disk and the permissions of --audit-log.",
+        ..critical("audit-failing")
+    },
+    /// Its cluster is a standby of etcd, and can no longer copy it.
+    StandbyStopped => Row {
+        fails: &[Health, LinearizableRead, Status],
+        refusing: Some("standby-stopped"),
+        alert: Some("KvorumMemberRefusing"),
+        scope: Scope::Cluster,
+        problem: "This standby no longer copies its source, and refuses linearizable reads.",
+        advice: "Save a snapshot: it may have writes that the source has lost. Then begin a new standby.",
+        ..critical("standby-stopped")
+    },
+    /// Its cluster is a standby of another site, and can no longer copy it. It stays ready, because the commands that repair it must reach it.
+    SiteStopped => Row {
+        name: "site-stopped",
+        fails: &[Health, Status],
+        advice: "Save a snapshot: it may have writes that the source has lost. Then run `kvorum standby rejoin`.",
+        ..Condition::StandbyStopped.row()
+    },
+    /// Another site has replaced its cluster. It stays ready for the same reason.
+    SiteFenced => Row {
+        fails: &[Status],
+        alert: Some("KvorumSiteFenced"),
+        scope: Scope::Cluster,
+        problem: "This cluster is fenced, and takes no writes.",
+        cause: "It was {details}.",
+        advice: "Move the clients. Export the changes that you need, and then run `kvorum standby rejoin`.",
+        command: "kvorum standby changes",
+        ..critical("site-fenced")
+    },
+    /// An object of the backup is damaged or missing.
+    BackupDamaged => Row {
+        alert: Some("KvorumBackupBroken"),
+        scope: Scope::Shared,
+        code: "backup-broken",
+        problem: "The backup may not restore the newest writes.",
+        cause: "{member} reports: {report}.",
+        advice: "Find what damages the objects, ask for a new base, and verify it. The members store one by themselves at most once an hour.",
+        command: "kvorum backup base {backup}",
+        ..critical("backup-damaged")
+    },
+    /// The location of the backup does not hold this cluster's backup.
+    BackupRefused => Row {
+        name: "backup-refused",
+        advice: "Repair the location, or give all members a new one.",
+        command: "kvorum backup list {backup}",
+        ..Condition::BackupDamaged.row()
+    },
+    /// Its store delays writes, because the merges have fallen behind.
+    MergeDebt => Row {
+        problem: "The store of {member} is behind with its merges.",
+        advice: "It catches up when the writes slow down. Look for the client that writes most. A larger --memtable-bytes needs fewer merges.",
+        command: "kvorum top",
+        ..warning("merge-debt")
+    },
+    /// It is too far behind the cluster, and refuses requests.
+    Shedding => Row {
+        name: "shedding",
+        fails: &[TrialRead],
+        refusing: Some("shedding"),
+        alert: Some("KvorumMemberShedding"),
+        problem: "{member} is far behind, and refuses requests.",
+        ..Condition::Other.row()
+    },
+    /// Its requests wait for its applier.
+    Behind => Row {
+        name: "behind",
+        alert: Some("KvorumApplyLag"),
+        ..Condition::Other.row()
+    },
+    /// It leads, and writes wait for the disks of a majority.
+    SlowCommits => Row {
+        name: "slow-commits",
+        alert: Some("KvorumSlowWrites"),
+        ..Condition::Other.row()
+    },
+    /// It delays heavy write loads for the appliers of a majority.
+    Paced => Row {
+        name: "paced",
+        ..Condition::Other.row()
+    },
+    /// It leads, and could not keep the log for a member that gets a snapshot.
+    Setback => Row {
+        name: "setback",
+        alert: Some("KvorumMemberCannotCatchUp"),
+        ..Condition::Other.row()
+    },
+    /// A disk has few free bytes or inodes.
+    LowDisk => Row {
+        alert: Some("KvorumDiskLow"),
+        code: "disk-space",
+        problem: "A disk of {member} is nearly full.",
+        cause: "It reports: {details}.",
+        advice: "Free space, or enlarge the disk. With a full disk, the member refuses writes.",
+        command: "kvorum du",
+        ..warning("low-disk")
+    },
+    /// It keeps a directory with data that its cluster may lack.
+    SetAside => Row {
+        alert: None,
+        reads_disk: true,
+        problem: "{member} has set data aside: {details}.",
+        cause: "It may be the only copy of some writes, so the member does not delete it.",
+        advice: "To look at it, restore it as a cluster of its own. Delete it when you no longer need it.",
+        command: "kvorum restore {argument} --data-dir NEW_DIR",
+        ..warning("set-aside")
+    },
+    /// It runs another version, and reports something that this one does not know.
+    Other => Row {
+        alert: None,
+        code: "slow-member",
+        advice: "Read its log, and look for a client that overloads it.",
+        command: "kvorum top",
+        ..warning("other")
+    },
+}

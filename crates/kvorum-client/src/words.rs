@@ -1,0 +1,14 @@
+//! The words by which the program recognizes the errors that this client creates itself.
+//!
+//! The released [`Error`](crate::Error) has no field for a kind. Writer and reader share these constants, so any of them may be reworded.
+
+pub use kvorum_tls::{CERTIFICATE_REQUIRED, UNKNOWN_AUTHORITY};
+
+/// Begins the error for a malformed endpoint.
+pub const BAD_ENDPOINT: &str = "endpoint";
+/// Begins the error for a server that has accepted no connection.
+pub const NOT_CONNECTED: &str = "cannot connect";
+/// Begins the error for a call in plaintext to a port with TLS.
+pub const SPEAKS_TLS: &str = "the server speaks TLS";
+pub(crate) const LEASE_LOST: &str = "the lease is lost";
+pub(crate) const LOCK_LOST: &str = "the lock or leadership is lost";

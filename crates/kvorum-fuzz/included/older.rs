@@ -1,0 +1,1 @@
+../../kvorum-runtime/src/peers/older.rs
