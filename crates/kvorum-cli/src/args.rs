@@ -226,7 +226,10 @@ async fn tell_why_it_waits(client: Client, timeout: Duration) {
             Some(trouble) if reported != Some(trouble.since) && trouble.since.elapsed() >= NOTICE_DELAY => {
                 reported = Some(trouble.since);
                 let timeout = format_duration(timeout);
-                eprintln!("no answer yet: {}; retrying for up to {timeout}", trouble.message);
+                eprintln!(
+                    "no answer yet: {}; retrying for up to {timeout}",
+                    crate::advice::text(&trouble.message)
+                );
             }
             Some(_) => {}
         }

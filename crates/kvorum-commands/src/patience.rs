@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::units::{format_duration, parse_duration};
 use kvorum_client::Error;
@@ -50,7 +51,7 @@ impl Patience {
             }
             // Different members may answer in turn.
             if !told.contains(&why) {
-                eprintln!("{why}");
+                eprintln!("{}", advice::text(&why));
                 told.truncate(15);
                 told.insert(0, why);
             }

@@ -114,7 +114,7 @@ pub(crate) fn print(args: &ClientArgs, site: &SiteStatus) -> Result<(), Failure>
 pub(crate) fn unless_elsewhere(result: Result<(), Failure>, is_accepted: bool) -> Result<(), Failure> {
     match result {
         Err(refusal) if is_accepted && Reason::WritesElsewhere.is_in(&refusal.to_string()) => {
-            eprintln!("nothing was changed: {refusal}");
+            eprintln!("nothing was changed: {}", advice::text(&refusal.to_string()));
             Ok(())
         }
         result => result,

@@ -105,7 +105,7 @@ conditions! {
         refusing: Some("majority-full"),
         alert: Some("KvorumMemberRefusing"),
         problem: "{member} refuses writes, because the disks of other members are full.",
-        advice: "Delete keys and run `kvorum compact`, or add space. Writes resume by themselves.",
+        advice: "Delete keys and run `kvorum compact REVISION`, or add space. Writes resume by themselves.",
         command: "kvorum du",
         ..critical("majority-full")
     },
@@ -116,7 +116,7 @@ conditions! {
         refusing: Some("quota"),
         alert: Some("KvorumMemberRefusing"),
         problem: "{member} has reached its quota.",
-        advice: "Delete keys, then run `kvorum compact` and `kvorum defrag`; or raise the quota.",
+        advice: "Delete keys, then run `kvorum compact REVISION` and `kvorum defrag`; or raise the quota.",
         command: "kvorum du",
         ..critical("quota")
     },
@@ -136,8 +136,8 @@ conditions! {
         scope: Scope::Cluster,
         code: "alarm",
         problem: "The alarm NOSPACE is active, so all members refuse writes.",
-        cause: "{details}.",
-        advice: "Delete keys, run `kvorum compact` and `kvorum defrag`, and then `kvorum alarm disarm`.",
+        cause: "The cluster has {details}.",
+        advice: "Delete keys, run `kvorum compact REVISION` and `kvorum defrag`, and then `kvorum alarm disarm`.",
         command: "kvorum du",
         ..critical("alarm-nospace")
     },
@@ -155,7 +155,7 @@ conditions! {
     DigestDiffers => Row {
         fails: &[Corruption, Status],
         problem: "The data of {member} differs from that of another member.",
-        advice: "A member that a majority contradicts stops by itself. Keep its directory, check its disk and memory, and run `kvorum member replace` for it.",
+        advice: "A member that a majority contradicts stops by itself. Keep its directory, check its disk and memory, and run `kvorum member replace NAME` for it.",
         ..critical("digest-differs")
     },
     /// It knows no leader.
@@ -228,7 +228,7 @@ conditions! {
         command: "kvorum backup list {backup}",
         ..Condition::BackupDamaged.row()
     },
-    /// Its store delays writes, because the merges have fallen behind.
+    /// Its store delays writes, because its flushes and merges have fallen behind.
     MergeDebt => Row {
         problem: "The store of {member} is behind with its merges.",
         advice: "It catches up when the writes slow down. Look for the client that writes most. A larger --memtable-bytes needs fewer merges.",
@@ -247,6 +247,7 @@ conditions! {
     /// Its requests wait for its applier.
     Behind => Row {
         name: "behind",
+        fails: &[TrialRead],
         alert: Some("KvorumApplyLag"),
         ..Condition::Other.row()
     },

@@ -75,13 +75,12 @@ impl Conditions {
             }),
             Condition::Quota => self.quota_reached().filter(|_| !self.quota.alarm_stays),
             Condition::QuotaBeforeAlarm => self.quota_reached().filter(|_| self.quota.alarm_stays),
-            Condition::NoSpaceAlarm => self.alarm(
-                Alarm::NoSpace,
-                "NOSPACE refuses writes that need space, because the store has passed its quota",
-            ),
+            Condition::NoSpaceAlarm => {
+                self.alarm(Alarm::NoSpace, "NOSPACE, because the store has passed its quota")
+            }
             Condition::CorruptAlarm => self.alarm(
                 Alarm::Corrupt,
-                "CORRUPT refuses reads and writes, because the data was reported as damaged",
+                "CORRUPT, because the data was reported as damaged",
             ),
             Condition::AuditFailing => when(
                 self.audit.refuses(),

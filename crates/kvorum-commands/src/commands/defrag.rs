@@ -1,6 +1,7 @@
 //! `defrag`: frees disk space on all members.
 
 use clap::Args;
+use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use serde_json::json;
@@ -36,7 +37,7 @@ pub(crate) async fn execute(args: DefragArgs) -> Result<(), Failure> {
         match (args.client.json(), error) {
             (true, error) => out.json(&json!({"name": name, "member": id, "error": error}))?,
             (false, None) => out.line(format!("{name} ({id}): done").as_bytes())?,
-            (false, Some(error)) => eprintln!("{name} ({id}): {error}"),
+            (false, Some(error)) => eprintln!("{name} ({id}): {}", advice::text(&error.to_string())),
         }
         out.flush()?;
     }

@@ -109,7 +109,7 @@ async fn why_no_answer(
         let (problem, advice) = match runs {
             true => (
                 "runs, but cannot check the cluster",
-                "Start the members that are down, and read this member's log.",
+                "Start the members that are down, if there are any, and read this member's log.",
             ),
             false if cause.to_lowercase().contains("refused") => (
                 "accepts no connections",

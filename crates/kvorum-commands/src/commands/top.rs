@@ -5,11 +5,11 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::format_time;
 use kvorum_cli::units::{format_duration, parse_duration};
+use kvorum_cli::{advice, escape};
 use kvorum_client::Error;
 use kvorum_client::proto::v1::{Load, SlowRequest, SlowWatcher, TopRequest, TopResponse};
 use serde_json::{Value, json};
@@ -94,7 +94,9 @@ async fn execute(args: TopArgs) -> Result<(), Failure> {
         top = loop {
             tokio::time::sleep(args.interval).await;
             match inspect.top(TopRequest { limit: args.limit }).await {
-                Err(Error::Unavailable { message }) => eprintln!("cannot refresh, retrying: {message}"),
+                Err(Error::Unavailable { message }) => {
+                    eprintln!("cannot refresh, retrying: {}", advice::text(&message))
+                }
                 answer => break answer?,
             }
         };

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io::Write;
 
 use clap::Args;
+use kvorum_cli::advice;
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
@@ -112,7 +113,7 @@ pub(crate) async fn execute(args: WatchArgs) -> Result<(), Failure> {
             }
             WatchItem::Created { .. } | WatchItem::Progress { .. } => {}
             WatchItem::Interrupted { reason } => {
-                eprintln!("connection lost, retrying: {reason}");
+                eprintln!("connection lost, retrying: {}", advice::text(&reason));
                 interrupted = true;
             }
             WatchItem::Events(events) => {

@@ -47,9 +47,9 @@ impl Need {
 
     fn remedy(&self, shortage: Shortage) -> String {
         let advice = match shortage {
-            Shortage::Bytes => "delete keys and run `kvorum compact`, or add space",
+            Shortage::Bytes => "delete keys and run `kvorum compact REVISION`, or add space",
             Shortage::Reserve => {
-                "the reserve is used up, so deleting keys may free nothing: add space, or use `kvorum member replace`"
+                "the reserve is used up, so deleting keys may free nothing: add space, or use `kvorum member replace NAME`"
             }
             Shortage::Quota { shown_bytes } => {
                 return format!(

@@ -12,7 +12,6 @@ use kvorum_api::metrics::Metrics;
 use kvorum_api::names::member_label;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_metrics::Exposition;
-use kvorum_mvcc::lsm::Upkeep;
 use kvorum_node::{Health, NodeStatus, Setback};
 use kvorum_raft::Micros;
 
@@ -45,19 +44,20 @@ const ENDINGS: [(Condition, &str); 6] = [
 ];
 
 /// The problems that the replica and the store show, each with its description.
-fn problems(health: &Health, store: &Upkeep, label: impl Fn(u64) -> String) -> BTreeMap<Condition, String> {
+fn problems(
+    health: &Health,
+    is_store_behind: bool,
+    label: impl Fn(u64) -> String,
+) -> BTreeMap<Condition, String> {
     let time = |micros: Micros| Duration::from_millis(micros / 1000);
     let mut problems = BTreeMap::new();
 
     // A store that delays the applier is the known cause of its lag.
     let mut cause = "check its disk, processor and network";
-    if store.delays_writes {
+    if is_store_behind {
         cause = "its store is behind with its merges";
-        let debt = mebibytes(store.merge_debt_bytes);
-        problems.insert(
-            Condition::MergeDebt,
-            format!("the store delays writes, because {debt} wait for their merges"),
-        );
+        let text = "writes wait for the store's flushes and merges for more than a third of the time";
+        problems.insert(Condition::MergeDebt, text.to_owned());
     }
     if health.is_shedding {
         let text = format!(
@@ -132,6 +132,26 @@ impl Tracked {
     }
 }
 
+/// Tells whether the applier has lately waited for the store for more than a third of its time.
+#[derive(Debug, Default)]
+struct Backpressure {
+    total: Duration,
+    /// For how much longer the recent waits count.
+    lasts: Micros,
+}
+
+impl Backpressure {
+    /// `total` is the sum of all waits, and `elapsed` the time since the last call.
+    fn is_high(&mut self, elapsed: Micros, total: Duration) -> bool {
+        let waited = total.saturating_sub(std::mem::replace(&mut self.total, total));
+        // A single wait never counts for long enough to be reported.
+        self.lasts = (self.lasts + 3 * waited.as_micros() as Micros)
+            .saturating_sub(elapsed)
+            .min(PERSISTENCE * 3 / 4);
+        self.lasts > 0
+    }
+}
+
 /// The replica's last published health.
 pub(crate) type SharedHealth = Arc<Mutex<Health>>;
 
@@ -142,6 +162,7 @@ pub(crate) struct Delays {
     initial_members: BTreeMap<u64, String>,
     pub(crate) health: SharedHealth,
     tracked: BTreeMap<Condition, Tracked>,
+    backpressure: Backpressure,
     noted_at: Micros,
 }
 
@@ -161,6 +182,7 @@ impl Delays {
             initial_members,
             health,
             tracked: BTreeMap::new(),
+            backpressure: Backpressure::default(),
             noted_at: 0,
         }
     }
@@ -168,8 +190,9 @@ impl Delays {
     pub(crate) fn note(&mut self, now: Micros, status: &NodeStatus, health: Health) {
         // One sample after a pause of the process says little about that pause.
         let elapsed = (now - std::mem::replace(&mut self.noted_at, now)).min(PERSISTENCE / 4);
-        let store = self.handle.store().1.store;
-        let mut present = problems(&health, &store, |id| {
+        let waited = self.handle.store().1.store.backpressure;
+        let is_store_behind = self.backpressure.is_high(elapsed, waited);
+        let mut present = problems(&health, is_store_behind, |id| {
             member_label(status, &self.initial_members, id)
         });
 
@@ -286,20 +309,32 @@ mod tests {
     }
 
     #[test]
+    fn only_lasting_backpressure_is_reported() {
+        let is_reported = |total_ms: fn(u64) -> u64| {
+            let (mut backpressure, mut tracked) = (Backpressure::default(), Tracked::default());
+            (1..100).any(|step| {
+                let is_high = backpressure.is_high(100_000, Duration::from_millis(total_ms(step)));
+                tracked.update(100_000, is_high.then(String::new));
+                tracked.is_reported
+            })
+        };
+        assert!(is_reported(|step| step * 40) && is_reported(|step| step / 10 * 600));
+        assert!(!is_reported(|step| step * 30) && !is_reported(|_| 5000));
+    }
+
+    #[test]
     fn each_cause_of_a_delay_is_described() {
         let mut health = Health::default();
-        assert!(problems(&health, &Upkeep::default(), |id| id.to_string()).is_empty());
+        assert!(problems(&health, false, |id| id.to_string()).is_empty());
         (health.apply_lag, health.commit_lag, health.write_delay) = (300_000, 450_000, 70_000);
         health.lagging = vec![2, 3];
-        let found = problems(&health, &Upkeep::default(), |id| format!("m{id}"));
+        let found = problems(&health, false, |id| format!("m{id}"));
         assert!(found[&Condition::Behind].contains("wait 300ms"));
         assert!(found[&Condition::SlowCommits].contains("wait 450ms"));
         assert!(found[&Condition::Paced].contains("70ms") && found[&Condition::Paced].ends_with("m2, m3"));
 
-        let mut store = Upkeep::default();
-        (store.delays_writes, store.merge_debt_bytes) = (true, 5 << 20);
-        let found = problems(&health, &store, |id| id.to_string());
-        assert!(found[&Condition::MergeDebt].contains("5 MiB"));
+        let found = problems(&health, true, |id| id.to_string());
+        assert!(found.contains_key(&Condition::MergeDebt));
         assert!(!found[&Condition::Behind].contains("network"));
     }
 }

@@ -257,7 +257,7 @@ impl Cluster<'_> {
         let texts = [
             &format!("{}.", unequal_members(self.statuses())?),
             "One of them has run on an old copy of its data, or its store is damaged.",
-            "Find the member that differs from the majority, keep its directory, and run `kvorum member replace` for it.",
+            "Find the member that differs from the majority, keep its directory, and run `kvorum member replace NAME` for it.",
             "kvorum etcdctl endpoint hashkv --cluster --endpoints MEMBER",
         ];
         finding("other-history", Critical, texts)
@@ -503,7 +503,7 @@ fn quota(report: &MemberReport, status: &StatusResponse) -> Option<Finding> {
             rounded_size(quota)
         ),
         &cause,
-        "Delete what is not needed, then run `kvorum compact` and `kvorum defrag`; or raise the quota.",
+        "Delete what is not needed, then run `kvorum compact REVISION` and `kvorum defrag`; or raise the quota.",
         "kvorum du",
     ];
     finding("quota", if percent >= 99 { Critical } else { Warning }, texts)

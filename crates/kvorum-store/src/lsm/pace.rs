@@ -59,13 +59,6 @@ impl Debt {
     }
 }
 
-impl Control {
-    /// A delay cannot help merges that fail.
-    pub(super) fn delays_writes(&self) -> bool {
-        self.debt.overdue_runs > DELAYING_RUNS && !self.is_merge_failing
-    }
-}
-
 impl Shared {
     pub(super) fn debt(&self) -> Debt {
         lock(&self.control).debt
@@ -79,11 +72,13 @@ impl Shared {
 
     /// Delays the applier after a write of `bytes`, for as long as the merges need that.
     pub(super) fn throttle(&self, bytes: u64) {
+        let is_free =
+            |control: &Control| control.debt.overdue_runs <= DELAYING_RUNS || control.is_merge_failing;
         let control = lock(&self.control);
-        if control.delays_writes() {
+        if !is_free(&control) {
             let delay = control.debt.write_delay(bytes, self.options.memtable_bytes);
             drop(control);
-            self.as_backpressure(|| self.sleep_until(delay, |control| !control.delays_writes()));
+            self.as_backpressure(|| self.sleep_until(delay, is_free));
         }
     }
 

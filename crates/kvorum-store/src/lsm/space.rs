@@ -45,8 +45,6 @@ pub struct Upkeep {
     pub is_survey_requested: bool,
     /// The size of the tables whose merge is due.
     pub merge_debt_bytes: u64,
-    /// Whether writes are delayed because of that debt.
-    pub delays_writes: bool,
     /// The number of sorted runs that a read of the newest revision may have to search.
     pub runs: usize,
     /// How often a merge has found no space since the store was opened.
@@ -143,7 +141,6 @@ impl LsmStore {
             surveyed: control.schedule.surveyed.number,
             is_survey_requested: control.schedule.is_awaited(),
             merge_debt_bytes: control.debt.bytes,
-            delays_writes: control.delays_writes(),
             runs: shape.tables.depth(),
             failed_merges: control.failed_merges,
             backpressure: control.backpressure,

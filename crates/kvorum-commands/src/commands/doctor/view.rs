@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use kvorum_api::condition::Condition;
 use kvorum_cli::failure::Failure;
-use kvorum_client::proto::current::{CheckupResponse, Finding, MemberReport, StatusResponse};
+use kvorum_client::proto::current::member_report::Reach;
+use kvorum_client::proto::current::{CheckupResponse, Finding, MemberReport, StatusResponse, Suffrage};
 
 use crate::commands::status;
 use crate::{ClientArgs, TIMEOUT};
@@ -13,13 +14,14 @@ use crate::{ClientArgs, TIMEOUT};
 /// Time limit for the status of each other member, including the login.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the view of a member that has a leader, if any endpoint or member has one, and otherwise `first`.
+/// Returns the view of a member that reaches a majority, if any endpoint or member does, and otherwise `first`.
 pub(super) async fn of_majority(
     args: &ClientArgs,
     endpoints: Vec<String>,
     first: CheckupResponse,
 ) -> Result<CheckupResponse, Failure> {
-    if statuses(&first).any(has_leader) {
+    // For an election timeout, a member that was just cut off still believes in its leader.
+    if statuses(&first).any(has_leader) && reaches_majority(&first) {
         return Ok(first);
     }
 
@@ -38,19 +40,43 @@ pub(super) async fn of_majority(
     )
     .await?;
 
-    let is_better = |other: &StatusResponse| {
-        has_leader(other) && statuses(&first).any(|own| own.cluster_uuid == other.cluster_uuid)
+    let may_see_more = |other: &StatusResponse| {
+        let is_unreached = statuses(&first).all(|own| own.member_id != other.member_id);
+        other.member_id != first.member_id
+            && (has_leader(other) || is_unreached)
+            && statuses(&first).any(|own| own.cluster_uuid == other.cluster_uuid)
     };
-    let Some(better) = answers
-        .into_iter()
-        .find(|answer| answer.status.as_ref().is_ok_and(is_better))
-    else {
-        return Ok(first);
+    let mut others = Vec::from_iter(
+        answers
+            .into_iter()
+            .filter(|answer| answer.status.as_ref().is_ok_and(may_see_more)),
+    );
+    others.sort_by_key(|answer| !answer.status.as_ref().is_ok_and(has_leader));
+
+    for other in others {
+        let client = identity.client(vec![other.endpoint], args.timeout.unwrap_or(TIMEOUT))?;
+        client.accept_status_login();
+        if let Ok(view) = client.inspect().current_checkup().await
+            && reaches_majority(&view)
+        {
+            return Ok(with_minority(view, first));
+        }
+    }
+    Ok(first)
+}
+
+fn reaches_majority(view: &CheckupResponse) -> bool {
+    let is_voter = |report: &&MemberReport| {
+        report
+            .member
+            .as_ref()
+            .is_some_and(|member| member.suffrage() != Suffrage::Learner)
     };
-    let client = identity.client(vec![better.endpoint], args.timeout.unwrap_or(TIMEOUT))?;
-    client.accept_status_login();
-    let majority = client.inspect().current_checkup().await?;
-    Ok(with_minority(majority, first))
+    let voters = || view.members.iter().filter(is_voter);
+    2 * voters()
+        .filter(|report| report.reach() != Reach::Unreachable)
+        .count()
+        > voters().count()
 }
 
 fn statuses(view: &CheckupResponse) -> impl Iterator<Item = &StatusResponse> {
@@ -103,7 +129,7 @@ fn with_minority(mut view: CheckupResponse, minority: CheckupResponse) -> Checku
 fn cut_off(name: &str) -> Finding {
     let found = Condition::CutOff.finding(name, &[Condition::CutOff.with("")], "");
     Finding {
-        cause: "It runs, and the other members have a leader without it.".to_owned(),
+        cause: "It runs, but a majority of the members does not reach it.".to_owned(),
         ..found.expect("the condition is present")
     }
 }
@@ -120,6 +146,12 @@ mod tests {
                 id,
                 ..Member::default()
             }),
+            reach: if reached.contains(&id) {
+                Reach::Answered
+            } else {
+                Reach::Unreachable
+            }
+            .into(),
             status: reached.contains(&id).then(|| StatusResponse {
                 member_id: id,
                 name: format!("m{id}"),
@@ -136,6 +168,16 @@ mod tests {
             findings: findings.iter().map(finding).collect(),
             ..CheckupResponse::default()
         }
+    }
+
+    #[test]
+    fn a_view_counts_only_with_a_majority_of_the_voters() {
+        let mut two = view(&[1, 2], &[]);
+        assert!(!reaches_majority(&two));
+        for report in &mut two.members[3..] {
+            report.member.as_mut().unwrap().set_suffrage(Suffrage::Learner);
+        }
+        assert!(reaches_majority(&two));
     }
 
     #[test]

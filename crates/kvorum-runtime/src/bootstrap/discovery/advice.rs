@@ -174,10 +174,18 @@ pub(super) fn lost_majority(roster: &Roster, answers: &[Option<Standing>]) -> Op
 fn without_leader(roster: &Roster, answers: &[Option<Standing>]) -> String {
     let has_data = |peer: &Standing| peer.is_candidate() && matches!(peer.holding, Holding::Data(_));
     let candidates = candidates(roster, answers);
+    // A founder has a directory for a moment before it has any state.
+    let may_be_founding = answers
+        .iter()
+        .flatten()
+        .any(|peer| matches!(peer.holding, Holding::Data(_)));
     match answers
         .iter()
         .all(|answer| answer.as_ref().is_some_and(|peer| !has_data(peer)))
     {
+        true if may_be_founding => format!(
+            "wait if it was founded just now; otherwise {candidates}; mount the data directories again, or {RESTORE}"
+        ),
         true => format!("{candidates}; mount the data directories again, or {RESTORE}"),
         false => format!(
             "{candidates}; start the other members that have data, and check that they reach each other"
