@@ -158,7 +158,16 @@ pub mod proto {
     pub use kvorum_proto::v3electionpb as election;
     pub use kvorum_proto::v3lockpb as lock;
     #[doc(hidden)]
-    pub use kvorum_proto::{EtcdError, Reason, current};
+    pub use kvorum_proto::{EtcdError, Reason};
+
+    /// The messages with all their fields, for kvorum's commands. The services stay out: with a hidden path, their traits count as sealed.
+    #[doc(hidden)]
+    pub mod current {
+        pub use kvorum_proto::current::{
+            BackupStatus, CheckupResponse, Finding, Member, MemberReport, Role, StatusResponse, Suffrage,
+            finding, member_report,
+        };
+    }
 }
 
 /// Largest answer that is accepted, in bytes: a server's memory limit for unary answers, plus headers.
