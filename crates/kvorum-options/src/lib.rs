@@ -273,6 +273,8 @@ pub struct MemberOptions {
     pub lease_reads: bool,
     /// After two election timeouts without a leader, refuse calls so that gRPC clients repeat them on another member.
     pub step_aside: bool,
+    /// Refuse those calls without letting them wait for a leader first. If no member has a leader, they then fail at once.
+    pub step_aside_at_once: bool,
     /// The limit on the store's size.
     pub quota: Quota,
     /// How long automatic compaction keeps old revisions; zero: forever. Used only when a cluster is created.
@@ -373,6 +375,7 @@ impl Default for MemberOptions {
             append_entries_max: 10_000,
             lease_reads: false,
             step_aside: true,
+            step_aside_at_once: false,
             quota: Quota::default(),
             history: Duration::from_secs(3600),
             request_timeout: Duration::ZERO,

@@ -4,6 +4,9 @@
 //! Invariant: a refused call has not reached its service, so its repetition cannot apply a write twice. That is why a call
 //! that arrives shortly after the loss of the leader waits here, and not in the replica.
 //!
+//! A member cannot tell whether the others have a leader. If they have none, an early refusal fails a call that would have
+//! outlasted the outage. So a call is refused so late that its two attempts together wait as long as it would in etcd.
+//!
 //! A call that its client would not repeat is passed on: one of an unknown client, a large one, and a repetition.
 
 mod agents;
@@ -34,6 +37,8 @@ use crate::replica::handle::{ReplicaHandle, WriteError};
 
 /// A member steps aside when it has had no leader for this many election timeouts.
 const ELECTION_TIMEOUTS: u32 = 2;
+/// A call is refused at the latest when it has this much time left for its repetition.
+const REPETITION_TIME: Duration = Duration::from_millis(250);
 /// Safely below the 256 KiB of a call that grpc-go keeps for a repetition.
 const REPEATED_BYTES_MAX: usize = 240 * 1024;
 
@@ -43,6 +48,8 @@ pub(super) struct StepAside {
     phase: watch::Receiver<Phase>,
     metrics: Arc<Metrics>,
     patience: Duration,
+    request_timeout: Duration,
+    refuses_at_once: bool,
     hasher: RandomState,
     refusals: Mutex<Refusals>,
 }
@@ -68,6 +75,8 @@ impl StepAside {
             phase: core.phase.clone(),
             metrics: core.metrics.clone(),
             patience: core.options.election_timeout * ELECTION_TIMEOUTS,
+            request_timeout: core.options.request_limit(),
+            refuses_at_once: core.options.step_aside_at_once,
             hasher: RandomState::new(),
             refusals: Mutex::default(),
         }
@@ -124,18 +133,30 @@ impl StepAside {
         self.refusals().note(call, Instant::now())
     }
 
-    /// Waits until the patience has run out. Returns false if a leader appears first, or if the call cannot wait that long.
+    /// Waits until it is time to refuse the call. Returns false if a leader appears first, or if the call cannot wait that long.
     async fn stays_leaderless(&self, headers: &HeaderMap) -> bool {
         let mut changes = self.replica.leaderless_since();
         let Some(since) = *changes.borrow_and_update() else {
             return false;
         };
+
+        // A call that requires a leader has asked not to wait for one.
+        let wait = if self.refuses_at_once || requires_leader(headers) {
+            Some(Duration::ZERO)
+        } else {
+            wait_before_refusal(timeout_of(headers), self.request_timeout)
+        };
+        let Some(wait) = wait else {
+            return false;
+        };
+
         let now = Instant::now();
         let due = since + self.patience;
-        let refusal = due.max(now + REFUSAL_DELAY);
+        let refusal = due.max(now + wait.max(REFUSAL_DELAY));
         if (due > now && requires_leader(headers)) || refusal >= self.replica.deadline(timeout_of(headers)) {
             return false;
         }
+
         let mut phase = self.phase.clone();
         tokio::select! {
             biased;
@@ -148,6 +169,17 @@ impl StepAside {
     fn refusals(&self) -> MutexGuard<'_, Refusals> {
         self.refusals.lock().expect("no holder of the lock panics")
     }
+}
+
+/// How long a call waits for a leader before it is refused, or `None` if it has too little time for a repetition.
+fn wait_before_refusal(timeout: Option<Duration>, request_timeout: Duration) -> Option<Duration> {
+    let spare = timeout.unwrap_or(Duration::MAX).saturating_sub(REPETITION_TIME);
+    if spare >= request_timeout {
+        // The next member lets the repetition wait for the other half.
+        return Some(request_timeout / 2);
+    }
+    // The repetition has no time to spare, so the next member does not refuse it.
+    (!spare.is_zero()).then_some(spare)
 }
 
 /// The service counts the caller's timeout from the moment at which it gets the call.
@@ -164,6 +196,23 @@ fn shorten_timeout(headers: &mut HeaderMap, waited: Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_attempts_without_a_leader_wait_as_long_as_one_in_etcd() {
+        let limit = Duration::from_secs(7);
+        assert_eq!(wait_before_refusal(None, limit), Some(limit / 2));
+        for timeout in (1..400).map(|steps| Duration::from_millis(50) * steps) {
+            let Some(first) = wait_before_refusal(Some(timeout), limit) else {
+                assert!(timeout <= REPETITION_TIME);
+                continue;
+            };
+            let left = timeout - first;
+            assert!(left >= REPETITION_TIME);
+
+            let second = wait_before_refusal(Some(left), limit).unwrap_or(left);
+            assert!(first + second >= timeout.min(limit), "{timeout:?}");
+        }
+    }
 
     #[test]
     fn the_wait_counts_against_the_timeout() {

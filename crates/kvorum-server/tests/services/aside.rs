@@ -1,15 +1,20 @@
 //! A member without a leader refuses the streams of calls that another member can serve.
 
+use std::time::Duration;
+
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient};
 use kvorum_proto::grpc_health::v1::{HealthCheckRequest, health_client::HealthClient};
-use tonic::Status;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
 
 use crate::etcd_kv::{get, put};
 use crate::replica::Server;
 
-async fn as_go(server: &Server) -> Channel {
+/// tonic sends `te` before `content-type`, as nginx does.
+async fn as_go_behind_nginx(server: &Server) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{}", server.address)).unwrap();
     endpoint
         .user_agent("grpc-go/1.83.2")
@@ -17,6 +22,21 @@ async fn as_go(server: &Server) -> Channel {
         .connect()
         .await
         .unwrap()
+}
+
+#[derive(Clone)]
+struct HeaderOrderOfGo;
+
+impl Interceptor for HeaderOrderOfGo {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let te = request.metadata_mut().remove("te").unwrap();
+        request.metadata_mut().insert("te", te);
+        Ok(request)
+    }
+}
+
+async fn as_go(server: &Server) -> InterceptedService<Channel, HeaderOrderOfGo> {
+    InterceptedService::new(as_go_behind_nginx(server).await, HeaderOrderOfGo)
 }
 
 fn is_refused(status: Status) -> bool {
@@ -56,6 +76,10 @@ async fn only_calls_that_need_a_leader_and_will_be_repeated_are_refused() {
         .put(put("unknown", "agent"))
         .await
         .unwrap();
+    KvClient::new(as_go_behind_nginx(&server).await)
+        .put(put("proxied", "1"))
+        .await
+        .unwrap();
 
     // A loaded machine may need several tries to be back at once.
     let mut tries = 0;
@@ -66,6 +90,10 @@ async fn only_calls_that_need_a_leader_and_will_be_repeated_are_refused() {
     let mut other = KvClient::new(as_go(&server).await);
     assert!(other.put(put("a", "1")).await.is_err_and(is_refused));
 
-    server.publish(|_| {});
-    kv.put(put("b", "1")).await.unwrap();
+    // The member has stepped aside long ago, but a patient call still waits for the next leader.
+    let (answer, ()) = tokio::join!(kv.put(put("b", "1")), async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        server.publish(|_| {});
+    });
+    answer.unwrap();
 }

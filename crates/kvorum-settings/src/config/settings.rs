@@ -408,6 +408,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "check-quorum",
             "lease-reads",
             "step-aside",
+            "step-aside-at-once",
             "request-timeout",
             "stop-delay",
             "drain-timeout",
@@ -989,6 +990,11 @@ pub(super) static TABLE: &[Setting] = &[
         "step-aside",
         "After two election timeouts without a leader, refuse calls so that gRPC clients repeat them on another member",
         serve.step_aside
+    ),
+    switch!(
+        "step-aside-at-once",
+        "Refuse calls without letting them wait for a leader first; faster in a partition, but they fail if no member has a leader",
+        serve.step_aside_at_once
     ),
     duration!(
         h,

@@ -1,6 +1,7 @@
 //! The gRPC libraries that are known to repeat a call whose stream was refused.
 
 use http::HeaderMap;
+use http::header::{CONTENT_TYPE, TE};
 
 use crate::grpc::context::header;
 
@@ -30,12 +31,19 @@ const PROXY_HEADERS: [&str; 4] = ["via", "forwarded", "x-forwarded-for", "x-forw
 
 /// Whether the library at the other end of the connection repeats refused calls.
 pub(super) fn repeats(headers: &HeaderMap) -> bool {
-    let is_proxied = PROXY_HEADERS
-        .into_iter()
-        .any(|name| header(headers, name).is_some());
     let text = header(headers, "user-agent").and_then(|value| value.to_str().ok());
     // Applications put their own names before the library's.
-    !is_proxied && text.is_some_and(|text| text.split(' ').any(is_listed))
+    !is_proxied(headers) && text.is_some_and(|text| text.split(' ').any(is_listed))
+}
+
+fn is_proxied(headers: &HeaderMap) -> bool {
+    // nginx counts a refusal as a failure of the member, and by default adds no header. But it writes `te` before its client's
+    // headers, while the listed libraries write it after `content-type`.
+    let first = headers.keys().find(|name| **name == TE || **name == CONTENT_TYPE);
+    first == Some(&TE)
+        || PROXY_HEADERS
+            .into_iter()
+            .any(|name| header(headers, name).is_some())
 }
 
 fn is_listed(word: &str) -> bool {
