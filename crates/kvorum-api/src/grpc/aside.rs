@@ -48,7 +48,6 @@ pub(super) struct StepAside {
     phase: watch::Receiver<Phase>,
     metrics: Arc<Metrics>,
     patience: Duration,
-    request_timeout: Duration,
     refuses_at_once: bool,
     hasher: RandomState,
     refusals: Mutex<Refusals>,
@@ -75,7 +74,6 @@ impl StepAside {
             phase: core.phase.clone(),
             metrics: core.metrics.clone(),
             patience: core.options.election_timeout * ELECTION_TIMEOUTS,
-            request_timeout: core.options.request_limit(),
             refuses_at_once: core.options.step_aside_at_once,
             hasher: RandomState::new(),
             refusals: Mutex::default(),
@@ -140,17 +138,17 @@ impl StepAside {
             return false;
         };
 
+        let now = Instant::now();
         // A call that requires a leader has asked not to wait for one.
         let wait = if self.refuses_at_once || requires_leader(headers) {
             Some(Duration::ZERO)
         } else {
-            wait_before_refusal(timeout_of(headers), self.request_timeout)
+            wait_before_refusal(timeout_of(headers), self.replica.deadline(None) - now)
         };
         let Some(wait) = wait else {
             return false;
         };
 
-        let now = Instant::now();
         let due = since + self.patience;
         let refusal = due.max(now + wait.max(REFUSAL_DELAY));
         if (due > now && requires_leader(headers)) || refusal >= self.replica.deadline(timeout_of(headers)) {

@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use crate::etcd_kv::{get, put};
-use crate::replica::Server;
+use crate::replica::{Server, Setting};
 
 /// tonic sends `te` before `content-type`, as nginx does.
 async fn as_go_behind_nginx(server: &Server) -> Channel {
@@ -46,7 +46,10 @@ fn is_refused(status: Status) -> bool {
 /// The scripted replica answers without a leader too, so each call that reaches its service succeeds.
 #[tokio::test]
 async fn only_calls_that_need_a_leader_and_will_be_repeated_are_refused() {
-    let server = Server::start();
+    let server = Server::with(Setting {
+        request_timeout: Duration::from_secs(3),
+        ..Setting::default()
+    });
     let channel = as_go(&server).await;
     let mut kv = KvClient::new(channel.clone());
     server.publish(|status| status.leader = 0);
