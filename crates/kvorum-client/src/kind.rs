@@ -129,3 +129,18 @@ fn of_code(code: Code) -> ErrorKind {
         _ => ErrorKind::Other,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_above_the_limit_is_too_large_whatever_its_text() {
+        let refusal = Reason::AnswerTooLarge.refusal(Code::ResourceExhausted, "ask for fewer keys");
+        let error = Error::Rejected {
+            code: refusal.code(),
+            message: refusal.message().to_owned(),
+        };
+        assert_eq!(error.kind(), ErrorKind::TooLarge);
+    }
+}
