@@ -15,6 +15,7 @@ pub mod auth;
 mod blocking;
 pub mod condition;
 pub mod core;
+pub mod fair;
 pub mod grpc;
 pub mod memory;
 pub mod methods;

@@ -9,10 +9,11 @@
 //! the batch of the entry that made it, and in `changes`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
-use kvorum_model::{Error, LeaseProof, LeaseRemainder, limits};
-use kvorum_store::{StoreError, View};
+use kvorum_model::{Error, KeyRange, LeaseProof, LeaseRemainder, limits};
+use kvorum_store::{StoreError, StoreIter, View};
 
 use crate::layout::{LEASE, corrupt};
 use crate::records::{Fields, prefixed};
@@ -75,10 +76,11 @@ impl Leases {
         self.leases.contains_key(&id)
     }
 
-    /// The keys of a lease, in order; none if there is no such lease.
-    pub fn keys(&self, id: i64) -> Vec<Bytes> {
-        let keys = self.leases.get(&id).map(|lease| &lease.keys);
-        keys.into_iter().flatten().cloned().collect()
+    /// The first key of a lease that is at least `from`, and less than `to` if that is given.
+    pub fn first_key(&self, id: i64, from: &[u8], to: Option<&[u8]>) -> Option<Bytes> {
+        let keys = &self.leases.get(&id)?.keys;
+        let first = keys.range::<[u8], _>((Included(from), Unbounded)).next()?;
+        to.is_none_or(|to| first[..] < *to).then(|| first.clone())
     }
 
     /// All of them, by ID.
@@ -258,18 +260,38 @@ pub(crate) fn stored_lease(view: &impl View, id: i64) -> Result<Option<LeaseReco
 
 /// The keys of a lease in a view, in order.
 pub(crate) fn stored_keys(view: &impl View, id: i64) -> Result<Vec<Bytes>, StoreError> {
-    use std::ops::Bound::{Excluded, Unbounded};
-    // User keys are never empty, so that all of them are above the bare prefix.
-    let prefix = attachment_key(id, b"");
-    let mut keys = Vec::new();
-    for item in view.range(Excluded(prefix.clone()), Unbounded) {
-        let (key, _) = item?;
-        if !key.starts_with(&prefix) {
-            break;
-        }
-        keys.push(key.slice(prefix.len()..));
-    }
-    Ok(keys)
+    attachments(view, id, &[], None)
+        .map(|item| item.map(attached_key))
+        .collect()
+}
+
+/// As [`Leases::first_key`], in a view.
+pub(crate) fn first_stored_key(
+    view: &impl View,
+    id: i64,
+    from: &[u8],
+    to: Option<&[u8]>,
+) -> Result<Option<Bytes>, StoreError> {
+    Ok(attachments(view, id, from, to)
+        .next()
+        .transpose()?
+        .map(attached_key))
+}
+
+/// The records that attach the keys between two bounds to a lease.
+fn attachments<'a>(view: &'a impl View, id: i64, from: &[u8], to: Option<&[u8]>) -> StoreIter<'a> {
+    // The bound of a permission may be too long for the store. This cut changes no comparison with a key.
+    let bound = |key: &[u8]| attachment_key(id, &key[..key.len().min(limits::KEY_BYTES_CEILING + 1)]);
+    let end = match to {
+        Some(to) => bound(to),
+        // Without an end, the store would step over the deleted records of the leases that follow.
+        None => KeyRange::prefix(&attachment_key(id, b"")).end,
+    };
+    view.range(Included(bound(from)), Excluded(end))
+}
+
+fn attached_key((stored, _): (Bytes, Bytes)) -> Bytes {
+    stored.slice(PREFIX_BYTES + ID_BYTES..)
 }
 
 /// The write that stores a lease.

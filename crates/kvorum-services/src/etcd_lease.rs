@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{Context, Streamed, requires_leader};
 use kvorum_api::core::Core;
+use kvorum_api::fair::for_this_connection;
 use kvorum_api::rpc;
 
 /// Buffer size of one renewal stream, in responses.
@@ -280,7 +281,8 @@ impl Lease for EtcdLease {
         let open = async {
             let context = Context::of(&request, &self.core.handle)?;
             let (answers, receiver) = tokio::sync::mpsc::channel(ANSWERS_WAITING_MAX);
-            tokio::spawn(renew(self.clone(), context, request.into_inner(), answers));
+            let renewals = renew(self.clone(), context, request.into_inner(), answers);
+            tokio::spawn(for_this_connection(renewals));
             Ok(ReceiverStream::new(receiver))
         };
         self.core

@@ -1,32 +1,33 @@
 //! Hashes and compares passwords. The member that receives a request hashes the password, so the Raft log contains only
-//! the hash. Hashes are computed on blocking threads, only a few at a time, so that login attempts do not starve other
-//! requests.
+//! the hash. Hashes are computed on blocking threads, which connections share equally. Some cores stay free, so
+//! that login attempts do not starve other requests.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use kvorum_model::Secret;
 use kvorum_proto::Outcome;
-use tokio::sync::Semaphore;
 use tonic::Status;
 
 use super::throttle::Throttle;
-use crate::activity::trace;
-use crate::blocking::blocking;
+use crate::fair::FairQueue;
 pub use kvorum_options::{BCRYPT_COST, BCRYPT_COST_MAX, BCRYPT_COST_MIN};
 
 /// Maximum length of a new password in bytes. bcrypt ignores all further bytes. A login may have more, because older
 /// versions of etcd let users set such passwords.
 const PASSWORD_BYTES_MAX: usize = 72;
+
 /// Maximum number of hashes that are computed at the same time. One hash takes about 50 ms of CPU time at the default
 /// cost.
-pub(crate) const HASHES_AT_ONCE: usize = 2;
+fn hashes_at_once(cores: usize) -> usize {
+    (cores * 3 / 4).max(1)
+}
 
 /// Hashes and compares passwords. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Passwords {
     cost: u32,
-    places: Arc<Semaphore>,
+    threads: FairQueue,
     /// A dummy hash to compare with if the user is unknown, so that timing does not reveal which users exist.
     nobodys: Arc<OnceLock<String>>,
     throttle: Arc<Throttle>,
@@ -35,28 +36,13 @@ pub struct Passwords {
 impl Passwords {
     /// `cost` is the bcrypt cost for new passwords: the binary logarithm of the number of rounds.
     pub fn new(cost: u32) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Passwords {
             cost: cost.clamp(BCRYPT_COST_MIN, BCRYPT_COST_MAX),
-            places: Arc::new(Semaphore::new(HASHES_AT_ONCE)),
+            threads: FairQueue::new(hashes_at_once(cores)),
             nobodys: Arc::default(),
             throttle: Arc::default(),
         }
-    }
-
-    async fn work<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-        // The further logins of one connection wait here, where they are not in the way of other connections.
-        let _own_place = match trace::hash_places() {
-            Some(places) => places.acquire_owned().await.ok(),
-            None => None,
-        };
-        let place = self.places.clone().acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
-        blocking(move || {
-            // Hold the semaphore permit in this task, because hashing continues even if the request is cancelled.
-            let _place = place;
-            work()
-        })
-        .await
     }
 
     /// Hashes a password with a new salt.
@@ -66,7 +52,7 @@ impl Passwords {
             return Err(Outcome::NotApplied.mark(Status::invalid_argument(text)));
         }
         let cost = self.cost;
-        let hashed = self.work(move || bcrypt::hash(password, cost)).await?;
+        let hashed = self.threads.run(move || bcrypt::hash(password, cost)).await?;
         let failed = |error| {
             let text = format!("kvorum: cannot hash the password: {error}");
             Outcome::NotApplied.mark(Status::internal(text))
@@ -78,17 +64,18 @@ impl Passwords {
     /// for a known user.
     pub async fn verify(&self, password: String, hash: Option<Secret>) -> Result<bool, Status> {
         let (cost, nobodys) = (self.cost, self.nobodys.clone());
-        self.work(move || match hash {
-            Some(hash) => {
-                canonical(&hash.0).is_some_and(|hash| bcrypt::verify(password, &hash).unwrap_or(false))
-            }
-            None => {
-                let hash = nobodys.get_or_init(|| bcrypt::hash("", cost).unwrap_or_default());
-                let _ = bcrypt::verify(password, hash);
-                false
-            }
-        })
-        .await
+        self.threads
+            .run(move || match hash {
+                Some(hash) => {
+                    canonical(&hash.0).is_some_and(|hash| bcrypt::verify(password, &hash).unwrap_or(false))
+                }
+                None => {
+                    let hash = nobodys.get_or_init(|| bcrypt::hash("", cost).unwrap_or_default());
+                    let _ = bcrypt::verify(password, hash);
+                    false
+                }
+            })
+            .await
     }
 
     /// Like [`Self::verify`], but fails without a comparison if the logins of `user` have failed too often.
@@ -168,31 +155,9 @@ mod tests {
         assert_eq!(&nobodys.as_bytes()[..7], &users.0[..7]);
     }
 
-    /// A client must not be able to occupy extra hashing threads by canceling its requests.
-    #[tokio::test]
-    async fn a_hash_keeps_its_place_until_it_is_done() {
-        let passwords = Passwords::new(0);
-        let mut unfinished = Vec::new();
-        for _ in 0..HASHES_AT_ONCE {
-            let (finish, finished) = std::sync::mpsc::channel::<()>();
-            let (begin, begun) = tokio::sync::oneshot::channel();
-            let hashing = passwords.clone();
-            let caller = tokio::spawn(async move {
-                let work = move || {
-                    let _ = begin.send(());
-                    let _ = finished.recv();
-                };
-                let _ = hashing.work(work).await;
-            });
-            begun.await.unwrap();
-            caller.abort();
-            assert!(caller.await.unwrap_err().is_cancelled());
-            unfinished.push(finish);
-        }
-        assert_eq!(passwords.places.available_permits(), 0);
-        drop(unfinished);
-        // Now the next hash can start.
-        assert!(!passwords.verify(String::new(), None).await.unwrap());
+    #[test]
+    fn hashes_scale_with_the_cores_and_leave_some_free() {
+        assert_eq!([1, 2, 4, 8, 64].map(hashes_at_once), [1, 1, 3, 6, 48]);
     }
 
     /// The hash in this test is from Go's `bcrypt.GenerateFromPassword`, which etcd uses.

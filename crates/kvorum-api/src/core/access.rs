@@ -18,6 +18,7 @@
 
 pub mod answers;
 pub mod inspection;
+mod lease_reads;
 pub mod list;
 pub mod reads;
 pub mod status;
@@ -300,7 +301,7 @@ impl Core {
         let passed = self.may_read(context, &request.range).await?;
         let list = if !in_parts {
             List::of(self.reads.whole(request, context.deadline).await?)
-        } else if let Some(answered) = self.reads.whole_if_short(&request) {
+        } else if let Some(answered) = self.reads.whole_if_short(&request).await {
             List::of(answered?)
         } else {
             Box::pin(List::begin(self, context, passed.0.clone(), request)).await?
@@ -438,11 +439,10 @@ impl Core {
         let caller = self.named_caller(context, Subject::Nothing).await?;
         let leases = self.reads.leases().await?;
         let auth = self.handle.state().auth();
-        if caller.is_some() && auth.check_admin(caller.as_ref()).is_err() {
-            let mut keys = Vec::new();
-            for lease in &leases.answer {
-                keys.extend(self.reads.lease_keys(lease.id).await?.answer.unwrap_or_default());
-            }
+        if let Some(user) = &caller
+            && auth.check_admin(Some(user)).is_err()
+        {
+            let keys = self.reads.keys_deciding_list(&leases.answer, user).await?;
             self.check_keys(context, Subject::Nothing, caller, Access::Read, || Ok(keys))?;
         }
         context.audit.passed(Subject::Nothing);
@@ -454,8 +454,10 @@ impl Core {
         let subject = Subject::Lease(id);
         let caller = self.named_caller(context, subject).await?;
         let auth = self.handle.state().auth();
-        if caller.is_some() && auth.check_admin(caller.as_ref()).is_err() {
-            let keys = self.reads.lease_keys(id).await?.answer.unwrap_or_default();
+        if let Some(user) = &caller
+            && auth.check_admin(Some(user)).is_err()
+        {
+            let keys = self.reads.keys_deciding_renewal(id, user).await?;
             self.check_keys(context, subject, caller, Access::Write, || Ok(keys))?;
         }
         context.audit.passed(subject);

@@ -84,17 +84,15 @@ impl Core {
     /// Fails if the leader may only have missed a lease because its site has stopped taking writes. The lease then lives on
     /// at the next writer, and its holder must not be told that it has ended.
     pub async fn confirm_lease_ended(&self, id: i64, deadline: Instant) -> Result<(), Status> {
-        let state = self.handle.state().clone();
+        let state = self.handle.state();
         if state.following().is_none() {
             return Ok(());
         }
         self.handle.refuse_as_standby(deadline).await?;
-        let exists = move || {
-            state
-                .inspector()
-                .is_some_and(|inspector| inspector.has_lease(id) == Ok(true))
-        };
-        match self.reads.on_thread(exists).await? {
+        let exists = state
+            .inspector()
+            .is_some_and(|inspector| inspector.has_lease(id) == Ok(true));
+        match exists {
             true => Err(Status::unavailable(
                 "kvorum: this cluster has just changed its role; try again",
             )),

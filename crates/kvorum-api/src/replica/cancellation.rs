@@ -67,6 +67,7 @@ impl Cancellations {
             cancellations: self,
             request: Arc::default(),
         };
+        let work = crate::fair::for_this_connection(work);
         let result = tokio::spawn(DETACHED.scope(guard.request.clone(), work)).await;
         lock(&guard.request).writes.clear();
         result

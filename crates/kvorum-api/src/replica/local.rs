@@ -5,7 +5,9 @@ use std::sync::Arc;
 #[allow(deprecated)]
 pub use crate::released::{Facts, Seen};
 use bytes::Bytes;
-use kvorum_model::{Alarm, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse};
+use kvorum_model::{
+    Access, Alarm, Caller, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse,
+};
 use kvorum_mvcc::exchange::Contents;
 use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::inspect::Inspector;
@@ -177,6 +179,16 @@ pub trait LocalState: Send + Sync {
 
     /// The keys of a lease, in order; `None` if there is no such lease.
     fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, StateError>;
+
+    /// Enough keys of a lease to decide whether the caller may access all of them, as long as no permission changes.
+    fn deciding_lease_keys(
+        &self,
+        id: i64,
+        _caller: &Caller,
+        _access: Access,
+    ) -> Result<Vec<Bytes>, StateError> {
+        Ok(self.lease_keys(id)?.answer.unwrap_or_default())
+    }
 
     /// All leases.
     fn leases(&self) -> Result<AtRevision<Vec<LeaseRecord>>, StateError>;
@@ -355,6 +367,16 @@ impl<S: Store> LocalState for Reader<S> {
             Some(_) => view.lease_keys(id).map(Some),
             None => Ok(None),
         })
+    }
+
+    fn deciding_lease_keys(
+        &self,
+        id: i64,
+        caller: &Caller,
+        access: Access,
+    ) -> Result<Vec<Bytes>, StateError> {
+        let seen = on_sound_view(self, |view| view.deciding_lease_key(id, caller, access))?;
+        Ok(Vec::from_iter(seen.answer))
     }
 
     fn leases(&self) -> Result<AtRevision<Vec<LeaseRecord>>, StateError> {

@@ -3,6 +3,9 @@
 use bytes::Bytes;
 use kvorum_model::{Access, KeyRange, Permission};
 
+/// With more intervals than this, a search of each gap between them costs more than following the keys.
+const GAP_SEARCH_INTERVALS_MAX: usize = 4;
+
 /// The keys that a user may read, and those that it may write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Grants {
@@ -31,6 +34,23 @@ impl Grants {
             End::Before(end) => (start, Some(end)),
             End::Never => (start, None),
         })
+    }
+
+    /// A key of a set that is not allowed, if there is one. See [`super::AuthState::deciding_key`] for `first_key`.
+    pub fn denied_key<E>(
+        &self,
+        access: Access,
+        first_key: &impl Fn(&[u8], Option<&[u8]>) -> Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
+        let outside = |intervals: &Intervals| match intervals.0.len() {
+            ..=GAP_SEARCH_INTERVALS_MAX => intervals.search_gaps(first_key),
+            _ => intervals.follow_keys(first_key),
+        };
+        match access {
+            Access::Read => outside(&self.read),
+            Access::Write => outside(&self.write),
+            Access::ReadWrite => Ok(outside(&self.read)?.or(outside(&self.write)?)),
+        }
     }
 
     /// Whether every key of a range lies in what is allowed.
@@ -95,6 +115,41 @@ impl Intervals {
             }
         }
         Intervals(whole)
+    }
+
+    /// Finds the first key outside of the intervals. It never looks inside them, where a store may have many deleted keys.
+    fn search_gaps<E>(
+        &self,
+        first_key: &impl Fn(&[u8], Option<&[u8]>) -> Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
+        let mut from: &[u8] = &[];
+        for (start, end) in &self.0 {
+            if let Some(key) = first_key(from, Some(&start[..]))? {
+                return Ok(Some(key));
+            }
+            match end {
+                End::Before(end) => from = &end[..],
+                End::Never => return Ok(None),
+            }
+        }
+        first_key(from, None)
+    }
+
+    /// Finds the first key outside of the intervals, with one search for each interval that has keys.
+    fn follow_keys<E>(
+        &self,
+        first_key: &impl Fn(&[u8], Option<&[u8]>) -> Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
+        let mut from: &[u8] = &[];
+        while let Some(key) = first_key(from, None)? {
+            let begun = self.0.partition_point(|(start, _)| *start <= key);
+            match self.0[..begun].last() {
+                Some((_, End::Never)) => break,
+                Some((_, End::Before(end))) if key < *end => from = &end[..],
+                _ => return Ok(Some(key)),
+            }
+        }
+        Ok(None)
     }
 
     fn contain(&self, range: &KeyRange) -> bool {
@@ -225,5 +280,42 @@ mod tests {
         check("c", "", Access::Read, false);
         check("c", "", Access::Write, true);
         check("x", "", Access::ReadWrite, true);
+    }
+
+    /// Earlier versions check each key of a lease when they apply an entry, and all versions must decide alike.
+    #[test]
+    fn both_searches_agree_with_a_check_of_each_key() {
+        fn subsets<T: Clone>(all: &[T]) -> Vec<Vec<T>> {
+            let subset = |bits: usize| {
+                (0..all.len())
+                    .filter(|at| bits & (1 << at) != 0)
+                    .map(|at| all[at].clone())
+                    .collect()
+            };
+            (0..1 << all.len()).map(subset).collect()
+        }
+        let ranges = [
+            range("", "a"),
+            range("a", ""),
+            range("b", "c"),
+            range("c", "d"),
+            range("d", "b"),
+            range("e", "\0"),
+        ];
+        let keys = ["\0", "a", "a\0", "b", "bb", "c", "d", "e"].map(Bytes::from);
+        for granted in subsets(&ranges) {
+            let intervals = Intervals::of(granted.iter());
+            for keys in subsets(&keys) {
+                let first_key = |from: &[u8], to: Option<&[u8]>| {
+                    let first = keys.iter().find(|key| key[..] >= *from);
+                    Ok::<_, ()>(first.filter(|key| to.is_none_or(|to| key[..] < *to)).cloned())
+                };
+                let denied = keys
+                    .iter()
+                    .find(|&key| !intervals.contain(&KeyRange::point(key.clone())));
+                assert_eq!(intervals.search_gaps(&first_key), Ok(denied.cloned()));
+                assert_eq!(intervals.follow_keys(&first_key), Ok(denied.cloned()));
+            }
+        }
     }
 }

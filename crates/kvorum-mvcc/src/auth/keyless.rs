@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use kvorum_model::{Caller, Command, Error, KeyRange, Permission};
+use kvorum_model::{Access, Caller, Command, Error, KeyRange, Permission};
 
 use super::{AuthState, Grants};
+use crate::leases::Leases;
 
 pub(super) fn is_keyless(permission: &Permission) -> bool {
     permission.range.key.is_empty()
@@ -38,13 +38,24 @@ impl AuthState {
         &self,
         caller: Option<&Caller>,
         command: &Command,
-        lease_keys: impl Fn(i64) -> Result<Vec<Bytes>, Error>,
+        leases: &Leases,
     ) -> Result<(), Error> {
-        let checked = self.check_command(caller, command, &lease_keys);
+        if !self.enabled {
+            return Ok(());
+        }
+        let check = |auth: &AuthState| {
+            auth.check_command(caller, command, |id| {
+                auth.deciding_key::<Error>(caller, Access::Write, |from, to| {
+                    Ok(leases.first_key(id, from, to))
+                })
+                .map(Vec::from_iter)
+            })
+        };
+        let checked = check(self);
         match caller {
-            Some(Caller { user, .. }) if checked.is_err() && self.has_keyless_permission(user) => self
-                .with_keyless_grants(user)
-                .check_command(caller, command, &lease_keys),
+            Some(Caller { user, .. }) if checked.is_err() && self.has_keyless_permission(user) => {
+                check(&self.with_keyless_grants(user))
+            }
             _ => checked,
         }
     }

@@ -297,6 +297,23 @@ impl AuthState {
         self.check_keys(caller, Access::Write, || lease_keys(id))
     }
 
+    /// Reduces the keys of a lease to at most one, for which [`AuthState::check_keys`] decides as for all of them. The cost
+    /// does not grow with the number of keys.
+    ///
+    /// `first_key(from, to)` returns the first key of the lease that is at least `from`, and less than `to` if that is given.
+    pub(crate) fn deciding_key<E>(
+        &self,
+        caller: Option<&Caller>,
+        access: Access,
+        first_key: impl Fn(&[u8], Option<&[u8]>) -> Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
+        match self.current_user(caller) {
+            Ok(user) => user.grants.denied_key(access, &first_key),
+            // Every key is refused with this error, but a lease without keys passes.
+            Err(_) => first_key(&[], None),
+        }
+    }
+
     /// Whether the caller may access each of these keys. An administrator may at any revision; then they are not
     /// asked for.
     pub fn check_keys<E: From<Error>>(
@@ -344,18 +361,7 @@ impl AuthState {
                 user,
                 token,
                 auth_revision,
-            } => {
-                self.password(&user)?;
-                if auth_revision != self.revision {
-                    return Err(Error::OldAuthRevision);
-                }
-                let token = Secret([&token.0, format!(".{index}").as_bytes()].concat().into());
-                changes.push(AuthChange::Token {
-                    token: token.clone(),
-                    user,
-                });
-                return Ok(Reply::Authenticated(token));
-            }
+            } => return self.log_in(user, &token, auth_revision, index, changes),
             UserAdd {
                 name,
                 password,
@@ -383,6 +389,27 @@ impl AuthState {
             RoleRevokePermission { name, range } => self.revoke_permission(&name, &range, writes)?,
         }
         Ok(Reply::Done)
+    }
+
+    /// Applies the login in the entry at `index`, whose password was checked at `auth_revision`.
+    pub(crate) fn log_in(
+        &self,
+        user: String,
+        token: &Secret,
+        auth_revision: u64,
+        index: u64,
+        changes: &mut Vec<AuthChange>,
+    ) -> Result<Reply, Error> {
+        self.password(&user)?;
+        if auth_revision != self.revision {
+            return Err(Error::OldAuthRevision);
+        }
+        let token = Secret([&token.0, format!(".{index}").as_bytes()].concat().into());
+        changes.push(AuthChange::Token {
+            token: token.clone(),
+            user,
+        });
+        Ok(Reply::Authenticated(token))
     }
 
     /// Makes no new revision, as in etcd.

@@ -489,6 +489,40 @@ fn permission_without_a_key_permits_no_request_but_entries_apply_as_released() {
     let denied = Err(Error::PermissionDenied);
     assert_eq!(state.check(caller, &range("a", ""), Access::Read), denied);
     assert_eq!(state.check_command(caller, &delete("a"), no_keys), denied);
-    assert_eq!(state.check_entry(caller, &delete("a"), no_keys), Ok(()));
-    assert_eq!(state.check_entry(caller, &delete("z"), no_keys), denied);
+    let leases = crate::leases::Leases::default();
+    assert_eq!(state.check_entry(caller, &delete("a"), &leases), Ok(()));
+    assert_eq!(state.check_entry(caller, &delete("z"), &leases), denied);
+}
+
+#[test]
+fn the_check_of_a_lease_reads_no_permitted_key_and_no_other_lease() {
+    use crate::leases::{attachment_write, first_stored_key, stored_keys};
+
+    let mut writes: Vec<Write> = (0..100)
+        .map(|n| attachment_write(255, format!("b{n}").as_bytes()))
+        .collect();
+    writes.extend([attachment_write(256, b"b"), attachment_write(256, b"d")]);
+    let store = MemStore::lazy();
+    store.write(Batch { writes, mark: 1 }).unwrap();
+    let view = store.view();
+
+    let mut auth = Auth::enabled();
+    let outdated = auth.caller("user");
+    auth.does(role("another"));
+    let current = auth.caller("user");
+    let check = |caller: Option<&Caller>, id: i64, records_max: u64| {
+        let search = || {
+            auth.state.deciding_key(caller, Access::Write, |from, to| {
+                first_stored_key(&view, id, from, to)
+            })
+        };
+        let key = crate::walk_at_most(records_max, search).unwrap();
+        auth.state
+            .check_keys::<Error>(caller, Access::Write, || Ok(Vec::from_iter(key)))
+    };
+    assert_eq!(check(current.as_ref(), 255, 0), Ok(()));
+    assert_eq!(check(current.as_ref(), 256, 1), Err(Error::PermissionDenied));
+    assert_eq!(check(outdated.as_ref(), 255, 1), Err(Error::OldAuthRevision));
+    assert_eq!(check(outdated.as_ref(), 254, 0), Ok(()));
+    assert_eq!(crate::walk_at_most(0, || stored_keys(&view, 254)), Ok(vec![]));
 }

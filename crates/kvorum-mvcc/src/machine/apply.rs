@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Alarm, Caller, Command, Content, Error, LogEntry, Origin, Reply, RequestOp, Revision, Setting, limits,
+    Alarm, AuthCommand, Caller, Command, Content, Error, LogEntry, Origin, Reply, RequestOp, Revision,
+    Setting, limits,
 };
 use kvorum_store::{Batch, Store, StoreError, View};
 use xxhash_rust::xxh3::xxh3_64;
@@ -448,8 +449,7 @@ impl<V: View> Core<V> {
         if self.is_following() && changes_data(&command) {
             return Ok(Err(Error::PermissionDenied));
         }
-        let lease_keys = |id| Ok(self.leases.keys(id));
-        if let Err(error) = self.auth.check_entry(caller, &command, lease_keys) {
+        if let Err(error) = self.auth.check_entry(caller, &command, &self.leases) {
             return Ok(Err(error));
         }
         let reply = match command {
@@ -483,6 +483,21 @@ impl<V: View> Core<V> {
                 self.leases.checkpoint(terms, &leases, &mut self.writes);
                 Ok(Reply::Done)
             }
+            // A login changes no account, so it does not copy the accounts that readers share.
+            Command::Auth(AuthCommand::Authenticate {
+                user,
+                token,
+                auth_revision,
+            }) => self
+                .auth
+                .log_in(
+                    user,
+                    &token,
+                    auth_revision,
+                    self.state.index,
+                    &mut self.auth_changes,
+                )
+                .map_err(ReadError::from),
             Command::Auth(command) => {
                 let (index, changes) = (self.state.index, &mut self.auth_changes);
                 Arc::make_mut(&mut self.auth)

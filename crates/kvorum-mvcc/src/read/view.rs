@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use kvorum_model::history::TermMark;
 use kvorum_model::{
-    Alarm, KeyRange, KeyValue, RangeRequest, RangeResponse, RequestOp, ResponseOp, Revision, TxnRequest,
-    TxnResponse,
+    Access, Alarm, Caller, KeyRange, KeyValue, RangeRequest, RangeResponse, RequestOp, ResponseOp, Revision,
+    TxnRequest, TxnResponse,
 };
 use kvorum_store::{Store, StoreError, View};
 
@@ -23,7 +23,7 @@ use crate::follow::Following;
 use crate::inspect::replaced::Replaced;
 use crate::keys::{LiveKeys, Waiting};
 use crate::layout::{data_key, read_record};
-use crate::leases::{LeaseRecord, stored_keys, stored_lease, stored_leases};
+use crate::leases::{LeaseRecord, first_stored_key, stored_keys, stored_lease, stored_leases};
 use crate::state::{ClusterState, State};
 use crate::term_marks::TermMarks;
 use crate::terms::Terms;
@@ -277,6 +277,19 @@ impl<S: Store> ReadView<S> {
     /// The keys that go with a lease, in key order; none if there is no such lease.
     pub fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, ReadError> {
         Ok(stored_keys(&self.published.view, id)?)
+    }
+
+    /// At most one key of a lease, for which [`AuthState::check_keys`] decides as for all of them.
+    pub fn deciding_lease_key(
+        &self,
+        id: i64,
+        caller: &Caller,
+        access: Access,
+    ) -> Result<Option<Bytes>, ReadError> {
+        let Published { auth, view, .. } = &*self.published;
+        Ok(auth.deciding_key(Some(caller), access, |from, to| {
+            first_stored_key(view, id, from, to)
+        })?)
     }
 
     /// All leases.

@@ -35,4 +35,5 @@ mod replica;
 mod rest;
 mod surfaces;
 mod tls_port;
+mod urgent;
 mod write_bytes;

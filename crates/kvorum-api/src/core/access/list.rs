@@ -23,6 +23,7 @@ use tonic::Status;
 use super::reads::{Answered, Reads, range_bytes, state_status};
 use crate::audit::{RequestAudit, Subject};
 use crate::core::Core;
+use crate::fair::for_this_connection;
 use crate::grpc::context::Context;
 use crate::memory::budget::{Budget, Held};
 use crate::replica::handle::ReplicaHandle;
@@ -88,6 +89,8 @@ impl List {
             view: None,
             part_bytes: PART_BYTES_MIN,
         });
+        // A list reserves memory before it waits for a thread, so the backlog of one connection could reserve all of it.
+        let _place = core.reads.new_lists.place().await;
         let first = rest.next(context.deadline).await?;
         Ok(List {
             first,
@@ -135,7 +138,7 @@ impl List {
             .map(|rest| rest.reads.memory().responses().clone());
         let (sender, later) = mpsc::channel(1);
         if let Some(rest) = self.rest {
-            tokio::spawn(rest.feed(sender));
+            tokio::spawn(for_this_connection(rest.feed(sender)));
         }
         Parts {
             first: Some(self.first),

@@ -1,4 +1,6 @@
 //! Async access to the local state. Short reads run on the caller's thread, long ones on a blocking thread.
+//! Connections take turns at both, and only tiny reads never wait. So a backlog of reads delays neither the other work
+//! of a thread, such as lease renewals, nor the reads of another connection.
 //!
 //! An answer reserves its memory in the [`Budget`] for responses. If that memory is not free, the answer is dropped, and
 //! the read waits for the memory and runs again. So a waiting read holds nothing.
@@ -7,20 +9,23 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::Bytes;
-use kvorum_model::{KeyValue, RangeRequest, RangeResponse, ResponseOp, TxnRequest, TxnResponse};
-use kvorum_mvcc::{LeaseRecord, Listing, Reserve, StoreError, walk_at_most};
+use kvorum_model::{KeyValue, RangeRequest, RangeResponse, ResponseOp, SortTarget, TxnRequest, TxnResponse};
+use kvorum_mvcc::{Listing, Reserve, StoreError, walk_at_most};
 use kvorum_proto::Reason;
-use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 use super::answers::Answer;
 pub use crate::blocking::blocking;
+use crate::fair::FairQueue;
 use crate::memory::budget::{Budget, Held, Reserved};
 use crate::memory::{ClientMemory, PIECE_BYTES};
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::local::{AtRevision, LocalState, StateError};
 
+/// A read of at most this many keys runs at once.
+pub(super) const TINY_WALK_KEYS: u64 = 64;
+/// Maximum number of larger reads that a thread runs before it turns to its sockets and its other tasks.
+const SHORT_READS_PER_ROUND: usize = 16;
 /// A range request that may read more keys than this always runs on a blocking thread.
 const SHORT_WALK_KEYS: u64 = 1024;
 /// Maximum number of records that a read may scan on the caller's thread. A longer scan would delay other requests.
@@ -34,13 +39,23 @@ const LARGE_RECORD_BYTES: usize = 64 * 1024;
 /// as its largest value. The number of such reads follows from the budget for responses, within these bounds.
 const LONG_READ_BYTES: usize = 16 << 20;
 const LONG_READS: (usize, usize) = (2, 16);
+/// For each thread of the long reads, this many new lists may hold memory or wait for it.
+const NEW_LISTS_PER_THREAD: usize = 4;
+/// Number of blocking threads that only the permission checks of lease renewals use.
+const RENEWAL_THREADS: usize = 2;
+
+thread_local! {
+    static SHORT_READS: FairQueue = FairQueue::new(SHORT_READS_PER_ROUND);
+}
 
 /// Async access to the local state.
 #[derive(Clone, Debug)]
 pub struct Reads {
     handle: ReplicaHandle,
     memory: ClientMemory,
-    threads: Arc<Semaphore>,
+    threads: FairQueue,
+    pub(super) new_lists: FairQueue,
+    pub(super) renewal_threads: FairQueue,
 }
 
 /// An answer with its memory reservation.
@@ -74,7 +89,9 @@ impl Reads {
         Reads {
             handle,
             memory: ClientMemory::new(budget),
-            threads: Arc::new(Semaphore::new(threads)),
+            threads: FairQueue::new(threads),
+            new_lists: FairQueue::new(NEW_LISTS_PER_THREAD * threads),
+            renewal_threads: FairQueue::new(RENEWAL_THREADS),
         }
     }
 
@@ -94,7 +111,8 @@ impl Reads {
             Some(bytes) => Some(Box::pin(self.reserve(bytes, deadline)).await?),
             None => None,
         };
-        let may_be_short = reserved.is_none() && may_be_short(&**state, &request);
+        let may_be_short = reserved.is_none()
+            && (request.range.is_point() || admit_short(keys_to_read(&**state, &request)).await);
         let read =
             move |state: &dyn LocalState, reserve: &Reserve<'_>| state.range_reserving(&request, reserve);
         self.within_budget(state, may_be_short, reserved, deadline, read, range_bytes)
@@ -114,12 +132,12 @@ impl Reads {
     }
 
     /// Reads a range on the caller's thread; `None` if that takes long, or if the answer is large or has to wait.
-    pub(super) fn whole_if_short(
+    pub(super) async fn whole_if_short(
         &self,
         request: &RangeRequest,
     ) -> Option<Result<Answered<RangeResponse>, Status>> {
         let state = &**self.handle.state();
-        if !may_be_short(state, request) {
+        if !admit_short(keys_to_read(state, request)).await {
             return None;
         }
         let seen = if_short(|| state.range(request, SMALL_ANSWER_BYTES))?;
@@ -136,7 +154,7 @@ impl Reads {
         deadline: Instant,
     ) -> Result<Answered<TxnResponse>, Status> {
         let state = self.handle.state();
-        let may_be_short = state.facts().keys <= SHORT_WALK_KEYS || touches_only_points(&txn);
+        let may_be_short = touches_only_points(&txn) || admit_short(state.facts().keys).await;
         let read =
             move |state: &dyn LocalState, reserve: &Reserve<'_>| state.read_txn_reserving(&txn, reserve);
         self.within_budget(state, may_be_short, None, deadline, read, txn_bytes)
@@ -146,7 +164,7 @@ impl Reads {
     /// Like [`Self::txn`], but a large answer has placeholders.
     pub(super) async fn txn_in_parts(&self, txn: TxnRequest, deadline: Instant) -> Result<Answer, Status> {
         let state = self.state();
-        if (state.facts().keys <= SHORT_WALK_KEYS || touches_only_points(&txn))
+        if (touches_only_points(&txn) || admit_short(state.facts().keys).await)
             && let Some(seen) = if_short(|| state.read_txn(&txn, SMALL_ANSWER_BYTES))
             && let Attempt::Done(answered) = covered(seen, txn_bytes, self.memory.responses(), None)
         {
@@ -179,27 +197,7 @@ impl Reads {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let permit = self
-            .threads
-            .clone()
-            .acquire_owned()
-            .await
-            .expect("the semaphore is never closed");
-        blocking(move || {
-            let _permit = permit;
-            work()
-        })
-        .await
-    }
-
-    /// The keys of a lease; `None` if there is no such lease.
-    pub(super) async fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, Status> {
-        self.long(move |state| state.lease_keys(id)).await
-    }
-
-    /// All leases.
-    pub(super) async fn leases(&self) -> Result<AtRevision<Vec<LeaseRecord>>, Status> {
-        self.long(|state| state.leases()).await
+        self.threads.run(work).await
     }
 
     /// Waits for memory for an answer.
@@ -323,9 +321,34 @@ pub fn state_status(error: StateError) -> Status {
     }
 }
 
-fn may_be_short(state: &dyn LocalState, request: &RangeRequest) -> bool {
-    request.range.is_point()
-        || state.records_of(request).unwrap_or_else(|| state.facts().keys) <= SHORT_WALK_KEYS
+/// Estimates how many keys a range request reads.
+fn keys_to_read(state: &dyn LocalState, request: &RangeRequest) -> u64 {
+    match state.records_of(request) {
+        Some(keys) => keys,
+        // The waiter of a lock looks for its predecessor. Its queue is usually short, however large the store is.
+        None if request.limit == 1 && request.sort_target == SortTarget::Create => {
+            state.facts().keys.min(SHORT_WALK_KEYS)
+        }
+        None => state.facts().keys,
+    }
+}
+
+/// Waits until a read of so many keys may run on this thread. Returns false at once if it needs a blocking thread.
+async fn admit_short(keys: u64) -> bool {
+    if keys > SHORT_WALK_KEYS {
+        return false;
+    }
+    if keys > TINY_WALK_KEYS {
+        // Boxed, so that the future of a tiny read stays small.
+        Box::pin(async {
+            let queue = SHORT_READS.with(FairQueue::clone);
+            // The place stays taken while the other tasks run, so it admits one read in each round of the scheduler.
+            let _place = queue.place().await;
+            tokio::task::yield_now().await;
+        })
+        .await;
+    }
+    true
 }
 
 fn touches_only_points(txn: &TxnRequest) -> bool {
@@ -411,5 +434,18 @@ mod tests {
         assert_eq!(reader.facts().keys, 1);
         assert_eq!(count(b"live/"), (Some(1), 1));
         assert_eq!(count(b"queue/"), (None, 0));
+    }
+
+    #[tokio::test]
+    async fn a_backlog_of_short_reads_lets_other_tasks_of_the_thread_pass() {
+        let reads: Vec<_> = (0..1000)
+            .map(|_| tokio::spawn(admit_short(SHORT_WALK_KEYS)))
+            .collect();
+        assert!(tokio::spawn(admit_short(1)).await.unwrap());
+        let ahead = reads.iter().filter(|read| read.is_finished()).count();
+        assert!(ahead <= 4 * SHORT_READS_PER_ROUND, "{ahead} reads ran first");
+        for read in reads {
+            assert!(read.await.unwrap());
+        }
     }
 }
