@@ -10,6 +10,7 @@ pub mod report;
 mod settings;
 pub mod site;
 pub mod standby;
+mod withdrawal;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

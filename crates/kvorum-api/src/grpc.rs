@@ -3,6 +3,7 @@
 pub mod answering;
 mod aside;
 pub mod context;
+pub mod patience;
 pub mod received;
 pub mod resuming;
 pub mod routes;

@@ -119,7 +119,7 @@ impl Call {
         Call { is_local, ..self }
     }
 
-    /// Lets one attempt of a write take the whole timeout.
+    /// Lets one attempt take the whole timeout.
     pub(crate) fn slow(self, is_slow: bool) -> Self {
         Call { is_slow, ..self }
     }
@@ -231,10 +231,18 @@ impl Client {
         answer(self.read_until(Instant::now() + self.timeout, call).await?)
     }
 
+    /// The time limit of one attempt of a call that can be repeated.
+    fn patience_for(&self, call: &Call) -> Duration {
+        match call.is_slow {
+            true => self.timeout,
+            false => self.attempt_timeout(),
+        }
+    }
+
     async fn read_until(&self, deadline: Instant, call: &Call) -> Result<Bytes, Error> {
         let mut attempts = Attempts::new(self, deadline);
         loop {
-            match attempts.one(call, None, self.attempt_timeout()).await {
+            match attempts.one(call, None, self.patience_for(call)).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) if attempts.relogin(&failure).is_some() => {}
                 Err(failure) if failure.verdict == Verdict::Elsewhere && attempts.has_others() => {}
@@ -317,11 +325,7 @@ impl Client {
         call: &Call,
     ) -> Result<Bytes, Error> {
         let mut attempts = Attempts::new(self, deadline);
-        let patience = if call.is_slow {
-            self.timeout
-        } else {
-            self.attempt_timeout()
-        };
+        let patience = self.patience_for(call);
         loop {
             let (permit, at_most) = match &retries {
                 Retries::Session(permit) => (Some(permit), patience),

@@ -1,5 +1,6 @@
 //! etcd's Maintenance service: alarms, and the status and maintenance of single members.
 
+use crate::call::Call;
 use crate::proto::etcd::alarm_request::AlarmAction;
 use crate::proto::etcd::{self, AlarmMember, AlarmType};
 use crate::{Client, Error};
@@ -72,7 +73,8 @@ impl Client {
     /// See [`Error`].
     pub async fn hash_kv(&self, revision: i64) -> Result<etcd::HashKvResponse, Error> {
         let request = etcd::HashKvRequest { revision };
-        self.read("/etcdserverpb.Maintenance/HashKV", request).await
+        let call = Call::new("/etcdserverpb.Maintenance/HashKV", request).slow(true);
+        self.read_call(&call).await
     }
 
     /// Like [`Client::hash_kv`], but a request that may have arrived is not sent again. etcd applies no write while it hashes, and goes

@@ -103,7 +103,7 @@ impl Client {
             client: self.clone(),
             name: name.into(),
             stream: None,
-            seen: 0,
+            seen: (0, 0),
             backoff: Backoff::new(),
             failed: false,
             logins: 0,
@@ -127,6 +127,11 @@ impl Client {
                 Ok(Err(status)) => status,
                 Err(message) => Status::unavailable(message),
             };
+            // The server and the login worked for as long as the call waited.
+            if sent.elapsed() > self.attempt_timeout() {
+                started = Instant::now();
+                logins = 0;
+            }
             if self.is_to_log_in(&status, &mut logins) {
                 continue;
             }
@@ -144,10 +149,6 @@ impl Client {
                     return Err(rejected(&status));
                 }
                 _ => {}
-            }
-            // The server worked for as long as it let the call wait.
-            if sent.elapsed() > self.attempt_timeout() {
-                started = Instant::now();
             }
             self.note_attempt(started, Some(&describe(&status)));
             tokio::time::sleep(backoff.next()).await;
@@ -206,8 +207,9 @@ struct Observing {
     client: Client,
     name: Bytes,
     stream: Option<(usize, Streaming<election::LeaderResponse>)>,
-    /// The last revision that was delivered.
-    seen: i64,
+    /// The create revision and the mod revision of the last delivered key. The latter alone does not order leaders: the
+    /// next leader may have written its key before the last proclamation of this one.
+    seen: (i64, i64),
     backoff: Backoff,
     /// The last attempt failed, so a pause comes before the next one.
     failed: bool,
@@ -241,9 +243,12 @@ impl Source for Observing {
                     Ok(Some(answer)) => {
                         self.client.note_attempt(started, None);
                         self.logins = 0;
-                        let revision = answer.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-                        if revision > self.seen {
-                            self.seen = revision;
+                        let revisions = answer
+                            .kv
+                            .as_ref()
+                            .map_or((0, 0), |kv| (kv.create_revision, kv.mod_revision));
+                        if revisions > self.seen {
+                            self.seen = revisions;
                             return Ok(answer);
                         }
                         continue;

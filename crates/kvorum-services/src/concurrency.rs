@@ -5,8 +5,8 @@
 //! etcd's client libraries also implement this protocol on the client side. They use the same key names, so they
 //! compete for the same locks as the callers of this module.
 //!
-//! This module reads and writes keys through the KV service with the caller's gRPC metadata, so the caller's
-//! permissions apply.
+//! This module reads and writes keys through the KV service, so the caller's permissions apply. A request may wait for
+//! longer than its token lives, so its steps use an [`Admission`] instead of the token.
 //!
 //! etcd's clients put their key and read the oldest key in one transaction. This module reads the oldest key after the
 //! transaction, at the transaction's revision, because that read may have to skip many deleted keys. Inside the
@@ -23,23 +23,27 @@
 //!
 //! After a success, rule 2 stops the requests that wrote the key before, and rule 3 stops those that write it later.
 
-use std::time::{Duration, Instant};
+mod front;
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_model::KeyRange;
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
-use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::mvccpb::KeyValue;
-use kvorum_proto::{OUTCOME, status_of};
+use kvorum_proto::{EtcdError, OUTCOME, status_of};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Request, Status};
 
+use self::front::{Front, Fronts, LISTED_MAX, Place};
 use crate::{Context, EtcdKv, EtcdLease};
 use kvorum_api::core::Core;
-use kvorum_api::grpc::context::{requires_leader, timeout_of};
+use kvorum_api::core::access::admission::Admission;
+use kvorum_api::grpc::context::requires_leader;
+use kvorum_api::grpc::patience::Patience;
 use kvorum_api::grpc::streamed::leaderless;
 use kvorum_api::replica::watching::{StreamAnswers, StreamRequests};
 
@@ -47,10 +51,17 @@ use kvorum_api::replica::watching::{StreamAnswers, StreamRequests};
 const LEASE_TTL_S: i64 = 60;
 /// Maximum number of attempts to create or adopt a key. An attempt fails if the key is deleted between its two steps.
 const JOINS_MAX: usize = 10;
-/// Maximum number of attempts to delete the key of a caller that no longer waits.
-const WITHDRAWALS_MAX: usize = 10;
-/// Pause between two attempts to delete the key of a caller that no longer waits.
-const WITHDRAWAL_PAUSE: Duration = Duration::from_millis(200);
+/// Maximum number of attempts of a step. An attempt fails if users or roles change while it runs.
+const STEP_ATTEMPTS_MAX: usize = 10;
+/// The errors after which a waiting request repeats a read.
+const TEMPORARY: [EtcdError; 4] = [
+    EtcdError::TimedOut,
+    EtcdError::NoLeader,
+    EtcdError::TooManyRequests,
+    EtcdError::OldAuthRevision,
+];
+/// Pause before a waiting request repeats a read.
+const READ_PAUSE: Duration = Duration::from_millis(100);
 /// How long a failed lock or election request waits for its key to be deleted before it returns the error.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -59,8 +70,7 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Caller {
     metadata: MetadataMap,
     extensions: Extensions,
-    /// `None` if the request has no deadline.
-    deadline: Option<Instant>,
+    patience: Patience,
     pub(crate) require_leader: bool,
 }
 
@@ -71,14 +81,13 @@ impl Caller {
     /// request may need several writes.
     pub(crate) fn of<T>(request: &Request<T>) -> Caller {
         let mut metadata = request.metadata().clone();
-        let timeout = timeout_of(metadata.as_ref());
         let require_leader = requires_leader(metadata.as_ref());
         metadata.remove("grpc-timeout");
         metadata.remove("kvorum-session");
         Caller {
             metadata,
             extensions: request.extensions().clone(),
-            deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
+            patience: Patience::of(request),
             require_leader,
         }
     }
@@ -125,7 +134,7 @@ pub(crate) fn below(prefix: &Bytes) -> KeyRange {
 
 /// Builds a request for the oldest key under `prefix`. If `youngest_until` is set, requests the newest key created at
 /// or before that revision instead.
-fn end_of_queue(prefix: &Bytes, youngest_until: Option<i64>) -> pb::RangeRequest {
+pub(crate) fn end_of_queue(prefix: &Bytes, youngest_until: Option<i64>) -> pb::RangeRequest {
     let KeyRange { key, end } = below(prefix);
     let order = match youngest_until {
         Some(_) => SortOrder::Descend,
@@ -153,12 +162,14 @@ fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
     }
 }
 
-/// The condition that the last write of `key` has this revision.
-fn written_at(key: &Bytes, revision: i64) -> pb::Compare {
-    pb::Compare {
-        target: CompareTarget::Mod.into(),
-        target_union: Some(TargetUnion::ModRevision(revision)),
-        ..created_at(key, 0)
+/// The transaction that runs `put` if its key was created at `revision`.
+fn put_if_created_at(put: pb::PutRequest, revision: i64) -> pb::TxnRequest {
+    pb::TxnRequest {
+        compare: vec![created_at(&put.key, revision)],
+        success: vec![pb::RequestOp {
+            request: Some(pb::request_op::Request::RequestPut(put)),
+        }],
+        failure: Vec::new(),
     }
 }
 
@@ -220,6 +231,7 @@ pub(crate) struct Queues {
     pub(crate) core: Core,
     kv: EtcdKv,
     lease: EtcdLease,
+    fronts: Fronts,
 }
 
 impl Queues {
@@ -227,6 +239,7 @@ impl Queues {
         Queues {
             kv: EtcdKv::of(core.clone()),
             lease: EtcdLease::of(core.clone()),
+            fronts: Fronts::default(),
             core,
         }
     }
@@ -238,21 +251,64 @@ impl Queues {
         self.kv.whole_deletion(request).await
     }
 
-    pub(crate) async fn get(
-        &self,
-        caller: &Caller,
-        range: pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, Status> {
-        Ok(self.kv.whole_range(caller.request(range)).await?.into_inner())
-    }
-
-    /// Reads the oldest key below a prefix.
+    /// Reads the oldest key below a prefix, for a request that does not wait.
     pub(crate) async fn first(&self, caller: &Caller, prefix: &Bytes) -> Result<pb::RangeResponse, Status> {
-        self.get(caller, end_of_queue(prefix, None)).await
+        let request = caller.request(end_of_queue(prefix, None));
+        Ok(self.kv.whole_range(request).await?.into_inner())
     }
 
-    async fn txn(&self, caller: &Caller, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        Ok(self.kv.whole_txn(caller.request(txn)).await?.into_inner())
+    /// Authenticates a request that will read and watch the keys below a prefix.
+    pub(crate) async fn admit(&self, caller: &Caller, prefix: &Bytes) -> Result<Admission, Status> {
+        let context = Context::of(&caller.request(()), &self.core.handle)?;
+        self.core.admit(&context, below(prefix)).await
+    }
+
+    /// Runs one step of a request. Any change of users or roles refuses the steps that are in progress, so it is repeated then.
+    async fn step<T, F>(&self, admission: &Admission, attempt: impl Fn(Context) -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let context = admission.next_step(&self.core)?;
+            match attempt(context).await {
+                Err(status)
+                    if attempts < STEP_ATTEMPTS_MAX && EtcdError::OldAuthRevision.is_in(status.message()) => {
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn get(
+        &self,
+        admission: &Admission,
+        range: &pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
+        // The box keeps the futures of waiting requests small.
+        let read = |context| Box::pin(self.kv.range_in(context, range.clone()));
+        Ok(self.step(admission, read).await?.into_inner())
+    }
+
+    /// Repeats a read during an outage or an overload. The caller limits that with [`Queues::within`].
+    pub(crate) async fn get_patiently(
+        &self,
+        admission: &Admission,
+        range: &pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
+        loop {
+            match self.get(admission, range).await {
+                Err(status) if TEMPORARY.iter().any(|error| error.is_in(status.message())) => {}
+                result => return result.map_err(step_failed),
+            }
+            tokio::time::sleep(READ_PAUSE).await;
+        }
+    }
+
+    async fn txn(&self, admission: &Admission, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+        let write = |context| Box::pin(self.kv.txn_in(context, txn.clone()));
+        Ok(self.step(admission, write).await?.into_inner())
     }
 
     /// Returns `lease`, or grants a new lease if `lease` is 0.
@@ -280,11 +336,9 @@ impl Queues {
         let joined = async {
             let lease = self.lease_or_new(caller, lease).await.map_err(step_failed)?;
             // Waiting in the queue requires a watch on older keys, so check the permission before writing the key.
-            let context = Context::of(&caller.request(()), &self.core.handle).map_err(step_failed)?;
-            let passed = self.core.may_watch(&context, &below(&prefix)).await;
-            passed.map_err(|error| step_failed(status_of(&error)))?;
+            let admission = self.admit(caller, &prefix).await.map_err(step_failed)?;
             for _ in 0..JOINS_MAX {
-                let entry = QueueEntry::new(self, caller, &prefix, lease);
+                let entry = QueueEntry::new(self, caller, &admission, &prefix, lease);
                 let mut entry =
                     to_the_end(&self.core, entry.create(value.clone().unwrap_or_default())).await?;
                 // Adoption is a step of its own, so that a request that is canceled by now does not prevent the
@@ -309,13 +363,7 @@ impl Queues {
         request: Request<(pb::PutRequest, i64)>,
     ) -> Result<pb::TxnResponse, Status> {
         let (metadata, extensions, (put, revision)) = request.into_parts();
-        let txn = pb::TxnRequest {
-            compare: vec![created_at(&put.key, revision)],
-            success: vec![pb::RequestOp {
-                request: Some(pb::request_op::Request::RequestPut(put)),
-            }],
-            failure: Vec::new(),
-        };
+        let txn = put_if_created_at(put, revision);
         let request = Request::from_parts(metadata, extensions, txn);
         Ok(self.kv.whole_txn(request).await?.into_inner())
     }
@@ -331,13 +379,17 @@ impl Queues {
     /// Watches a key, or all keys below a prefix, from `start_revision` on.
     pub(crate) async fn watch(
         &self,
-        caller: &Caller,
+        admission: &Admission,
         range: KeyRange,
         start_revision: i64,
     ) -> Result<Watching, Status> {
-        let context = Context::of(&caller.request(()), &self.core.handle)?;
-        let passed = self.core.may_watch(&context, &range).await;
-        let passed = passed.map_err(|error| step_failed(status_of(&error)))?;
+        let watched = &range;
+        let check = |context: Context| async move {
+            let passed = self.core.may_watch(&context, watched).await;
+            passed.map_err(|error| status_of(&error))
+        };
+        let passed = self.step(admission, check).await.map_err(step_failed)?;
+
         let (requests, answers) = self.core.watch.open();
         let request = WatchRequest {
             range,
@@ -353,8 +405,8 @@ impl Queues {
     }
 
     /// Watches `key`, starting at revision `from`, until it is deleted. Returns early if compaction ends the watch.
-    async fn deleted(&self, caller: &Caller, key: Bytes, from: i64) -> Result<(), Status> {
-        let mut watching = self.watch(caller, KeyRange::point(key), from).await?;
+    async fn deleted(&self, admission: &Admission, key: Bytes, from: i64) -> Result<(), Status> {
+        let mut watching = self.watch(admission, KeyRange::point(key), from).await?;
         loop {
             match watching.next().await? {
                 Some((_, events)) if events.iter().any(is_delete) => return Ok(()),
@@ -373,25 +425,28 @@ impl Queues {
         caller: &Caller,
         wait: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let mut phase = self.core.phase.clone();
-        let late = async {
-            match caller.deadline {
-                Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             biased;
-            // First, so that `wait` begins no further step for a caller that has given up.
-            () = late => Err(Status::deadline_exceeded("context deadline exceeded")),
-            result = wait => result,
-            _ = phase.wait_for(|phase| *phase >= Phase::Draining) => {
-                Err(Status::unavailable("etcdserver: server stopped"))
-            }
+            result = caller.patience.wait_for(&self.core, wait) => result?,
             () = leaderless(&self.core), if caller.require_leader => {
                 Err(Status::unavailable("etcdserver: no leader"))
             }
         }
+    }
+
+    /// Awaits `wait`. Fails if the user loses its access first.
+    pub(crate) async fn while_admitted<T>(
+        &self,
+        admission: &Admission,
+        wait: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let answer = tokio::select! {
+            answer = wait => answer?,
+            refusal = admission.revoked(&self.core) => return Err(step_failed(refusal)),
+        };
+        // This member may have applied a change of the user during the last read barrier.
+        admission.check(&self.core).map_err(step_failed)?;
+        Ok(answer)
     }
 }
 
@@ -445,6 +500,7 @@ impl Watching {
 pub(crate) struct QueueEntry {
     queues: Queues,
     caller: Caller,
+    admission: Admission,
     prefix: Bytes,
     pub(crate) key: Bytes,
     pub(crate) lease: i64,
@@ -460,10 +516,17 @@ pub(crate) struct QueueEntry {
 }
 
 impl QueueEntry {
-    fn new(queues: &Queues, caller: &Caller, prefix: &Bytes, lease: i64) -> QueueEntry {
+    fn new(
+        queues: &Queues,
+        caller: &Caller,
+        admission: &Admission,
+        prefix: &Bytes,
+        lease: i64,
+    ) -> QueueEntry {
         QueueEntry {
             queues: queues.clone(),
             caller: caller.clone(),
+            admission: admission.clone(),
             prefix: prefix.clone(),
             key: key_of(prefix, lease),
             lease,
@@ -478,7 +541,7 @@ impl QueueEntry {
     /// Creates the key. If it exists, only reads its create revision.
     async fn create(mut self, value: Bytes) -> Result<QueueEntry, Status> {
         let txn = standing(&self.key, self.lease, value);
-        let answer = self.queues.txn(&self.caller, txn).await?;
+        let answer = self.queues.txn(&self.admission, txn).await?;
         self.header = answer.header;
         if let Some(earlier) = found(&answer, 0) {
             self.revision = earlier.create_revision;
@@ -511,12 +574,12 @@ impl QueueEntry {
             lease: self.lease,
             ..pb::PutRequest::default()
         };
-        let request = self.caller.request((put, self.revision));
-        let answer = self.queues.proclaim(request).await?;
+        let txn = put_if_created_at(put, self.revision);
+        let answer = self.queues.txn(&self.admission, txn).await?;
         Ok(answer.header.filter(|_| answer.succeeded))
     }
 
-    /// Whether the key was the oldest at the revision of this request's write. `None` if that revision is compacted.
+    /// Whether the key was the oldest at the revision of this request's write. `None` if a compaction hides that.
     async fn was_first(&self) -> Result<Option<bool>, Status> {
         let oldest = pb::RangeRequest {
             revision: revision_of(self.written.as_ref()),
@@ -524,9 +587,18 @@ impl QueueEntry {
             serializable: true,
             ..end_of_queue(&self.prefix, None)
         };
-        match self.queues.get(&self.caller, oldest).await {
+        match self.queues.get(&self.admission, &oldest).await {
             Ok(oldest) => Ok(oldest.kvs.first().map(|kv| kv.create_revision == self.revision)),
-            Err(status) if status.code() == Code::OutOfRange => Ok(None),
+            Err(status) if status.code() == Code::OutOfRange => {
+                // An older key that exists now also existed then.
+                let now = pb::RangeRequest {
+                    revision: 0,
+                    ..oldest
+                };
+                let now = self.queues.get(&self.admission, &now).await?;
+                let has_older = now.kvs.iter().any(|kv| kv.create_revision < self.revision);
+                Ok(has_older.then_some(false))
+            }
             Err(status) => Err(status),
         }
     }
@@ -536,7 +608,11 @@ impl QueueEntry {
     pub(crate) async fn acquire(&mut self, expired: &str) -> Result<pb::ResponseHeader, Status> {
         let held = match self.is_first {
             true => Ok(self.written),
-            false => self.queues.within(&self.caller, self.wait()).await,
+            false => {
+                self.admission.require_write(self.key.clone());
+                let wait = self.queues.while_admitted(&self.admission, Box::pin(self.wait()));
+                self.queues.within(&self.caller, wait).await
+            }
         };
         let held = held.and_then(|held| held.ok_or_else(|| Status::unknown(expired)));
         if held.is_ok() {
@@ -555,7 +631,7 @@ impl QueueEntry {
             key: self.key.clone(),
             ..pb::RangeRequest::default()
         };
-        let answer = self.queues.get(&self.caller, get).await.map_err(step_failed)?;
+        let answer = self.queues.get_patiently(&self.admission, &get).await?;
         match answer.kvs.first() {
             Some(kv) if kv.mod_revision == revision_of(self.written.as_ref()) => Ok(answer.header),
             // Another request has adopted the key during the wait, and may still withdraw.
@@ -566,16 +642,58 @@ impl QueueEntry {
 
     /// Waits until the queue contains no key that is older than the caller's key.
     async fn wait_until_first(&self) -> Result<(), Status> {
+        let own = Place {
+            key: self.key.clone(),
+            create_revision: self.revision,
+        };
+        let front = self.queues.fronts.enter(self.prefix.clone(), own);
         loop {
             // At least 1, because a `max_create_revision` of 0 disables the filter.
             let before = end_of_queue(&self.prefix, Some((self.revision - 1).max(1)));
-            let answer = self.queues.get(&self.caller, before).await.map_err(step_failed)?;
+            let answer = self.queues.get_patiently(&self.admission, &before).await?;
             let Some(last) = answer.kvs.into_iter().next() else {
                 return Ok(());
             };
             let seen = revision_of(answer.header.as_ref());
-            self.queues.deleted(&self.caller, last.key, seen).await?;
+            self.queues.deleted(&self.admission, last.key, seen).await?;
+
+            // If the shortcut fails, the next round finds the answer or reports the error.
+            if self.has_reached(&front).await.unwrap_or(false) {
+                front.advance();
+                return Ok(());
+            }
         }
+    }
+
+    /// Whether all older keys are deleted. Usually that takes no scan of the queue.
+    async fn has_reached(&self, front: &Front<'_>) -> Result<bool, Status> {
+        let Some(ahead) = front.ahead() else {
+            let list = pb::RangeRequest {
+                limit: LISTED_MAX,
+                keys_only: true,
+                ..end_of_queue(&self.prefix, None)
+            };
+            let oldest = self.queues.get(&self.admission, &list).await?.kvs;
+            front.replace(oldest.iter().map(Place::of).collect());
+            return Ok(oldest
+                .first()
+                .is_none_or(|kv| kv.create_revision >= self.revision));
+        };
+
+        for place in ahead {
+            let get = pb::RangeRequest {
+                key: place.key,
+                keys_only: true,
+                // This member has listed the key, so it can be missing only because it was deleted.
+                serializable: true,
+                ..pb::RangeRequest::default()
+            };
+            let found = self.queues.get(&self.admission, &get).await?.kvs;
+            if found.iter().any(|kv| kv.create_revision == place.create_revision) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn start_withdrawal(&mut self) -> Option<tokio::task::JoinHandle<()>> {
@@ -584,8 +702,9 @@ impl QueueEntry {
         }
         // `try_current` fails only while the process exits. The key then remains until its lease expires.
         let runtime = tokio::runtime::Handle::try_current().ok()?;
-        let txn = delete_if(written_at(&self.key, revision_of(self.written.as_ref())));
-        Some(runtime.spawn(withdraw(self.queues.clone(), self.caller.clone(), txn)))
+        let core = self.queues.core.clone();
+        let written = revision_of(self.written.as_ref());
+        Some(runtime.spawn(core.withdraw(self.key.clone(), written, self.admission.audit().clone())))
     }
 }
 
@@ -593,28 +712,6 @@ impl Drop for QueueEntry {
     fn drop(&mut self) {
         drop(self.start_withdrawal());
     }
-}
-
-/// Deletes the key of a caller that has stopped waiting. Retries temporary errors, such as a missing Raft leader,
-/// because the key would otherwise remain as long as its lease.
-async fn withdraw(queues: Queues, caller: Caller, txn: pb::TxnRequest) {
-    for _ in 0..WITHDRAWALS_MAX {
-        let Err(status) = queues.txn(&caller, txn.clone()).await else {
-            return;
-        };
-        if !matches!(status.code(), Code::Unavailable | Code::ResourceExhausted) {
-            tracing::debug!(
-                "cannot delete the key of a canceled lock or election request: {}",
-                status.message()
-            );
-            return;
-        }
-        tokio::time::sleep(WITHDRAWAL_PAUSE).await;
-    }
-    tracing::warn!(
-        "cannot delete the key of a canceled lock or election request: the cluster is unavailable or overloaded; \
-         the key remains until its lease expires"
-    );
 }
 
 #[cfg(test)]

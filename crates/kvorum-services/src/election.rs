@@ -2,6 +2,7 @@
 //!
 //! Errors have etcd's texts and codes. Most have the code `Unknown`.
 
+use bytes::Bytes;
 use kvorum_model::KeyRange;
 use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::v3electionpb::election_server::Election;
@@ -14,8 +15,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::Streamed;
-use crate::concurrency::{Caller, Queues, below, is_delete, prefix_of, step_failed};
+use crate::concurrency::{Caller, Queues, below, end_of_queue, is_delete, prefix_of, step_failed};
 use kvorum_api::core::Core;
+use kvorum_api::core::access::admission::Admission;
 use kvorum_api::rpc;
 
 /// Buffer size of one `Observe` stream, in responses.
@@ -111,11 +113,11 @@ fn not_leader() -> Status {
 /// changes. Ends when the client disconnects.
 async fn observe(
     queues: &Queues,
-    caller: &Caller,
-    name: &[u8],
+    admission: &Admission,
+    prefix: &Bytes,
     answers: &mpsc::Sender<Result<LeaderResponse, Status>>,
 ) -> Result<(), Status> {
-    let prefix = prefix_of(name);
+    let oldest = end_of_queue(prefix, None);
     let send = async |header, kv: kvorum_proto::mvccpb::KeyValue| {
         let answer = LeaderResponse {
             header: Some(header),
@@ -124,21 +126,23 @@ async fn observe(
         answers.send(Ok(answer)).await.is_ok()
     };
     loop {
-        let found = queues.first(caller, &prefix).await.map_err(step_failed)?;
+        let found = queues.get_patiently(admission, &oldest).await?;
         let header = found.header.unwrap_or_default();
         let (header, kv) = match found.kvs.into_iter().next() {
             Some(kv) => (header, kv),
-            None => match first_put(queues, caller, below(&prefix), header.revision).await? {
+            None => match first_put(queues, admission, below(prefix), header.revision).await? {
                 Some(kv) => (queues.core.header(kv.mod_revision), kv),
                 None => continue,
             },
         };
         let (key, seen) = (kv.key.clone(), header.revision);
+        admission.check(&queues.core).map_err(step_failed)?;
         if !send(header, kv).await {
             return Ok(());
         }
-        let mut watching = queues.watch(caller, KeyRange::point(key), seen + 1).await?;
+        let mut watching = queues.watch(admission, KeyRange::point(key), seen + 1).await?;
         'leader: while let Some((revision, events)) = watching.next().await? {
+            admission.check(&queues.core).map_err(step_failed)?;
             for event in events {
                 if is_delete(&event) {
                     break 'leader;
@@ -155,11 +159,11 @@ async fn observe(
 /// compaction has removed revisions that the watch needs.
 async fn first_put(
     queues: &Queues,
-    caller: &Caller,
+    admission: &Admission,
     range: KeyRange,
     from: i64,
 ) -> Result<Option<kvorum_proto::mvccpb::KeyValue>, Status> {
-    let mut watching = queues.watch(caller, range, from).await?;
+    let mut watching = queues.watch(admission, range, from).await?;
     while let Some((_, events)) = watching.next().await? {
         if let Some(put) = events.into_iter().find(|event| !is_delete(event)) {
             return Ok(Some(put.kv.into()));
@@ -204,11 +208,15 @@ impl Election for ElectionService {
         request: Request<LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let caller = Caller::of(&request);
-        let name = request.into_inner().name;
+        let prefix = prefix_of(&request.get_ref().name);
         let (answers, receiver) = mpsc::channel(PROCLAMATIONS_WAITING_MAX);
         let queues = self.0.clone();
         tokio::spawn(async move {
-            let observing = queues.within(&caller, observe(&queues, &caller, &name, &answers));
+            let observing = queues.within(&caller, async {
+                let admission = queues.admit(&caller, &prefix).await.map_err(step_failed)?;
+                let leaders = Box::pin(observe(&queues, &admission, &prefix, &answers));
+                queues.while_admitted(&admission, leaders).await
+            });
             let ended = tokio::select! {
                 ended = observing => ended,
                 () = answers.closed() => return,

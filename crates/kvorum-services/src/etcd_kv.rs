@@ -15,11 +15,11 @@ use crate::range_stream::{self, RangeStream, is_streamable};
 use crate::{Context, Streamed, range_encoding, requires_leader};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::answers::Answer;
+use kvorum_api::grpc::patience::Patience;
 use kvorum_api::grpc::unary::Encoded;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::methods::leader_need::is_serializable;
 use kvorum_api::metrics::Call;
-use kvorum_api::replica::handle::WriteError;
 use kvorum_api::rpc;
 
 /// Interval at which a `physical` compaction checks whether the old revisions are removed from the store.
@@ -70,10 +70,9 @@ impl EtcdKv {
     /// Validates a range request. For a linearizable request, also waits for the read barrier.
     async fn prepare(
         &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<(Context, model::RangeRequest), Status> {
-        let context = Context::of(&request, &self.0.handle)?;
-        let request = request.into_inner();
+        context: &Context,
+        request: pb::RangeRequest,
+    ) -> Result<model::RangeRequest, Status> {
         let is_local = request.serializable;
         if !is_local {
             self.0.refuse_as_learner()?;
@@ -83,11 +82,11 @@ impl EtcdKv {
             .validate(&self.0.handle.limits())
             .map_err(|error| status_of(&error))?;
         if !is_local {
-            self.0.barrier(&context).await?;
-            self.0.source_barrier(&context).await?;
+            self.0.barrier(context).await?;
+            self.0.source_barrier(context).await?;
         }
         self.0.metrics.ranges.add_one();
-        Ok((context, request))
+        Ok(request)
     }
 
     /// Serves the method `Range`. A long answer is sent while it is read.
@@ -97,7 +96,8 @@ impl EtcdKv {
     ) -> Result<Response<Encoded>, Status> {
         let call = self.0.metrics.begin_call(rpc!("KV/Range"));
         let list = async {
-            let (context, request) = self.prepare(request).await?;
+            let context = Context::of(&request, &self.0.handle)?;
+            let request = self.prepare(&context, request.into_inner()).await?;
             self.0.read(&context, request).await
         };
         match list.await {
@@ -220,6 +220,7 @@ impl EtcdKv {
         request: Request<pb::CompactionRequest>,
     ) -> Result<pb::CompactionResponse, Status> {
         let context = Context::of(&request, &self.0.handle)?;
+        let patience = Patience::of(&request);
         let pb::CompactionRequest { revision, physical } = request.into_inner();
         let applied = self.0.write(&context, Command::Compact(revision)).await?;
         let header = self.0.header_of(&applied);
@@ -227,15 +228,22 @@ impl EtcdKv {
             Ok(Reply::Compact) => {}
             other => return Err(unexpected(other)),
         }
-        let mut poll = tokio::time::interval(REMOVAL_POLL);
-        while physical && self.0.handle.state().facts().removed < revision {
-            self.0.handle.state().hurry_removal();
-            poll.tick().await;
-            if std::time::Instant::now() >= context.deadline {
-                return Err(WriteError::TimedOut.into());
-            }
+
+        if physical {
+            // The compaction is applied, and the removal continues even if the caller stops waiting.
+            let removed = patience.wait_for(&self.0, self.removal(revision)).await;
+            removed.map_err(|status| Outcome::Unknown.mark(status))?;
         }
         Ok(pb::CompactionResponse { header: Some(header) })
+    }
+
+    /// Waits until the store has removed the versions that a compaction at `revision` discards.
+    async fn removal(&self, revision: i64) {
+        let state = self.0.handle.state();
+        while state.facts().removed < revision {
+            state.hurry_removal();
+            tokio::time::sleep(REMOVAL_POLL).await;
+        }
     }
 
     /// Answers `RangeStream` with the stream that `wrap` makes of its messages.
@@ -258,7 +266,8 @@ impl EtcdKv {
     }
 
     async fn stream(&self, request: Request<pb::RangeRequest>) -> Result<RangeStream, Status> {
-        let (context, request) = self.prepare(request).await?;
+        let context = Context::of(&request, &self.0.handle)?;
+        let request = self.prepare(&context, request.into_inner()).await?;
         if !is_streamable(&request) {
             return Err(Status::unimplemented(
                 "etcdserver: RangeStream neither sorts nor filters by revision",

@@ -14,6 +14,7 @@ use kvorum_api::audit::Subject;
 use kvorum_api::condition::{Check, Condition, Present};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::{blocking, state_status};
+use kvorum_api::grpc::patience::Patience;
 use kvorum_api::names::{alarm_type, minor_version, storage_version};
 use kvorum_api::rpc;
 
@@ -162,10 +163,13 @@ impl MaintenanceService {
     }
 
     async fn hash_keyspace(&self, request: Request<pb::HashKvRequest>) -> Result<pb::HashKvResponse, Status> {
+        let patience = Patience::of(&request);
         self.require_admin(&request).await?;
         let (state, revision) = (self.0.handle.state().clone(), request.into_inner().revision);
-        let seen = blocking(move || state.hash_kv(revision))
-            .await?
+        let hashing = blocking(move || state.hash_kv(revision));
+        let seen = patience
+            .wait_for(&self.0, hashing)
+            .await??
             .map_err(state_status)?;
         Ok(pb::HashKvResponse {
             header: Some(self.0.header(seen.revision)),
@@ -176,9 +180,14 @@ impl MaintenanceService {
     }
 
     async fn hash_everything(&self, request: Request<pb::HashRequest>) -> Result<pb::HashResponse, Status> {
+        let patience = Patience::of(&request);
         self.require_admin(&request).await?;
         let state = self.0.handle.state().clone();
-        let seen = blocking(move || state.hash()).await?.map_err(state_status)?;
+        let hashing = blocking(move || state.hash());
+        let seen = patience
+            .wait_for(&self.0, hashing)
+            .await??
+            .map_err(state_status)?;
         Ok(pb::HashResponse {
             header: Some(self.0.header(seen.revision)),
             hash: seen.answer,
@@ -270,8 +279,9 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         let defragment = async {
+            let patience = Patience::of(&request);
             self.require_admin(&request).await?;
-            (self.0.defragment)().await?;
+            patience.wait_for(&self.0, (self.0.defragment)()).await??;
             // As in etcd, the response has no header.
             Ok(pb::DefragmentResponse::default())
         };

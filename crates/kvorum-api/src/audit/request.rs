@@ -163,6 +163,13 @@ impl RequestAudit {
         }
     }
 
+    /// Records a write that cleans up after a request has ended. A request that is not answered yet keeps its own error.
+    pub(crate) fn cleaned_up(&self, command: &Command, result: &Result<Applied, WriteError>) {
+        if self.0.as_ref().is_some_and(|entry| entry.notes().is_answered) {
+            self.wrote(command, result);
+        }
+    }
+
     /// Records the result of an entry about `subject`.
     pub(crate) fn changed(&self, subject: Subject<'_>, result: &Result<Applied, WriteError>) {
         let Some(entry) = &self.0 else { return };

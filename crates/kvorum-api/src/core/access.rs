@@ -16,6 +16,7 @@
 //!
 //! Each function reports the accessed objects, and any denial, to the audit log ([`crate::audit`]).
 
+pub mod admission;
 pub mod answers;
 pub mod inspection;
 mod lease_reads;

@@ -81,7 +81,7 @@ pub struct HandleOptions {
     pub request_bytes_max: usize,
     /// Maximum number of comparisons in a transaction, and maximum number of operations in each of its branches.
     pub txn_ops_max: usize,
-    /// Maximum duration of a request. A caller may set a shorter deadline.
+    /// Maximum duration of a request, except for [long calls](crate::grpc::patience). A caller may set a shorter deadline.
     pub request_timeout: Duration,
     /// Options for logins.
     pub auth: AuthOptions,

@@ -675,7 +675,7 @@ async fn a_join_token_that_authentication_overtook_is_refused() {
 const INVALID: &str = "etcdserver: invalid auth token";
 
 /// A member with JSON Web Tokens and one of the keys of these tests.
-fn with_jwt(key: &str) -> Setting {
+pub fn with_jwt(key: &str) -> Setting {
     let path = Some(format!("{}/../kvorum-api/tests/keys/{key}", env!("CARGO_MANIFEST_DIR")).into());
     let (private_key, public_key) = if key.ends_with(".pub") {
         (None, path)

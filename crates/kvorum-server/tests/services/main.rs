@@ -28,6 +28,7 @@ mod kv_store;
 mod kvorum_v1;
 mod learner;
 mod lists;
+mod long_calls;
 mod maintenance;
 mod raft_kv;
 mod released;

@@ -55,6 +55,10 @@ pub struct Behaviour {
     pub reads: Option<Trouble<ReadFailure>>,
     /// Instead of carrying an administrator's request out.
     pub admin: Option<AdminError>,
+    /// The number of reads and writes that got a [`Trouble::Failure`].
+    pub failures: usize,
+    /// Whether compacted versions stay in the store.
+    pub pauses_removal: bool,
     /// What administrators asked for.
     pub asked: Vec<String>,
     /// Changes the time that new entries carry.
@@ -382,13 +386,19 @@ fn replicate(
             }
             Some(Trouble::Silence) => stalled.append(&mut batch.writes),
             Some(Trouble::Forgotten) => batch.writes.clear(),
-            Some(Trouble::Failure(failure)) => port.pending().fail_writes(&seqs, failure.into()),
+            Some(Trouble::Failure(failure)) => {
+                behaviour.lock().unwrap().failures += seqs.len();
+                port.pending().fail_writes(&seqs, failure.into());
+            }
         }
         let ids: Vec<u64> = batch.reads.iter().map(|read| read.id).collect();
         match now.reads {
             None => port.pending().reads_ready(&ids),
             Some(Trouble::Silence | Trouble::Forgotten) => {}
-            Some(Trouble::Failure(failure)) => port.pending().fail_reads(&ids, failure.into()),
+            Some(Trouble::Failure(failure)) => {
+                behaviour.lock().unwrap().failures += ids.len();
+                port.pending().fail_reads(&ids, failure.into());
+            }
         }
         let answers = batch.leases.iter().map(|ask| {
             let granted = machine
@@ -454,7 +464,9 @@ fn replicate(
             }
         }
         // What a test's physical compaction waits for.
-        machine.maintenance(started.elapsed().as_millis() as u64).unwrap();
+        if !now.pauses_removal {
+            machine.maintenance(started.elapsed().as_millis() as u64).unwrap();
+        }
         batch.clear();
     }
 }

@@ -1005,7 +1005,7 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     duration!(
         "request-timeout",
-        "Time limit of requests without a deadline; 0 means 5s plus two election timeouts",
+        "Time limit of ordinary reads and writes; 0 means 5s plus two election timeouts",
         serve.request_timeout
     ),
     duration!(

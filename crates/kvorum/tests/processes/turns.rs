@@ -143,6 +143,13 @@ async fn observers_see_the_leaders_through_the_loss_of_a_member() {
     assert!(candidate.proclaim(key, "late").await.is_err());
     candidate.campaign("e", lease, "again").await.unwrap();
     sees("again").await;
+
+    // The next leader has written its key before the last proclamation of this one.
+    candidate.put("e/next", "next").await.unwrap();
+    let last = candidate.campaign("e", lease, "last").await.unwrap();
+    sees("last").await;
+    candidate.resign(last.leader.unwrap()).await.unwrap();
+    sees("next").await;
 }
 
 /// A command that runs on, line by line.

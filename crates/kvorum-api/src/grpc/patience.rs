@@ -1,0 +1,46 @@
+//! The time limit of a long call, such as a wait for a lock or a physical compaction. The request timeout does not apply
+//! to it, so that the call lasts as long as its caller allows.
+
+use std::time::Instant;
+
+use kvorum_port::http::Phase;
+use tonic::{Request, Status};
+
+use crate::core::Core;
+use crate::grpc::context::timeout_of;
+use crate::replica::errors::ReadError;
+
+/// How long a caller is willing to wait.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    /// Without a deadline, the call lasts until the caller disconnects, which drops its future.
+    deadline: Option<Instant>,
+}
+
+impl Patience {
+    /// Reads the timeout of a request that has just arrived.
+    pub fn of<T>(request: &Request<T>) -> Patience {
+        let timeout = timeout_of(request.metadata().as_ref());
+        Patience {
+            deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
+        }
+    }
+
+    /// Awaits `work`. Fails if the caller's deadline passes or this member stops first.
+    pub async fn wait_for<T>(self, core: &Core, work: impl Future<Output = T>) -> Result<T, Status> {
+        let mut phase = core.phase.clone();
+        let late = async {
+            match self.deadline {
+                Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            // The deadline comes first, so that `work` begins no further step for a caller that has given up.
+            () = late => Err(Status::deadline_exceeded("context deadline exceeded")),
+            result = work => Ok(result),
+            _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Err(ReadError::Stopped.into()),
+        }
+    }
+}
