@@ -7,6 +7,7 @@ mod entries;
 pub mod peers;
 mod quota;
 pub mod report;
+mod revocation;
 mod settings;
 pub mod site;
 pub mod standby;

@@ -585,6 +585,7 @@ impl QueueEntry {
             revision: revision_of(self.written.as_ref()),
             // This member has applied the write.
             serializable: true,
+            keys_only: true,
             ..end_of_queue(&self.prefix, None)
         };
         match self.queues.get(&self.admission, &oldest).await {
@@ -629,6 +630,7 @@ impl QueueEntry {
         self.wait_until_first().await?;
         let get = pb::RangeRequest {
             key: self.key.clone(),
+            keys_only: true,
             ..pb::RangeRequest::default()
         };
         let answer = self.queues.get_patiently(&self.admission, &get).await?;
@@ -649,7 +651,10 @@ impl QueueEntry {
         let front = self.queues.fronts.enter(self.prefix.clone(), own);
         loop {
             // At least 1, because a `max_create_revision` of 0 disables the filter.
-            let before = end_of_queue(&self.prefix, Some((self.revision - 1).max(1)));
+            let before = pb::RangeRequest {
+                keys_only: true,
+                ..end_of_queue(&self.prefix, Some((self.revision - 1).max(1)))
+            };
             let answer = self.queues.get_patiently(&self.admission, &before).await?;
             let Some(last) = answer.kvs.into_iter().next() else {
                 return Ok(());

@@ -102,10 +102,7 @@ impl EtcdLease {
     ) -> Result<pb::LeaseRevokeResponse, Status> {
         let context = Context::of(&request, &self.core.handle)?;
         let id = request.into_inner().id;
-        let applied = self
-            .core
-            .write(&context, Command::LeaseRevoke { id, expiry: None })
-            .await?;
+        let applied = self.core.revoke_lease(&context, id).await?;
         let header = Some(self.core.header_of(&applied));
         match applied.result {
             Ok(Reply::LeaseRevoked) => Ok(pb::LeaseRevokeResponse { header }),

@@ -3,13 +3,15 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
+use kvorum_api::grpc::context::Context;
+use kvorum_api::replica::handle::WriteError;
 use kvorum_proto::authpb::permission::Type;
 use kvorum_proto::etcdserverpb::{self as pb, lease_client::LeaseClient};
 use kvorum_proto::v3lockpb::{LockRequest, UnlockRequest, lock_client::LockClient};
 use tonic::{Code, Status};
 
 use crate::access::{Guarded, log_in, permission};
-use crate::replica::wait_until;
+use crate::replica::{Trouble, wait_until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -113,4 +115,34 @@ async fn login_lock_handover_and_revocation_pass_long_reads() {
         leases.lease_revoke(request).await.unwrap();
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_large_revocation_waits_for_the_one_before_it_and_a_small_one_does_not() {
+    let guarded = Guarded::start().await;
+    grant(&guarded, 1).await;
+    grant(&guarded, 2).await;
+    for n in 0..600 {
+        attach(&guarded, &format!("own/{n}"), 1).await;
+    }
+    let core = kvorum_api::core::Core::from(&guarded.server.core);
+    let revoke = async |id, timeout| {
+        let mut request = guarded.request("user", ());
+        request.set_timeout(timeout);
+        let context = Context::of(&request, &core.handle).unwrap();
+        core.revoke_lease(&context, id).await.unwrap_err()
+    };
+
+    // No write is answered, so a revocation that was proposed times out.
+    guarded
+        .server
+        .set(|behaviour| behaviour.writes = Some(Trouble::Silence));
+    let short = Duration::from_millis(200);
+    tokio::select! {
+        biased;
+        error = revoke(1, PATIENCE) => panic!("the first revocation has ended: {error}"),
+        errors = async { tokio::join!(revoke(1, short), revoke(2, short)) } => {
+            assert_eq!(errors, (WriteError::Overloaded, WriteError::TimedOut));
+        }
+    }
 }

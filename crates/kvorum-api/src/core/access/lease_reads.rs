@@ -12,6 +12,8 @@ use crate::replica::local::{AtRevision, LocalState, StateError};
 
 /// Number of leases whose permissions are checked in one turn on a blocking thread.
 const LEASES_PER_TURN: usize = 1024;
+/// A lease with more keys than this is large. Keys that were deleted recently count too.
+const LARGE_LEASE_KEYS: u64 = 512;
 
 impl Reads {
     /// All leases.
@@ -25,6 +27,11 @@ impl Reads {
             return keys;
         }
         self.long(move |state| state.lease_keys(id)).await
+    }
+
+    pub(in crate::core) fn is_large_lease(&self, id: i64) -> bool {
+        let keys = walk_at_most(LARGE_LEASE_KEYS, || self.state().lease_keys(id));
+        matches!(keys, Err(StateError::Failed(StoreError::TooFar)))
     }
 
     /// Enough keys of a lease to decide whether the caller may write all of them.

@@ -56,6 +56,7 @@ pub struct Reads {
     threads: FairQueue,
     pub(super) new_lists: FairQueue,
     pub(super) renewal_threads: FairQueue,
+    pub(in crate::core) large_revocations: FairQueue,
 }
 
 /// An answer with its memory reservation.
@@ -92,6 +93,7 @@ impl Reads {
             threads: FairQueue::new(threads),
             new_lists: FairQueue::new(NEW_LISTS_PER_THREAD * threads),
             renewal_threads: FairQueue::new(RENEWAL_THREADS),
+            large_revocations: FairQueue::new(1),
         }
     }
 
