@@ -87,6 +87,7 @@ export const Permits = { is_auth_enabled: FLAG, user: "", is_admin: FLAG, read_b
 export const Load = { name: BYTES, calls: 0, writes: 0, bytes: 0 };
 export const Top = {
   window_ms: 0, total: Load, clients: [Load], connections: [Load], users: [Load], prefixes: [Load], keys: [Load],
+  holders: [{ client: "", user: "", streams: 0, watchers: 0, tokens: 0 }],
   slow_watchers: [{ member: "", client: "", user: "", key: BYTES, revisions_behind: 0 }],
   slow_requests: [{
     member: "", time_ms: 0, took_ms: 0, method: "", client: "", user: "", key: BYTES, bytes: 0, stage: "",

@@ -1,4 +1,4 @@
-// `kvorum top`: the busiest clients and keys, slow watchers and slow requests.
+// `kvorum top`: the busiest clients and keys, what clients hold, slow watchers and slow requests.
 
 import { read } from "../../api/gateway.js";
 import * as messages from "../../api/messages.js";
@@ -37,6 +37,15 @@ function busiest(top, name) {
 }
 
 /** @param {typeof messages.Top} top */
+function held({ holders }) {
+  return holders.length > 0 && html`<h3>Held now</h3>
+    ${table("Held now", ["Client", "#Streams", "#Watchers", "#Tokens"], holders.map((holder) => [
+      html`<span class="clip" title=${holder.client}>${holder.client}</span><p class="note">${holder.user}</p>`,
+      count(holder.streams), count(holder.watchers), count(holder.tokens),
+    ]))}`;
+}
+
+/** @param {typeof messages.Top} top */
 function slow({ slow_watchers, slow_requests }) {
   const caller = (/** @type {{ client: string, user: string, member: string }} */ { client, user, member }) =>
     html`${client}<p class="note">${user && `${user} `}on ${member}</p>`;
@@ -72,6 +81,7 @@ export class Top extends Component {
           ${top.missing.length > 0 && notice("warn", `Not counted: ${listed(top.missing)}.`)}
           ${busiest(top, name)}
           ${top[name].length > 0 && html`<p class="note">The counts of busy connections are estimates.</p>`}
+          ${held(top)}
           ${slow(top)}`)}
       <//>`;
   }

@@ -4,6 +4,7 @@ pub mod access;
 pub mod conditions;
 pub mod delegation;
 mod entries;
+mod limits;
 pub mod peers;
 mod quota;
 pub mod report;

@@ -17,6 +17,7 @@ pub mod condition;
 pub mod core;
 pub mod fair;
 pub mod grpc;
+pub mod limits;
 pub mod memory;
 pub mod methods;
 pub mod metrics;

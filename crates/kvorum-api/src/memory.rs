@@ -6,7 +6,7 @@
 //! | response data in the HTTP library | a sixteenth of that | responses leave in small pieces |
 //! | long answers of JSON streams, each of which is one HTTP chunk | half of that | streams wait |
 //! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
-//! | requests in progress, beyond the first few of a connection | three quarters of that | requests are refused |
+//! | requests in progress, beyond the first few of a connection | three quarters of that | the connections with the most are refused |
 //! | request bodies and writes; the callers' copies of them | `write-bytes-max` ([`crate::memory::write_budget`]), each | writes are refused |
 //! | connections | `connections-max` | idle connections are closed |
 //!
@@ -27,6 +27,7 @@ use tonic::body::Body;
 
 pub(crate) use self::sending::Holders;
 pub use self::sending::{PIECE_BYTES, WholeFrames};
+use crate::limits::is_within_share;
 use crate::memory::budget::{Budget, Reserved};
 
 /// Memory of a request in progress: its task, its state in the HTTP library, and one piece of its response.
@@ -81,17 +82,31 @@ impl ClientMemory {
         &self.0.events
     }
 
+    /// The budget for requests in progress, streams included.
+    pub(crate) fn calls(&self) -> &Budget {
+        &self.0.calls
+    }
+
+    pub(crate) fn note_refusal(&self) {
+        self.0.refused.add_one();
+    }
+
     /// Counts a request in progress; `None` if there are too many. `open` counts those of its connection.
     pub(crate) fn admit(&self, open: &Arc<AtomicUsize>, is_stream: bool) -> Option<Admitted> {
         let mut admitted = Admitted(open.clone(), None);
-        if open.fetch_add(1, Ordering::Relaxed) >= CALLS_PER_CONNECTION {
+        let held = open.fetch_add(1, Ordering::Relaxed);
+        if held >= CALLS_PER_CONNECTION {
+            let calls = &self.0.calls;
             // Streams stay open for long, so they must leave room for other requests.
-            admitted.1 = match is_stream {
-                true => self.0.calls.reserve_leaving_some(STREAM_BYTES),
-                false => self.0.calls.reserve(CALL_BYTES),
+            let (bytes, free_bytes) = match is_stream {
+                true => (STREAM_BYTES, calls.free().saturating_sub(calls.max() / 8)),
+                false => (CALL_BYTES, calls.free()),
             };
+            if is_within_share(held * bytes, free_bytes) {
+                admitted.1 = calls.reserve(bytes);
+            }
             if admitted.1.is_none() {
-                self.0.refused.add_one();
+                self.note_refusal();
                 return None;
             }
         }
@@ -180,8 +195,12 @@ mod tests {
         let (crowded, other) = (Arc::default(), Arc::default());
         let fill =
             |open, is_stream| -> Vec<_> { std::iter::from_fn(|| memory.admit(open, is_stream)).collect() };
-        let (streams, calls) = (fill(&crowded, true), fill(&crowded, false));
-        assert_eq!((streams.len(), calls.len()), (CALLS_PER_CONNECTION + 1344, 384));
+        let streams = fill(&crowded, true);
+        assert_eq!(streams.len(), 1199);
+        assert!(fill(&other, true).len() > 100);
+
+        let calls = fill(&crowded, false);
+        assert!(calls.len() > 100 && fill(&other, false).len() > 100);
         assert_eq!(fill(&other, true).len(), CALLS_PER_CONNECTION);
         drop((streams, calls));
         assert_eq!((memory.0.calls.used(), crowded.load(Ordering::Relaxed)), (0, 0));

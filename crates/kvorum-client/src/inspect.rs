@@ -113,6 +113,12 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Top", request).await
     }
 
+    /// Like [`Self::top`], with the fields that the released message lacks. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn current_top(&self, request: v1::TopRequest) -> Result<current::TopResponse, Error> {
+        self.read("/kvorum.v1.Inspect/Top", request).await
+    }
+
     /// A report of each member, and what is wrong.
     pub async fn checkup(&self, request: v1::CheckupRequest) -> Result<v1::CheckupResponse, Error> {
         self.read("/kvorum.v1.Inspect/Checkup", request).await

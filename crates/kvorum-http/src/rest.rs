@@ -275,6 +275,7 @@ async fn metrics(core: &Core) -> Response<Body> {
     let render = move || {
         let mut memory = kvorum_api::metrics::Exposition::default();
         shared.reads.memory().render(&mut memory);
+        shared.render_limits(&mut memory);
         shared
             .metrics
             .render(&shared.handle, &shared.options.etcd.version)

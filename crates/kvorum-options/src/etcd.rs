@@ -36,7 +36,8 @@ pub struct EtcdOptions {
     pub pre_vote: bool,
     /// Maximum number of comparisons in a transaction, and of operations in each of its branches.
     pub txn_ops_max: usize,
-    /// Maximum number of concurrent requests on one HTTP/2 connection.
+    /// Maximum number of concurrent requests on one HTTP/2 connection. A client queues further ones without an error. So by
+    /// default, only the memory for requests limits them, which refuses the excess.
     pub streams_max: u32,
     /// Interval of pings on an idle client connection; zero disables pings.
     pub ping_interval: Duration,
@@ -68,7 +69,7 @@ impl Default for EtcdOptions {
             watch_progress: Duration::from_secs(600),
             pre_vote: true,
             txn_ops_max: kvorum_model::limits::TXN_OPS_MAX,
-            streams_max: 4096,
+            streams_max: u32::MAX,
             ping_interval: Duration::from_secs(20),
             ping_timeout: Duration::from_secs(20),
             slow_request: Duration::from_millis(300),

@@ -4,6 +4,7 @@
 //! enough, the new connection can only be used for a health check. A connection whose TLS handshake waits for the client
 //! is closed first: otherwise half-open handshakes, which need no certificate, would displace all other clients.
 
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -41,7 +42,12 @@ impl Connections {
     }
 
     /// Registers a connection, and increments `worker`, the connection count of the worker that serves it.
-    pub(crate) fn enter(self: &Arc<Self>, worker: Arc<AtomicUsize>, is_handshaking: bool) -> Slot {
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        worker: Arc<AtomicUsize>,
+        host: Option<IpAddr>,
+        is_handshaking: bool,
+    ) -> Slot {
         let (number, activity) = (
             self.next.fetch_add(1, Ordering::Relaxed),
             Arc::new(Activity::new(is_handshaking)),
@@ -49,7 +55,11 @@ impl Connections {
         self.open().insert(number, activity.clone());
         worker.fetch_add(1, Ordering::Relaxed);
         self.traffic.connections.fetch_add(1, Ordering::Relaxed);
+        if let Some(host) = host {
+            self.traffic.hosts.add(host);
+        }
         Slot {
+            host,
             connections: self.clone(),
             number,
             worker,
@@ -90,6 +100,7 @@ impl Connections {
 /// Keeps a connection listed in [`Connections`] until dropped.
 #[derive(Debug)]
 pub(crate) struct Slot {
+    host: Option<IpAddr>,
     connections: Arc<Connections>,
     number: u64,
     /// The connection counter of the worker that serves this connection.
@@ -103,6 +114,9 @@ impl Drop for Slot {
         self.worker.fetch_sub(1, Ordering::Relaxed);
         let traffic = &self.connections.traffic;
         traffic.connections.fetch_sub(1, Ordering::Relaxed);
+        if let Some(host) = self.host {
+            traffic.hosts.remove(host);
+        }
         self.activity.closed.notify_one();
     }
 }
@@ -267,7 +281,9 @@ mod tests {
     #[test]
     fn the_connection_that_was_idle_longest_is_closed_first_and_a_busy_one_never() {
         let connections = Arc::new(Connections::new(Arc::default()));
-        let places: Vec<Slot> = (0..3).map(|_| connections.enter(Arc::default(), false)).collect();
+        let places: Vec<Slot> = (0..3)
+            .map(|_| connections.enter(Arc::default(), None, false))
+            .collect();
         let close = || {
             let closed = connections.close_idlest(Duration::ZERO)?;
             places

@@ -19,6 +19,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc as std_mpsc;
 use std::thread;
 use std::time::Duration;
@@ -230,7 +231,6 @@ pub struct HttpServer {
     addresses: Vec<SocketAddr>,
     traffic: Arc<Traffic>,
     phase: watch::Sender<Phase>,
-    connections_max: usize,
     /// Set if a socket has TLS.
     pub(crate) handshakes: Option<Arc<Handshakes>>,
     workers: Vec<thread::JoinHandle<()>>,
@@ -294,7 +294,6 @@ impl HttpServer {
             addresses,
             traffic: traffic.clone(),
             phase,
-            connections_max: 0,
             handshakes: None,
             workers: Vec::new(),
             ended,
@@ -346,7 +345,9 @@ impl HttpServer {
             .enable_all()
             .build()?;
         let gate = Arc::new(Gate::new(worker_handles, limits, self.traffic.clone()));
-        self.connections_max = gate.connections_max();
+        self.traffic
+            .connections_max
+            .store(gate.connections_max() as u64, Ordering::Relaxed);
         let draining = self.draining();
         let guard = runtime.enter();
         let listeners = listeners
@@ -375,7 +376,7 @@ impl HttpServer {
     /// Maximum number of connections. Lower than [`HttpLimits::connections_max`] if the process has too few file
     /// descriptors.
     pub fn connections_max(&self) -> usize {
-        self.connections_max
+        self.traffic.connections_max() as usize
     }
 
     /// The metrics of the server's connections.

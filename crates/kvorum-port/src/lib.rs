@@ -12,6 +12,7 @@ mod connections;
 mod descriptors;
 mod handshakes;
 mod holding;
+mod hosts;
 pub mod http;
 mod origin;
 mod repeated;

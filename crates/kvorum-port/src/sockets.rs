@@ -1,7 +1,7 @@
 //! Listening sockets and accepted connections. Each type covers TCP, TLS and Unix sockets.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener as StdTcpListener, TcpStream as StdTcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener as StdTcpListener, TcpStream as StdTcpStream};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream};
 use std::path::{Path, PathBuf};
@@ -196,6 +196,16 @@ pub(crate) enum Accepted {
 }
 
 impl Accepted {
+    /// The client's host; `None` on a Unix socket, or if the connection is closed already.
+    pub(crate) fn host(&self) -> Option<IpAddr> {
+        match self {
+            Accepted::Tcp(stream) | Accepted::Tls(stream, _) => {
+                Some(stream.peer_addr().ok()?.ip().to_canonical())
+            }
+            Accepted::Unix(_) => None,
+        }
+    }
+
     /// The raw file descriptor.
     pub(crate) fn number(&self) -> u64 {
         let number = match self {

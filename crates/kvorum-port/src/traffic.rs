@@ -1,9 +1,12 @@
 //! Metrics of the connections of one server.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use kvorum_metrics::{Counter, Exposition};
+
+use crate::hosts::HostCounts;
 
 /// Connection counts and byte counts of a server. Bytes are counted only for HTTP/2, the protocol of gRPC.
 #[derive(Debug, Default)]
@@ -12,6 +15,8 @@ pub struct Traffic {
     sent: AtomicU64,
     /// Open connections.
     pub(crate) connections: AtomicU64,
+    pub(crate) connections_max: AtomicU64,
+    pub(crate) hosts: HostCounts,
     /// Open connections without TLS on ports that accept both TLS and plaintext.
     pub(crate) plaintext: AtomicU64,
     /// Connections that were refused because the connection limit was reached.
@@ -41,6 +46,21 @@ impl Drop for Plaintext {
 }
 
 impl Traffic {
+    /// The number of open connections.
+    pub fn connections(&self) -> u64 {
+        self.connections.load(Ordering::Relaxed)
+    }
+
+    /// See [`crate::HttpServer::connections_max`].
+    pub fn connections_max(&self) -> u64 {
+        self.connections_max.load(Ordering::Relaxed)
+    }
+
+    /// The host with the most connections, and their number.
+    pub fn largest_host(&self) -> Option<(IpAddr, usize)> {
+        self.hosts.largest()
+    }
+
     pub(crate) fn note_received(&self, bytes: usize) {
         self.received.fetch_add(bytes as u64, Ordering::Relaxed);
     }

@@ -37,10 +37,11 @@ const GROWN: &[(&str, i32)] = &[
     ("PeerReportResponse", 3),
     ("StatusResponse", 60),
     ("SurveyResponse", 11),
+    ("TopResponse", 10),
 ];
 
 /// The messages that only new fields use. They have no released form, and so may grow freely.
-const INTERNAL: &[&str] = &["DataExtent", "MemberCondition"];
+const INTERNAL: &[&str] = &["DataExtent", "Holder", "MemberCondition"];
 
 fn last_released_field(message: &str) -> Option<i32> {
     GROWN

@@ -144,12 +144,17 @@ impl Member {
         };
         let pending = self.port.pending().clone();
         let handle = self.handle.clone();
+        let monitored = core.clone();
         let background = move |worker| {
             let pending = pending.clone();
             let repair = (worker == 0).then(|| crate::threads::permissions::revoke_keyless(handle.clone()));
+            let monitor = (worker == 0).then(|| monitored.clone().monitor_limits());
             async move {
                 if let Some(repair) = repair {
                     tokio::spawn(repair);
+                }
+                if let Some(monitor) = monitor {
+                    tokio::spawn(monitor);
                 }
                 pending.dispatch(worker).await
             }
@@ -171,6 +176,10 @@ impl Member {
             );
         }
         let traffic = server.traffic();
+        self.metrics
+            .activity()
+            .client_port
+            .get_or_init(|| traffic.clone());
         self.metrics.source(move |page| traffic.render(page));
         Ok(server)
     }

@@ -3,6 +3,8 @@
 //!
 //! A stream ends when its client disconnects or when this member stops. If the client requires a leader, the stream
 //! also ends when there has been no leader for some time (see [`Streamed`]).
+//!
+//! Unlike in etcd, a half-closed stream without watchers ends too. The Java client leaves one behind for each closed watch.
 
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll, ready};
@@ -117,19 +119,18 @@ async fn listen(
     let mut phase = core.phase.clone();
     let why = {
         let asked = async {
-            while let Ok(Some(request)) = client.message().await {
+            while let Some(request) = client.message().await? {
                 core.metrics.note_received(rpc!("Watch/Watch"));
                 // The stream outlives the deadline of its first request.
                 context.deadline = core.handle.deadline(None);
-                if let Err(why) = forward(&core, &context, request, &requests).await {
-                    return why;
-                }
+                forward(&core, &context, request, &requests).await?;
             }
             // The client has closed its sending side. Its watches stay active.
-            std::future::pending::<Status>().await
+            requests.half_close();
+            Ok::<(), Status>(())
         };
         tokio::select! {
-            why = asked => why,
+            Err(why) = asked => why,
             () = end.closed() => return,
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Status::from(ReadError::Stopped),
         }
@@ -272,7 +273,8 @@ impl WatchStream {
                 Poll::Ready(Some(outputs)) => self.waiting = outputs.into_iter(),
                 Poll::Ready(None) => {
                     self.ended = None;
-                    return Poll::Ready(Some(Err(ReadError::Stopped.into())));
+                    let is_cut_short = !self.answers.is_complete();
+                    return Poll::Ready(is_cut_short.then(|| Err(ReadError::Stopped.into())));
                 }
                 Poll::Pending => return Poll::Pending,
             }

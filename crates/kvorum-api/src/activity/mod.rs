@@ -5,16 +5,18 @@
 
 mod durations;
 mod journal;
+pub(crate) mod open_stream;
 mod sampling;
 mod slow;
 mod top;
 pub(crate) mod trace;
 
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_node::NodeStatus;
+use kvorum_port::Traffic;
 use kvorum_proto::current as pb;
 use kvorum_raft::Persist;
 
@@ -22,6 +24,8 @@ use self::journal::Journal;
 use self::slow::{Slow, Stall};
 use self::top::Top;
 pub use self::top::merge_top;
+pub use self::trace::for_same_client;
+use crate::limits::ledger::Ledger;
 use crate::released::slots::ActivitySlots;
 #[allow(deprecated)]
 pub use crate::released::slots::{AskPeer, Surroundings, answer_peer, status_of_member};
@@ -29,6 +33,9 @@ use crate::replica::handle::ReplicaHandle;
 
 /// The time that one sample covers.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A member reports this many holders, so that their sums over all members are right for the largest.
+const HOLDERS_MAX: usize = 256;
 
 /// The wall clock in Unix ms.
 pub fn now_ms() -> u64 {
@@ -46,6 +53,9 @@ pub struct Activity {
     top: Mutex<Top>,
     slow: Mutex<Slow>,
     journal: Mutex<Journal>,
+    pub(crate) ledger: Ledger,
+    /// The connections of clients, once their port is open.
+    pub client_port: OnceLock<Arc<Traffic>>,
     pub(crate) released: ActivitySlots,
     /// When the log last named the largest prefixes.
     quota_logged: Mutex<Option<Instant>>,
@@ -59,6 +69,8 @@ impl Default for Activity {
             top: Mutex::new(Top::new(Instant::now())),
             slow: Mutex::default(),
             journal: Mutex::new(Journal::new(now_ms())),
+            ledger: Ledger::default(),
+            client_port: OnceLock::new(),
             released: ActivitySlots::default(),
             quota_logged: Mutex::default(),
             disk_free_bytes: AtomicU64::new(0),
@@ -82,12 +94,14 @@ impl Activity {
         lock(&self.journal).report(request)
     }
 
-    /// The busiest clients and keys, and the last slow requests.
+    /// The busiest clients and keys, the largest holders, and the last slow requests.
     pub(crate) fn top(&self) -> pb::TopResponse {
         let slow_requests = Vec::from(lock(&self.slow).requests.clone());
+        let busiest = lock(&self.top).report(Instant::now());
         pb::TopResponse {
             slow_requests,
-            ..lock(&self.top).report(Instant::now())
+            holders: self.ledger.largest(HOLDERS_MAX),
+            ..pb::TopResponse::from(busiest)
         }
     }
 

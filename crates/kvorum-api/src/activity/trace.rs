@@ -21,10 +21,12 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 use tonic::body::Body;
 
+use super::open_stream::{ConnectionTotals, OpenStream};
 use super::sampling::Recent;
 use super::top::{Counts, NAME_BYTES_MAX, Names};
 use super::{lock, now_ms, slow};
 use crate::auth::passwords::HASHES_AT_ONCE;
+use crate::limits::ledger::{Claim, Resource};
 use crate::methods::{HttpCall, Traced};
 use crate::metrics::Metrics;
 
@@ -43,7 +45,8 @@ pub(crate) struct Client {
     metrics: Arc<Metrics>,
     address: Arc<str>,
     /// The host and the user agent.
-    name: String,
+    name: Arc<str>,
+    totals: Arc<ConnectionTotals>,
     recent: Recent,
     /// The number of requests in progress.
     open: Arc<AtomicUsize>,
@@ -60,11 +63,12 @@ impl Client {
             .get(USER_AGENT)
             .and_then(|agent| agent.to_str().ok());
         let agent = agent.map_or("", |agent| &agent[..agent.len().min(AGENT_BYTES_MAX)]);
-        let name = format!("{host} {agent}").trim().to_owned();
+        let name = format!("{host} {agent}").trim().into();
         Client {
             metrics,
             address,
             name,
+            totals: Arc::default(),
             recent: Recent::default(),
             open,
             hash_places: Arc::new(Semaphore::new(HASHES_AT_ONCE)),
@@ -99,6 +103,7 @@ pub(crate) struct Trace {
     proposed: Option<Instant>,
     barrier: Duration,
     is_answered: bool,
+    stream: Option<Arc<OpenStream>>,
 }
 
 impl Trace {
@@ -114,6 +119,7 @@ impl Trace {
             proposed: None,
             barrier: Duration::ZERO,
             is_answered: false,
+            stream: None,
         }
     }
 
@@ -197,6 +203,41 @@ fn with<T>(change: impl FnOnce(&mut Trace) -> T) -> Option<T> {
 /// The address of the present request's client; empty if it is not known.
 pub(crate) fn client() -> Arc<str> {
     with(|trace| trace.client.address.clone()).unwrap_or_default()
+}
+
+/// Counts the present request as a stream, for the user that is known so far. All calls return the same stream.
+pub(crate) fn stream() -> Arc<OpenStream> {
+    let listed = with(|trace| {
+        let client = &trace.client;
+        let ledger = &client.metrics.activity().ledger;
+        let open = || Arc::new(OpenStream::new(client.totals.clone(), ledger, &client.name));
+        let stream = trace.stream.get_or_insert_with(open).clone();
+        if !trace.user.is_empty() {
+            stream.set_user(&trace.user);
+        }
+        stream
+    });
+    listed.unwrap_or_else(|| Arc::new(OpenStream::unlisted()))
+}
+
+/// Counts a token of `user` for the present request's client.
+pub(crate) fn claim_token(user: &str) -> Option<Claim> {
+    with(|trace| {
+        let ledger = &trace.client.metrics.activity().ledger;
+        ledger.claim(Resource::Tokens, &trace.client.name, user, 1)
+    })
+}
+
+/// Makes `call` a further request of the present request's client, so that it can run in another task.
+pub fn for_same_client<F: Future>(call: F) -> impl Future<Output = F::Output> {
+    let trace = with(|trace| Trace::new(trace.client.clone(), trace.call, Traced::Untimed));
+    let call = Box::pin(call);
+    async move {
+        match trace {
+            Some(trace) => trace.over(call).await,
+            None => call.await,
+        }
+    }
 }
 
 /// A number that tells the present request's connection from the other open ones; 0 if it is not known.

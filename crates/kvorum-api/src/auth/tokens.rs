@@ -3,20 +3,22 @@
 //! The behavior matches etcd's. A login is replicated through the log, so all members receive the token. Each member
 //! expires the token independently, based on the last use at that member. A member loses its tokens on a restart or
 //! snapshot installation, and clients must then log in again.
+//!
+//! A new token is always stored. In a full table, it replaces the least recently used token of the user who has the most.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use kvorum_metrics::Counter;
 use kvorum_mvcc::AuthChange;
 
-/// Maximum number of stored tokens, which bounds their memory. At the limit, new tokens are not stored, so this member
-/// rejects them. Space becomes free as stored tokens expire.
-const TOKENS_MAX: usize = 262_144;
-/// Minimum number of stored tokens for a sweep, which removes all expired tokens.
-const TOKENS_FEW: usize = 1024;
-/// Minimum time between two sweeps of expired tokens while [`TOKENS_MAX`] tokens are stored.
-const FULL_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+use crate::limits::ledger::Claim;
+
+/// Maximum number of stored tokens, which bounds their memory.
+pub(crate) const TOKENS_MAX: usize = 262_144;
+/// Requests wait for the table, so the search for expired tokens pauses after this many.
+const EXPIRY_BATCH: usize = 1024;
 
 /// The simple tokens that this member accepts. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -26,6 +28,7 @@ struct Shared {
     /// A token expires this long after its last use.
     ttl: Duration,
     table: Mutex<Table>,
+    evicted: Counter,
 }
 
 impl std::fmt::Debug for Shared {
@@ -36,18 +39,54 @@ impl std::fmt::Debug for Shared {
     }
 }
 
+/// A user's tokens, by the expiry that each had when it was queued. A use does not reorder them, which keeps requests cheap.
+type ExpiryQueue = BTreeSet<(Instant, Arc<str>)>;
+
+/// Invariants: each token is in the queue of its user once, no queue is empty, and `by_count` has the length of each.
 #[derive(Default)]
 struct Table {
-    held: HashMap<String, Held>,
-    /// Number of stored tokens that triggers the next sweep of expired tokens.
-    sweep_at: usize,
-    /// The time of the last sweep.
-    swept: Option<Instant>,
+    held: HashMap<Arc<str>, Held>,
+    queues: BTreeMap<Arc<str>, ExpiryQueue>,
+    by_count: BTreeSet<(usize, Arc<str>)>,
 }
 
 struct Held {
     user: Arc<str>,
     expires: Instant,
+    /// Only the member that served the login knows the client.
+    claim: Option<Box<Claim>>,
+}
+
+impl Table {
+    fn change_queue<T>(&mut self, user: &Arc<str>, change: impl FnOnce(&mut ExpiryQueue) -> T) -> T {
+        let mut queue = self.queues.remove(user).unwrap_or_default();
+        self.by_count.remove(&(queue.len(), user.clone()));
+        let result = change(&mut queue);
+        if !queue.is_empty() {
+            self.by_count.insert((queue.len(), user.clone()));
+            self.queues.insert(user.clone(), queue);
+        }
+        result
+    }
+
+    /// Removes the first token of a user's queue, and returns its expiry. If it was used since it was queued, it moves to
+    /// its proper place instead.
+    fn remove_first(&mut self, user: &Arc<str>) -> Option<Instant> {
+        let (queued, token) = self.change_queue(user, ExpiryQueue::pop_first)?;
+        let expires = self.held[&token].expires;
+        if expires > queued {
+            self.change_queue(user, |queue| queue.insert((expires, token)));
+            return None;
+        }
+        self.held.remove(&token);
+        Some(expires)
+    }
+
+    fn remove_user(&mut self, user: &str) {
+        for (_, token) in self.change_queue(&Arc::from(user), std::mem::take) {
+            self.held.remove(&token);
+        }
+    }
 }
 
 impl Tokens {
@@ -56,6 +95,7 @@ impl Tokens {
         Tokens(Arc::new(Shared {
             ttl,
             table: Mutex::default(),
+            evicted: Counter::default(),
         }))
     }
 
@@ -71,7 +111,7 @@ impl Tokens {
                     let token = String::from_utf8(token.0.into());
                     self.grant(token.unwrap_or_default(), &user, Instant::now());
                 }
-                AuthChange::UserTokensEnd(user) => self.lock().held.retain(|_, held| *held.user != *user),
+                AuthChange::UserTokensEnd(user) => self.lock().remove_user(&user),
                 AuthChange::AllTokensEnd => self.clear(),
             }
         }
@@ -84,19 +124,55 @@ impl Tokens {
 
     fn grant(&self, token: String, user: &str, now: Instant) {
         let mut table = self.lock();
-        let is_due = match table.held.len() {
-            TOKENS_MAX.. => table.swept.is_none_or(|swept| now >= swept + FULL_SWEEP_INTERVAL),
-            len => len >= table.sweep_at.max(TOKENS_FEW),
+        if table.held.contains_key(token.as_str()) {
+            return;
+        }
+
+        while table.held.len() >= TOKENS_MAX {
+            let (_, largest) = table.by_count.last().cloned().expect("each token has a user");
+            if table.remove_first(&largest).is_some_and(|expires| expires > now) {
+                self.0.evicted.add_one();
+            }
+        }
+
+        let token = Arc::<str>::from(token);
+        let held = Held {
+            user: user.into(),
+            expires: now + self.0.ttl,
+            claim: None,
         };
-        if is_due {
-            table.swept = Some(now);
-            table.held.retain(|_, held| held.expires > now);
-            table.sweep_at = 2 * table.held.len();
+        table.change_queue(&held.user, |queue| queue.insert((held.expires, token.clone())));
+        table.held.insert(token, held);
+    }
+
+    /// Removes a batch of expired tokens. Returns whether there may be more.
+    pub fn expire_some(&self, now: Instant) -> bool {
+        let mut table = self.lock();
+        let due = table.queues.iter().flat_map(|(user, queue)| {
+            let tokens = queue.iter().take_while(move |(queued, _)| *queued <= now);
+            tokens.map(move |_| user.clone())
+        });
+        let users: Vec<_> = due.take(EXPIRY_BATCH).collect();
+        for user in &users {
+            table.remove_first(user);
         }
-        if table.held.len() < TOKENS_MAX {
-            let (user, expires) = (user.into(), now + self.0.ttl);
-            table.held.insert(token, Held { user, expires });
+        !users.is_empty()
+    }
+
+    /// Keeps `claim` for as long as the token is stored.
+    pub fn attribute(&self, token: &str, claim: Claim) {
+        if let Some(held) = self.lock().held.get_mut(token) {
+            held.claim.get_or_insert(Box::new(claim));
         }
+    }
+
+    pub fn count(&self) -> usize {
+        self.lock().held.len()
+    }
+
+    /// The number of valid tokens that new ones have replaced.
+    pub fn evicted(&self) -> u64 {
+        self.0.evicted.get()
     }
 
     /// Returns the token's user, and resets the token's expiry timer.
@@ -108,7 +184,6 @@ impl Tokens {
         let mut table = self.lock();
         let held = table.held.get_mut(token)?;
         if held.expires <= now {
-            table.held.remove(token);
             return None;
         }
         held.expires = now + self.0.ttl;
@@ -146,7 +221,6 @@ mod tests {
         assert_eq!(tokens.user_at("a.1", at(299)).as_deref(), Some("me"));
         assert_eq!(tokens.user_at("a.1", at(598)).as_deref(), Some("me"));
         assert_eq!(tokens.user_at("a.1", at(898)), None);
-        assert_eq!(tokens.user_at("a.1", at(1)), None, "an expired token is removed");
         assert_eq!(tokens.user_at("b.1", start), None);
     }
 
@@ -168,16 +242,17 @@ mod tests {
 
     #[test]
     fn expired_tokens_do_not_pile_up() {
-        let tokens = Tokens::new(Duration::from_secs(1));
+        let tokens = Tokens::new(Duration::from_secs(300));
         let start = Instant::now();
-        for number in 0..10 * TOKENS_FEW as u64 {
-            tokens.grant(
-                format!("t.{number}"),
-                "me",
-                start + Duration::from_millis(2 * number),
-            );
-            assert!(tokens.lock().held.len() <= 2 * TOKENS_FEW);
-        }
+        let at = |seconds| start + Duration::from_secs(seconds);
+        (0..3 * EXPIRY_BATCH).for_each(|number| tokens.grant(number.to_string(), "me", start));
+        tokens.user_at("7", at(200));
+
+        while tokens.expire_some(at(300)) {}
+        assert_eq!(tokens.count(), 1);
+        while tokens.expire_some(at(500)) {}
+        let table = tokens.lock();
+        assert!(table.held.is_empty() && table.queues.is_empty() && table.by_count.is_empty());
     }
 
     #[test]
@@ -198,12 +273,19 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_accepts_tokens_again_when_others_have_expired() {
+    fn a_login_at_the_limit_replaces_an_unused_token_of_the_user_with_the_most() {
         let tokens = Tokens::new(Duration::from_secs(300));
         let start = Instant::now();
-        (0..=TOKENS_MAX).for_each(|number| tokens.grant(number.to_string(), "me", start));
-        let later = start + Duration::from_secs(301);
-        tokens.grant("new.1".to_owned(), "me", later);
-        assert!(tokens.user_at("new.1", later).is_some());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        tokens.grant("oldest".to_owned(), "quiet", at(0));
+        tokens.grant("used".to_owned(), "leaky", at(1));
+        tokens.grant("unused".to_owned(), "leaky", at(2));
+        (3..TOKENS_MAX).for_each(|number| tokens.grant(number.to_string(), "leaky", at(3)));
+        tokens.user_at("used", at(4));
+
+        tokens.grant("new".to_owned(), "newcomer", at(5));
+        let known = ["oldest", "used", "unused", "new"].map(|token| tokens.user_at(token, at(6)).is_some());
+        assert_eq!(known, [true, true, false, true]);
+        assert_eq!((tokens.count(), tokens.evicted()), (TOKENS_MAX, 1));
     }
 }

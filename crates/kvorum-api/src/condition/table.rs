@@ -278,6 +278,23 @@ conditions! {
         command: "kvorum du",
         ..warning("low-disk")
     },
+    /// Its clients use most of a bounded resource.
+    NearLimit => Row {
+        problem: "The clients of {member} are close to a limit.",
+        cause: "It reports: {details}.",
+        advice: "Look for a client that holds more than it needs. If there is none, raise --memory-budget, or --connections-max for connections.",
+        command: "kvorum top",
+        ..warning("near-limit")
+    },
+    /// The streams, watchers or tokens of a client keep growing. That may be intended, so only the limit raises an alert.
+    ClientLeak => Row {
+        alert: None,
+        problem: "A client of {member} may have a leak.",
+        cause: "It reports: {details}.",
+        advice: "Make that program close the watches and streams that it no longer needs, and reuse its token.",
+        command: "kvorum top",
+        ..warning("client-leak")
+    },
     /// It keeps a directory with data that its cluster may lack.
     SetAside => Row {
         alert: None,

@@ -6,7 +6,7 @@
 //! error also says that the write was not applied.
 
 use std::convert::Infallible;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use http::header::CONTENT_TYPE;
@@ -569,14 +569,19 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
             self.client
                 .get_or_init(|| Arc::new(Client::of(&request, metrics.clone(), self.open.clone())))
         });
-        // Health checks and the calls of other members do not compete with clients for memory.
+        // Health checks and the calls of other members do not compete with clients for memory. Watches of the health do,
+        // because a client can leak them.
+        let competes = |row: &MethodInfo| row.start != Start::Always || row.shape == Shape::ServerStream;
         let memory = self.listener.memory.as_ref();
-        let Some(memory) = memory.filter(|_| row.is_none_or(|row| row.start != Start::Always)) else {
+        let Some(memory) = memory.filter(|_| row.is_none_or(competes)) else {
             return self.audited(request, is_grpc, found);
         };
         let is_stream = row.is_some_and(|row| row.shape != Shape::Unary);
         let Some(admitted) = memory.admit(&self.open, is_stream) else {
-            return Routed::Done(Some(too_many_requests(is_grpc)));
+            return Routed::Done(Some(match is_stream {
+                true => too_many_streams(self.open.load(Ordering::Relaxed)),
+                false => too_many_requests(is_grpc),
+            }));
         };
         let trace = client.and_then(|client| self.trace(client, &request, row));
         let (memory, routed) = (memory.clone(), self.audited(request, is_grpc, found));
@@ -593,6 +598,17 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
 
 /// The service and the method of a gRPC request, if this listener has the service.
 type Found<'a> = Option<(&'a Entry, &'static MethodInfo)>;
+
+/// The message begins with etcd's, by which clients know that they may retry.
+#[cold]
+fn too_many_streams(open: usize) -> Response<Body> {
+    let status = Status::resource_exhausted(format!(
+        "{}: this connection has {open} streams and requests open, which is its share of the member's memory; \
+         close unused streams, or raise KVORUM_MEMORY_BUDGET",
+        WriteError::Overloaded
+    ));
+    Outcome::NotApplied.mark(status).into_http()
+}
 
 fn too_many_requests(is_grpc: bool) -> Response<Body> {
     if is_grpc {

@@ -102,6 +102,11 @@ impl WriteBudget {
         self.0.bytes.used() + self.0.spare.used()
     }
 
+    /// The size of the budget without its spare, in bytes.
+    pub(crate) fn max(&self) -> usize {
+        self.0.bytes.max()
+    }
+
     /// The number of refused writes, including those that other members forwarded.
     pub fn refused(&self) -> u64 {
         self.0.refused.get()

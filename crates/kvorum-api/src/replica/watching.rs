@@ -7,6 +7,7 @@
 //!   reading answers, the server stops reading that client's requests.
 //! - Batches count in a [`Budget`] until they are sent. While it is overdrawn, large events wait, and streams whose
 //!   clients do not read are ended.
+//! - A stream whose client has closed its sending side ends when it has no watcher and all its answers have left.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -14,6 +15,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvorum_metrics::Counter;
 use kvorum_model::{Event, Revision};
 use kvorum_mvcc::watch::{
     CatchUpBudget, Hub, HubOptions, LargeRevision, Previous, StreamId, WatchOutput, WatchRequest,
@@ -21,7 +23,9 @@ use kvorum_mvcc::watch::{
 use kvorum_mvcc::{ReadError, Reader, RevisionEvents, Store, StoreError};
 use tokio::sync::{Semaphore, mpsc};
 
+use crate::activity::open_stream::OpenStream;
 use crate::activity::trace;
+use crate::limits::is_within_share;
 use crate::memory::PIECE_BYTES;
 use crate::memory::budget::{Budget, Held};
 use crate::metrics::Metrics;
@@ -37,9 +41,8 @@ pub const STREAM_WATCHERS_MAX: usize = 65_536;
 /// The error text when a stream already has the maximum number of watchers.
 const TOO_MANY_WATCHERS: &str = "kvorum: too many watchers on one stream; open another stream";
 
-/// The same for all streams together.
-const TOO_MANY_IN_ALL: &str =
-    "kvorum: too many watchers on this member; use another member, or raise KVORUM_MEMORY_BUDGET";
+/// The number of watchers that each stream may have, whatever others hold. The memory of the stream covers them.
+const WATCHERS_PER_STREAM: usize = 4;
 /// The member accepts one watcher for this many bytes of the budget for events.
 const BUDGET_BYTES_PER_WATCHER: usize = 128;
 /// A value of this size counts once for all streams that get it together.
@@ -52,6 +55,11 @@ const SLOW_AFTER: Duration = Duration::from_secs(3);
 
 /// A stream that accepts large revisions reads those with more bytes of events itself.
 const LARGE_REVISION_BYTES: usize = 4 << 20;
+
+/// The number of watchers that a member with this budget for events accepts.
+pub(crate) fn watchers_max(events: &Budget) -> usize {
+    events.max() / BUDGET_BYTES_PER_WATCHER
+}
 
 /// Answers for one stream, their memory, and the large revisions among them.
 type Batch = (Vec<WatchOutput>, Vec<Held>, Vec<LargeRevision>);
@@ -72,8 +80,15 @@ impl MayWatch {
 /// A message from a watch stream to the hub's thread.
 #[derive(Debug)]
 enum Request {
-    /// The flag says whether the batches count in the budget. The text is the client's address.
-    Open(mpsc::Sender<Batch>, Arc<FlowControl>, bool, Arc<str>),
+    Open {
+        answers: mpsc::Sender<Batch>,
+        flow_control: Arc<FlowControl>,
+        /// Whether the batches count in the budget.
+        is_counted: bool,
+        /// The client's address.
+        client: Arc<str>,
+        account: Arc<OpenStream>,
+    },
     /// The stream belongs to this user.
     User(String),
     /// Asks for the slow streams. It belongs to no stream.
@@ -86,6 +101,8 @@ enum Request {
     Progress,
     /// The stream has emptied its channel and can receive the next batch of answers.
     Ready,
+    /// The client sends no more requests.
+    HalfClose,
     Close,
 }
 
@@ -97,6 +114,8 @@ struct FlowControl {
     wants_ready: AtomicBool,
     /// Limits the stream to [`STREAM_REQUESTS_MAX`] unhandled requests.
     requests: Semaphore,
+    /// Set before the hub closes a stream that has nothing more to send.
+    is_complete: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +152,7 @@ struct Shared {
     wants_previous: AtomicBool,
     /// The budget for events, once a stream has named it.
     budget: OnceLock<Budget>,
+    refused: Counter,
 }
 
 impl Shared {
@@ -225,6 +245,11 @@ impl WatchHandle {
         answered.ok().and_then(Result::ok).unwrap_or_default()
     }
 
+    /// The number of watchers that a limit has refused.
+    pub(crate) fn refused(&self) -> u64 {
+        self.0.refused.get()
+    }
+
     /// A hub that does not run.
     pub(crate) fn stopped() -> WatchHandle {
         let hub = WatchHandle(Arc::default());
@@ -258,11 +283,18 @@ impl WatchHandle {
         let flow_control = FlowControl {
             wants_ready: AtomicBool::new(false),
             requests: Semaphore::new(STREAM_REQUESTS_MAX),
+            is_complete: AtomicBool::new(false),
         };
         let flow_control = Arc::new(flow_control);
         self.0.request(
             id,
-            Request::Open(sender, flow_control.clone(), is_counted, trace::client()),
+            Request::Open {
+                answers: sender,
+                flow_control: flow_control.clone(),
+                is_counted,
+                client: trace::client(),
+                account: trace::stream(),
+            },
         );
         let requests = StreamRequests {
             id,
@@ -324,6 +356,11 @@ impl StreamRequests {
         self.send(Request::Progress).await;
     }
 
+    /// Tells the hub that no more requests follow. The stream ends once it has no watcher.
+    pub fn half_close(&self) {
+        self.shared.request(self.id, Request::HalfClose);
+    }
+
     /// Sends a request. Waits if this stream already has [`STREAM_REQUESTS_MAX`] requests in progress.
     async fn send(&self, request: Request) {
         let permit = self
@@ -360,7 +397,12 @@ impl StreamAnswers {
         self.large.next()
     }
 
-    /// The next answers; `None` after the hub has stopped.
+    /// Whether the stream has ended because it was half-closed and had no watcher.
+    pub fn is_complete(&self) -> bool {
+        self.flow_control.is_complete.load(Ordering::Acquire)
+    }
+
+    /// The next answers; `None` after the hub has ended the stream.
     pub fn poll(
         &mut self,
         context: &mut std::task::Context<'_>,
@@ -398,6 +440,8 @@ struct Outlet {
     notify_at: Option<Instant>,
     client: Arc<str>,
     user: String,
+    account: Arc<OpenStream>,
+    is_half_closed: bool,
     /// Since when answers have waited for the client without a break, and the hub's revision then.
     stuck: Option<(Instant, Revision)>,
 }
@@ -413,6 +457,8 @@ pub struct WatchDriver<S: Store> {
     owing: Vec<u64>,
     /// IDs of the streams whose channel was full when last seen.
     behind: BTreeSet<u64>,
+    /// The half-closed streams without watchers that end in this round, unless answers still wait for them.
+    ending: BTreeSet<StreamId>,
     /// The memory of the large values that have left the hub in this round, by their addresses.
     values: HashMap<usize, (Bytes, Held)>,
     is_overdrawn: bool,
@@ -439,6 +485,7 @@ pub fn watch_hub<S: Store>(
         by_stream: HashMap::new(),
         owing: Vec::new(),
         behind: BTreeSet::new(),
+        ending: BTreeSet::new(),
         values: HashMap::new(),
         is_overdrawn: false,
         watchers: 0,
@@ -498,6 +545,7 @@ impl<S: Store> WatchDriver<S> {
             for stream in ready {
                 self.move_output(stream);
             }
+            self.end_complete_streams();
             self.values.clear();
             self.note_memory();
             self.grant_permits();
@@ -552,7 +600,14 @@ impl<S: Store> WatchDriver<S> {
             // The caller may have given up.
             return drop(answer.send(self.slow_streams()));
         }
-        if let Request::Open(answers, flow_control, is_counted, client) = request {
+        if let Request::Open {
+            answers,
+            flow_control,
+            is_counted,
+            client,
+            account,
+        } = request
+        {
             let stream = self.hub.open();
             self.by_stream.insert(stream, id);
             self.outlets.insert(
@@ -565,6 +620,8 @@ impl<S: Store> WatchDriver<S> {
                     notify_at: None,
                     client,
                     user: String::new(),
+                    account,
+                    is_half_closed: false,
                     stuck: None,
                 },
             );
@@ -580,22 +637,8 @@ impl<S: Store> WatchDriver<S> {
         ) {
             self.owing.push(id);
         }
-        let budget = self.shared.budget.get();
-        let watchers_max = budget.map_or(usize::MAX, |budget| budget.max() / BUDGET_BYTES_PER_WATCHER);
         match request {
-            Request::Create(_) if self.hub.watchers_of(stream) >= STREAM_WATCHERS_MAX => {
-                self.hub.refuse(stream, TOO_MANY_WATCHERS);
-            }
-            Request::Create(_) if outlet.is_counted && self.watchers >= watchers_max => {
-                self.hub.refuse(stream, TOO_MANY_IN_ALL)
-            }
-            Request::Create(request) => {
-                self.watchers += 1;
-                if request.progress_notify {
-                    self.schedule(id);
-                }
-                self.hub.create(stream, request);
-            }
+            Request::Create(request) => self.create(id, request),
             Request::AcceptLarge => self.hub.leave_large_revisions(stream, LARGE_REVISION_BYTES),
             Request::Refuse(reason) => self.hub.refuse(stream, reason),
             Request::Cancel(watch_id) => self.hub.cancel(stream, watch_id),
@@ -603,8 +646,80 @@ impl<S: Store> WatchDriver<S> {
             // `Ready` only wakes the thread. `run` then sends output to every stream whose channel has room.
             Request::Ready => {}
             Request::Close => self.close(id),
-            Request::User(user) => outlet.user = user,
-            Request::Open(..) | Request::SlowStreams(_) => unreachable!("handled above"),
+            Request::HalfClose => outlet.is_half_closed = true,
+            Request::User(user) => {
+                outlet.account.set_user(&user);
+                outlet.user = user;
+            }
+            Request::Open { .. } | Request::SlowStreams(_) => unreachable!("handled above"),
+        }
+        self.note_watchers(id);
+    }
+
+    fn create(&mut self, id: u64, request: WatchRequest) {
+        let outlet = &self.outlets[&id];
+        let stream = outlet.stream;
+        if let Some(reason) = self.refusal(outlet) {
+            self.shared.refused.add_one();
+            return self.hub.refuse(stream, reason);
+        }
+
+        self.watchers += 1;
+        if request.progress_notify {
+            self.schedule(id);
+        }
+        self.hub.create(stream, request);
+    }
+
+    /// Why a stream may not have another watcher.
+    fn refusal(&self, outlet: &Outlet) -> Option<String> {
+        match self.hub.watchers_of(outlet.stream) {
+            ..WATCHERS_PER_STREAM => return None,
+            STREAM_WATCHERS_MAX.. => return Some(TOO_MANY_WATCHERS.to_owned()),
+            _ => {}
+        }
+
+        let max = watchers_max(self.shared.budget.get().filter(|_| outlet.is_counted)?);
+        let held = outlet.account.watchers_of_connection();
+        (!is_within_share(held, max.saturating_sub(self.watchers))).then(|| {
+            format!(
+                "kvorum: too many watchers on this member: {} of {max} are in use, {held} of them by this connection; \
+                 cancel unused watches, or raise KVORUM_MEMORY_BUDGET",
+                self.watchers
+            )
+        })
+    }
+
+    /// Call it whenever the number of a stream's watchers may have changed.
+    fn note_watchers(&mut self, id: u64) {
+        let Some(outlet) = self.outlets.get(&id) else {
+            return;
+        };
+        let watchers = self.hub.watchers_of(outlet.stream);
+        outlet.account.set_watchers(watchers);
+        if outlet.is_half_closed && watchers == 0 {
+            self.ending.insert(outlet.stream);
+        }
+    }
+
+    /// Ends the streams that can never have another answer. They still deliver the batch in their channel.
+    fn end_complete_streams(&mut self) {
+        if self.ending.is_empty() {
+            return;
+        }
+
+        // A stream with waiting answers comes back here when they are moved.
+        for stream in self.hub.streams_with_output() {
+            self.ending.remove(&stream);
+        }
+        for stream in std::mem::take(&mut self.ending) {
+            if let Some(&id) = self.by_stream.get(&stream) {
+                self.outlets[&id]
+                    .flow_control
+                    .is_complete
+                    .store(true, Ordering::Release);
+                self.close(id);
+            }
         }
     }
 
@@ -639,6 +754,7 @@ impl<S: Store> WatchDriver<S> {
     fn close(&mut self, id: u64) {
         if let Some(outlet) = self.outlets.remove(&id) {
             self.hub.close(outlet.stream);
+            outlet.account.set_watchers(0);
             self.by_stream.remove(&outlet.stream);
             if let Some(at) = outlet.notify_at {
                 self.notifications.remove(&(at, id));
@@ -672,6 +788,8 @@ impl<S: Store> WatchDriver<S> {
             // The stream was dropped. Its `Close` request follows.
             Err(mpsc::error::TrySendError::Closed(())) => drop(self.hub.take(stream)),
         }
+        // The hub itself cancels the watchers whose revisions are compacted.
+        self.note_watchers(id);
     }
 
     /// Tells the hub which streams have emptied their channels, and whether the budget is overdrawn.
@@ -970,6 +1088,26 @@ mod tests {
         };
         let ((), counts) = tokio::join!(create_all, read_all);
         assert_eq!(counts, (STREAM_WATCHERS_MAX, 1));
+        handle.stop();
+        thread.join().unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn clients_that_leak_watchers_leave_room_for_others() {
+        let (_machine, handle, driver) = hub();
+        let thread = std::thread::spawn(move || driver.run());
+        let budget = Budget::new(81 * BUDGET_BYTES_PER_WATCHER);
+        let mut streams = Vec::new();
+        for share in [72, 8, WATCHERS_PER_STREAM, WATCHERS_PER_STREAM] {
+            let (requests, mut answers) = handle.open_within(&budget);
+            for held in 0..=share {
+                requests.create(MayWatch::in_a_test(), create()).await;
+                let is_created = matches!(next(&mut answers).await[..], [WatchOutput::Created { .. }]);
+                assert_eq!(is_created, held < share, "{held} of {share}");
+            }
+            streams.push(answers);
+        }
+        assert_eq!(handle.refused(), 4);
         handle.stop();
         thread.join().unwrap().unwrap();
     }

@@ -1,4 +1,4 @@
-//! `top`: the busiest clients, users, prefixes and keys of the cluster, slow watchers and slow requests.
+//! `top`: the busiest clients, users, prefixes and keys of the cluster, what clients hold, slow watchers and slow requests.
 
 use std::cmp::Reverse;
 use std::io::Write;
@@ -11,7 +11,7 @@ use kvorum_cli::moment::format_time;
 use kvorum_cli::units::{format_duration, parse_duration};
 use kvorum_cli::{advice, escape};
 use kvorum_client::Error;
-use kvorum_client::proto::v1::{Load, SlowRequest, SlowWatcher, TopRequest, TopResponse};
+use kvorum_client::proto::current::{Holder, Load, SlowRequest, SlowWatcher, TopRequest, TopResponse};
 use serde_json::{Value, json};
 
 use crate::inspect::json::with_bytes;
@@ -74,7 +74,7 @@ async fn execute(args: TopArgs) -> Result<(), Failure> {
     }
     let inspect = args.client.client(TIMEOUT)?.inspect();
     let mut out = Output::start();
-    let mut top = inspect.top(TopRequest { limit: args.limit }).await?;
+    let mut top = inspect.current_top(TopRequest { limit: args.limit }).await?;
     loop {
         rank(&mut top, args.by, args.limit as usize);
         if args.client.json() {
@@ -93,7 +93,7 @@ async fn execute(args: TopArgs) -> Result<(), Failure> {
         out.flush()?;
         top = loop {
             tokio::time::sleep(args.interval).await;
-            match inspect.top(TopRequest { limit: args.limit }).await {
+            match inspect.current_top(TopRequest { limit: args.limit }).await {
                 Err(Error::Unavailable { message }) => {
                     eprintln!("cannot refresh, retrying: {}", advice::text(&message))
                 }
@@ -179,6 +179,7 @@ fn describe(out: &mut Output, top: &TopResponse, args: &TopArgs) -> String {
         }));
     }
     text += &aligned_left_from(5, &rows);
+    text += &holders(out, &top.holders);
     text += &slow_watchers(out, &top.slow_watchers, args.limit as usize);
     text + &slow_requests(out, &top.slow_requests, args.limit as usize)
 }
@@ -198,6 +199,23 @@ fn name(out: &mut Output, name: impl AsRef<[u8]>) -> String {
         [0] => "(all keys)".to_owned(),
         name => out.escaped_key(name),
     }
+}
+
+fn holders(out: &mut Output, holders: &[Holder]) -> String {
+    let rows = holders.iter().map(|holder| {
+        vec![
+            number(holder.streams),
+            number(holder.watchers),
+            number(holder.tokens),
+            name(out, &holder.user),
+            name(out, &holder.client),
+        ]
+    });
+    section(
+        "Held now",
+        &["STREAMS", "WATCHERS", "TOKENS", "USER", "CLIENT"],
+        rows.collect(),
+    )
 }
 
 fn slow_watchers(out: &mut Output, watchers: &[SlowWatcher], limit: usize) -> String {
@@ -270,6 +288,15 @@ fn to_json(top: &TopResponse) -> Value {
             .map(|load| with_bytes(sums(load), "name", &load.name))
             .collect()
     };
+    let holders = top.holders.iter().map(|holder| {
+        json!({
+            "client": holder.client,
+            "user": holder.user,
+            "streams": holder.streams,
+            "watchers": holder.watchers,
+            "tokens": holder.tokens,
+        })
+    });
     let watchers = top.slow_watchers.iter().map(|watcher| {
         let fields = json!({
             "member": watcher.member,
@@ -301,6 +328,7 @@ fn to_json(top: &TopResponse) -> Value {
         "users": loads(&top.users),
         "prefixes": loads(&top.prefixes),
         "keys": loads(&top.keys),
+        "holders": holders.collect::<Value>(),
         "slow_watchers": watchers.collect::<Value>(),
         "slow_requests": requests.collect::<Value>(),
         "missing": top.missing,

@@ -16,6 +16,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use kvorum_api::activity::for_same_client;
 use kvorum_api::memory::PIECE_BYTES;
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
@@ -80,7 +81,7 @@ impl Upgrade {
             }
         }
         let upgraded = self.upgraded;
-        tokio::spawn(async move {
+        tokio::spawn(for_same_client(async move {
             // An error means that the client has closed the connection.
             if let Ok(upgraded) = upgraded.await {
                 let bytes_max = gateway.body_bytes_max();
@@ -93,7 +94,7 @@ impl Upgrade {
                         .await;
                 serve_websocket(&gateway, &method, caller, socket).await;
             }
-        });
+        }));
         response
     }
 }

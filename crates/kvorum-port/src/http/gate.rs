@@ -1,5 +1,5 @@
 //! Accepts new connections and distributes them to the workers. When the connection limit is reached, a new connection
-//! replaces an unfinished TLS handshake or an idle connection.
+//! replaces an unfinished TLS handshake or an idle connection. So does a connection from a host that has used up its share.
 //!
 //! If all connections are busy, a few more are accepted for health checks, so that a busy member does not look like a
 //! failed one.
@@ -77,10 +77,7 @@ impl Gate {
     pub(super) async fn accept(self: Arc<Self>, listener: Acceptor, service: AnyService) {
         loop {
             match listener.accept().await {
-                Ok(stream) => match self.close_handshake_for(stream).await {
-                    Ok(stream) => self.admit(stream, service.clone()),
-                    Err(_) => self.refuse(),
-                },
+                Ok(stream) => self.admit(stream, service.clone()).await,
                 // The client closed the connection before it was accepted.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -92,14 +89,17 @@ impl Gate {
         }
     }
 
-    /// If `stream` exceeds the connection limit, closes a stalled TLS handshake to make room for it. A handshake closes
+    /// Passes the connection to a worker. At a limit, it replaces a stalled TLS handshake if there is one. A handshake closes
     /// at once, so further connections wait in the listen backlog meanwhile, and none is refused.
-    async fn close_handshake_for(&self, stream: sockets::Accepted) -> io::Result<sockets::Accepted> {
-        if self.has_room(&stream, self.waiting.load(Ordering::Relaxed)) {
-            return Ok(stream);
+    async fn admit(self: &Arc<Self>, stream: sockets::Accepted, service: AnyService) {
+        let has_room =
+            |stream: &sockets::Accepted| self.has_room(stream, self.waiting.load(Ordering::Relaxed));
+        if has_room(&stream) && self.is_within_share(&stream) {
+            return self.let_in(stream, service);
         }
+
         let Some(stalled) = self.connections.close_stalled_handshake(self.limits.idle_min) else {
-            return Ok(stream);
+            return self.replace_idle(stream, service);
         };
         if let Some(closed) = self.closed_handshakes.note() {
             tracing::warn!(
@@ -108,19 +108,28 @@ impl Gate {
                 "closed an unfinished TLS handshake to accept a new connection: the connection limit is reached"
             );
         }
-        // After a timeout, `admit` finds no room.
+        // After a timeout, `has_room` finds no room.
         let _ = tokio::time::timeout(LEAVE_TIMEOUT, stalled.closed()).await;
         self.traffic.handshakes_closed.add_one();
-        stream.with_lowest_number()
+        match stream.with_lowest_number() {
+            Ok(stream) if has_room(&stream) => self.let_in(stream, service),
+            Ok(stream) => self.replace_idle(stream, service),
+            Err(_) => self.refuse(),
+        }
     }
 
-    /// Passes the connection to a worker. If the connection limit is reached, closes an idle connection first. If none
-    /// is idle, accepts the new one for a health check only.
-    fn admit(self: &Arc<Self>, stream: sockets::Accepted, service: AnyService) {
+    /// Whether the client's host may take a free place. A replacement takes none, so it needs no share.
+    fn is_within_share(&self, stream: &sockets::Accepted) -> bool {
+        let taken = self.connections.len() + self.waiting.load(Ordering::Relaxed);
+        let free = self.capacity.connections.saturating_sub(taken);
+        stream
+            .host()
+            .is_none_or(|host| self.traffic.hosts.is_within_share(host, free))
+    }
+
+    /// Closes an idle connection to make room for `stream`. If none is idle, accepts the new one for a health check only.
+    fn replace_idle(self: &Arc<Self>, stream: sockets::Accepted, service: AnyService) {
         let waiting = self.waiting.load(Ordering::Relaxed);
-        if self.has_room(&stream, waiting) {
-            return self.let_in(stream, service);
-        }
         let idlest = (waiting < WAITING_MAX)
             .then(|| self.connections.close_idlest(self.limits.idle_min))
             .flatten();
@@ -179,7 +188,9 @@ impl Gate {
 
     fn let_in(&self, stream: sockets::Accepted, service: AnyService) {
         let is_tls = matches!(stream, sockets::Accepted::Tls(..));
-        let enter = |worker: &Arc<AtomicUsize>| Ticket::Full(self.connections.enter(worker.clone(), is_tls));
+        let host = stream.host();
+        let enter =
+            |worker: &Arc<AtomicUsize>| Ticket::Full(self.connections.enter(worker.clone(), host, is_tls));
         self.hand_over(stream, service, enter);
     }
 

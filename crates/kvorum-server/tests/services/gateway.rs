@@ -550,3 +550,21 @@ async fn large_answers_are_within_the_budget() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
+
+#[tokio::test]
+async fn top_lists_the_streams_and_watchers_of_gateway_and_websocket() {
+    use futures_util::SinkExt;
+    let server = Server::start();
+    let create = json!({"create_request": {"key": b64("a")}}).to_string();
+    let mut lines = Lines::open(&server, "watch", &create).await;
+    lines.next().await.unwrap();
+    let mut socket = websocket(&server, "watch", "").await.unwrap();
+    for _ in 0..2 {
+        socket.send(Message::text(create.clone())).await.unwrap();
+        receive(&mut socket).await.unwrap();
+    }
+
+    let top = post(&server, "kvorum/top", "{}").await.json();
+    let expected = json!([{"client": "127.0.0.1", "streams": "2", "watchers": "3"}]);
+    assert_eq!(top["holders"], expected);
+}

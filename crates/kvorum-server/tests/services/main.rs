@@ -27,6 +27,7 @@ mod join_tokens;
 mod kv_store;
 mod kvorum_v1;
 mod learner;
+mod limits;
 mod lists;
 mod long_calls;
 mod maintenance;

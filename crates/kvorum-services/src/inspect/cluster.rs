@@ -7,6 +7,7 @@ use kvorum_api::activity::{merge_top, now_ms};
 use kvorum_api::admin::member_list::members;
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
+use kvorum_api::limits::merge_holders;
 use kvorum_api::names::member_name;
 use kvorum_node::{NodeStatus, Upgrade};
 use kvorum_proto::current as pb;
@@ -45,15 +46,22 @@ pub(super) async fn top(
     )
     .await;
     let (mut parts, mut missing) = (Vec::new(), Vec::new());
+    let mut holders = Vec::new();
     for (member, answer) in members.into_iter().zip(answers) {
         match answer.ok().and_then(|answer| answer.top) {
-            Some(part) => parts.push(part),
+            Some(mut part) => {
+                holders.append(&mut part.holders);
+                parts.push(part.into());
+            }
             None => missing.push(member.name),
         }
     }
+
+    let rows = limit(request.limit, 10, 100);
     Ok(pb::TopResponse {
         missing,
-        ..merge_top(parts, limit(request.limit, 10, 100))
+        holders: merge_holders(holders, rows),
+        ..pb::TopResponse::from(merge_top(parts, rows))
     })
 }
 

@@ -1,0 +1,88 @@
+//! Clients that leak streams and watchers.
+
+use std::time::Duration;
+
+use kvorum_proto::etcdserverpb::watch_request::RequestUnion;
+use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient, watch_client::WatchClient};
+use tonic::transport::Channel;
+use tonic::{Code, Status, Streaming};
+
+use crate::etcd_kv::put;
+use crate::replica::{Server, Setting};
+
+type Answers = Streaming<pb::WatchResponse>;
+
+fn create(key: &str) -> RequestUnion {
+    RequestUnion::CreateRequest(pb::WatchCreateRequest {
+        key: key.to_owned().into(),
+        ..Default::default()
+    })
+}
+
+/// Opens a stream, sends the requests, and closes the sending side.
+async fn half_closed(channel: &Channel, requests: Vec<RequestUnion>) -> Result<Answers, Status> {
+    let requests = requests.into_iter().map(|request| pb::WatchRequest {
+        request_union: Some(request),
+    });
+    let mut client = WatchClient::new(channel.clone());
+    Ok(client.watch(tokio_stream::iter(requests)).await?.into_inner())
+}
+
+async fn next(answers: &mut Answers) -> Option<pb::WatchResponse> {
+    let next = tokio::time::timeout(Duration::from_secs(60), answers.message());
+    next.await.expect("the stream answers or ends").unwrap()
+}
+
+fn small_server() -> Server {
+    Server::with(Setting {
+        range_bytes_max: 32 << 20,
+        ..Setting::default()
+    })
+}
+
+#[tokio::test]
+async fn a_half_closed_stream_ends_only_when_it_has_no_watcher() {
+    let server = Server::start();
+    let channel = server.channel().await;
+    let cancel = || RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 });
+
+    let mut unused = half_closed(&channel, Vec::new()).await.unwrap();
+    assert_eq!(next(&mut unused).await, None);
+
+    let mut closed = half_closed(&channel, vec![create("a"), cancel()]).await.unwrap();
+    assert!(next(&mut closed).await.unwrap().created);
+    assert!(next(&mut closed).await.unwrap().canceled);
+    assert_eq!(next(&mut closed).await, None);
+
+    let mut open = half_closed(&channel, vec![create("a"), create("b"), cancel()])
+        .await
+        .unwrap();
+    while !next(&mut open).await.unwrap().canceled {}
+    KvClient::new(channel).put(put("b", "1")).await.unwrap();
+    assert_eq!(next(&mut open).await.unwrap().events.len(), 1);
+}
+
+#[tokio::test]
+async fn a_client_that_leaks_streams_is_refused_and_can_still_write() {
+    let server = small_server();
+    let leaky = server.channel().await;
+    let mut streams = Vec::new();
+    let refusal = loop {
+        assert!(streams.len() < 2000, "no stream is refused");
+        match half_closed(&leaky, vec![create("a")]).await {
+            Ok(mut stream) => {
+                next(&mut stream).await;
+                streams.push(stream);
+            }
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(refusal.code(), Code::ResourceExhausted);
+    assert!(refusal.message().contains("close unused streams"), "{refusal}");
+    KvClient::new(leaky).put(put("b", "1")).await.unwrap();
+
+    let other = server.channel().await;
+    for _ in 0..20 {
+        streams.push(half_closed(&other, vec![create("a")]).await.unwrap());
+    }
+}
