@@ -90,26 +90,33 @@ impl<S: Store> ReadView<S> {
         wanted: impl FnMut(&[u8], EventKind, Revision) -> Wanted,
     ) -> Result<HistoryPage, ReadError> {
         Ok(self
-            .history_until_large(from, (changes_max, bytes_max), usize::MAX, wanted)?
+            .history_until_large(
+                from..=self.revision(),
+                (changes_max, bytes_max),
+                usize::MAX,
+                wanted,
+            )?
             .0)
     }
 
-    /// Like [`ReadView::history`], but stops before a revision whose wanted events take more than `revision_bytes_max`, and
-    /// returns that revision.
+    /// Like [`ReadView::history`], but reads only `revisions`. It also stops before a revision whose wanted events take more
+    /// than `revision_bytes_max`, and returns that revision.
     pub(crate) fn history_until_large(
         &self,
-        from: Revision,
+        revisions: RangeInclusive<Revision>,
         (changes_max, bytes_max): (usize, usize),
         revision_bytes_max: usize,
         mut wanted: impl FnMut(&[u8], EventKind, Revision) -> Wanted,
     ) -> Result<(HistoryPage, Option<Revision>), ReadError> {
+        let from = *revisions.start();
+        let last = self.revision().min(*revisions.end());
         if from < self.compacted() {
             return Err(kvorum_model::Error::Compacted.into());
         }
         let (mut events, mut through) = (Vec::new(), from - 1);
         let page = |events, through| read_all(events).map(|events| HistoryPage { events, through });
         let (mut looked_at, mut bytes) = (0, 0);
-        let end = history_key(self.revision() + 1, 0);
+        let end = history_key(last + 1, 0);
         let changes = self
             .store_view()
             .range(Bound::Included(history_key(from, 0)), Bound::Excluded(end));
@@ -137,7 +144,7 @@ impl<S: Store> ReadView<S> {
                 return Ok((page(events, through)?, Some(reading)));
             }
         }
-        Ok((page(events, self.revision().max(through))?, None))
+        Ok((page(events, last.max(through))?, None))
     }
 
     /// The events of these revisions, which are not compacted. `None` if they take more than `bytes_max`.

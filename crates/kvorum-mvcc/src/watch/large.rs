@@ -1,13 +1,14 @@
 //! Revisions with more events than a stream should hold, such as the deletion of a large prefix. The hub only finds out whom they
 //! concern. Each stream then reads its events from history while it sends them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use kvorum_model::{Error, Event, Revision};
 use kvorum_store::Store;
 
+use super::lane::Reading;
 use super::{Hub, StreamId, WatcherId};
 use crate::read::{ReadError, ReadView, Wanted};
 
@@ -47,7 +48,7 @@ impl LargeRevision {
 impl Hub {
     /// Leaves the revisions from history whose events take more than `bytes_max` to this stream; the limit is the same for all
     /// such streams. The stream gets a [`super::WatchOutput::Events`] without events for each, which stands for the next item of
-    /// [`Hub::take_large`]. Its `fragment` says whether the watcher accepts fragments.
+    /// [`Hub::take_large`]. Its `fragment` says whether the watcher accepts fragments. Call this before the stream has watchers.
     pub fn leave_large_revisions(&mut self, id: StreamId, bytes_max: usize) {
         self.revision_bytes_max = bytes_max;
         if let Some(stream) = self.streams.get_mut(&id) {
@@ -63,29 +64,37 @@ impl Hub {
             .unwrap_or_default()
     }
 
-    /// Gives a large revision to the chosen watchers that it concerns.
+    /// Gives a large revision to the watchers that it concerns in the cohort at that revision, and advances the cohort.
     pub(super) fn deliver_large<S: Store>(
         &mut self,
         view: &ReadView<S>,
+        reading: Reading,
         revision: Revision,
     ) -> Result<(), ReadError> {
         let (mut spans, mut sub) = (BTreeMap::<WatcherId, (u32, u32)>::new(), 0);
-        let Hub { index, streams, .. } = self;
+        let Some(index) = self.lanes[reading.lane()].index(revision) else {
+            return Ok(());
+        };
         view.history(revision, 1, 0, |key, kind, _| {
-            index.each(key, &mut |id| {
-                let watcher = &streams[&id.stream].watchers[&id.watch];
-                if watcher.is_chosen && watcher.next <= revision && watcher.wants(kind) {
-                    spans.entry(id).or_insert((sub, sub)).1 = sub;
-                }
-            });
+            index.each(key, kind, |id| spans.entry(id).or_insert((sub, sub)).1 = sub);
             sub += 1;
             Wanted::No
         })?;
+
         // A compaction at the revision itself removes its previous records, and so changes its events.
         let compacted_max = (revision - 1).max(view.compacted());
         let header = self.revision();
+        let mut left_behind = BTreeSet::new();
         for (id, (first, last)) in spans {
-            let (reader, wanted) = (view.reader(), self.watcher(id).filter());
+            let stream = self
+                .streams
+                .get_mut(&id.stream)
+                .expect("a known watcher's stream is there");
+            if !stream.admits_large(id.watch, self.options.stream_bytes_max) {
+                left_behind.insert(id);
+                continue;
+            }
+            let (reader, wanted) = (view.reader(), stream.watchers[&id.watch].filter());
             let read = move |subs, bytes_max| match reader.view() {
                 view if view.compacted() > compacted_max => Err(Error::Compacted.into()),
                 view => view.changes(revision, subs, bytes_max, &wanted),
@@ -94,13 +103,10 @@ impl Hub {
                 rest: first..=last,
                 read: Arc::new(read),
             };
-            let stream = self
-                .streams
-                .get_mut(&id.stream)
-                .expect("a known watcher's stream is there");
             stream.give_large(id.watch, header, large);
             self.ready.insert(id.stream);
         }
+        self.advance(reading, revision, left_behind);
         Ok(())
     }
 }

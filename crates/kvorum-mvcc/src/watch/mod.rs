@@ -8,34 +8,41 @@
 //! published. Where its stream has too much waiting, or it starts in the past, it is not: [`Hub::catch_up`] reads
 //! for it from the ring of recent events, else from history. Only a compaction cancels a watcher.
 //!
+//! No operation visits watchers or streams that it does not concern. Watchers at the same revision advance together
+//! (`lane`), an interval tree finds those of a key (`index`), and lagging watchers read in turns (`schedule`). A watcher
+//! whose stream is full is *parked*: it costs nothing until the stream has room again.
+//!
 //! Events may come without their previous records. The hub reads those that watchers want ([`Hub::publish_with_previous`]).
 //! A watcher that still misses one reads the revision from history.
 //!
-//! Faults survived: a stream that is not read costs its limit and one revision at most, and slows nobody.
+//! Faults survived: a stream that is not read costs its limit and two revisions at most, and slows nobody.
 //! [`Hub::limit_queues`] bounds all streams together.
 
+mod catch_up;
 mod index;
+mod lane;
 mod large;
 mod previous;
 mod ring;
+mod schedule;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod tree;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kvorum_model::{Error, Event, KeyRange, Revision, limits};
-use kvorum_store::Store;
 
-use self::index::Index;
+use self::lane::{Lane, Reading};
 pub use self::large::LargeRevision;
 pub use self::previous::Previous;
 use self::ring::Ring;
+use self::schedule::Schedule;
 use self::stream::{Delivery, Room, Stream, Watcher};
 use crate::events::{RevisionEvents, event_bytes};
-use crate::read::{ReadError, ReadView, Reader, Wanted};
 
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
@@ -45,7 +52,7 @@ const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream
 pub struct HubOptions {
     /// Memory for recent events, shared by all watchers, in bytes.
     pub ring_bytes: usize,
-    /// What may wait on one stream, in bytes; one revision of one watcher may go beyond it.
+    /// What may wait on one stream, in bytes; two watchers may each go one revision beyond it.
     pub stream_bytes_max: usize,
     /// Above this size a message to a watcher that asked for fragments is divided, in bytes.
     pub fragment_bytes_max: usize,
@@ -136,7 +143,7 @@ pub enum WatchOutput {
     },
 }
 
-/// How much [`Hub::catch_up`] reads in one call.
+/// How much [`Hub::catch_up`] reads in one call for watchers that can share a scan. There are four such kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CatchUpBudget {
     /// Changes that are looked at.
@@ -162,15 +169,19 @@ pub struct Hub {
     room: Room,
     streams: BTreeMap<StreamId, Stream>,
     next_stream: u64,
-    index: Index,
-    lagging: BTreeSet<WatcherId>,
-    /// The watchers that want previous records.
-    with_previous: BTreeSet<WatcherId>,
+    /// The watchers that are not parked, by [`Reading::lane`].
+    lanes: [Lane; Reading::ALL.len()],
+    schedules: [Schedule; Reading::ALL.len()],
+    parked_watchers: usize,
+    /// The streams that have parked watchers although their clients read. They may wait for memory.
+    parked_readers: BTreeSet<StreamId>,
+    /// The start revisions in the past that are not yet compared with the last compaction.
+    unchecked_starts: BTreeMap<WatcherId, Revision>,
+    /// The number of watchers that want previous records.
+    with_previous: usize,
     /// The last published revision that lacks a previous record.
     last_incomplete: Revision,
     ready: BTreeSet<StreamId>,
-    /// Streams that may owe an answer to a progress request.
-    asking: BTreeSet<StreamId>,
     /// Numbers deliveries; never 0.
     round: u64,
     /// See [`Hub::leave_large_revisions`].
@@ -186,17 +197,20 @@ impl Hub {
             room: Room {
                 bytes: 0,
                 bytes_max: usize::MAX,
+                events: 0,
                 is_short: false,
                 copies_bytes: 0,
             },
             streams: BTreeMap::new(),
             next_stream: 0,
-            index: Index::default(),
-            lagging: BTreeSet::new(),
-            with_previous: BTreeSet::new(),
+            lanes: std::array::from_fn(|_| Lane::new(revision + 1)),
+            schedules: Default::default(),
+            parked_watchers: 0,
+            parked_readers: BTreeSet::new(),
+            unchecked_starts: BTreeMap::new(),
+            with_previous: 0,
             last_incomplete: 0,
             ready: BTreeSet::new(),
-            asking: BTreeSet::new(),
             round: 0,
             revision_bytes_max: usize::MAX,
         }
@@ -210,24 +224,36 @@ impl Hub {
     /// Says whether the client of a stream has yet to begin reading what was taken last. Such streams share half of
     /// the limit for all queues.
     pub fn set_behind(&mut self, id: StreamId, is_behind: bool) {
-        if let Some(stream) = self.streams.get_mut(&id) {
-            stream.is_behind = is_behind;
-            stream.is_blocked &= stream.has_output();
+        let Some(stream) = self.streams.get_mut(&id) else {
+            return;
+        };
+        stream.is_behind = is_behind;
+        if stream.has_output() {
+            self.ready.insert(id);
+        } else {
+            self.unpark(id);
         }
+    }
+
+    /// Leaves a stream out of [`Hub::streams_with_output`] until it gets more output, or until [`Hub::set_behind`]. So a
+    /// server does not visit a stream in every round while its client does not read.
+    pub fn set_aside(&mut self, id: StreamId) {
+        self.ready.remove(&id);
     }
 
     /// Says whether too many of the events that were taken are still in memory. While they are, streams get only a
     /// few small events at a time.
     pub fn set_short_of_memory(&mut self, is_short: bool) {
         if std::mem::replace(&mut self.room.is_short, is_short) && !is_short {
-            let readers = self.streams.values_mut().filter(|stream| !stream.is_behind);
-            readers.for_each(|stream| stream.is_blocked &= stream.has_output());
+            for id in std::mem::take(&mut self.parked_readers) {
+                self.unpark(id);
+            }
         }
     }
 
     /// Whether any watcher lags.
     pub fn has_lagging(&self) -> bool {
-        !self.lagging.is_empty()
+        self.parked_watchers > 0 || self.can_catch_up()
     }
 
     /// The last published revision.
@@ -237,43 +263,44 @@ impl Hub {
 
     /// How many watchers there are, and how many of them lag.
     pub fn watchers(&self) -> (usize, usize) {
-        (
-            self.streams.values().map(|stream| stream.watchers.len()).sum(),
-            self.lagging.len(),
-        )
+        let all: usize = self.lanes.iter().map(Lane::watchers).sum();
+        let lagging: usize = self.lanes.iter().map(Lane::lagging_watchers).sum();
+        (all + self.parked_watchers, lagging + self.parked_watchers)
     }
 
     /// Whether a watcher of this stream lags.
     pub fn is_lagging(&self, id: StreamId) -> bool {
-        let watcher = |watch| WatcherId { stream: id, watch };
-        self.lagging
-            .range(watcher(i64::MIN)..=watcher(i64::MAX))
-            .next()
-            .is_some()
+        let has_parked = self
+            .streams
+            .get(&id)
+            .is_some_and(|stream| !stream.parked.is_empty());
+        let mut positions = self.lanes.iter().flat_map(|lane| lane.positions_of(id));
+        has_parked || positions.any(|position| position <= self.revision())
     }
 
     /// The first key of the stream's watcher that is furthest behind, and the last revision that it was given if it lags.
     pub fn furthest_behind(&self, id: StreamId) -> Option<(&[u8], Option<Revision>)> {
-        let watchers = self.streams.get(&id)?.watchers.values();
-        let watcher = watchers.min_by_key(|watcher| match watcher.is_synced {
-            false => (false, watcher.next),
-            true => (true, -watcher.given),
+        let stream = self.streams.get(&id)?;
+        let watchers = stream.watchers.iter().map(|(&watch, watcher)| {
+            let in_lane = self.lanes[watcher.reading.lane()].position_of(WatcherId { stream: id, watch });
+            let position = in_lane.unwrap_or_else(|| stream.parked[&watch]);
+            (watcher, (position <= self.revision()).then_some(position - 1))
+        });
+        let (watcher, lags_after) = watchers.min_by_key(|(watcher, lags_after)| match lags_after {
+            Some(revision) => (false, *revision),
+            None => (true, -watcher.given),
         })?;
-        Some((
-            &watcher.range.key,
-            (!watcher.is_synced).then_some(watcher.next - 1),
-        ))
+        Some((&watcher.interest.range.key[..], lags_after))
     }
 
     /// Whether a watcher wants the previous record with each event.
     pub fn wants_previous(&self) -> bool {
-        !self.with_previous.is_empty()
+        self.with_previous > 0
     }
 
     /// Events that wait to be taken, all streams together.
     pub fn pending_events(&self) -> usize {
-        let streams = self.ready.iter().filter_map(|id| self.streams.get(id));
-        streams.map(Stream::events).sum()
+        self.room.events
     }
 
     /// How many watchers a stream has.
@@ -304,14 +331,14 @@ impl Hub {
             return;
         };
         self.room.bytes -= stream.event_bytes;
+        self.room.events -= stream.events;
         for (watch, watcher) in stream.watchers {
-            let watcher_id = WatcherId { stream: id, watch };
-            self.index.remove(&watcher.range, watcher_id);
-            self.lagging.remove(&watcher_id);
-            self.with_previous.remove(&watcher_id);
+            let is_parked = stream.parked.contains_key(&watch);
+            self.forget(WatcherId { stream: id, watch }, &watcher, is_parked);
         }
         self.ready.remove(&id);
-        self.asking.remove(&id);
+        self.parked_readers.remove(&id);
+        self.answer_released();
     }
 
     /// Creates a watcher. The answer, and whatever follows, comes by [`Hub::take`]; one that starts in the past
@@ -335,19 +362,26 @@ impl Hub {
         let Some(watch) = stream.allocate(request.watch_id) else {
             return stream.refuse(revision, DUPLICATE_ID);
         };
-        let watcher_id = WatcherId { stream: id, watch };
-        let watcher = Watcher::new(request, revision);
         stream.say(WatchOutput::Created {
             watch_id: watch,
             revision,
         });
-        self.index.insert(&watcher.range, watcher_id);
-        if !watcher.is_synced {
-            self.lagging.insert(watcher_id);
+
+        let watcher_id = WatcherId { stream: id, watch };
+        let start = match request.start_revision {
+            0 => revision + 1,
+            start => start,
+        };
+        if start <= revision {
+            self.unchecked_starts.insert(watcher_id, start);
         }
-        if watcher.prev_kv {
-            self.with_previous.insert(watcher_id);
+        if request.progress_notify {
+            stream.notified.insert(watch);
         }
+        self.with_previous += usize::from(request.prev_kv);
+
+        let watcher = Watcher::new(request, stream.reads_large, self.round);
+        self.lanes[watcher.reading.lane()].join(watcher_id, &watcher.interest, start);
         stream.watchers.insert(watch, watcher);
     }
 
@@ -376,7 +410,8 @@ impl Hub {
                 compact_revision,
             };
             self.say(id, output);
-            self.answer_progress();
+            self.answer_progress(id);
+            self.answer_released();
         }
     }
 
@@ -384,9 +419,8 @@ impl Hub {
     /// all up to the hub's revision and have reached their start; a stream without watchers is not answered.
     pub fn progress_request(&mut self, id: StreamId) {
         if let Some(stream) = self.streams.get_mut(&id) {
-            stream.request_progress();
-            self.asking.insert(id);
-            self.answer_progress();
+            stream.wants_progress = true;
+            self.answer_progress(id);
         }
     }
 
@@ -395,7 +429,9 @@ impl Hub {
     pub fn tick(&mut self, id: StreamId) {
         let revision = self.revision();
         if let Some(stream) = self.streams.get_mut(&id) {
-            stream.tick(revision);
+            stream.tick(revision, |watch, reading| {
+                self.lanes[reading.lane()].position_of(WatcherId { stream: id, watch }) == Some(revision + 1)
+            });
             if stream.has_output() {
                 self.ready.insert(id);
             }
@@ -413,97 +449,39 @@ impl Hub {
     /// `header` is the last revision of the round.
     fn publish_one(&mut self, revision: &RevisionEvents, header: Revision) {
         if revision.events.is_empty() {
-            return self.reset(revision.revision);
+            return self.pass_over(revision.revision);
         }
         self.ring.push(revision);
         if revision.lacks_previous() {
-            self.note_incomplete(revision);
+            self.last_incomplete = revision.revision;
         }
-        if !self.index.is_empty() {
-            self.deliver(&revision.events, header, |watcher| watcher.is_synced);
-        }
-    }
 
-    /// Whether the ring has everything that a watcher needs to catch up.
-    fn is_near(&self, id: WatcherId) -> bool {
-        let next = self.next_of(id);
-        next >= self.ring.first() && (next > self.last_incomplete || !self.with_previous.contains(&id))
+        self.room.copies_bytes = 0;
+        for reading in Reading::ALL {
+            if self.lanes[reading.lane()].watchers() > 0 {
+                let left_behind = self.missing_previous(reading, revision);
+                self.deliver(reading, revision.revision, &revision.events, header, left_behind);
+            }
+            self.lanes[reading.lane()].set_present(revision.revision + 1);
+        }
     }
 
     /// The state machine was replaced by a snapshot of this revision: what lies between is read from its history.
     pub fn reset(&mut self, revision: Revision) {
+        self.pass_over(revision);
+        self.answer_released();
+    }
+
+    /// Moves the hub to `revision` without events. The watchers stay where they are, so they lag.
+    fn pass_over(&mut self, revision: Revision) {
         assert!(
             revision >= self.revision(),
             "a snapshot is never older than what was published"
         );
-        let first_missed = self.revision() + 1;
         self.ring.reset(revision);
-        for (id, stream) in &mut self.streams {
-            for (watch, watcher) in &mut stream.watchers {
-                if watcher.is_synced && watcher.next <= revision {
-                    watcher.is_synced = false;
-                    watcher.next = watcher.next.max(first_missed);
-                    self.lagging.insert(WatcherId {
-                        stream: *id,
-                        watch: *watch,
-                    });
-                }
-            }
+        for lane in &mut self.lanes {
+            lane.set_present(revision + 1);
         }
-    }
-
-    /// Serves watchers that lag and whose streams have room, within the budget: from the ring, else from history,
-    /// which must be that of the state machine whose revisions were published. True: more can be done at once.
-    pub fn catch_up<S: Store>(
-        &mut self,
-        reader: &Reader<S>,
-        budget: CatchUpBudget,
-    ) -> Result<bool, ReadError> {
-        if self.lagging.is_empty() {
-            return Ok(false);
-        }
-        let view = reader.view();
-        let with_room = self.lagging_with_room();
-        let served = self.cancel_compacted(with_room, view.compacted());
-        let (near, far): (BTreeSet<_>, BTreeSet<_>) = served.into_iter().partition(|id| self.is_near(*id));
-        if !near.is_empty() {
-            self.among(near, |hub, near| {
-                hub.catch_up_near(near, view.compacted(), budget)
-            });
-        }
-        let (reading, others): (BTreeSet<_>, _) = far
-            .into_iter()
-            .partition(|id| self.streams[&id.stream].reads_large);
-        for (ids, revision_bytes_max) in [(reading, self.revision_bytes_max), (others, usize::MAX)] {
-            if !ids.is_empty() {
-                self.among(ids, |hub, ids| {
-                    hub.catch_up_far(ids, &view, budget, revision_bytes_max)
-                })?;
-            }
-        }
-        self.answer_progress();
-        Ok(!self.lagging_with_room().is_empty())
-    }
-
-    /// Runs a delivery to some watchers. If they are few, an index of only these saves a visit of all others for each
-    /// event. The delivery must not add or remove watchers.
-    fn among<T>(
-        &mut self,
-        ids: BTreeSet<WatcherId>,
-        deliver: impl FnOnce(&mut Hub, BTreeSet<WatcherId>) -> T,
-    ) -> T {
-        const FEW: usize = 1024;
-        if ids.len() > FEW {
-            return deliver(self, ids);
-        }
-        let mut index = Index::default();
-        for id in &ids {
-            index.insert(&self.watcher(*id).range, *id);
-        }
-        let all = std::mem::replace(&mut self.index, index);
-        let result = deliver(self, ids);
-        self.index = all;
-        result
     }
 
     /// Everything that waits for a stream, in order.
@@ -514,41 +492,15 @@ impl Hub {
             return Vec::new();
         };
         self.room.bytes -= stream.event_bytes;
-        stream.take(fragment_bytes_max)
+        self.room.events -= stream.events;
+        let outputs = stream.take(fragment_bytes_max);
+        self.unpark(id);
+        outputs
     }
 
     /// The streams for which [`Hub::take`] has something.
     pub fn streams_with_output(&self) -> impl Iterator<Item = StreamId> {
         self.ready.iter().copied()
-    }
-
-    /// Whether watchers lag whose streams have room: call [`Hub::catch_up`].
-    pub fn can_catch_up(&self) -> bool {
-        !self.lagging_with_room().is_empty()
-    }
-
-    fn lagging_with_room(&self) -> BTreeSet<WatcherId> {
-        let max = self.options.stream_bytes_max;
-        self.lagging
-            .iter()
-            .filter(|id| self.streams[&id.stream].has_room(max))
-            .copied()
-            .collect()
-    }
-
-    fn watcher(&mut self, id: WatcherId) -> &mut Watcher {
-        let stream = self
-            .streams
-            .get_mut(&id.stream)
-            .expect("a known watcher's stream is there");
-        stream
-            .watchers
-            .get_mut(&id.watch)
-            .expect("a known watcher is there")
-    }
-
-    fn next_of(&self, id: WatcherId) -> Revision {
-        self.streams[&id.stream].watchers[&id.watch].next
     }
 
     fn say(&mut self, id: StreamId, output: WatchOutput) {
@@ -559,203 +511,138 @@ impl Hub {
     }
 
     fn remove(&mut self, id: WatcherId) -> bool {
-        let watcher = self
-            .streams
-            .get_mut(&id.stream)
-            .and_then(|stream| stream.watchers.remove(&id.watch));
-        let Some(watcher) = watcher else { return false };
-        self.index.remove(&watcher.range, id);
-        self.lagging.remove(&id);
-        self.with_previous.remove(&id);
+        let Some(stream) = self.streams.get_mut(&id.stream) else {
+            return false;
+        };
+        let Some(watcher) = stream.remove(id.watch) else {
+            return false;
+        };
+        let is_parked = stream.parked.remove(&id.watch).is_some();
+        self.forget(id, &watcher, is_parked);
         true
     }
 
-    fn answer_progress(&mut self) {
-        let revision = self.revision();
-        let Hub {
-            asking,
-            streams,
-            ready,
-            ..
-        } = self;
-        asking.retain(|id| {
-            let Some(stream) = streams.get_mut(id) else {
-                return false;
-            };
-            let still_asks = stream.answer_progress(revision);
-            if stream.has_output() {
-                ready.insert(*id);
-            }
-            still_asks
-        });
+    /// Removes what the hub knows of a watcher outside its stream.
+    fn forget(&mut self, id: WatcherId, watcher: &Watcher, is_parked: bool) {
+        if is_parked {
+            self.parked_watchers -= 1;
+        } else {
+            self.lanes[watcher.reading.lane()].leave(id, &watcher.interest);
+        }
+        self.unchecked_starts.remove(&id);
+        self.with_previous -= usize::from(watcher.reading.with_previous);
     }
 
-    /// Gives the events of one revision to those watchers of their keys that are `meant`. Where a stream is full, the
-    /// watcher lags from this revision on.
-    fn deliver(&mut self, events: &[Event], header: Revision, meant: impl Fn(&Watcher) -> bool) {
-        let Hub {
-            index,
-            streams,
-            ready,
-            lagging,
-            options,
-            round,
-            room,
-            ..
-        } = self;
-        room.copies_bytes = 0;
-        let revision_bytes = events.iter().map(event_bytes).sum();
+    /// Answers a stream's progress request if all of its watchers are synced. Otherwise the request waits until the
+    /// stream is unparked, loses a watcher, or is released by a lane.
+    fn answer_progress(&mut self, id: StreamId) {
+        let revision = self.revision();
+        let Some(stream) = self.streams.get_mut(&id).filter(|stream| stream.wants_progress) else {
+            return;
+        };
+        if !stream.parked.is_empty() || self.lanes.iter_mut().any(|lane| lane.hold_progress(id)) {
+            return;
+        }
+        stream.wants_progress = false;
+        if !stream.watchers.is_empty() {
+            self.say(
+                id,
+                WatchOutput::Progress {
+                    watch_id: -1,
+                    revision,
+                },
+            );
+        }
+    }
+
+    /// Checks the progress requests that have stopped waiting for a cohort.
+    fn answer_released(&mut self) {
+        while let Some(id) = self.lanes.iter_mut().find_map(Lane::pop_released) {
+            self.answer_progress(id);
+        }
+    }
+
+    /// Gives the events of `revision` to the cohort at that position, and advances it. The watchers in `left_behind` get
+    /// nothing and lag, and so do those that find no room.
+    fn deliver(
+        &mut self,
+        reading: Reading,
+        revision: Revision,
+        events: &[Event],
+        header: Revision,
+        mut left_behind: BTreeSet<WatcherId>,
+    ) {
+        let Some(index) = self.lanes[reading.lane()].index(revision) else {
+            return;
+        };
         let delivery = Delivery {
             header,
-            round: *round,
-            revision_bytes,
+            round: self.round,
+            revision_bytes: events.iter().map(event_bytes).sum(),
             events: events.len(),
         };
+        let bytes_max = self.options.stream_bytes_max;
+
         for event in events {
-            let revision = event.kv.mod_revision;
-            index.each(&event.kv.key, &mut |id| {
-                let stream = streams
-                    .get_mut(&id.stream)
-                    .expect("the index names streams that are there");
-                let watcher = stream
-                    .watchers
-                    .get_mut(&id.watch)
-                    .expect("the index names watchers that are there");
-                if !meant(watcher) || watcher.next > revision || !watcher.wants(event.kind) {
+            index.each(&event.kv.key, event.kind, |id| {
+                if left_behind.contains(&id) {
                     return;
                 }
-                if stream.give(id.watch, event, delivery, options.stream_bytes_max, room) {
-                    ready.insert(id.stream);
+                let stream = self
+                    .streams
+                    .get_mut(&id.stream)
+                    .expect("the index names streams that are there");
+                if stream.give(id.watch, event, delivery, bytes_max, &mut self.room) {
+                    self.ready.insert(id.stream);
                 } else {
-                    let watcher = stream.watchers.get_mut(&id.watch).expect("it was just there");
-                    (watcher.is_synced, watcher.is_chosen) = (false, false);
-                    watcher.next = revision;
-                    lagging.insert(id);
+                    left_behind.insert(id);
                 }
             });
         }
+        self.advance(reading, revision, left_behind);
     }
 
-    /// Cancels those of the watchers whose history is gone; returns the others.
-    fn cancel_compacted(&mut self, ids: BTreeSet<WatcherId>, compacted: Revision) -> BTreeSet<WatcherId> {
-        ids.into_iter()
-            .filter(|id| {
-                let is_near = self.is_near(*id);
-                let watcher = self.watcher(*id);
-                // A new watcher may not start below the compaction, even if the ring still holds the events.
-                let needs_history = watcher.is_new || !is_near;
-                watcher.is_new = false;
-                let is_gone = needs_history && watcher.next < compacted;
-                if is_gone {
-                    self.remove(*id);
-                    let stream = self
-                        .streams
-                        .get_mut(&id.stream)
-                        .expect("a known watcher's stream is there");
-                    stream.cancel_compacted(id.watch, compacted);
-                    self.ready.insert(id.stream);
-                }
-                !is_gone
-            })
-            .collect()
-    }
+    /// Moves the cohort at `revision` to the next revision, without the watchers in `left_behind`.
+    fn advance(&mut self, reading: Reading, revision: Revision, left_behind: BTreeSet<WatcherId>) {
+        let lane = &mut self.lanes[reading.lane()];
+        lane.advance(revision, revision + 1);
 
-    /// Serves watchers from the ring, which may hold what history does not have any more: the record before an event
-    /// at the last compaction, for one. Where an event comes from must not show.
-    fn catch_up_near(&mut self, ids: BTreeSet<WatcherId>, compacted: Revision, budget: CatchUpBudget) {
-        let mut revision = self.choose(&ids);
-        let mut changes = 0;
-        while let Some(found) = self.ring.get(revision) {
-            let mut events = found.events.clone();
-            if revision <= compacted {
-                events = events.iter().map(without_previous).collect();
+        for id in left_behind {
+            let stream = self
+                .streams
+                .get_mut(&id.stream)
+                .expect("a known watcher's stream is there");
+            let interest = &stream.watchers[&id.watch].interest;
+            lane.leave(id, interest);
+            if stream.has_room(self.options.stream_bytes_max) {
+                lane.join(id, interest, revision);
+                continue;
             }
-            changes += events.len();
-            self.deliver(&events, self.ring.newest(), |watcher| watcher.is_chosen);
-            revision += 1;
-            let is_served = |id: &WatcherId| self.streams[&id.stream].watchers[&id.watch].is_chosen;
-            if changes >= budget.changes || !ids.iter().rev().any(is_served) {
-                break;
+            stream.parked.insert(id.watch, revision);
+            self.parked_watchers += 1;
+            if !stream.is_behind {
+                self.parked_readers.insert(id.stream);
             }
         }
-        self.advance(ids, revision);
     }
 
-    /// Serves watchers from history.
-    fn catch_up_far<S: Store>(
-        &mut self,
-        ids: BTreeSet<WatcherId>,
-        view: &ReadView<S>,
-        budget: CatchUpBudget,
-        revision_bytes_max: usize,
-    ) -> Result<(), ReadError> {
-        let from = self.choose(&ids);
-        let newest = self.revision();
-        let Hub { index, streams, .. } = self;
-        let limits = (budget.changes, budget.bytes);
-        let (page, large) =
-            view.history_until_large(from, limits, revision_bytes_max, |key, kind, revision| {
-                let mut wanted = Wanted::No;
-                index.each(key, &mut |id| {
-                    let watcher = &streams[&id.stream].watchers[&id.watch];
-                    let is_meant = watcher.is_chosen && watcher.next <= revision && watcher.wants(kind);
-                    if is_meant && revision <= newest && wanted != Wanted::WithPrevious {
-                        wanted = if watcher.prev_kv {
-                            Wanted::WithPrevious
-                        } else {
-                            Wanted::Yes
-                        };
-                    }
-                });
-                wanted
-            })?;
-        // Readers may see revisions that are not published here yet: those come by `publish`.
-        for events in page
-            .events
-            .chunk_by(|a, b| a.kv.mod_revision == b.kv.mod_revision)
-        {
-            self.deliver(events, newest, |watcher| watcher.is_chosen);
-        }
-        let delivered = large.map(|revision| self.deliver_large(view, revision).map(|()| revision));
-        let through = match &delivered {
-            Some(Ok(revision)) => *revision,
-            _ => page.through.min(newest),
+    /// Returns a stream's parked watchers to their lanes, if its queue is empty.
+    fn unpark(&mut self, id: StreamId) {
+        let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.has_output()) else {
+            return;
         };
-        self.advance(ids, through + 1);
-        delivered.transpose().map(drop)
-    }
-
-    /// Begins a delivery to certain lagging watchers; the first revision that one of them needs.
-    fn choose(&mut self, ids: &BTreeSet<WatcherId>) -> Revision {
-        self.round += 1;
-        for id in ids {
-            self.watcher(*id).is_chosen = true;
+        for (watch, position) in stream.unpark() {
+            let watcher = &stream.watchers[&watch];
+            self.lanes[watcher.reading.lane()].join(
+                WatcherId { stream: id, watch },
+                &watcher.interest,
+                position,
+            );
+            self.parked_watchers -= 1;
         }
-        ids.iter()
-            .map(|id| self.next_of(*id))
-            .min()
-            .expect("somebody is to be served")
-    }
-
-    /// Ends it: those whose streams were not full have everything before `next`.
-    fn advance(&mut self, ids: BTreeSet<WatcherId>, next: Revision) {
-        let newest = self.revision();
-        for id in ids {
-            let watcher = self.watcher(id);
-            if std::mem::take(&mut watcher.is_chosen) {
-                watcher.next = watcher.next.max(next);
-                watcher.is_synced = watcher.next > newest;
-                if watcher.is_synced {
-                    self.lagging.remove(&id);
-                }
-            }
+        self.parked_readers.remove(&id);
+        if stream.wants_progress {
+            self.answer_progress(id);
         }
-    }
-}
-
-fn without_previous(event: &Event) -> Event {
-    Event {
-        prev_kv: None,
-        ..event.clone()
     }
 }

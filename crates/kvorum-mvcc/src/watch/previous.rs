@@ -1,10 +1,13 @@
 //! The records that events have replaced. The hub reads them, and only for watchers that ask, so the applier waits for no disk.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kvorum_model::{Event, Revision};
 use kvorum_store::Store;
 
+use super::index::Index;
+use super::lane::Reading;
 use super::{Hub, WatcherId};
 use crate::events::{RevisionEvents, event_bytes, lacks_previous};
 use crate::read::{ReadView, RequestedEvent};
@@ -86,17 +89,20 @@ impl Hub {
                 bytes = 0;
             }
         }
-        self.answer_progress();
+        self.answer_released();
     }
 
     /// Requests the previous records that the watchers of a revision want; `None` if one is missing, or they are too large.
-    fn request(&mut self, revision: &RevisionEvents, previous: &Previous) -> Option<Additions> {
+    fn request(&self, revision: &RevisionEvents, previous: &Previous) -> Option<Additions> {
+        let present = self.revision() + 1;
+        let synced = Reading::ALL.map(|reading| self.wanting_previous(reading, present));
         let mut additions = Additions::default();
         for (sub, event) in (0..).zip(revision.events.iter()) {
-            let mut is_wanted = false;
-            if lacks_previous(event) {
-                self.each_wanting_previous(event, |_| is_wanted = true);
-            }
+            let is_wanted = lacks_previous(event)
+                && synced
+                    .iter()
+                    .flatten()
+                    .any(|index| index.wants(&event.kv.key, event.kind));
             if !is_wanted {
                 continue;
             }
@@ -110,31 +116,27 @@ impl Hub {
         Some(additions)
     }
 
-    /// Makes the watchers that miss a previous record read the revision from history.
-    pub(super) fn note_incomplete(&mut self, revision: &RevisionEvents) {
-        self.last_incomplete = revision.revision;
-        if self.with_previous.is_empty() {
-            return;
-        }
-        for event in revision.events.iter().filter(|event| lacks_previous(event)) {
-            let mut missing = Vec::new();
-            self.each_wanting_previous(event, |id| missing.push(id));
-            for id in missing {
-                let watcher = self.watcher(id);
-                (watcher.is_synced, watcher.next) = (false, revision.revision);
-                self.lagging.insert(id);
+    /// The synced watchers that miss a previous record in a new revision. They must read it from history.
+    pub(super) fn missing_previous(
+        &self,
+        reading: Reading,
+        revision: &RevisionEvents,
+    ) -> BTreeSet<WatcherId> {
+        let mut missing = BTreeSet::new();
+        if let Some(index) = self.wanting_previous(reading, revision.revision) {
+            for event in revision.events.iter().filter(|event| lacks_previous(event)) {
+                index.each(&event.kv.key, event.kind, |id| {
+                    missing.insert(id);
+                });
             }
         }
+        missing
     }
 
-    /// Visits the synced watchers that get this event with its previous record.
-    fn each_wanting_previous(&mut self, event: &Event, mut visit: impl FnMut(WatcherId)) {
-        self.index.each(&event.kv.key, &mut |id| {
-            let watcher = &self.streams[&id.stream].watchers[&id.watch];
-            let is_meant = watcher.is_synced && watcher.next <= event.kv.mod_revision;
-            if is_meant && watcher.prev_kv && watcher.wants(event.kind) {
-                visit(id);
-            }
-        });
+    /// The index of the cohort at `position`, if its watchers want previous records.
+    fn wanting_previous(&self, reading: Reading, position: Revision) -> Option<&Index> {
+        self.lanes[reading.lane()]
+            .index(position)
+            .filter(|_| reading.with_previous)
     }
 }

@@ -1,10 +1,12 @@
 //! One stream: its watchers, and what waits to be sent on it.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use kvorum_model::{Event, EventKind, KeyRange, Revision};
+use kvorum_model::{Event, EventKind, Revision};
 
+use super::index::Interest;
+use super::lane::Reading;
 use super::{LargeRevision, WatchOutput, WatchRequest};
 use crate::events::event_bytes;
 use crate::read::Wanted;
@@ -21,85 +23,62 @@ pub(super) struct Room {
     /// The weight of the events in all queues. A value counts for each queue that has it.
     pub bytes: usize,
     pub bytes_max: usize,
+    /// The number of events in all queues.
+    pub events: usize,
     /// Whether too many events are on their way to clients.
     pub is_short: bool,
     /// The memory for the streams' own copies of the events of the present revision, without keys and values.
     pub copies_bytes: usize,
 }
 
-/// One watcher. While it is synced it has been given, or has queued, everything up to the hub's revision.
+/// One watcher. Its position is in its lane, or in [`Stream::parked`].
 #[derive(Debug)]
 pub(super) struct Watcher {
-    pub range: KeyRange,
-    no_put: bool,
-    no_delete: bool,
-    pub prev_kv: bool,
+    pub interest: Interest,
+    pub reading: Reading,
     fragment: bool,
-    progress_notify: bool,
     /// No event was queued since the last tick.
     is_quiet: bool,
-    /// Its start was not yet held against the last compaction.
-    pub is_new: bool,
-    pub is_synced: bool,
-    /// The delivery that is going on is for it.
-    pub is_chosen: bool,
-    /// Synced: nothing before this is wanted. Else: the first revision that it has not been given.
-    pub next: Revision,
     /// The newest revision of which events were queued.
     pub given: Revision,
-    /// The round of the last message of events, and its number on the stream.
+    /// The round of the last message of events, and its number on the stream. At first, the last round before its creation.
     open: (u64, u64),
 }
 
 impl Watcher {
-    pub fn new(request: WatchRequest, current: Revision) -> Self {
-        let next = if request.start_revision == 0 {
-            current + 1
-        } else {
-            request.start_revision
-        };
+    pub fn new(request: WatchRequest, leaves_large: bool, round: u64) -> Self {
         Watcher {
-            range: request.range,
-            no_put: request.no_put,
-            no_delete: request.no_delete,
-            prev_kv: request.prev_kv,
+            interest: Interest {
+                range: request.range,
+                puts: !request.no_put,
+                deletions: !request.no_delete,
+            },
+            reading: Reading {
+                with_previous: request.prev_kv,
+                leaves_large,
+            },
             fragment: request.fragment,
-            progress_notify: request.progress_notify,
             is_quiet: true,
-            is_new: next <= current,
-            is_synced: next > current,
-            is_chosen: false,
-            next,
             given: 0,
-            open: (0, 0),
-        }
-    }
-
-    pub fn wants(&self, kind: EventKind) -> bool {
-        match kind {
-            EventKind::Put => !self.no_put,
-            EventKind::Delete => !self.no_delete,
+            open: (round, 0),
         }
     }
 
     /// Says for a change whether this watcher wants it, and how.
     pub fn filter(&self) -> impl Fn(&[u8], EventKind) -> Wanted + Send + Sync + use<> {
-        let (range, wants_puts, wants_deletions) = (self.range.clone(), !self.no_put, !self.no_delete);
-        let wanted = if self.prev_kv {
+        let interest = self.interest.clone();
+        let wanted = if self.reading.with_previous {
             Wanted::WithPrevious
         } else {
             Wanted::Yes
         };
-        move |key, kind| match kind {
-            EventKind::Put if wants_puts && range.contains(key) => wanted,
-            EventKind::Delete if wants_deletions && range.contains(key) => wanted,
-            _ => Wanted::No,
+        move |key, kind| {
+            if interest.wants(key, kind) {
+                wanted
+            } else {
+                Wanted::No
+            }
         }
-    }
-
-    /// Whether a progress message of this revision would tell it something true and useful.
-    fn is_at(&self, revision: Revision) -> bool {
-        self.is_synced && self.next <= revision + 1
     }
 }
 
@@ -116,22 +95,30 @@ pub(super) struct Delivery {
     pub events: usize,
 }
 
-/// Invariant: `bytes` is the weight of `queue`.
+/// Invariants: `bytes` is the weight of `queue`. Watchers are parked only while the stream has no room.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     pub watchers: BTreeMap<i64, Watcher>,
+    /// The watchers that wait for room, each with the first revision that it has not been given. They are in no lane.
+    pub parked: BTreeMap<i64, Revision>,
+    /// The watcher whose next revision is queued as if the queue were empty, so that busy watchers cannot starve it.
+    first_in_line: Option<i64>,
+    /// The watchers that take part in ticks.
+    pub notified: BTreeSet<i64>,
     next_id: i64,
     queue: VecDeque<Queued>,
     /// How many messages were taken: the number of the first in the queue.
     taken: u64,
     bytes: usize,
     /// An event found no room since the last `take`.
-    pub is_blocked: bool,
+    is_blocked: bool,
     /// The client has not begun to read what was taken last.
     pub is_behind: bool,
     /// The part of `bytes` that counts in the [`Room`].
     pub event_bytes: usize,
-    wants_progress: bool,
+    /// The number of events in the queue.
+    pub events: usize,
+    pub wants_progress: bool,
     /// Whether the stream reads large revisions itself, and those that its queue stands for.
     pub reads_large: bool,
     pub large: Vec<LargeRevision>,
@@ -146,13 +133,21 @@ struct Queued {
 }
 
 impl Stream {
-    /// How many events wait to be taken.
-    pub fn events(&self) -> usize {
-        let of = |queued: &Queued| match &queued.output {
-            WatchOutput::Events { events, .. } => events.len(),
-            _ => 0,
-        };
-        self.queue.iter().map(of).sum()
+    /// Removes a watcher. The caller removes it from its lane or from `parked`.
+    pub fn remove(&mut self, watch: i64) -> Option<Watcher> {
+        self.notified.remove(&watch);
+        self.first_in_line.take_if(|first| *first == watch);
+        self.watchers.remove(&watch)
+    }
+
+    /// Lets the parked watchers try again, and returns them. The queue must be empty.
+    pub fn unpark(&mut self) -> BTreeMap<i64, Revision> {
+        self.is_blocked = false;
+        if self.first_in_line.is_none() {
+            let last_round = |watch: &i64| self.watchers[watch].open.0;
+            self.first_in_line = self.parked.keys().copied().min_by_key(last_round);
+        }
+        std::mem::take(&mut self.parked)
     }
 
     /// The ID for a new watcher: the one asked for, or for 0 the next free one; `None` if it is taken.
@@ -223,7 +218,7 @@ impl Stream {
             .watchers
             .get_mut(&watch)
             .expect("the index names watchers that are there");
-        let prev_kv = if watcher.prev_kv {
+        let prev_kv = if watcher.reading.with_previous {
             event.prev_kv.clone()
         } else {
             None
@@ -241,23 +236,28 @@ impl Stream {
                 room.bytes + delivery.revision_bytes,
             );
             let is_small = own <= SMALL_QUEUE_BYTES;
+            let is_first = self.bytes == 0 || self.first_in_line == Some(watch);
             // Streams whose clients do not read must leave room for the others.
             let shared_fits = match self.is_behind {
                 true => all <= room.bytes_max / 2,
-                false => is_small || (!room.is_short && (self.bytes == 0 || all <= room.bytes_max)),
+                false => is_small || (!room.is_short && (is_first || all <= room.bytes_max)),
             };
-            if !shared_fits || (self.bytes > 0 && own > bytes_max) {
+            if !shared_fits || (!is_first && own > bytes_max) {
                 self.is_blocked = true;
                 return false;
             }
-            if !is_small && !watcher.range.is_point() {
+            if !is_small && !watcher.interest.range.is_point() {
                 // Only some streams get a huge revision at once. The others get it in the next rounds.
                 if room.copies_bytes > room.bytes_max {
                     return false;
                 }
                 room.copies_bytes += delivery.events * size_of::<Event>();
             }
+            self.first_in_line.take_if(|first| *first == watch);
         }
+
+        self.events += 1;
+        room.events += 1;
         self.event_bytes += bytes;
         room.bytes += bytes;
         watcher.given = event.kv.mod_revision;
@@ -290,6 +290,11 @@ impl Stream {
         true
     }
 
+    /// Whether the message that stands for a large revision finds room.
+    pub fn admits_large(&self, watch: i64, bytes_max: usize) -> bool {
+        self.has_room(bytes_max) || self.first_in_line == Some(watch)
+    }
+
     /// Queues a message without events that stands for a large revision.
     pub fn give_large(&mut self, watch_id: i64, header: Revision, large: LargeRevision) {
         let watcher = self
@@ -298,6 +303,7 @@ impl Stream {
             .expect("the index names watchers that are there");
         watcher.is_quiet = false;
         let fragment = watcher.fragment;
+        self.first_in_line.take_if(|first| *first == watch_id);
         self.large.push(large);
         self.say(WatchOutput::Events {
             watch_id,
@@ -307,33 +313,15 @@ impl Stream {
         });
     }
 
-    pub fn request_progress(&mut self) {
-        self.wants_progress = !self.watchers.is_empty();
-    }
-
-    /// Answers a progress request once all watchers are synced; whether it is still open.
-    pub fn answer_progress(&mut self, revision: Revision) -> bool {
-        if self.wants_progress && self.watchers.values().all(|watcher| watcher.is_at(revision)) {
-            self.wants_progress = false;
-            if !self.watchers.is_empty() {
-                self.say(WatchOutput::Progress {
-                    watch_id: -1,
-                    revision,
-                });
-            }
-        }
-        self.wants_progress
-    }
-
     /// Tells the watchers that asked for it, and had nothing since the last tick, how far they are.
-    pub fn tick(&mut self, revision: Revision) {
+    pub fn tick(&mut self, revision: Revision, is_synced: impl Fn(i64, Reading) -> bool) {
         let mut quiet = Vec::new();
-        for (watch_id, watcher) in self
-            .watchers
-            .iter_mut()
-            .filter(|(_, watcher)| watcher.progress_notify)
-        {
-            if watcher.is_quiet && watcher.is_at(revision) {
+        for watch_id in &self.notified {
+            let watcher = self
+                .watchers
+                .get_mut(watch_id)
+                .expect("a notified watcher is there");
+            if watcher.is_quiet && is_synced(*watch_id, watcher.reading) {
                 quiet.push(*watch_id);
             }
             watcher.is_quiet = true;
@@ -357,7 +345,7 @@ impl Stream {
     /// Everything that waits, in order; messages that may be divided in pieces of at most about
     /// `fragment_bytes_max`.
     pub fn take(&mut self, fragment_bytes_max: usize) -> Vec<WatchOutput> {
-        (self.bytes, self.event_bytes, self.is_blocked) = (0, 0, false);
+        (self.bytes, self.event_bytes, self.events) = (0, 0, 0);
         self.taken += self.queue.len() as u64;
         let mut outputs = Vec::with_capacity(self.queue.len());
         for queued in self.queue.drain(..) {

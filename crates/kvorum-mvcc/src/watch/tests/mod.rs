@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod fairness;
 mod replay;
 
 use std::collections::BTreeMap;
