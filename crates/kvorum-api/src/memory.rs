@@ -29,6 +29,7 @@ pub(crate) use self::sending::Holders;
 pub use self::sending::{PIECE_BYTES, WholeFrames};
 use crate::limits::is_within_share;
 use crate::memory::budget::{Budget, Reserved};
+use crate::methods::{MethodInfo, Shape};
 
 /// Memory of a request in progress: its task, its state in the HTTP library, and one piece of its response.
 const CALL_BYTES: usize = 8 * 1024;
@@ -92,16 +93,22 @@ impl ClientMemory {
     }
 
     /// Counts a request in progress; `None` if there are too many. `open` counts those of its connection.
-    pub(crate) fn admit(&self, open: &Arc<AtomicUsize>, is_stream: bool) -> Option<Admitted> {
+    pub(crate) fn admit(&self, open: &Arc<AtomicUsize>, method: Option<&MethodInfo>) -> Option<Admitted> {
         let mut admitted = Admitted(open.clone(), None);
         let held = open.fetch_add(1, Ordering::Relaxed);
         if held >= CALLS_PER_CONNECTION {
             let calls = &self.0.calls;
-            // Streams stay open for long, so they must leave room for other requests.
-            let (bytes, free_bytes) = match is_stream {
-                true => (STREAM_BYTES, calls.free().saturating_sub(calls.max() / 8)),
-                false => (CALL_BYTES, calls.free()),
+            let is_stream = method.is_some_and(|method| method.shape != Shape::Unary);
+            let bytes = if is_stream { STREAM_BYTES } else { CALL_BYTES };
+
+            // Streams stay open for long, so they must leave room for other requests. All must leave room for urgent ones.
+            let kept_bytes = match (method.is_some_and(|method| method.is_urgent), is_stream) {
+                (false, true) => calls.max() / 8,
+                (false, false) => calls.max() / 32,
+                (true, true) => calls.max() / 64,
+                (true, false) => 0,
             };
+            let free_bytes = calls.free().saturating_sub(kept_bytes);
             if is_within_share(held * bytes, free_bytes) {
                 admitted.1 = calls.reserve(bytes);
             }
@@ -189,19 +196,34 @@ impl Drop for Admitted {
 mod tests {
     use super::*;
 
+    fn fill(memory: &ClientMemory, open: &Arc<AtomicUsize>, name: &str) -> Vec<Admitted> {
+        let method = crate::methods::METHODS.iter().find(|method| method.name == name);
+        std::iter::from_fn(|| memory.admit(open, method)).collect()
+    }
+
+    #[test]
+    fn urgent_calls_are_admitted_when_reads_have_used_up_the_memory() {
+        let memory = ClientMemory::new(Budget::new(RESPONSE_BYTES_MIN));
+        let _reads: Vec<_> = (0..20).map(|_| fill(&memory, &Arc::default(), "Range")).collect();
+        let open = Arc::default();
+        let [reads, renewals, unlocks] =
+            ["Range", "LeaseKeepAlive", "Unlock"].map(|name| fill(&memory, &open, name));
+        assert_eq!(reads.len(), CALLS_PER_CONNECTION);
+        assert!(!renewals.is_empty() && !unlocks.is_empty());
+    }
+
     #[test]
     fn a_crowded_connection_is_refused_and_another_is_not() {
         let memory = ClientMemory::new(Budget::new(RESPONSE_BYTES_MIN));
         let (crowded, other) = (Arc::default(), Arc::default());
-        let fill =
-            |open, is_stream| -> Vec<_> { std::iter::from_fn(|| memory.admit(open, is_stream)).collect() };
-        let streams = fill(&crowded, true);
+        let fill = |open, name| fill(&memory, open, name);
+        let streams = fill(&crowded, "Watch");
         assert_eq!(streams.len(), 1199);
-        assert!(fill(&other, true).len() > 100);
+        assert!(fill(&other, "Watch").len() > 100);
 
-        let calls = fill(&crowded, false);
-        assert!(calls.len() > 100 && fill(&other, false).len() > 100);
-        assert_eq!(fill(&other, true).len(), CALLS_PER_CONNECTION);
+        let calls = fill(&crowded, "Range");
+        assert!(calls.len() > 100 && fill(&other, "Range").len() > 100);
+        assert_eq!(fill(&other, "Watch").len(), CALLS_PER_CONNECTION);
         drop((streams, calls));
         assert_eq!((memory.0.calls.used(), crowded.load(Ordering::Relaxed)), (0, 0));
     }

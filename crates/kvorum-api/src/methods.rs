@@ -52,6 +52,8 @@ pub struct MethodInfo {
     pub(crate) on_standby: bool,
     /// Whether clients call the method to [resume](super::resuming) their streams.
     pub(crate) resumes: bool,
+    /// Whether a refusal can cost a lease or block a lock. Such a call may use memory that other calls leave free.
+    pub(crate) is_urgent: bool,
 }
 
 /// Whether the requests and responses of a method are streams.
@@ -151,8 +153,8 @@ pub static METHODS: &[MethodInfo] = &[
     read(WATCH, "Watch", Keys).shape(Bidirectional).start(Confirmed).resumes().gateway(&["watch"]),
 
     write(LEASE, "LeaseGrant", User).gateway(&["lease/grant"]),
-    write(LEASE, "LeaseRevoke", User).gateway(&["lease/revoke", "kv/lease/revoke"]),
-    read(LEASE, "LeaseKeepAlive", Keys).shape(Bidirectional).on_standby(false).resumes().gateway(&["lease/keepalive"]),
+    write(LEASE, "LeaseRevoke", User).urgent().gateway(&["lease/revoke", "kv/lease/revoke"]),
+    read(LEASE, "LeaseKeepAlive", Keys).urgent().shape(Bidirectional).on_standby(false).resumes().gateway(&["lease/keepalive"]),
     read(LEASE, "LeaseTimeToLive", User).leader(EachCall).on_standby(false).gateway(&["lease/timetolive", "kv/lease/timetolive"]),
     read(LEASE, "LeaseLeases", User).gateway(&["lease/leases", "kv/lease/leases"]),
 
@@ -190,13 +192,13 @@ pub static METHODS: &[MethodInfo] = &[
     write(AUTH, "RoleRevokePermission", Admin).gateway(&["auth/role/revoke"]),
 
     write(LOCK, "Lock", Keys).traced(Untimed).gateway(&["lock/lock"]),
-    write(LOCK, "Unlock", Keys).gateway(&["lock/unlock"]),
+    write(LOCK, "Unlock", Keys).urgent().gateway(&["lock/unlock"]),
 
     write(ELECTION, "Campaign", Keys).traced(Untimed).gateway(&["election/campaign"]),
     write(ELECTION, "Proclaim", Keys).gateway(&["election/proclaim"]),
     read(ELECTION, "Leader", Keys).leader(EachCall).gateway(&["election/leader"]),
     read(ELECTION, "Observe", Keys).shape(ServerStream).start(Confirmed).gateway(&["election/observe"]),
-    write(ELECTION, "Resign", Keys).gateway(&["election/resign"]),
+    write(ELECTION, "Resign", Keys).urgent().gateway(&["election/resign"]),
 
     write(KVORUM, "RegisterSession", User),
     read(KVORUM, "Status", User).start(AtOnce),
@@ -322,6 +324,7 @@ const fn operate(service: &'static str, name: &'static str, permission: Permissi
         on_learners: !is_etcd,
         on_standby: true,
         resumes: false,
+        is_urgent: false,
     }
 }
 
@@ -358,6 +361,11 @@ impl MethodInfo {
 
     const fn on_learners(mut self) -> Self {
         self.on_learners = true;
+        self
+    }
+
+    const fn urgent(mut self) -> Self {
+        self.is_urgent = true;
         self
     }
 

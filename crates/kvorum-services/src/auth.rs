@@ -200,6 +200,7 @@ impl AuthService {
                     let token = String::from_utf8(token.0.into());
                     let token =
                         token.map_err(|_| Status::internal("kvorum: the token is not valid UTF-8"))?;
+                    self.0.note_login(&token, name);
                     return Ok(pb::AuthenticateResponse { header, token });
                 }
                 // Users or roles have changed since the password check. The password may have changed, too, so it is

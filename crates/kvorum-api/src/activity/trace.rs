@@ -17,7 +17,6 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use kvorum_model::{Command, RequestOp, TxnRequest};
 use kvorum_port::ClientAddress;
 use kvorum_proto::kvorum::v1 as pb;
-use tokio::sync::Semaphore;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -25,7 +24,6 @@ use super::open_stream::{ConnectionTotals, OpenStream};
 use super::sampling::Recent;
 use super::top::{Counts, NAME_BYTES_MAX, Names};
 use super::{lock, now_ms, slow};
-use crate::auth::passwords::HASHES_AT_ONCE;
 use crate::limits::ledger::{Claim, Resource};
 use crate::methods::{HttpCall, Traced};
 use crate::metrics::Metrics;
@@ -50,7 +48,6 @@ pub(crate) struct Client {
     recent: Recent,
     /// The number of requests in progress.
     open: Arc<AtomicUsize>,
-    hash_places: Arc<Semaphore>,
 }
 
 impl Client {
@@ -71,7 +68,6 @@ impl Client {
             totals: Arc::default(),
             recent: Recent::default(),
             open,
-            hash_places: Arc::new(Semaphore::new(HASHES_AT_ONCE)),
         }
     }
 
@@ -249,11 +245,6 @@ pub(crate) fn connection() -> usize {
 #[cold]
 pub(crate) fn is_crowded() -> bool {
     with(|trace| trace.client.open.load(Ordering::Relaxed) > UNCROWDED_REQUESTS_MAX).unwrap_or(false)
-}
-
-/// The places that the present request's connection has in the queue for hashing passwords.
-pub(crate) fn hash_places() -> Option<Arc<Semaphore>> {
-    with(|trace| trace.client.hash_places.clone())
 }
 
 pub(crate) fn note_user(user: &str) {

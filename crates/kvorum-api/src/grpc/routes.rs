@@ -576,8 +576,8 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
         let Some(memory) = memory.filter(|_| row.is_none_or(competes)) else {
             return self.audited(request, is_grpc, found);
         };
-        let is_stream = row.is_some_and(|row| row.shape != Shape::Unary);
-        let Some(admitted) = memory.admit(&self.open, is_stream) else {
+        let Some(admitted) = memory.admit(&self.open, row) else {
+            let is_stream = row.is_some_and(|row| row.shape != Shape::Unary);
             return Routed::Done(Some(match is_stream {
                 true => too_many_streams(self.open.load(Ordering::Relaxed)),
                 false => too_many_requests(is_grpc),

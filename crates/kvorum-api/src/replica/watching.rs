@@ -444,6 +444,8 @@ struct Outlet {
     is_half_closed: bool,
     /// Since when answers have waited for the client without a break, and the hub's revision then.
     stuck: Option<(Instant, Revision)>,
+    /// The flow-control permits that the stream gets when its full buffer in the hub is emptied.
+    withheld_permits: usize,
 }
 
 /// Owns the watch hub and runs its event loop. Call [`WatchDriver::run`] on a dedicated thread.
@@ -455,7 +457,7 @@ pub struct WatchDriver<S: Store> {
     by_stream: HashMap<StreamId, u64>,
     /// IDs of the streams that are owed a flow-control permit. An ID appears once for each permit.
     owing: Vec<u64>,
-    /// IDs of the streams whose channel was full when last seen.
+    /// IDs of the streams whose channel was full when last seen, and that are not yet asked for [`Request::Ready`].
     behind: BTreeSet<u64>,
     /// The half-closed streams without watchers that end in this round, unless answers still wait for them.
     ending: BTreeSet<StreamId>,
@@ -509,7 +511,8 @@ impl<S: Store> WatchDriver<S> {
             if queue.stopped {
                 return Ok(());
             }
-            self.note_memory();
+            // Most clients have read their last batch by now. The others report when they have.
+            self.note_memory(true);
             if let Some(revision) = queue.reset_to.take() {
                 self.hub.reset(revision);
             }
@@ -547,7 +550,8 @@ impl<S: Store> WatchDriver<S> {
             }
             self.end_complete_streams();
             self.values.clear();
-            self.note_memory();
+            // A lagging watcher may wait for its stream to read.
+            self.note_memory(self.hub.has_lagging());
             self.grant_permits();
             self.count();
             // Must come after `move_output`, which frees the buffer space that lagging watchers need to catch up.
@@ -623,6 +627,7 @@ impl<S: Store> WatchDriver<S> {
                     account,
                     is_half_closed: false,
                     stuck: None,
+                    withheld_permits: 0,
                 },
             );
             return;
@@ -643,8 +648,11 @@ impl<S: Store> WatchDriver<S> {
             Request::Refuse(reason) => self.hub.refuse(stream, reason),
             Request::Cancel(watch_id) => self.hub.cancel(stream, watch_id),
             Request::Progress => self.hub.progress_request(stream),
-            // `Ready` only wakes the thread. `run` then sends output to every stream whose channel has room.
-            Request::Ready => {}
+            Request::Ready => {
+                // The channel may already hold the next batch.
+                self.hub.set_behind(stream, outlet.answers.capacity() == 0);
+                self.behind.insert(id);
+            }
             Request::Close => self.close(id),
             Request::HalfClose => outlet.is_half_closed = true,
             Request::User(user) => {
@@ -704,16 +712,11 @@ impl<S: Store> WatchDriver<S> {
 
     /// Ends the streams that can never have another answer. They still deliver the batch in their channel.
     fn end_complete_streams(&mut self) {
-        if self.ending.is_empty() {
-            return;
-        }
-
-        // A stream with waiting answers comes back here when they are moved.
-        for stream in self.hub.streams_with_output() {
-            self.ending.remove(&stream);
-        }
         for stream in std::mem::take(&mut self.ending) {
-            if let Some(&id) = self.by_stream.get(&stream) {
+            // A stream with waiting answers comes back here when they are moved.
+            if !self.hub.has_output(stream)
+                && let Some(&id) = self.by_stream.get(&stream)
+            {
                 self.outlets[&id]
                     .flow_control
                     .is_complete
@@ -768,7 +771,7 @@ impl<S: Store> WatchDriver<S> {
         let outlet = self.outlets.get_mut(&id).expect("the stream is open");
         // Set `wants_ready` before trying to send. If it were set after a failed send, `StreamAnswers::poll` could
         // empty the channel in between, miss the flag, and never wake this thread with `Ready`.
-        outlet.flow_control.wants_ready.store(true, Ordering::Release);
+        outlet.flow_control.wants_ready.swap(true, Ordering::AcqRel);
         match outlet.answers.try_reserve() {
             Ok(place) => {
                 outlet.flow_control.wants_ready.store(false, Ordering::Release);
@@ -776,11 +779,16 @@ impl<S: Store> WatchDriver<S> {
                 let budget = self.shared.budget.get().filter(|_| outlet.is_counted);
                 let held = budget.map(|budget| charge(budget, &outputs, &mut self.values));
                 place.send((outputs, held.unwrap_or_default(), self.hub.take_large(stream)));
+                outlet
+                    .flow_control
+                    .requests
+                    .add_permits(std::mem::take(&mut outlet.withheld_permits));
                 self.hub.set_behind(stream, true);
                 self.behind.insert(id);
                 outlet.stuck = outlet.stuck.filter(|_| self.hub.is_lagging(stream));
             }
             Err(mpsc::error::TrySendError::Full(())) => {
+                self.hub.set_aside(stream);
                 outlet
                     .stuck
                     .get_or_insert_with(|| (Instant::now(), self.hub.revision()));
@@ -793,7 +801,8 @@ impl<S: Store> WatchDriver<S> {
     }
 
     /// Tells the hub which streams have emptied their channels, and whether the budget is overdrawn.
-    fn note_memory(&mut self) {
+    /// With `asks_ready`, the other streams are asked for [`Request::Ready`], and are not checked again until then.
+    fn note_memory(&mut self, asks_ready: bool) {
         let WatchDriver {
             behind, outlets, hub, ..
         } = self;
@@ -801,15 +810,15 @@ impl<S: Store> WatchDriver<S> {
             let Some(outlet) = outlets.get(id) else {
                 return false;
             };
-            // A lagging watcher may wait for this stream to read. The order matters as in `move_output`.
-            if hub.has_lagging() {
+            // The order matters as in `move_output`.
+            if asks_ready && outlet.answers.capacity() == 0 {
                 outlet.flow_control.wants_ready.swap(true, Ordering::AcqRel);
             }
             let is_behind = outlet.answers.capacity() == 0;
             if !is_behind {
                 hub.set_behind(outlet.stream, false);
             }
-            is_behind
+            is_behind && !asks_ready
         });
         let Some(budget) = self.shared.budget.get() else {
             return;
@@ -825,17 +834,13 @@ impl<S: Store> WatchDriver<S> {
     /// Releases the flow-control permits of handled requests, so that the streams can send more requests. A stream gets
     /// no permits while its output buffer in the hub is full.
     fn grant_permits(&mut self) {
-        let WatchDriver {
-            owing, outlets, hub, ..
-        } = self;
-        owing.retain(|id| match outlets.get(id) {
-            Some(outlet) if hub.is_full(outlet.stream) => true,
-            Some(outlet) => {
-                outlet.flow_control.requests.add_permits(1);
-                false
+        for id in self.owing.drain(..) {
+            match self.outlets.get_mut(&id) {
+                Some(outlet) if self.hub.is_full(outlet.stream) => outlet.withheld_permits += 1,
+                Some(outlet) => outlet.flow_control.requests.add_permits(1),
+                None => {}
             }
-            None => false,
-        });
+        }
     }
 
     /// Schedules a stream's next progress notification, unless one is already scheduled. Jitter spreads out the

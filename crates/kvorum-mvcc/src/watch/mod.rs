@@ -498,7 +498,12 @@ impl Hub {
         outputs
     }
 
-    /// The streams for which [`Hub::take`] has something.
+    /// Whether [`Hub::take`] has something for this stream.
+    pub fn has_output(&self, id: StreamId) -> bool {
+        self.streams.get(&id).is_some_and(Stream::has_output)
+    }
+
+    /// The streams for which [`Hub::take`] has something, except those that are set aside.
     pub fn streams_with_output(&self) -> impl Iterator<Item = StreamId> {
         self.ready.iter().copied()
     }

@@ -127,6 +127,57 @@ pub struct IntroduceResponse {
     #[prost(bytes = "bytes", tag = "9")]
     pub adoption_report: ::prost::bytes::Bytes,
 }
+/// The tables are in descending order of calls. Under heavy load they count a sample.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopResponse {
+    /// The time that the tables cover: about the last minute.
+    #[prost(uint64, tag = "1")]
+    pub window_ms: u64,
+    #[prost(message, optional, tag = "2")]
+    pub total: ::core::option::Option<crate::kvorum::v1::Load>,
+    /// By host and user agent: `10.0.0.7 grpc-go/1.71.0`.
+    #[prost(message, repeated, tag = "3")]
+    pub clients: ::prost::alloc::vec::Vec<crate::kvorum::v1::Load>,
+    /// By `host:port`.
+    #[prost(message, repeated, tag = "4")]
+    pub connections: ::prost::alloc::vec::Vec<crate::kvorum::v1::Load>,
+    #[prost(message, repeated, tag = "5")]
+    pub users: ::prost::alloc::vec::Vec<crate::kvorum::v1::Load>,
+    /// The first two folders of a key.
+    #[prost(message, repeated, tag = "6")]
+    pub prefixes: ::prost::alloc::vec::Vec<crate::kvorum::v1::Load>,
+    /// The first 256 bytes of a key, or of the start of a range. A transaction counts for its first key.
+    #[prost(message, repeated, tag = "7")]
+    pub keys: ::prost::alloc::vec::Vec<crate::kvorum::v1::Load>,
+    #[prost(message, repeated, tag = "8")]
+    pub slow_watchers: ::prost::alloc::vec::Vec<crate::kvorum::v1::SlowWatcher>,
+    /// The newest first.
+    #[prost(message, repeated, tag = "9")]
+    pub slow_requests: ::prost::alloc::vec::Vec<crate::kvorum::v1::SlowRequest>,
+    /// The members that are not counted, because they did not answer or run an older version.
+    #[prost(string, repeated, tag = "10")]
+    pub missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// In descending order of the sum of their counts. Members before 0.5.0 report none.
+    #[prost(message, repeated, tag = "11")]
+    pub holders: ::prost::alloc::vec::Vec<Holder>,
+}
+/// What one client holds now as one user.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Holder {
+    /// The host and the user agent.
+    #[prost(string, tag = "1")]
+    pub client: ::prost::alloc::string::String,
+    /// Empty if it is not known.
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub streams: u64,
+    #[prost(uint64, tag = "4")]
+    pub watchers: u64,
+    /// The simple tokens that are still valid at the member that served their login.
+    #[prost(uint64, tag = "5")]
+    pub tokens: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckupResponse {
     /// The member that answers, and its clock.
@@ -248,7 +299,7 @@ pub struct PeerReportResponse {
     #[prost(message, optional, tag = "2")]
     pub report: ::core::option::Option<MemberReport>,
     #[prost(message, optional, tag = "3")]
-    pub top: ::core::option::Option<crate::kvorum::v1::TopResponse>,
+    pub top: ::core::option::Option<TopResponse>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SurveyResponse {
