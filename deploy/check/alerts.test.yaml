@@ -427,6 +427,21 @@ tests:
               summary: Another site takes writes beside this one.
               action: Move all clients to one of them, and run kvorum standby yield at the other.
 
+  - name: a standby that stops answering
+    interval: 10s
+    input_series:
+      - {series: 'kvorum_standby_silence_seconds{job="raft-kv-store", instance="a"}', values: 0+10x12}
+      - {series: 'kvorum_condition{job="raft-kv-store", instance="a", condition="standby-unavailable"}', values: 0x2 1x9}
+    alert_rule_test:
+      - {alertname: KvorumStandbyUnavailable, eval_time: 80s}
+      - alertname: KvorumStandbyUnavailable
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, severity: warning}
+            exp_annotations:
+              summary: A standby is missing or cannot take over; the last contact was 2m 0s ago.
+              action: kvorum doctor names the standby and the cause.
+
   - name: a former writer that confirms a switch, and later one that does not
     interval: 10s
     input_series:

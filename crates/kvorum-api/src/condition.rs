@@ -12,6 +12,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use kvorum_metrics::Exposition;
 use kvorum_model::Alarm;
@@ -213,19 +214,39 @@ pub fn render(present: &[Present], page: &mut Exposition) {
 
 /// The conditions that the threads of a member have noticed.
 #[derive(Debug, Default)]
-pub struct Noted(Mutex<BTreeMap<Condition, Vec<String>>>);
+pub struct Noted(Mutex<BTreeMap<Condition, NotedCases>>);
+
+#[derive(Debug)]
+struct NotedCases {
+    details: Vec<String>,
+    until: Option<Instant>,
+}
 
 impl Noted {
     /// Replaces the cases of a condition. Without any details, the condition has ended.
     pub fn set(&self, condition: Condition, details: impl IntoIterator<Item = String>) {
-        self.all().insert(condition, details.into_iter().collect());
+        let details = details.into_iter().collect();
+        self.all().insert(condition, NotedCases { details, until: None });
+    }
+
+    /// Sets a condition whose end cannot be observed. It ends at `until`, unless it is set again.
+    pub(crate) fn set_until(&self, condition: Condition, detail: String, until: Instant) {
+        let cases = NotedCases {
+            details: vec![detail],
+            until: Some(until),
+        };
+        self.all().insert(condition, cases);
     }
 
     pub(crate) fn get(&self, condition: Condition) -> Vec<String> {
-        self.all().get(&condition).cloned().unwrap_or_default()
+        self.all()
+            .get(&condition)
+            .filter(|cases| cases.until.is_none_or(|until| Instant::now() < until))
+            .map(|cases| cases.details.clone())
+            .unwrap_or_default()
     }
 
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Condition, Vec<String>>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<Condition, NotedCases>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

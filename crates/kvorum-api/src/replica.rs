@@ -6,5 +6,6 @@ pub mod handle;
 pub mod local;
 pub mod mailbox;
 pub mod pending;
+pub mod site_links;
 pub mod standby_checks;
 pub mod watching;

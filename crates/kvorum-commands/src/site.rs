@@ -26,7 +26,9 @@ pub(crate) fn writer(site: &SiteStatus) -> String {
 
 /// The moment up to which a standby has all writes, and its age.
 pub(crate) fn completeness(site: &SiteStatus) -> String {
-    let age = Duration::from_secs(site.now_ms.saturating_sub(site.complete_ms).div_ceil(1000).max(1));
+    // The lag still grows after the wall clock has stepped back.
+    let age_ms = site.now_ms.saturating_sub(site.complete_ms).max(site.lag_ms);
+    let age = Duration::from_secs(age_ms.div_ceil(1000).max(1));
     format!("{}, {} ago", format_time(site.complete_ms), format_duration(age))
 }
 

@@ -18,11 +18,13 @@ mod notes;
 mod pause;
 mod promotion;
 mod quota;
+mod readiness;
 mod released;
 mod session;
 mod site;
 mod source;
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::fmt;
 use std::path::Path;
@@ -92,6 +94,10 @@ impl Standby {
             .is_on()
             .then(|| Etcd::new(&options, &options.endpoints))
             .transpose()?;
+        if !options.is_on() {
+            // The stored addresses are the only ones that this member has.
+            handle.site_links().trust_stored_urls();
+        }
         Ok(Standby {
             handle,
             options,
@@ -119,6 +125,7 @@ impl Standby {
                 handle,
                 dialer,
                 scratch,
+                failed_snapshots: Cell::new(0),
             };
             match leader.run().await {}
         }
@@ -128,29 +135,33 @@ impl Standby {
         tokio::select! {
                 ended = run_sessions(handle, &self.options, &notes, scratch) => ended,
                 never = note_positions(handle, &etcd, &notes) => match never {},
+                never = readiness::monitor(handle, &etcd) => match never {},
         }
     }
 
     /// The way on which linearizable reads ask the source for its revision.
     pub fn source(&self) -> AskSource {
-        let state = self.handle.state().clone();
+        let handle = self.handle.clone();
         let etcd = self.etcd.clone();
         let dialer = Arc::new(Dialer::new(&self.options));
         Box::new(move |following, revision| {
-            let id = log::standby_id(&*state);
+            let id = log::standby_id(&**handle.state());
             if let Some(site) = following.site.clone() {
                 let dialer = dialer.clone();
-                return Box::pin(async move { site::source_revision(&dialer, &site, id).await });
+                let urls = handle.site_links().primary_urls(&site).to_vec();
+                return Box::pin(async move { site::source_revision(&dialer, &urls, &site, id).await });
             }
             let etcd = etcd.clone();
             let cluster = following.source;
             // The next promotion may begin during the read.
             let attempts = following.attempts.saturating_add(1);
             Box::pin(async move {
-                let sighting = etcd
-                    .ok_or("this member has no --standby-of")?
-                    .look(cluster, revision)
+                let etcd = etcd.ok_or("this member has no --standby-of")?;
+                // The call outlives a read with a short deadline. Otherwise the client would never leave a member that hangs.
+                let look = tokio::spawn(async move { etcd.look(cluster, revision).await });
+                let sighting = look
                     .await
+                    .map_err(|error| error.to_string())?
                     .map_err(|failure| failure.to_string())?;
                 promotion::check_fences(id, attempts, &sighting.fences)
                     .map_err(|failure| failure.to_string())?;

@@ -1,12 +1,14 @@
 //! What the leader of a [site](kvorum_mvcc::site) does in each role: a standby copies the writer, and the writer calls the sites
 //! that may take writes beside it. A sealed or fenced site waits to be called.
 
+mod addresses;
 mod copier;
 mod dialer;
+mod monitor;
 #[cfg(test)]
 mod simulation;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,12 +16,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use kvorum_api::activity::now_ms;
-use kvorum_api::core::site::{Silence, site_name};
+use kvorum_api::core::site::{Silence, Unanswered, site_name};
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::Revision;
 use kvorum_mvcc::SITES;
 use kvorum_mvcc::follow::{Following, Phase, Step};
-use kvorum_mvcc::site::{Call, Card, Feed, Order, Relation, Role, Site, SiteId};
+use kvorum_mvcc::site::{Call, Card, Feed, Kinship, Order, Relation, Role, Site, SiteId};
 use kvorum_options::standby::StandbyOptions;
 use tokio::time::sleep;
 
@@ -38,6 +40,13 @@ const PULL_INTERVAL: Duration = Duration::from_millis(50);
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// After a snapshot has failed, the next one waits as long as that one took, but no longer than this.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The least pause after a failed snapshot. It doubles with each failure in a row, up to the second value.
+const SNAPSHOT_BACKOFF_FIRST: Duration = Duration::from_millis(500);
+const SNAPSHOT_BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// How often a standby tells the primary its URLs. They change with its members, and they reveal a copy of its disks.
+const ENROL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a switchover waits for dead members while it looks for a duplicate site. The primary still takes writes then.
+const DUPLICATE_PATIENCE: Duration = Duration::from_millis(1500);
 const FOUNDING: Duration = Duration::from_secs(10);
 /// How often the writer calls a site that it cannot fence.
 const RIVAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -117,14 +126,34 @@ pub(crate) async fn attach(handle: &ReplicaHandle, dialer: &Dialer) -> Result<()
 }
 
 /// The writer's revision, read linearizably.
-pub(crate) async fn source_revision(dialer: &Dialer, site: &Site, own: SiteId) -> Result<Revision, String> {
+pub(crate) async fn source_revision(
+    dialer: &Dialer,
+    urls: &[String],
+    site: &Site,
+    own: SiteId,
+) -> Result<Revision, String> {
     if site.replaced_by != 0 {
         return Err("it waits for a snapshot".to_owned());
     }
-    let found = dialer
-        .find(site.writer_urls(), |card| check_source(site, own, card))
-        .await;
+    let found = dialer.find(urls, |card| check_source(site, own, card)).await;
     Ok(found.map_err(|failure| failure.why)?.1.revision)
+}
+
+fn site_of(handle: &ReplicaHandle) -> Site {
+    let following = handle.state().following();
+    following
+        .and_then(|following| following.site.clone())
+        .expect("a site stays one")
+}
+
+/// Whether noting this answer would drop a site that may still take writes. A site with a foreign lineage is forgotten, which is
+/// right for a detached standby. A former primary that was restored, or went back to old disks, has not been fenced by that.
+fn hides_second_primary(site: &Site, card: &Card) -> bool {
+    let is_unfenced = site
+        .others
+        .iter()
+        .any(|other| other.id == card.id && other.relation == Relation::Replaced);
+    site.lineage.kinship(&card.lineage) == Kinship::Unrelated && (is_unfenced || card.lineage.is_empty())
 }
 
 /// A member's work for its site.
@@ -133,13 +162,28 @@ pub(crate) struct Leader<'a> {
     pub dialer: Dialer,
     /// A directory on the disk of the store.
     pub scratch: &'a Path,
+    /// The number of snapshots in a row that could not be installed.
+    pub failed_snapshots: Cell<u32>,
 }
 
 impl Leader<'_> {
     pub async fn run(&self) -> Infallible {
+        let trust = async {
+            addresses::trust_when_agreed(self.handle, self.dialer.given(), self.scratch).await;
+            std::future::pending::<Infallible>().await
+        };
+        tokio::select! {
+            // The first session should already have the stored addresses, if they count.
+            biased;
+            never = trust => never,
+            never = self.lead() => never,
+            never = self.monitor() => never,
+        }
+    }
+
+    async fn lead(&self) -> Infallible {
         let mut told = Told::default();
         let mut known_role = None;
-        let mut survey_at = Instant::now();
         loop {
             let role = self.site().role;
             if known_role.replace(role) != Some(role) {
@@ -147,13 +191,11 @@ impl Leader<'_> {
             }
             let work = async {
                 match role {
-                    // Only a site that was promoted has replaced another.
-                    Role::Writer if self.following().attempts > 0 && Instant::now() >= survey_at => {
-                        // Side by side, because fencing must not wait for sites that are gone.
-                        tokio::join!(self.survey(), self.call_others(&mut told));
-                        survey_at = Instant::now() + SURVEY_INTERVAL;
-                    }
-                    Role::Writer => self.call_others(&mut told).await,
+                    // Side by side, because fencing must not wait for sites that are gone.
+                    Role::Writer => tokio::select! {
+                        never = self.survey() => match never {},
+                        never = self.fence_others(&mut told) => match never {},
+                    },
                     Role::Standby if self.following().phase != Phase::Stopped => self.copy(&mut told).await,
                     _ => sleep(PAUSE).await,
                 }
@@ -179,7 +221,7 @@ impl Leader<'_> {
     }
 
     fn site(&self) -> Site {
-        self.following().site.clone().expect("a site stays one")
+        site_of(self.handle)
     }
 
     fn feed(&self) -> Box<dyn Feed> {
@@ -207,25 +249,61 @@ impl Leader<'_> {
 
     /// Commits what another site has answered, if that is news.
     async fn note(&self, card: Card) {
+        let site = self.site();
+        if hides_second_primary(&site, &card) {
+            return;
+        }
         let own = self.feed().card();
         let order = Order::Note(card);
-        if self.site().is_changed_by(&order, own.id, own.revision) {
+        if site.is_changed_by(&order, own.id, own.revision) {
             // If this is lost, the next answer says the same.
             let _ = self.handle.order(order, self.handle.deadline(None)).await;
         }
     }
 
-    /// Asks the settled sites whether they still are. On old disks, a former writer takes writes again.
-    async fn survey(&self) {
-        let others = self.site().others.into_iter();
-        let settled = others.filter(|other| other.relation == Relation::Settled);
-        let advertised: Vec<String> = settled.flat_map(|other| other.urls).collect();
+    /// Keeps asking the settled sites whether they still are. A standby may have been forced, and on old disks a former primary
+    /// takes writes again.
+    async fn survey(&self) -> Infallible {
+        let own = standby_id(&**self.handle.state());
         let ask = async |url: &String| {
-            if let Ok(answer) = self.dialer.call(url, Call::Describe).await {
+            // A standby of this site enrols by itself. Its answer must not replace the URLs, because it may come from a duplicate.
+            if let Ok(answer) = self.dialer.call(url, Call::Describe).await
+                && (answer.role != Role::Standby || answer.writer != own)
+            {
                 self.note(answer).await;
             }
         };
-        join_all(self.dialer.urls(&advertised).iter().map(ask)).await;
+        loop {
+            let others = self.site().others.into_iter();
+            let settled = others.filter(|other| other.relation == Relation::Settled);
+            let advertised: Vec<String> = settled.flat_map(|other| other.urls).collect();
+            join_all(self.dialer.urls(&advertised).iter().map(&ask)).await;
+            sleep(SURVEY_INTERVAL).await;
+        }
+    }
+
+    async fn fence_others(&self, told: &mut Told) -> Infallible {
+        loop {
+            self.call_others(told).await;
+        }
+    }
+
+    /// Announces this primary at a URL, and returns the answer.
+    ///
+    /// A later primary would learn this site's address from that, and fence it. It may be a promoted copy of the standby, so it is
+    /// only told if `--standby-of` names it.
+    async fn announce(&self, url: &String, own: &Card) -> Result<Card, Unanswered> {
+        let is_replaced = own
+            .others
+            .iter()
+            .any(|other| other.relation == Relation::Replaced && other.urls.contains(url));
+        if !is_replaced && !self.dialer.given().contains(url) {
+            let answer = self.dialer.call(url, Call::Describe).await?;
+            if matches!(own.lineage.kinship(&answer.lineage), Kinship::Later { .. }) {
+                return Ok(answer);
+            }
+        }
+        self.dialer.call(url, Call::Announce(own.clone())).await
     }
 
     /// Calls each site once that may take writes.
@@ -237,7 +315,7 @@ impl Leader<'_> {
         }
         let advertised: Vec<String> = pending.iter().flat_map(|other| other.urls.clone()).collect();
         let card = self.feed().card();
-        let announce = async |url: &String| match self.dialer.call(url, Call::Announce(card.clone())).await {
+        let announce = async |url: &String| match self.announce(url, &card).await {
             Ok(answer) => {
                 self.note(answer).await;
                 None
@@ -268,7 +346,11 @@ impl Leader<'_> {
     /// Runs one session of a standby.
     async fn copy(&self, told: &mut Told) {
         if let Some(log) = Log::open(self.handle).await {
-            let own = Session { leader: self, log };
+            let own = Session {
+                leader: self,
+                log,
+                started: Instant::now(),
+            };
             let Err(failure) = own.run().await else { return };
             self.dialer.forget_found();
             let stopped = |why| format!("the standby has stopped copying: {why}; see `kvorum doctor`");
@@ -291,6 +373,7 @@ impl Leader<'_> {
 struct Session<'a> {
     leader: &'a Leader<'a>,
     log: Log,
+    started: Instant,
 }
 
 impl Session<'_> {
@@ -304,10 +387,19 @@ impl Session<'_> {
         copier.open().await?;
         let checks = self.leader.handle.standby_checks();
         let (mut complete_at, mut last) = (Instant::now(), Copied::Changes);
+        let mut enrolled = Instant::now();
         while self.state().phase != Phase::Promoting {
+            if enrolled.elapsed() >= ENROL_INTERVAL {
+                copier.enrol().await?;
+                enrolled = Instant::now();
+            }
             if checks.is_asked() {
                 let callers = checks.take();
-                callers.answer(&copier.rehearse().await.map_err(|failure| failure.to_string()));
+                let check = async {
+                    self.refuse_duplicate().await?;
+                    copier.rehearse().await
+                };
+                callers.answer(&check.await.map_err(|failure| failure.to_string()));
             }
             let started = Instant::now();
             last = copier
@@ -321,9 +413,18 @@ impl Session<'_> {
             }
             sleep(PULL_INTERVAL.saturating_sub(started.elapsed())).await;
         }
+        self.refuse_duplicate().await?;
         tracing::info!("switching: stopping the source's writes");
         let switched = tokio::time::timeout(SWITCH_TIMEOUT, copier.switch()).await;
         switched.map_err(|_| Failure::Trouble(format!("the switch took more than {SWITCH_TIMEOUT:?}")))?
+    }
+
+    /// Seals and fences name sites by their IDs, so with a duplicate they could stop the wrong cluster.
+    async fn refuse_duplicate(&self) -> Result<(), Failure> {
+        match self.leader.find_duplicate(DUPLICATE_PATIENCE).await {
+            Some(duplicate) => Err(Failure::Trouble(format!("{duplicate}; stop the copy"))),
+            None => Ok(()),
+        }
     }
 
     async fn find_source(&self) -> Result<Member, Failure> {
@@ -332,7 +433,8 @@ impl Session<'_> {
         let check = |card: &Card| {
             check_source(&site, self.id(), card).inspect_err(|_| refused.borrow_mut().push(card.clone()))
         };
-        let found = self.leader.dialer.find(site.writer_urls(), check).await;
+        let urls = self.leader.handle.site_links().primary_urls(&site);
+        let found = self.leader.dialer.find(urls, check).await;
         // A source that has handed over names the next one.
         for card in refused.into_inner() {
             if found.is_err() && !card.role.is_source() {
@@ -351,8 +453,10 @@ impl Session<'_> {
 async fn copy_snapshot(copier: &Copier<'_, Session<'_>, Member>) -> Result<(), Failure> {
     tracing::info!("copying a snapshot of the source");
     let started = Instant::now();
+    let failures = &copier.own.leader.failed_snapshots;
     match copier.copy_snapshot().await {
         Ok(()) => {
+            failures.set(0);
             let revision = copier.own.feed().card().revision;
             tracing::info!(
                 revision,
@@ -363,11 +467,17 @@ async fn copy_snapshot(copier: &Copier<'_, Session<'_>, Member>) -> Result<(), F
         }
         Err(Failure::Trouble(why)) => {
             promotion::record(copier.own, Failure::Trouble(why.clone())).await?;
-            sleep(started.elapsed().min(SNAPSHOT_PAUSE_MAX)).await;
+            let earlier_failures = failures.replace(failures.get().saturating_add(1));
+            sleep(snapshot_pause(started.elapsed(), earlier_failures)).await;
             Err(Failure::Trouble(why))
         }
         Err(failure) => Err(failure),
     }
+}
+
+fn snapshot_pause(took: Duration, earlier_failures: u32) -> Duration {
+    let backoff = SNAPSHOT_BACKOFF_FIRST.saturating_mul(2u32.saturating_pow(earlier_failures));
+    took.clamp(backoff.min(SNAPSHOT_BACKOFF_MAX), SNAPSHOT_PAUSE_MAX)
 }
 
 impl Standby for Session<'_> {
@@ -393,6 +503,10 @@ impl Own for Session<'_> {
         now_ms()
     }
 
+    fn monotonic_ms(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
+    }
+
     fn check_room(&self, bytes: u64) -> Result<(), Failure> {
         let disk = rustix::fs::statvfs(self.leader.scratch)
             .ok()
@@ -404,5 +518,39 @@ impl Own for Session<'_> {
             )),
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_mvcc::site::{Other, Reign};
+
+    use super::*;
+
+    #[test]
+    fn snapshots_that_fail_at_once_back_off() {
+        let pauses = [0, 1, 2, u32::MAX].map(|failures| snapshot_pause(Duration::ZERO, failures).as_millis());
+        assert_eq!(pauses, [500, 1000, 2000, 60_000]);
+        assert_eq!(snapshot_pause(Duration::MAX, 0), SNAPSHOT_PAUSE_MAX);
+    }
+
+    #[test]
+    fn foreign_lineage_is_no_proof_of_a_fence() {
+        let site = |relation| Site {
+            others: vec![Other {
+                id: 7,
+                urls: Vec::new(),
+                relation,
+            }],
+            ..Site::default()
+        };
+        let mut card = Card {
+            id: 7,
+            ..Card::default()
+        };
+        assert!(hides_second_primary(&site(Relation::Settled), &card));
+        card.lineage.push(Reign::default());
+        assert!(hides_second_primary(&site(Relation::Replaced), &card));
+        assert!(!hides_second_primary(&site(Relation::Settled), &card));
     }
 }

@@ -210,6 +210,18 @@ impl Etcd {
         self.client.etcd_status().await
     }
 
+    /// Whether the source has kvorum's own API; `None` if its answer does not tell.
+    pub async fn is_kvorum(&self) -> Option<bool> {
+        match self.client.status().await {
+            Ok(_) => Some(true),
+            Err(Error::Rejected {
+                code: Code::Unimplemented,
+                ..
+            }) => Some(false),
+            Err(_) => None,
+        }
+    }
+
     /// The position of any member of the cluster `cluster`, which may lag. `None` if none answers.
     pub async fn position(&self, cluster: u64) -> Option<Position> {
         let status = self.status().await.ok()?;

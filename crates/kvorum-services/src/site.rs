@@ -1,5 +1,7 @@
 //! The service `kvorum.v1.Site`: shows a site, forces a switch, and repairs what one has left.
 
+pub(crate) mod duplicates;
+
 use std::time::Duration;
 
 use kvorum_api::activity::now_ms;
@@ -20,6 +22,8 @@ use crate::Context;
 
 /// A site that has not answered after this time counts as lost. It is longer than an election.
 const PATIENCE: Duration = Duration::from_secs(4);
+/// With this metadata, a rejected certificate or login does not stop a failover.
+const IGNORE_REJECTION_METADATA: &str = "kvorum-ignore-rejection";
 
 pub(crate) fn service(core: Core) -> Service<Core> {
     Service::new("kvorum.v1.Site", core)
@@ -39,8 +43,12 @@ async fn status(core: &Core, request: Request<SiteStatusRequest>) -> Result<Site
 
 async fn change(core: &Core, request: Request<SiteChangeRequest>) -> Result<SiteStatus, Status> {
     let context = Context::of(&request, &core.handle)?;
+    let ignores_rejection = request
+        .metadata()
+        .get(IGNORE_REJECTION_METADATA)
+        .is_some_and(|value| value == "true");
     let request = request.into_inner();
-    let order = check(core, &context, request).await;
+    let order = check(core, &context, request, ignores_rejection).await;
     let Some(order) = order.map_err(|status| Outcome::NotApplied.mark(status))? else {
         return Ok(core.handle.site_status());
     };
@@ -102,7 +110,12 @@ async fn preview(core: &Core, order: Order) -> SiteStatus {
 }
 
 /// The order for a request; `None` if it is carried out already.
-async fn check(core: &Core, context: &Context, request: SiteChangeRequest) -> Result<Option<Order>, Status> {
+async fn check(
+    core: &Core,
+    context: &Context,
+    request: SiteChangeRequest,
+    ignores_rejection: bool,
+) -> Result<Option<Order>, Status> {
     core.require_token(context, Subject::Nothing)?;
     core.require_admin(context, Subject::Nothing).await?;
     core.barrier(context).await?;
@@ -117,7 +130,9 @@ async fn check(core: &Core, context: &Context, request: SiteChangeRequest) -> Re
         }));
     };
     let order = match request.action() {
-        SiteAction::Force | SiteAction::Detach => force(core, &following, site, request).await,
+        SiteAction::Force | SiteAction::Detach => {
+            force(core, &following, site, request, ignores_rejection).await
+        }
         SiteAction::Yield => yield_to_rival(core, site, request.other).await,
         SiteAction::Rejoin => rejoin(core, &following, site, request.other).await.map(Some),
         SiteAction::Forget => forget(site, request.other),
@@ -135,6 +150,7 @@ async fn force(
     following: &Following,
     site: &Site,
     request: SiteChangeRequest,
+    ignores_rejection: bool,
 ) -> Result<Option<Order>, String> {
     if site.role == Role::Writer {
         return Ok(None);
@@ -147,32 +163,44 @@ async fn force(
     }
     let is_detached = request.action() == SiteAction::Detach;
     if !is_detached {
+        // The failover will fence whatever is at the stored URLs, so they are asked even if `--standby-of` has changed.
         let answers = ask(core, site.writer_urls().to_vec()).await;
         if let Some(why) = answers
             .iter()
-            .find_map(|answer| objection(site, own_id(core), answer))
+            .flatten()
+            .find_map(|card| objection(site, own_id(core), card))
         {
             return Err(format!(
                 "cannot force a switch: {why}; for an independent copy, use `kvorum promote --detach`"
             ));
         }
+        let rejection = answers
+            .into_iter()
+            .filter_map(Result::err)
+            .find(|failure| matches!(failure.kind, Silence::Untrusted | Silence::Refusing));
+        if let Some(rejection) = rejection.filter(|_| !ignores_rejection) {
+            return Err(format!(
+                "cannot force a switch: a certificate or login was rejected, so the primary may still take writes: {}; repair that, \
+                 or stop the primary and add --ignore-rejection",
+                rejection.why
+            ));
+        }
     }
+
+    // The jump of revisions must cover the time without contact, even if the wall clock has stepped back.
+    let earliest_ms = site.complete_ms.saturating_add(core.handle.site_status().lag_ms);
     Ok(Some(Order::Force {
         attempt: request.promotions.saturating_add(1),
-        unix_ms: now_ms(),
+        unix_ms: now_ms().max(earliest_ms),
         is_detached,
     }))
 }
 
 /// Why an answer shows that the writer is not lost.
-fn objection(site: &Site, own: SiteId, answer: &Result<Card, Unanswered>) -> Option<String> {
-    let card = match answer {
-        Ok(card) if card.id != own => card,
-        Err(failure) if failure.kind == Silence::Refusing => {
-            return Some(format!("the source has a leader, but {}", failure.why));
-        }
-        _ => return None,
-    };
+fn objection(site: &Site, own: SiteId, card: &Card) -> Option<String> {
+    if card.id == own {
+        return None;
+    }
     let name = site_name(card.id, &card.urls);
     let is_related = site.lineage.kinship(&card.lineage) != Kinship::Unrelated;
     match site.role {
@@ -216,7 +244,8 @@ async fn rejoin(core: &Core, following: &Following, site: &Site, chosen: SiteId)
         return Err("only a fenced site or a standby can rejoin; see `kvorum status`".to_owned());
     }
     let is_meant = |card: &Card| [0, card.id].contains(&chosen);
-    let writer = find_writer(core, site.writer_urls().to_vec(), is_meant).await?;
+    let urls = core.handle.site_links().primary_urls(site).to_vec();
+    let writer = find_writer(core, urls, is_meant).await?;
     let revision = core.handle.state().facts().revision;
     if revision > 1 && writer.revision <= revision {
         return Err(format!(

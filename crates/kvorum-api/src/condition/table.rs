@@ -228,6 +228,33 @@ conditions! {
         command: "kvorum backup list {backup}",
         ..Condition::BackupDamaged.row()
     },
+    /// Its cluster is a primary, and a standby does not answer or could not take over.
+    StandbyUnavailable => Row {
+        alert: Some("KvorumStandbyUnavailable"),
+        scope: Scope::Shared,
+        problem: "A standby of this cluster is missing, or cannot take over.",
+        cause: "{member} reports: {details}.",
+        advice: "Check the standby, the link, and the --standby-… flags of this cluster. If the standby is gone for good, run `kvorum standby forget ID`.",
+        command: "kvorum standby list",
+        ..warning("standby-unavailable")
+    },
+    /// Its cluster is a standby whose promotion would be refused.
+    StandbyNotPromotable => Row {
+        scope: Scope::Shared,
+        problem: "This standby is not ready to be promoted.",
+        cause: "{member} reports: {details}.",
+        advice: "Remove the cause before you need the standby.",
+        ..warning("standby-not-promotable")
+    },
+    /// Two running clusters have the same site ID.
+    DuplicateSite => Row {
+        scope: Scope::Shared,
+        problem: "A cluster runs on a copy of a site's disks, so switchovers are refused.",
+        cause: "{member} reports: {details}.",
+        advice: "Stop the copy, or isolate it from the original sites.",
+        command: "kvorum standby list",
+        ..critical("duplicate-site")
+    },
     /// Its store delays writes, because its flushes and merges have fallen behind.
     MergeDebt => Row {
         problem: "The store of {member} is behind with its merges.",

@@ -9,7 +9,7 @@ use kvorum_proto::current::SiteRole;
 
 use crate::audit::Audit;
 use crate::condition::{Check, Condition, Occasion, Present};
-use crate::core::site::writer_name;
+use crate::core::site::{last_contact, writer_name};
 use crate::names::{member_label, member_name};
 use crate::replica::handle::ReplicaHandle;
 
@@ -90,10 +90,14 @@ impl Conditions {
             Condition::StandbyStopped | Condition::SiteStopped => {
                 handle.state().following().and_then(|following| {
                     let is_meant = following.site.is_some() == (condition == Condition::SiteStopped);
-                    when(is_meant && following.phase == Phase::Stopped, &following.why)
+                    (is_meant && following.phase == Phase::Stopped).then(|| match &following.site {
+                        Some(site) => format!("{} ({})", following.why, last_contact(site.complete_ms)),
+                        None => following.why.clone(),
+                    })
                 })
             }
             Condition::SiteFenced => self.fence(),
+            Condition::StandbyNotPromotable if !handle.state().is_following() => None,
 
             _ => return [handle.noted().get(condition), (self.of_runtime)(condition)].concat(),
         };

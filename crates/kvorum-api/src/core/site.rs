@@ -4,18 +4,24 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use kvorum_metrics::Exposition;
-use kvorum_mvcc::follow::{Phase, Step};
+use kvorum_mvcc::follow::{Contact, Phase, Step};
 pub use kvorum_mvcc::site::UNKNOWN_BRANCH;
 use kvorum_mvcc::site::{Card, Order, Relation, Role, SiteId};
 use kvorum_proto::kvorum::v1::{OtherSite, SiteRelation, SiteRole, SiteStatus};
 
 use crate::activity::now_ms;
 use crate::audit::Subject;
+use crate::condition::Condition;
 use crate::core::Core;
 use crate::grpc::context::Context;
 use crate::replica::errors::WriteError;
 use crate::replica::handle::ReplicaHandle;
+use crate::time::rfc_3339;
 
+/// A greater lag is reported. `deploy/alerts.yaml` has the same limit.
+pub const LAG_MAX_MS: u64 = 10_000;
+/// A duplicate site counts as stopped when it has not been seen for so long. A running one is seen several times in that span.
+const DUPLICATE_MEMORY: Duration = Duration::from_secs(20);
 /// A standby confirms about each second that its copy is complete. An older confirmation counts as lag.
 const CONFIRMATION_MS: u64 = 1500;
 /// So many URLs of a site are named in a message.
@@ -35,6 +41,8 @@ pub struct Unanswered {
 pub enum Silence {
     /// It cannot be reached, or has no leader.
     Absent,
+    /// One side rejects the certificate or the TLS settings of the other. The site may well take writes.
+    Untrusted,
     /// It is etcd, or a kvorum whose feature level has no sites.
     NoSite,
     /// It has a leader, and refuses the caller.
@@ -73,6 +81,29 @@ pub fn writer_name(site: &SiteStatus) -> String {
     site_name(site.writer, writer.map_or(&[], |other| &other.urls))
 }
 
+/// The time of the last contact with another site, for people.
+pub fn last_contact(unix_ms: u64) -> String {
+    match unix_ms {
+        0 => "no contact yet".to_owned(),
+        _ => format!("last contact at {}", rfc_3339(unix_ms / 1000)),
+    }
+}
+
+/// Describes the two clusters if these cards, taken at about the same time, are from a site and a copy of its disks.
+///
+/// Each must have a URL that the other lacks, because a member may join or leave between two cards of one cluster.
+pub fn duplicate_of(one: &Card, other: &Card) -> Option<String> {
+    if one.id != other.id {
+        return None;
+    }
+    let here = one.urls.iter().find(|url| !other.urls.contains(url))?;
+    let there = other.urls.iter().find(|url| !one.urls.contains(url))?;
+    Some(format!(
+        "two running clusters have the site ID {:08x}, at {here} and at {there}",
+        one.id
+    ))
+}
+
 impl Core {
     /// Proposes an order of another site, which has shown its right to that.
     pub async fn obey(&self, context: &Context, order: Order) -> Result<(), WriteError> {
@@ -86,6 +117,15 @@ impl ReplicaHandle {
     pub async fn order(&self, order: Order, deadline: Instant) -> Result<bool, WriteError> {
         let parts = Step::Order(order).parts(0, usize::MAX);
         Ok(self.follow(&parts[0], deadline).await?.result.is_ok())
+    }
+
+    /// Reports what [`duplicate_of`] has just found.
+    pub fn report_duplicate_site(&self, detail: String) {
+        self.noted().set_until(
+            Condition::DuplicateSite,
+            detail,
+            Instant::now() + DUPLICATE_MEMORY,
+        );
     }
 
     /// The state of the site, as this member has applied it.
@@ -127,8 +167,8 @@ impl ReplicaHandle {
                 } else {
                     0
                 };
-                let unconfirmed_ms = status.now_ms.saturating_sub(site.complete_ms + CONFIRMATION_MS);
-                status.lag_ms = following.contact.lag_ms.max(unconfirmed_ms);
+                let wall_age_ms = status.now_ms.saturating_sub(site.complete_ms);
+                status.lag_ms = lag_ms(&following.contact, self.status().time_ms, wall_age_ms);
                 status.equal_revision = following.proof.revision;
                 status.is_stopped = following.phase == Phase::Stopped;
                 status.trouble = match status.is_stopped {
@@ -140,6 +180,17 @@ impl ReplicaHandle {
         }
         status
     }
+}
+
+/// The wall clock can step back, and cluster time stands still while all members are down. So the greater age counts.
+fn lag_ms(contact: &Contact, cluster_time_ms: u64, wall_age_ms: u64) -> u64 {
+    let cluster_age_ms = match contact.term {
+        // There has been no contact in this role.
+        0 => 0,
+        _ => cluster_time_ms.saturating_sub(contact.time_ms),
+    };
+    let unconfirmed_ms = cluster_age_ms.max(wall_age_ms).saturating_sub(CONFIRMATION_MS);
+    contact.lag_ms.max(unconfirmed_ms)
 }
 
 fn other_site(other: &kvorum_mvcc::site::Other) -> OtherSite {
@@ -157,7 +208,8 @@ fn other_site(other: &kvorum_mvcc::site::Other) -> OtherSite {
 }
 
 /// Adds the metrics of a site. In other clusters they are 0.
-pub fn render(status: &SiteStatus, page: &mut Exposition) {
+pub fn render(handle: &ReplicaHandle, page: &mut Exposition) {
+    let status = handle.site_status();
     let mut roles = page.gauge(
         "kvorum_site_role",
         "1 for the role of this cluster among its sites.",
@@ -190,4 +242,26 @@ pub fn render(status: &SiteStatus, page: &mut Exposition) {
         "How far this standby is behind the site that takes the writes.",
     )
     .sample_float(&[], status.lag_ms as f64 / 1000.0);
+    page.gauge(
+        "kvorum_standby_silence_seconds",
+        "The longest time for which a standby has not answered this member of the primary.",
+    )
+    .sample(&[], handle.site_links().standby_silence().as_secs());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_grows_while_either_clock_stands_still() {
+        let contact = Contact {
+            term: 2,
+            time_ms: 1000,
+            ..Contact::default()
+        };
+        assert_eq!(lag_ms(&contact, 61_000, 0), 60_000 - CONFIRMATION_MS);
+        assert_eq!(lag_ms(&contact, 1000, 60_000), 60_000 - CONFIRMATION_MS);
+        assert_eq!(lag_ms(&Contact::default(), 61_000, 0), 0);
+    }
 }

@@ -27,6 +27,7 @@ pub use crate::replica::errors::{ReadError, WriteError};
 use crate::replica::local::LocalState;
 use crate::replica::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
 use crate::replica::pending::{Answer, Kind, Pending};
+use crate::replica::site_links::SiteLinks;
 use crate::replica::standby_checks::StandbyChecks;
 use kvorum_options::AuthOptions;
 
@@ -104,6 +105,7 @@ struct Shared {
     tokens: Tokens,
     passwords: Passwords,
     standby_checks: StandbyChecks,
+    site_links: SiteLinks,
     released: HandleSlots,
     // Copies of the fields of `node` that every request needs, readable without a lock.
     term: AtomicU64,
@@ -156,6 +158,7 @@ pub fn replica_handle<X: Send + 'static>(
         tokens: Tokens::new(options.auth.token_ttl),
         passwords: Passwords::new(options.auth.bcrypt_cost),
         standby_checks: StandbyChecks::default(),
+        site_links: SiteLinks::default(),
         released: HandleSlots::default(),
         state,
         answered: <(AtomicU64, AtomicU64)>::default(),
@@ -573,6 +576,11 @@ impl ReplicaHandle {
     /// The checks of a standby that wait for this member.
     pub fn standby_checks(&self) -> &StandbyChecks {
         &self.0.standby_checks
+    }
+
+    /// What this member has found out about its links to other sites.
+    pub fn site_links(&self) -> &SiteLinks {
+        &self.0.site_links
     }
 
     pub(crate) fn released(&self) -> &HandleSlots {

@@ -36,6 +36,9 @@ pub struct PromoteArgs {
     /// Take over from a kvorum that is lost, without its last writes
     #[arg(long, group = "way")]
     force: bool,
+    /// With --force: go on although a certificate or login was rejected. Stop the primary first
+    #[arg(long, requires = "force")]
+    ignore_rejection: bool,
     /// Become an independent copy of a kvorum, as for a drill. The source goes on
     #[arg(long, group = "way")]
     detach: bool,
@@ -60,7 +63,13 @@ pub fn run(args: PromoteArgs) -> Result<(), Failure> {
             let leader = leader(&args.client, &client).await?;
             let leader = leader.with_timeout(args.client.timeout.unwrap_or(CHECK_TIMEOUT));
             let state = leader.standby_check().await.map_err(refusal)?;
-            return print(&args.client, &leader, &state).await;
+            print(&args.client, &leader, &state).await?;
+            if !args.client.json() {
+                let mut out = Output::start();
+                out.line("The check has passed: this standby can be promoted.".as_bytes())?;
+                out.end()?;
+            }
+            return Ok(());
         }
         print(&args.client, &client, &switch(&client).await?).await
     })
@@ -73,10 +82,17 @@ async fn switch(client: &Client) -> Result<FollowResponse, Failure> {
         );
         Failure::new(Code::Unknown, text)
     };
+    let known_primary = primary_of(client).await;
     let mut state = match client.follow_promote().await {
         Err(Error::Unknown { message }) => return Err(unknown(&message)),
         begun => begun.map_err(refusal)?,
     };
+
+    // A standby that has just started may only now have found its primary. A fast switchover may already be over.
+    if let Some(primary) = primary_of(client).await.or(known_primary) {
+        eprintln!("demoting the primary, {primary}");
+    }
+
     let (attempt, mut reported) = (state.promotions, Instant::now());
     // Another member may answer that has not applied the beginning yet.
     while state.phase() == FollowPhase::Promoting || state.promotions < attempt {
@@ -99,6 +115,12 @@ async fn switch(client: &Client) -> Result<FollowResponse, Failure> {
     }
 }
 
+/// The name of the primary, if this cluster is a standby of another site.
+async fn primary_of(client: &Client) -> Option<String> {
+    let status = client.site_status().await.ok()?;
+    (status.role() == SiteRole::Standby).then(|| site::writer(&status))
+}
+
 async fn force(args: &PromoteArgs) -> Result<(), Failure> {
     let client = args.client.client(LONG_TIMEOUT)?;
     let action = if args.detach {
@@ -112,7 +134,7 @@ async fn force(args: &PromoteArgs) -> Result<(), Failure> {
         promotions: client.site_status().await?.promotions,
         ..SiteChangeRequest::default()
     };
-    let before = client.change_site(request).await?;
+    let before = client.change_site_with(request, args.ignore_rejection).await?;
     if before.role() == SiteRole::Writer {
         eprintln!("nothing to do: this cluster is no standby");
         return site::print(&args.client, &before);
@@ -124,7 +146,7 @@ async fn force(args: &PromoteArgs) -> Result<(), Failure> {
     };
     site::confirm(&cost(&before, args.detach), question, args.yes).await?;
     request.dry_run = false;
-    let mut after = client.change_site(request).await?;
+    let mut after = client.change_site_with(request, args.ignore_rejection).await?;
     after.complete_ms = before.complete_ms;
     site::print(&args.client, &after)
 }

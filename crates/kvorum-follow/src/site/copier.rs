@@ -22,6 +22,8 @@ pub(crate) trait Own: Standby {
     fn feed(&self) -> Box<dyn Feed>;
     /// The Unix time, in ms.
     fn now_ms(&self) -> u64;
+    /// A time that never steps back, in ms.
+    fn monotonic_ms(&self) -> u64;
     /// Fails unless this member's disk has room for so many more bytes.
     fn check_room(&self, bytes: u64) -> Result<(), Failure>;
 }
@@ -103,6 +105,11 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
     /// Begins a session: ends a switch that an earlier one has left, and tells the source where this site is.
     pub async fn open(&self) -> Result<(), Failure> {
         promotion::recover(self.own, self).await?;
+        self.enrol().await
+    }
+
+    /// Tells the source where this site is.
+    pub async fn enrol(&self) -> Result<(), Failure> {
         let card = self.own.feed().card();
         self.check(&self.remote.call(Call::Enrol(card)).await?)
     }
@@ -115,6 +122,7 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
         }
         let wish = self.own.feed().wish(wants_rest).map_err(unreadable)?;
         let asked_ms = self.own.now_ms();
+        let started_ms = self.own.monotonic_ms();
         let page = self.remote.page(wish.clone()).await?;
         let card = page.card;
         self.check(&card)?;
@@ -158,7 +166,7 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
         }
         let completion = Completion {
             unix_ms: asked_ms,
-            lag_ms: self.own.now_ms().saturating_sub(asked_ms),
+            lag_ms: self.own.monotonic_ms().saturating_sub(started_ms),
             position,
             revision,
             chain,

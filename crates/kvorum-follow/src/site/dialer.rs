@@ -5,9 +5,13 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use kvorum_api::condition::{Present, reported};
 use kvorum_api::core::site::{Question, Silence, Unanswered};
 use kvorum_client::proto::EtcdError;
+use kvorum_client::proto::v1::SiteStatus;
+use kvorum_client::words::{BAD_ENDPOINT, NOT_CONNECTED, SPEAKS_TLS};
 use kvorum_client::{Bytes, Client, Code, Error, Pieces};
 use kvorum_mvcc::site::{Call, Card, Page, Wish};
 use kvorum_options::standby::StandbyOptions;
@@ -20,6 +24,8 @@ use crate::source::connect_with;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// For a rehearsal, in which the source connects to this site and logs in.
 const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long the member that answered last is asked alone. It is far less than a read waits, so that reads leave a dead member.
+const HEAD_START: Duration = Duration::from_millis(300);
 
 /// Calls each member by itself, because the URLs may lead to several sites. It keeps the connections that work.
 pub(crate) struct Dialer {
@@ -37,6 +43,25 @@ pub(crate) struct Member {
     url: String,
     /// Whether the URL is in `--standby-of`.
     is_given: bool,
+}
+
+/// What a member of another site reports. The parts beside the card are empty if it has not sent them.
+#[derive(Default)]
+pub(super) struct Inspection {
+    /// It has only the URLs that the site advertises.
+    pub card: Card,
+    pub site: SiteStatus,
+    pub conditions: Vec<Present>,
+}
+
+/// The answer at each URL.
+pub(super) type Round = BTreeMap<String, Result<Inspection, Unanswered>>;
+
+/// The `host:port` of a URL.
+pub(super) fn address(url: &str) -> &str {
+    url.split_once("://")
+        .map_or(url, |(_, rest)| rest)
+        .trim_end_matches('/')
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -73,6 +98,11 @@ impl Dialer {
         answers
     }
 
+    /// The URLs in `--standby-of`.
+    pub fn given(&self) -> &[String] {
+        &self.options.endpoints
+    }
+
     /// `--standby-of`, and then the `advertised` URLs. With TLS, none of those may take the password elsewhere in plaintext.
     pub fn urls(&self, advertised: &[String]) -> Vec<String> {
         let is_secure = |url: &String| {
@@ -101,6 +131,35 @@ impl Dialer {
         })
     }
 
+    /// Asks all members at once for their state.
+    pub(super) async fn inspect_all(&self, advertised: &[String], patience: Duration) -> Round {
+        let inspect = |url: String| async move {
+            let answer = self.inspect(&url, patience).await;
+            (url, answer)
+        };
+        join_all(self.urls(advertised).into_iter().map(inspect))
+            .await
+            .into_iter()
+            .collect()
+    }
+
+    async fn inspect(&self, url: &str, patience: Duration) -> Result<Inspection, Unanswered> {
+        let client = self.member(url)?.client.with_timeout(patience);
+        let described = client.call_site(Call::Describe.encode()).await;
+        let card = described
+            .and_then(|bytes| Card::decode(&bytes).ok_or_else(unreadable))
+            .map_err(|error| {
+                lock(&self.members).remove(url);
+                unanswered(url, false, &error)
+            })?;
+        let (site, status) = tokio::join!(client.site_status(), client.current_status());
+        Ok(Inspection {
+            card,
+            site: site.unwrap_or_default(),
+            conditions: status.as_ref().map(reported).unwrap_or_default(),
+        })
+    }
+
     /// The first member whose card `check` accepts. Otherwise fails with the reason that tells most.
     pub async fn find(
         &self,
@@ -108,15 +167,14 @@ impl Dialer {
         check: impl Fn(&Card) -> Result<(), Failure>,
     ) -> Result<(Member, Card), Unanswered> {
         let urls = self.urls(advertised);
-        let last = lock(&self.found).clone().filter(|url| urls.contains(url));
-        if let Some(url) = last
-            && let Ok(card) = self.call(&url, Call::Describe).await
-            && check(&card).is_ok()
-        {
-            return Ok((self.member(&url)?, card));
-        }
-        self.forget_found();
-        let ask = |(at, url)| async move { (at, self.call(url, Call::Describe).await) };
+        let last = lock(&self.found).clone();
+        let favoured = urls.iter().position(|url| Some(url) == last.as_ref());
+        let ask = |(at, url): (usize, _)| async move {
+            if favoured.is_some_and(|favoured| favoured != at) {
+                tokio::time::sleep(HEAD_START).await;
+            }
+            (at, self.call(url, Call::Describe).await)
+        };
         let mut answers: FuturesUnordered<_> = urls.iter().map(String::as_str).enumerate().map(ask).collect();
         let mut failures = BTreeMap::new();
         while let Some((at, answer)) = answers.next().await {
@@ -133,6 +191,7 @@ impl Dialer {
             };
             failures.insert((std::cmp::Reverse(failure.kind), at), failure);
         }
+        self.forget_found();
         Err(failures.into_values().next().unwrap_or_else(|| Unanswered {
             why: "no address of the source is known; start this cluster's members with --standby-of"
                 .to_owned(),
@@ -195,11 +254,14 @@ fn unanswered(url: &str, fences: bool, error: &Error) -> Unanswered {
         }
         error => {
             let text = error.to_string();
-            let host = url.split_once("://").map_or(url, |(_, host)| host);
             let text = text.strip_prefix("kvorum: ").unwrap_or(&text);
-            let has_place = text.contains(host) || matches!(error, Error::Rejected { .. });
+            let has_place = text.contains(address(url)) || matches!(error, Error::Rejected { .. });
             (
-                Silence::Absent,
+                if is_tls_rejection(error) {
+                    Silence::Untrusted
+                } else {
+                    Silence::Absent
+                },
                 if has_place {
                     text.to_owned()
                 } else {
@@ -209,6 +271,17 @@ fn unanswered(url: &str, fences: bool, error: &Error) -> Unanswered {
         }
     };
     Unanswered { why, kind }
+}
+
+/// Whether TLS has failed for good. A handshake that is closed or times out is `Unavailable` instead, as behind a load balancer
+/// whose servers are gone.
+fn is_tls_rejection(error: &Error) -> bool {
+    match error {
+        Error::Rejected { message, .. } => message.contains(NOT_CONNECTED) || message.contains(SPEAKS_TLS),
+        // This member's own certificate has expired, or cannot be read.
+        Error::Config(message) => !message.starts_with(BAD_ENDPOINT),
+        _ => false,
+    }
 }
 
 impl Member {
@@ -223,9 +296,11 @@ impl Member {
 
     /// Puts the URL that an operator has given first, because the advertised ones may not lead there from here.
     fn located(&self, mut card: Card) -> Card {
-        let host = |url: &str| url.rsplit("://").next().map(str::to_owned);
         if self.is_given {
-            let advertised = card.urls.iter().position(|url| host(url) == host(&self.url));
+            let advertised = card
+                .urls
+                .iter()
+                .position(|url| address(url) == address(&self.url));
             let url = advertised.map_or_else(|| self.url.clone(), |at| card.urls.remove(at));
             card.urls.insert(0, url);
         }
@@ -280,4 +355,25 @@ impl Remote for Member {
 
 fn unreadable() -> Error {
     Error::Protocol("this version cannot read it; upgrade the standby before its source".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejected_certificate_is_no_absence_and_a_closed_handshake_is() {
+        let kind = |error: Error| unanswered("a:1", false, &error).kind;
+        let message = || format!("{NOT_CONNECTED} to a:1");
+        let rejected = Error::Rejected {
+            code: Code::FailedPrecondition,
+            message: message(),
+        };
+        assert_eq!(kind(rejected), Silence::Untrusted);
+        assert_eq!(
+            kind(Error::Config("cert has expired".to_owned())),
+            Silence::Untrusted
+        );
+        assert_eq!(kind(Error::Unavailable { message: message() }), Silence::Absent);
+    }
 }

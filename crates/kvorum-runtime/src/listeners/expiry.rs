@@ -10,7 +10,7 @@ use kvorum_api::metrics::{Exposition, Metrics};
 use kvorum_api::time::rfc_3339;
 use kvorum_options::MemberOptions;
 use kvorum_proto::kvorum::v1::Certificate;
-use kvorum_tls::{PeerOptions, ServerOptions};
+use kvorum_tls::{ClientOptions, PeerOptions, ServerOptions};
 
 /// The log warns this long before a certificate expires, in seconds. `deploy/alerts.yaml` has the same time.
 const WARN_BEFORE_S: u64 = 14 * 24 * 3600;
@@ -18,6 +18,8 @@ const WARN_BEFORE_S: u64 = 14 * 24 * 3600;
 const WARN_INTERVAL: Duration = Duration::from_secs(3600);
 /// Minimum interval between two reads of the files: `/metrics` needs no login, and loading keys is expensive.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// The environment variable with the CA certificates of the backup's S3 server.
+const S3_CA_VARIABLE: &str = "AWS_CA_BUNDLE";
 
 /// For each setting: its file, and the Unix time at which that expires.
 type Ends = BTreeMap<&'static str, (PathBuf, u64)>;
@@ -25,6 +27,8 @@ type Ends = BTreeMap<&'static str, (PathBuf, u64)>;
 struct Certificates {
     of_clients: ServerOptions,
     of_peers: PeerOptions,
+    of_sites: ClientOptions,
+    of_backup: ClientOptions,
     /// The last result, and when the files were read.
     known: Mutex<(Ends, Option<Instant>)>,
 }
@@ -35,7 +39,15 @@ pub(crate) fn watch(
     metrics: &Metrics,
     runtime: &tokio::runtime::Handle,
 ) -> Option<activity::Certificates> {
-    if !options.tls.is_on() && !options.peer_tls.is_on() {
+    let of_sites = options.standby.tls.clone();
+    let of_backup = ClientOptions {
+        ca_file: std::env::var_os(S3_CA_VARIABLE)
+            .filter(|_| options.backup.to.starts_with("s3://"))
+            .map(PathBuf::from),
+        ..ClientOptions::default()
+    };
+    let dials_with_tls = of_sites != ClientOptions::default() || of_backup.ca_file.is_some();
+    if !options.tls.is_on() && !options.peer_tls.is_on() && !dials_with_tls {
         return None;
     }
     let mut of_clients = options.tls.clone();
@@ -47,6 +59,8 @@ pub(crate) fn watch(
     let certificates = Arc::new(Certificates {
         of_clients,
         of_peers: options.peer_tls.clone(),
+        of_sites,
+        of_backup,
         known: Mutex::default(),
     });
     metrics.source({
@@ -74,7 +88,9 @@ impl Certificates {
                 .of_clients
                 .expiries()
                 .into_iter()
-                .chain(self.of_peers.expiries());
+                .chain(self.of_peers.expiries())
+                .chain(self.of_sites.expiries("standby-cert", "standby-cacert"))
+                .chain(self.of_backup.expiries("", S3_CA_VARIABLE));
             ends.extend(found.map(|(setting, file, end)| (setting, (file, end))));
             *read_at = Some(Instant::now());
         }

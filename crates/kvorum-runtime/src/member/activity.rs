@@ -58,7 +58,7 @@ pub(super) fn show_conditions(metrics: &Metrics, reporter: &Arc<Reporter>) {
     metrics.source(move |page| {
         if let Some(reporter) = reporter.upgrade() {
             condition::render(&reporter.conditions.present(Occasion::Status), page);
-            kvorum_api::core::site::render(&reporter.handle.site_status(), page);
+            kvorum_api::core::site::render(&reporter.handle, page);
         }
     });
 }

@@ -6,7 +6,7 @@ use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::files::{File, key_pair};
-use crate::{Hosts, PeerOptions, ServerOptions, provider};
+use crate::{ClientOptions, Hosts, PeerOptions, ServerOptions, provider};
 
 /// A setting, its file, and the Unix time at which the file's certificate expires.
 type Expiry = (&'static str, PathBuf, u64);
@@ -33,6 +33,16 @@ impl PeerOptions {
             ),
         ];
         expiries(&pairs, ("peer-trusted-ca-file", &self.trusted_ca_file))
+    }
+}
+
+impl ClientOptions {
+    /// As [`ServerOptions::expiries`], for the files of a client whose settings have these names.
+    pub fn expiries(&self, cert_setting: &'static str, ca_setting: &'static str) -> Vec<Expiry> {
+        expiries(
+            &[(cert_setting, &self.cert_file, &self.key_file)],
+            (ca_setting, &self.ca_file),
+        )
     }
 }
 
@@ -153,6 +163,17 @@ mod tests {
         let both = |certificate, authority| [("cert-file", certificate), ("trusted-ca-file", authority)];
         assert_eq!(ends(&[&leaf], &key, &[&former, &next, &own]), both(300, 200));
         assert_eq!(ends(&[&leaf, &own], &key, &[&former, &next]), both(200, 900));
+        let client = ClientOptions {
+            cert_file: file("crt", &[&leaf]),
+            key_file: file("key", &[&key.serialize_pem()]),
+            ca_file: file("ca", &[&own]),
+            insecure_skip_verify: false,
+        };
+        let of_client = client
+            .expiries("cert", "cacert")
+            .into_iter()
+            .map(|(setting, _, end)| (setting, end));
+        assert_eq!(Vec::from_iter(of_client), [("cert", 300), ("cacert", 200)]);
         assert_eq!(ends(&[&leaf], &signing, &["no certificate"]), []);
     }
 }

@@ -25,6 +25,13 @@ async fn done(member: &Member, words: &str) -> Ran {
     ran
 }
 
+async fn succeeds(member: &Member, words: &str) -> Ran {
+    eventually(words, PATIENCE, async || {
+        Some(at(member, words).await).filter(|ran| ran.code == Some(0))
+    })
+    .await
+}
+
 async fn writer(dir: &Path, settings: &[&str]) -> Member {
     let mut member = Member::new("a", dir, settings);
     member.start();
@@ -108,7 +115,9 @@ async fn planned_switch_keeps_revisions_leases_and_watches_and_goes_back() {
         at(to, "promote --force --yes")
             .await
             .failed(1, &["answers with a leader"]);
-        assert!(done(to, "promote").await.stdout.ends_with("takes the writes.\n"));
+        let switched = done(to, "promote").await;
+        assert!(switched.stderr.contains("demoting the primary"), "{switched:?}");
+        assert!(switched.stdout.ends_with("takes the writes.\n"));
         revisions.push(
             to.client()
                 .put("key", "after")
@@ -138,6 +147,14 @@ async fn planned_switch_keeps_revisions_leases_and_watches_and_goes_back() {
         }
     }
     assert_eq!(seen, revisions);
+
+    // Reads at the standby leave whichever member of the primary they have used.
+    for member in &mut home.members {
+        member.kill().await;
+        succeeds(&away[0], "get key --timeout 2s").await;
+        member.start();
+        member.wait_for_status().await;
+    }
 
     // A member that has lost its disk begins no second standby.
     away[2].kill().await;
@@ -218,6 +235,80 @@ fn old_disk(member: &Member) -> PathBuf {
         .status();
     assert!(copied.unwrap().success());
     copy
+}
+
+/// A member at new addresses, on a copy of the disk of a stopped one.
+fn clone_of(member: &Member, dir: &Path) -> Member {
+    let mut clone = Member::new(&member.name, dir, &[]);
+    clone.data_dir = old_disk(member);
+    clone
+}
+
+#[tokio::test]
+async fn copies_of_both_sites_switch_over_without_touching_the_originals() {
+    let (_turn, dir, staging) = (turn().await, scratch(), scratch());
+    let mut primary = writer(dir.path(), &[]).await;
+    let mut original = standby("b", dir.path(), &primary).await;
+    original.kill().await;
+    primary.kill().await;
+    let mut primary_copy = clone_of(&primary, staging.path());
+    let mut standby_copy = clone_of(&original, staging.path());
+    primary.start();
+    original.start();
+    assert!(
+        succeeds(&original, "promote --check")
+            .await
+            .stdout
+            .contains("has passed")
+    );
+
+    standby_copy.settings = vec![format!("--standby-of={}", primary_copy.client)];
+    standby_copy.start();
+    until(&standby_copy, "the copy finds no primary", |site| {
+        site.trouble.contains(&primary_copy.client)
+    })
+    .await;
+    primary_copy.settings = vec![format!("--standby-of={}", standby_copy.client)];
+    primary_copy.start();
+    succeeds(&standby_copy, "promote").await;
+    done(&standby_copy, "put key staging").await;
+    done(&primary, "put other 1").await;
+    assert_eq!(done(&original, "get key").await.stdout, "1\n");
+}
+
+#[tokio::test]
+async fn two_standbys_with_one_id_are_reported_and_cannot_switch_over() {
+    let (_turn, dir, staging) = (turn().await, scratch(), scratch());
+    let primary = writer(dir.path(), &[]).await;
+    let mut original = standby("b", dir.path(), &primary).await;
+    original.kill().await;
+    let mut copy = clone_of(&original, staging.path());
+    original.start();
+    succeeds(&original, "get key").await;
+    copy.start();
+    finds(&primary, "duplicate-site").await;
+    for member in [&copy, &original] {
+        finds(member, "duplicate-site").await;
+        assert_eq!(at(member, "promote").await.code, Some(1));
+    }
+    done(&primary, "put key 2").await;
+    caught_up(&original, &primary).await;
+}
+
+#[tokio::test]
+async fn first_primary_at_a_new_address_finds_its_successor() {
+    let (_turn, dir, elsewhere) = (turn().await, scratch(), scratch());
+    let mut old = writer(dir.path(), &[]).await;
+    let new = standby("b", dir.path(), &old).await;
+    old.kill().await;
+    done(&new, "promote --force --yes").await;
+    let mut moved = clone_of(&old, elsewhere.path());
+    moved.settings = vec![format!("--standby-of={}", new.client)];
+    moved.start();
+    until(&moved, "the old primary is fenced", |site| {
+        site.role() == SiteRole::Fenced
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -552,6 +643,14 @@ async fn copying_and_fencing_are_two_rights() {
     promotion(&copy, "takes the writes").await;
     done(&copy, &root("put key 3")).await;
     assert_eq!(done(&source, &root("get key")).await.stdout, "3\n");
+
+    // A primary that rejects the standby is not lost.
+    done(&copy, &root("user revoke-role site kvorum:fence")).await;
+    done(&copy, &root("user revoke-role site kvorum:copy")).await;
+    at(&source, &root("promote --force --yes"))
+        .await
+        .failed(1, &["--ignore-rejection"]);
+    done(&source, &root("promote --force --yes --ignore-rejection")).await;
 }
 
 mod upgrade {

@@ -146,6 +146,10 @@ impl Own for Session {
         self.world.borrow().now_ms
     }
 
+    fn monotonic_ms(&self) -> u64 {
+        self.now_ms()
+    }
+
     fn check_room(&self, _: u64) -> Result<(), Failure> {
         Ok(())
     }

@@ -1,13 +1,11 @@
 //! Findings about the role of a cluster among its sites.
 
-use kvorum_api::core::site::{site_name, writer_name};
+use kvorum_api::core::site::{LAG_MAX_MS, last_contact, site_name, writer_name};
 use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
 use kvorum_proto::kvorum::v1::{Finding, OtherSite, SiteRelation, SiteRole, SiteStatus};
 
 use super::{finding, span};
 
-/// As in `deploy/alerts.yaml`.
-const LAG_MAX_MS: u64 = 10_000;
 /// A planned switch takes less.
 const SEALED_MAX_MS: u64 = 5000;
 
@@ -17,7 +15,7 @@ pub(super) fn findings(site: &SiteStatus) -> Vec<Option<Finding>> {
         SiteRole::None => Vec::new(),
         SiteRole::Writer => site.others.iter().map(of_other).collect(),
         SiteRole::Standby => vec![lag(site, &writer)],
-        SiteRole::Sealed if site.now_ms.saturating_sub(site.complete_ms) < SEALED_MAX_MS => Vec::new(),
+        SiteRole::Sealed if site.now_ms.abs_diff(site.complete_ms) < SEALED_MAX_MS => Vec::new(),
         SiteRole::Sealed => vec![finding(
             "site-sealed",
             Critical,
@@ -47,9 +45,13 @@ fn lag(site: &SiteStatus, writer: &str) -> Option<Finding> {
         "standby-lag",
         Warning,
         [
-            &format!("This standby is {} behind {writer}.", span(site.lag_ms)),
+            &format!(
+                "This standby is {} behind {writer} ({}).",
+                span(site.lag_ms),
+                last_contact(site.complete_ms)
+            ),
             &cause,
-            "A forced switch would lose the writes of that time. The standby catches up by itself when it can.",
+            "A failover would lose the writes of that time. The standby catches up by itself when it can.",
             "kvorum status",
         ],
     )
@@ -63,7 +65,7 @@ fn of_other(other: &OtherSite) -> Option<Finding> {
             Warning,
             [
                 &format!("The former writer, {name}, may still take writes."),
-                "It has not answered since the switch, or this cluster's user lacks the role kvorum:fence there.",
+                "It has not confirmed its fence: it does not answer, was restored, or this cluster's user lacks the role kvorum:fence there.",
                 &format!(
                     "Keep clients away from it. It is fenced when it answers. If it is gone for good, run `kvorum standby forget {:08x}`.",
                     other.id
@@ -75,8 +77,8 @@ fn of_other(other: &OtherSite) -> Option<Finding> {
             "rival-site",
             Critical,
             [
-                &format!("Both this cluster and {name} take writes."),
-                "Both were promoted from the same source, and their data differs from then on.",
+                &format!("Split brain: both this cluster and {name} take writes."),
+                "One was promoted without fencing the other, and their data differs from then on.",
                 "Choose one, and move all clients there. Then run `kvorum standby yield --endpoints OTHER_SITE`.",
                 "kvorum status",
             ],
