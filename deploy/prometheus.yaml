@@ -240,6 +240,15 @@ data:
               summary: "The standby is {{ $value | humanizeDuration }} behind; a forced switch would lose the writes of that time."
               action: kvorum doctor names the cause.
 
+          - alert: KvorumStandbyUnavailable
+            expr: max by (job) (kvorum_standby_silence_seconds{job="raft-kv-store"} and on (job, instance) kvorum_condition{job="raft-kv-store", condition="standby-unavailable"} == 1)
+            for: 1m
+            labels:
+              severity: warning
+            annotations:
+              summary: "A standby is missing or cannot take over; the last contact was {{ $value | humanizeDuration }} ago."
+              action: kvorum doctor names the standby and the cause.
+
           - alert: KvorumSiteSealed
             expr: max by (job) (kvorum_site_role{job="raft-kv-store", role="sealed"}) == 1
             for: 1m

@@ -12,7 +12,7 @@ use super::dialer::address;
 use crate::PAUSE;
 
 /// Holds the `--standby-of` that has agreed. It is not synced: without it, the member is only more careful.
-const AGREED_FILE: &str = "standby-of";
+const AGREED_FILE: &str = ".standby-of";
 
 /// Waits until the stored addresses count, and then allows their use. The member must have caught up with its cluster.
 pub(super) async fn trust_when_agreed(handle: &ReplicaHandle, given: &[String], dir: &Path) {

@@ -121,8 +121,8 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
             return Ok(Copied::Nothing);
         }
         let wish = self.own.feed().wish(wants_rest).map_err(unreadable)?;
-        let asked_ms = self.own.now_ms();
         let started_ms = self.own.monotonic_ms();
+        let asked_ms = self.own.now_ms();
         let page = self.remote.page(wish.clone()).await?;
         let card = page.card;
         self.check(&card)?;
