@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use tonic::{Request, Streaming};
 
+use crate::call::Call;
 use crate::endpoint::Unreachable;
 use crate::proto::v1::replication_client::ReplicationClient;
 use crate::proto::v1::{SiteBytes, SiteChangeRequest, SiteStatus, SiteStatusRequest};
@@ -27,7 +28,19 @@ impl Client {
     /// # Errors
     /// [`Error::Rejected`] if the action does not fit the state of the sites. The call may be repeated.
     pub async fn change_site(&self, request: SiteChangeRequest) -> Result<SiteStatus, Error> {
-        let send = || self.admin("/kvorum.v1.Site/Change", request);
+        self.change_site_with(request, false).await
+    }
+
+    /// [`Client::change_site`] with the option `--ignore-rejection` of `kvorum promote`.
+    #[doc(hidden)]
+    pub async fn change_site_with(
+        &self,
+        request: SiteChangeRequest,
+        ignores_rejection: bool,
+    ) -> Result<SiteStatus, Error> {
+        let flag = ignores_rejection.then_some("kvorum-ignore-rejection");
+        let call = Call::new("/kvorum.v1.Site/Change", request).flag(flag);
+        let send = || self.admin_call(&call);
         self.at_a_server_since("0.4.0", send).await
     }
 

@@ -56,6 +56,7 @@ async fn call(core: &Core, request: Request<SiteBytes>) -> Result<SiteBytes, Sta
     core.barrier(&context).await?;
     require_right(core, &context, call.as_ref().is_some_and(Call::fences)).await?;
     let call = call.ok_or_else(malformed)?;
+    let call = crate::site::duplicates::screen(core, call).await?;
     if let Call::Rehearse(caller) = &call {
         rehearse(core, caller).await?;
     }
