@@ -113,10 +113,9 @@ impl Core {
 
     /// The response header with this revision.
     pub fn header(&self, revision: Revision) -> ResponseHeader {
-        let identity = self.handle.identity();
         ResponseHeader {
-            cluster_id: identity.cluster_id,
-            member_id: identity.member_id,
+            cluster_id: self.handle.cluster_id(),
+            member_id: self.handle.identity().member_id,
             revision,
             raft_term: self.handle.term(),
         }
@@ -125,11 +124,12 @@ impl Core {
     /// The response header for a write. `raft_term` is at least the term of the write's log entry, even if the
     /// replica's status still shows an older term.
     pub fn header_of(&self, applied: &Applied) -> ResponseHeader {
-        let header = self.header(applied.revision);
-        ResponseHeader {
-            raft_term: header.raft_term.max(applied.term),
-            ..header
+        let mut header = self.header(applied.revision);
+        if applied.term > header.raft_term {
+            self.handle.raise_term(applied.term);
+            header.raft_term = applied.term;
         }
+        header
     }
 
     /// Proposes a write if the caller has permission, and waits until this member has applied it.

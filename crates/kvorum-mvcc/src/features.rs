@@ -76,6 +76,9 @@ pub const SITES: u32 = 7;
 /// only through its change records, which the store may drop first.
 pub(crate) const HISTORY_EXPIRES: u32 = kvorum_store::lsm::HISTORY_EXPIRES;
 
+/// From this level on, a site that began as a standby shows clients a cluster ID of its own. All members must show the same one.
+pub(crate) const SITES_HAVE_OWN_IDS: u32 = 8;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

@@ -237,7 +237,11 @@ impl Member {
     ) -> Result<(), End> {
         tracing::info!("waiting for the first copy before serving clients");
         tokio::select! {
-            waited = self.unless_ended(until(|| standby::has_copy(&self.handle)), stopped) => waited,
+            waited = self.unless_ended(until(|| standby::has_copy(&self.handle)), stopped) => {
+                // Not even the first client may see the primary's cluster ID with this cluster's term.
+                self.handle.refresh_cluster_id();
+                waited
+            }
             // The threads of the client port deliver the replica's answers later on.
             () = self.port.pending().dispatch(0) => unreachable!("the dispatcher does not end"),
             why = standby::run(options, &self.standby, &self.handle) => Err(End::Stranger(why)),

@@ -131,7 +131,7 @@ fn replica_status(handle: &ReplicaHandle, metrics: &Metrics, started: Instant) -
             uuid.to_be_bytes().to_vec()
         }
         .into(),
-        cluster_id: handle.identity().cluster_id,
+        cluster_id: handle.cluster_id(),
         member_id: status.id,
         name: handle.identity().name.clone(),
         role: match status.role {

@@ -34,10 +34,10 @@ use kvorum_options::AuthOptions;
 /// Limit for the records in the answer to [`ReplicaHandle::write`], in bytes. Writes of clients have a budget instead.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// The identity of this member. The header of each response contains the cluster ID and the member ID.
+/// The identity of this member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster's ID in etcd's API.
+    /// The ID by which members recognize their cluster. Clients get [`ReplicaHandle::cluster_id`].
     pub cluster_id: u64,
     /// This member's ID.
     pub member_id: u64,
@@ -107,6 +107,8 @@ struct Shared {
     standby_checks: StandbyChecks,
     site_links: SiteLinks,
     released: HandleSlots,
+    /// See [`ReplicaHandle::cluster_id`].
+    cluster_id: AtomicU64,
     // Copies of the fields of `node` that every request needs, readable without a lock.
     term: AtomicU64,
     leader: AtomicU64,
@@ -140,6 +142,7 @@ pub fn replica_handle<X: Send + 'static>(
     state: Arc<dyn LocalState>,
 ) -> (ReplicaHandle, ReplicaPort) {
     let shared = Arc::new(Shared {
+        cluster_id: AtomicU64::new(cluster_id_for_clients(&identity, &*state)),
         identity,
         options,
         submit: mailbox,
@@ -164,6 +167,19 @@ pub fn replica_handle<X: Send + 'static>(
         answered: <(AtomicU64, AtomicU64)>::default(),
     });
     (ReplicaHandle(shared.clone()), ReplicaPort(shared))
+}
+
+fn cluster_id_for_clients(identity: &Identity, state: &dyn LocalState) -> u64 {
+    let following = state.following();
+    let of_site = following.and_then(|following| following.site.as_ref()?.cluster_id(&state.cluster()));
+    of_site.unwrap_or(identity.cluster_id)
+}
+
+impl Shared {
+    fn refresh_cluster_id(&self) {
+        let id = cluster_id_for_clients(&self.identity, &*self.state);
+        self.cluster_id.store(id, Ordering::Relaxed);
+    }
 }
 
 impl ReplicaPort {
@@ -212,7 +228,8 @@ impl ReplicaPort {
 
     /// Publishes the replica's status. Called after changes and periodically.
     pub fn publish_node(&self, status: NodeStatus) {
-        self.0.term.store(status.term, Ordering::Relaxed);
+        self.0.refresh_cluster_id();
+        self.0.term.fetch_max(status.term, Ordering::Relaxed);
         let is_leaderless = status.leader == 0;
         let was_leaderless = self.0.leader.swap(status.leader, Ordering::Relaxed) == 0;
         self.0.is_learner.store(status.is_learner(), Ordering::Relaxed);
@@ -345,7 +362,24 @@ impl ReplicaHandle {
         &self.0.passwords
     }
 
-    /// The term in the replica's last published status.
+    /// The cluster ID in responses. A [site](kvorum_mvcc::site::Site::cluster_id) may have another one than its [`Identity`].
+    #[inline]
+    pub fn cluster_id(&self) -> u64 {
+        self.0.cluster_id.load(Ordering::Relaxed)
+    }
+
+    /// Brings [`Self::cluster_id`] up to date without waiting for the replica's next status.
+    pub fn refresh_cluster_id(&self) {
+        self.0.refresh_cluster_id();
+    }
+
+    /// Notes a term that a response shows before the replica has published it, so that no later response has a lower one.
+    #[cold]
+    pub(crate) fn raise_term(&self, term: u64) {
+        self.0.term.fetch_max(term, Ordering::Relaxed);
+    }
+
+    /// The highest term that the replica has published, or that the response to a write has shown.
     pub fn term(&self) -> u64 {
         self.0.term.load(Ordering::Relaxed)
     }

@@ -72,6 +72,12 @@ impl Lineage {
         self.reigns.iter().any(|reign| reign.id == id)
     }
 
+    /// Whether it is known to begin with this site. Only the first primary of a store takes over no revision.
+    pub(super) fn begins_with(&self, site: SiteId) -> bool {
+        let first = self.reigns.first();
+        first.is_some_and(|reign| reign.branch == 0 && Reign::site_of(reign.id) == site)
+    }
+
     /// Adds a reign at the end.
     pub fn push(&mut self, reign: Reign) {
         self.reigns.push(reign);

@@ -16,6 +16,8 @@ pub use self::feed::{Changes, Feed, Page, Progress, Rest, Wish};
 pub use self::lineage::{Kinship, Lineage, Reign};
 pub use self::position::Position;
 pub(crate) use self::position::Trail;
+use crate::features::SITES_HAVE_OWN_IDS;
+use crate::state::ClusterState;
 
 /// The low bits of a cluster's UUID.
 pub type SiteId = u32;
@@ -226,6 +228,15 @@ impl Site {
     /// The URLs of the site that takes the writes; none if that is this one.
     pub fn writer_urls(&self) -> &[String] {
         urls_of(&self.others, self.writer)
+    }
+
+    /// The cluster ID that this site shows to clients; `None` if that is the one with which its cluster was bootstrapped.
+    ///
+    /// Sites with the same member names and token are bootstrapped with the same ID, but each counts its own terms. Clients such as
+    /// Patroni take a lower term under one ID for stale data. So only the first primary keeps that ID.
+    pub fn cluster_id(&self, cluster: &ClusterState) -> Option<u64> {
+        let is_first = self.lineage.begins_with(cluster.uuid as SiteId);
+        (cluster.has(SITES_HAVE_OWN_IDS) && !is_first).then_some(cluster.uuid as u64)
     }
 
     /// What a forced switch adds to the revision. The writer may have gone on since the last contact.

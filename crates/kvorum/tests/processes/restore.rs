@@ -76,6 +76,17 @@ async fn a_saved_snapshot_becomes_a_new_cluster() {
     member.wait_for_status().await;
     let found = member.client().get("after").await.unwrap().unwrap();
     assert_eq!(&found.value[..], b"restore");
+
+    // The snapshot knows none of these elections, but clients of the same cluster ID do.
+    let before = member.client().put("k", "v").await.unwrap().header.unwrap();
+    member.kill().await;
+    std::fs::remove_dir_all(&member.data_dir).unwrap();
+    run(&restore).await;
+    member.start();
+    member.wait_for_status().await;
+    let after = member.client().put("k", "v").await.unwrap().header.unwrap();
+    assert_eq!(after.cluster_id, before.cluster_id);
+    assert!(after.raft_term > before.raft_term, "{before:?} {after:?}");
 }
 
 #[tokio::test]

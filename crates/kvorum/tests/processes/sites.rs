@@ -226,6 +226,23 @@ async fn forced_switch_fences_the_old_site_which_lists_its_changes_and_rejoins()
     assert_eq!(done(&old, "get lost").await.stdout, "2\n");
 }
 
+#[tokio::test]
+async fn sites_from_one_recipe_have_different_cluster_ids_and_keep_them() {
+    let _turn = turn().await;
+    let dirs = [scratch(), scratch()];
+    let east = writer(dirs[0].path(), &[]).await;
+    let east_id = east.status().await.unwrap().cluster_id;
+    let west = standby(&east.name, dirs[1].path(), &east).await;
+    let west_id = west.status().await.unwrap().cluster_id;
+    assert_ne!(east_id, west_id);
+    for (from, to, id) in [(&east, &west, west_id), (&west, &east, east_id)] {
+        caught_up(to, from).await;
+        done(to, "promote").await;
+        let header = to.client().put("key", "2").await.unwrap().header.unwrap();
+        assert_eq!(header.cluster_id, id);
+    }
+}
+
 /// Copies the directory of a stopped member.
 fn old_disk(member: &Member) -> PathBuf {
     let copy = member.data_dir.with_extension("old");

@@ -5,7 +5,7 @@ use kvorum_model::{Error, Setting};
 use super::*;
 use crate::follow::{Following, Phase, Provenance, SiteStep, Step};
 use crate::site::{Card, Feed, Order, Progress, Reign, Role, Seal};
-use crate::{ApplyOutcome, FEATURE_LEVEL, Founding, LeaseChange, Store};
+use crate::{ApplyOutcome, FEATURE_LEVEL, Founding, LeaseChange, SITES, Store};
 
 type Machine = StateMachine<MemStore>;
 
@@ -468,4 +468,36 @@ fn old_levels_data_and_restores_make_no_site() {
             0
         );
     }
+}
+
+#[test]
+fn only_the_first_primary_keeps_the_cluster_id_of_its_bootstrap() {
+    let id = |machine: &Machine| state(machine).site.unwrap().cluster_id(&machine.cluster());
+    let (mut first, mut second) = pair();
+    let mut third = further_standby(&first);
+    assert_eq!([&first, &second, &third].map(id), [None, Some(2), Some(3)]);
+
+    order(&mut second, FORCE);
+    let card = second.reader().view().card();
+    order(
+        &mut first,
+        Order::Announce {
+            card: card.clone(),
+            unix_ms: 3000,
+        },
+    );
+    order(&mut first, Order::Rejoin(card));
+    install(&mut first, snapshot(&second));
+    assert_eq!(first.revision(), second.revision());
+    let detach = Order::Force {
+        attempt: 1,
+        unix_ms: 2000,
+        is_detached: true,
+    };
+    order(&mut third, detach);
+    assert_eq!([&first, &second, &third].map(id), [None, Some(2), Some(3)]);
+
+    let mut not_upgraded = cluster(4, SITES);
+    order(&mut not_upgraded, Order::Attach);
+    assert_eq!(id(&not_upgraded), None);
 }

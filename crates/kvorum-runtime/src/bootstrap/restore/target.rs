@@ -6,9 +6,11 @@
 
 use std::path::{Path, PathBuf};
 
+use kvorum_api::activity::now_ms;
+use kvorum_node::recovery::founding_write;
 use kvorum_options::MemberOptions;
-use kvorum_wal::Wal;
 use kvorum_wal::disk::RealDisk;
+use kvorum_wal::{Wal, Write};
 
 use super::error::Cause;
 use super::{Error, ErrorKind};
@@ -117,11 +119,24 @@ fn private(path: &Path) -> std::io::Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))
 }
 
+/// Begins the log in a term above all terms of the old cluster.
+///
+/// With the same members and token, the new cluster has the old one's ID, and clients such as Patroni refuse a lower term under it.
+/// The source does not show later elections or earlier restores, and a snapshot of etcd shows no term. But no cluster holds an
+/// election in each millisecond, so the Unix time is high enough. Members need not agree on it: Raft goes on with the highest.
+fn first_write(identity: &Identity) -> Write {
+    let mut write = founding_write(&identity.initial_members);
+    if let Some(state) = &mut write.hard_state {
+        state.term = state.term.max(now_ms());
+    }
+    write
+}
+
 /// Completes the temporary directory `dir` with an empty log and the identity.
 pub(super) fn complete(options: &MemberOptions, dir: &Path, identity: Identity) -> Result<(), Error> {
     let log_dir = options.log_dir.clone().unwrap_or_else(|| dir.join("log"));
     let log_options = log_options(options.log_dir.is_some(), dir);
-    let first = kvorum_node::recovery::founding_write(&identity.initial_members);
+    let first = first_write(&identity);
     let mut wal = Wal::create(RealDisk, &log_dir, log_options, &identity.log_mark(), &first)?;
     wal.prepare_next()?;
     wal.close()?;
