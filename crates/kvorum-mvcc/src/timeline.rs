@@ -65,6 +65,13 @@ impl Times {
             .collect()
     }
 
+    /// A copy of the times of these revisions, which later compactions leave alone.
+    pub fn excerpt(&self, revisions: RangeInclusive<Revision>) -> Times {
+        let times = self.between(revisions).into_iter();
+        let marks = times.map(|(revision, time_ms)| Mark { revision, time_ms });
+        Times(Mutex::new(marks.collect()))
+    }
+
     /// The newest revision at a time, or `Revision::MAX` after the last mark; `None` if that is not known.
     pub fn revision_at(&self, time_ms: u64) -> Option<Revision> {
         let marks = self.marks();

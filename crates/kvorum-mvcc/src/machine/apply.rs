@@ -67,6 +67,7 @@ impl<S: Store> StateMachine<S> {
         self.note_mark();
         self.core.writes.reserve(2 * entries.len() + 2);
         let cluster = Arc::clone(&self.core.cluster);
+        let compacted = self.core.state.compacted;
         for (at, entry) in entries.iter().enumerate() {
             if at % FETCHED_MAX == 0 && entries.len() > 1 {
                 let commands = entries[at..]
@@ -105,6 +106,9 @@ impl<S: Store> StateMachine<S> {
         self.write_batch()?;
         if !Arc::ptr_eq(&cluster, &self.core.cluster) {
             self.cluster_version += 1;
+        }
+        if self.core.state.compacted != compacted {
+            self.extend_backlog()?;
         }
         self.publish();
         self.leave_to_readers(&mut replies, to_read)?;

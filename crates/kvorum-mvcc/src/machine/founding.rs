@@ -92,6 +92,7 @@ impl<S: Store> StateMachine<S> {
         self.core.drop_staged(&mut site);
         writes.append(&mut self.core.writes);
         self.core.chain = None;
+        self.shared.backlog.clear();
         writes.push(Chain::record(None));
         for checkpoint in checkpoints(&self.store.view(), 0) {
             writes.push((checkpoint_key(checkpoint?.revision), None));

@@ -51,6 +51,7 @@ use crate::leases::{LeaseChange, LeaseRecord, Leases};
 use crate::read::{Published, Reader, Shared};
 use crate::samples::Samples;
 use crate::sessions::Sessions;
+use crate::site::backlog::Backlog;
 use crate::site::chain::Chain;
 use crate::state::{
     CONFIGURATION_KEY, ClusterState, FORMAT, SAMPLES_KEY, STATE_KEY, State, StateError, TERMS_KEY,
@@ -336,6 +337,7 @@ impl<S: Store> StateMachine<S> {
             })),
             cache: HeadCache::new(options.cache_bytes),
             keys: LiveKeys::default(),
+            backlog: Backlog::new(),
             is_following: following.as_ref().is_some_and(|state| state.is_active()).into(),
             is_removal_awaited: false.into(),
         });
@@ -505,6 +507,7 @@ impl<S: Store> StateMachine<S> {
         );
         self.shared.cache.clear(with.core.state.revision);
         self.shared.keys.clear();
+        self.shared.backlog.clear();
         self.core = Core {
             shared: Arc::clone(&self.shared),
             life_changes: Vec::new(),
@@ -523,6 +526,10 @@ impl<S: Store> StateMachine<S> {
     /// limit, gathers what makes look-ups fast, and renews the readers' view. `now_ms` is any monotonic clock; what it does influences no digest and
     /// no answer. An error of [`StoreError::NoSpace`] is not fatal: call again later.
     pub fn maintenance(&mut self, now_ms: u64) -> Result<Maintenance, StoreError> {
+        // This comes first, because a full disk ends the call early. Only a site has a chain, and a backlog.
+        if self.core.chain.is_some() {
+            self.shared.backlog.expire(now_ms);
+        }
         // A memtable that is sealed now takes the horizon with it.
         self.report_horizon();
         self.store.maintain()?;

@@ -20,8 +20,10 @@ use kvorum_store::{Batch, Store, StoreError, View};
 
 use super::StateMachine;
 use crate::features::HISTORY_EXPIRES;
+use crate::follow::Following;
 use crate::layout::{data_key, history_key, read_change};
 use crate::records::Fields;
+use crate::site::backlog::Span;
 use crate::site::chain::{checkpoint_key, checkpoints};
 use crate::state::REMOVAL_KEY;
 
@@ -200,6 +202,25 @@ impl Removal {
 }
 
 impl<S: Store> StateMachine<S> {
+    /// Keeps for the standbys what a batch has compacted. The batch is written, and not published yet.
+    #[cold]
+    pub(super) fn extend_backlog(&self) -> Result<(), StoreError> {
+        let before = self.shared.published();
+        let core = &self.core;
+        // A failover compacts too, but no changes lead across its jump of revisions.
+        let reign = copied_reign(before.following.as_deref());
+        if reign.is_some() && reign == copied_reign(core.following.as_deref()) {
+            let span = Span::new(
+                self.store.view(),
+                &core.timeline.times,
+                before.state.compacted,
+                core.state.compacted,
+            )?;
+            self.shared.backlog.push(span);
+        }
+        Ok(())
+    }
+
     /// Takes one step of the removal, and shows it to readers. Returns how many records it walked over.
     pub(super) fn remove(&mut self, records_max: usize) -> Result<usize, StoreError> {
         let compacted = self.core.state.compacted;
@@ -246,6 +267,12 @@ impl<S: Store> StateMachine<S> {
             self.core.tally.versions_removed += expired.versions;
         }
     }
+}
+
+/// The reign of a site from which other sites may be copying.
+fn copied_reign(following: Option<&Following>) -> Option<u64> {
+    let site = following?.site.as_ref()?;
+    (site.role.is_source() && !site.others.is_empty()).then(|| site.lineage.head())
 }
 
 fn first_of(main: Revision) -> Position {

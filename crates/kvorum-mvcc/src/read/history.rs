@@ -147,27 +147,6 @@ impl<S: Store> ReadView<S> {
         Ok((page(events, last.max(through))?, None))
     }
 
-    /// The events of these revisions, which are not compacted. `None` if they take more than `bytes_max`.
-    pub(crate) fn all_changes(
-        &self,
-        revisions: RangeInclusive<Revision>,
-        bytes_max: usize,
-    ) -> Result<Option<Vec<Event>>, StoreError> {
-        let from = Bound::Included(history_key(*revisions.start(), 0));
-        let to = Bound::Excluded(history_key(revisions.end() + 1, 0));
-        let (mut events, mut bytes) = (Vec::new(), 0);
-        for item in self.store_view().range(from, to) {
-            let (key, record) = item?;
-            let event = self.request_event(read_change(&key, &record)?, false)?;
-            bytes += event.bytes();
-            if bytes > bytes_max {
-                return Ok(None);
-            }
-            events.push(event);
-        }
-        read_all(events).map(Some)
-    }
-
     /// The wanted events among some changes of one revision, until they take `bytes_max`, and the number of the next change.
     pub(crate) fn changes(
         &self,
@@ -202,24 +181,11 @@ impl<S: Store> ReadView<S> {
         let previous = match change.prev {
             // etcd reads it at the revision before; it is gone if that is compacted.
             1.. if with_previous && change.main > self.compacted() => {
-                self.request_version(&change.key, change.prev)?
+                request_version(self.store_view(), &change.key, change.prev)?
             }
             _ => None,
         };
-        let record = match change.kind {
-            EventKind::Delete => {
-                let deletion = KeyValue {
-                    key: change.key,
-                    mod_revision: change.main,
-                    ..KeyValue::default()
-                };
-                (detached(&deletion), None)
-            }
-            EventKind::Put => self
-                .request_version(&change.key, change.main)?
-                .ok_or_else(|| corrupt("a put in the history has no record"))?,
-        };
-        Ok(RequestedEvent::new(change.kind, record, previous))
+        request_change(self.store_view(), change, previous)
     }
 
     /// Change `sub` of its revision with the record that it has replaced, if the store still has that. It may be compacted.
@@ -234,7 +200,7 @@ impl<S: Store> ReadView<S> {
         let Some(change) = change.filter(|change| change.key == event.kv.key) else {
             return Ok(None);
         };
-        let previous = self.request_version(&change.key, change.prev)?;
+        let previous = request_version(self.store_view(), &change.key, change.prev)?;
         Ok(
             previous
                 .map(|previous| RequestedEvent::new(event.kind, (event.kv.clone(), None), Some(previous))),
@@ -262,19 +228,64 @@ impl<S: Store> ReadView<S> {
             _ => Ok(None),
         }
     }
+}
 
-    fn request_version(&self, key: &[u8], main: Revision) -> Result<Option<RequestedRecord>, StoreError> {
-        let stored = data_key(key, main);
-        let Some(record) = self.store_view().request(&stored)? else {
+/// The events of these revisions, which the view must still have. `None` if they take more than `bytes_max`.
+pub(crate) fn all_changes(
+    view: &impl View,
+    revisions: RangeInclusive<Revision>,
+    bytes_max: usize,
+) -> Result<Option<Vec<Event>>, StoreError> {
+    let from = Bound::Included(history_key(*revisions.start(), 0));
+    let to = Bound::Excluded(history_key(revisions.end() + 1, 0));
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    for item in view.range(from, to) {
+        let (key, record) = item?;
+        let event = request_change(view, read_change(&key, &record)?, None)?;
+        bytes += event.bytes();
+        if bytes > bytes_max {
             return Ok(None);
-        };
-        Ok(
-            read_record(&stored, record.head())?.map(|kv| match record.unread_bytes() {
-                // It shares a block of the store with others. An event may wait in a stream for long, and must not keep that.
-                0 if kv.value.len() < BLOCK_BYTES => (detached(&kv), None),
-                0 => (kv, None),
-                _ => (kv, Some(record)),
-            }),
-        )
+        }
+        events.push(event);
     }
+    read_all(events).map(Some)
+}
+
+fn request_change(
+    view: &impl View,
+    change: Change,
+    previous: Option<RequestedRecord>,
+) -> Result<RequestedEvent, StoreError> {
+    let record = match change.kind {
+        EventKind::Delete => {
+            let deletion = KeyValue {
+                key: change.key,
+                mod_revision: change.main,
+                ..KeyValue::default()
+            };
+            (detached(&deletion), None)
+        }
+        EventKind::Put => request_version(view, &change.key, change.main)?
+            .ok_or_else(|| corrupt("a put in the history has no record"))?,
+    };
+    Ok(RequestedEvent::new(change.kind, record, previous))
+}
+
+fn request_version(
+    view: &impl View,
+    key: &[u8],
+    main: Revision,
+) -> Result<Option<RequestedRecord>, StoreError> {
+    let stored = data_key(key, main);
+    let Some(record) = view.request(&stored)? else {
+        return Ok(None);
+    };
+    Ok(
+        read_record(&stored, record.head())?.map(|kv| match record.unread_bytes() {
+            // It shares a block of the store with others. An event may wait in a stream for long, and must not keep that.
+            0 if kv.value.len() < BLOCK_BYTES => (detached(&kv), None),
+            0 => (kv, None),
+            _ => (kv, Some(record)),
+        }),
+    )
 }

@@ -24,6 +24,7 @@ use crate::inspect::replaced::Replaced;
 use crate::keys::{LiveKeys, Waiting};
 use crate::layout::{data_key, read_record};
 use crate::leases::{LeaseRecord, first_stored_key, stored_keys, stored_lease, stored_leases};
+use crate::site::backlog::Backlog;
 use crate::state::{ClusterState, State};
 use crate::term_marks::TermMarks;
 use crate::terms::Terms;
@@ -55,6 +56,7 @@ pub(crate) struct Shared<V> {
     pub published: Mutex<Arc<Published<V>>>,
     pub cache: HeadCache,
     pub keys: LiveKeys,
+    pub backlog: Backlog<V>,
     /// Whether the published state is a standby's. Each request reads it, without the lock.
     pub is_following: AtomicBool,
     /// A caller has begun to wait for the removal of compacted history.

@@ -23,7 +23,7 @@ pub(crate) const CHAIN: u8 = b'i';
 pub(crate) const CHECKPOINT: u8 = b'k';
 const CHAIN_KEY: Bytes = Bytes::from_static(&[META, CHAIN]);
 /// A checkpoint follows the revision with which the changes reach this size.
-const CHECKPOINT_BYTES: u64 = if cfg!(test) { 1024 } else { 1 << 20 };
+pub(super) const CHECKPOINT_BYTES: u64 = if cfg!(test) { 1024 } else { 1 << 20 };
 /// What a change counts beside its key and value.
 const CHANGE_BYTES: usize = 256;
 

@@ -12,10 +12,10 @@ use super::chain::{Chain, Checkpoint, checkpoints};
 use super::{Card, Position, Role, SiteId, Trail};
 use crate::exchange::Accounts;
 use crate::follow::Following;
-use crate::read::{ReadError, ReadView};
+use crate::read::{ReadError, ReadView, all_changes};
 use crate::state::Settings;
 
-/// A page ends at this checkpoint after the standby's revision, or else at the newest revision.
+/// A page ends at this checkpoint after the standby's revision and the last compaction, or else at the newest revision.
 const CHECKPOINTS_PER_PAGE: usize = 4;
 /// Both sides hold a page in memory, and a revision is never divided. A snapshot takes the place of a larger one.
 const PAGE_BYTES_MAX: usize = if cfg!(test) { 64 << 10 } else { 128 << 20 };
@@ -188,7 +188,7 @@ impl<S: Store> Feed for ReadView<S> {
             revision: self.revision(),
             hash: chain.hash,
         };
-        let end = checkpoints(view, wish.revision.max(0) + 1).nth(CHECKPOINTS_PER_PAGE - 1);
+        let end = checkpoints(view, wish.revision.max(self.compacted()) + 1).nth(CHECKPOINTS_PER_PAGE - 1);
         let end = end.transpose()?.unwrap_or(newest);
         page.progress = changes(self, wish.revision, end)?.map_or(Progress::Gap, Progress::Changes);
         if let Some(known) = wish.leases.filter(|_| end.revision == newest.revision) {
@@ -224,30 +224,34 @@ fn refuse_if_corrupt<S: Store>(view: &ReadView<S>) -> Result<(), Error> {
     }
 }
 
-/// The changes after a revision, up to `end`. `None` if they are compacted, or too large.
+/// The changes after a revision, up to `end`. `None` if they are no longer kept, or too large.
 fn changes<S: Store>(
     view: &ReadView<S>,
     after: Revision,
     end: Checkpoint,
 ) -> Result<Option<Changes>, ReadError> {
-    // A compaction also removes the deletions at its own revision.
-    if after < view.compacted() {
-        return Ok(None);
-    }
-    let Some(events) = view.all_changes(after + 1..=end.revision, PAGE_BYTES_MAX)? else {
+    let (published, shared) = view.shared();
+    // A compaction also removes the deletions at its own revision, so the store has only the changes above it.
+    let Some(mut changes) = shared.backlog.read(after, view.compacted())? else {
         return Ok(None);
     };
-    let named: BTreeSet<i64> = events.iter().map(|event| event.kv.lease).collect();
-    let mut leases = Vec::new();
+    let stored = after.max(view.compacted()) + 1..=end.revision;
+    let Some(events) = all_changes(&published.view, stored.clone(), PAGE_BYTES_MAX)? else {
+        return Ok(None);
+    };
+    changes.events.extend(events);
+    changes.times.extend(published.times.between(stored));
+
+    let named: BTreeSet<i64> = changes.events.iter().map(|event| event.kv.lease).collect();
     for id in named.into_iter().filter(|id| *id != 0) {
-        leases.push((id, view.lease(id)?.map_or(0, |lease| lease.ttl_s)));
+        changes
+            .leases
+            .push((id, view.lease(id)?.map_or(0, |lease| lease.ttl_s)));
     }
     Ok(Some(Changes {
-        leases,
-        events,
-        times: view.shared().0.times.between(after + 1..=end.revision),
         chain: end.hash,
         position: trail(view).end(),
+        ..changes
     }))
 }
 

@@ -4,6 +4,7 @@
 //! [`crate::follow`], from the [`Page`]s of its source.
 
 mod authors;
+pub(crate) mod backlog;
 pub(crate) mod chain;
 pub(crate) mod codec;
 mod feed;

@@ -550,7 +550,7 @@ async fn rivals_go_on_until_one_yields_and_a_drill_fences_nobody() {
 #[tokio::test]
 async fn standby_takes_a_new_snapshot_after_a_long_outage_and_its_backup_restores() {
     let (_turn, dir) = (turn().await, scratch());
-    let source = writer(dir.path(), &[]).await;
+    let mut source = writer(dir.path(), &[]).await;
     let location = dir.path().join("backup");
     std::fs::create_dir(&location).unwrap();
     let mut copy = new_standby(
@@ -563,9 +563,13 @@ async fn standby_takes_a_new_snapshot_after_a_long_outage_and_its_backup_restore
     caught_up(&copy, &source).await;
     copy.terminate();
     copy.ended(PATIENCE).await;
-    for words in ["del key", "put other 1", "compact 4"] {
+    for words in ["del key", "put other 1", "compact 4", "defrag"] {
         done(&source, words).await;
     }
+    // The store is flushed, so a restart drops the backlog as a long outage would.
+    source.kill().await;
+    source.start();
+    source.wait_for_status().await;
     copy.start();
     caught_up(&copy, &source).await;
     done(&source, "put last 1").await;

@@ -175,8 +175,19 @@ fn write_and_compact(machine: &mut Machine) {
     for _ in 0..5 {
         write(machine, "later", 1);
     }
+    compact_all(machine);
+    let_backlog_expire(machine);
+}
+
+fn compact_all(machine: &mut Machine) {
     let revision = machine.revision();
     commit(machine, Command::Compact(revision));
+    while machine.remove_now().unwrap() {}
+}
+
+fn let_backlog_expire(machine: &mut Machine) {
+    machine.maintenance(0).unwrap();
+    machine.maintenance(5000).unwrap();
 }
 
 #[test]
@@ -342,6 +353,7 @@ fn compacted_or_huge_revisions_need_a_snapshot_which_keeps_the_cluster() {
     write(&mut source, "key", 1);
     let revision = source.revision();
     commit(&mut source, Command::Compact(revision));
+    let_backlog_expire(&mut source);
     assert_eq!(next(&source, &standby), Progress::Gap);
 
     // One member applies all of it as one batch, and another one entry by entry.
@@ -500,4 +512,54 @@ fn only_the_first_primary_keeps_the_cluster_id_of_its_bootstrap() {
     let mut not_upgraded = cluster(4, SITES);
     order(&mut not_upgraded, Order::Attach);
     assert_eq!(id(&not_upgraded), None);
+}
+
+#[test]
+fn standby_gets_the_changes_and_times_that_were_compacted_a_moment_ago() {
+    let (mut source, mut standby) = pair();
+    for round in 1..=3 {
+        commit(
+            &mut source,
+            Content::WallClock {
+                unix_ms: round * 1000,
+            },
+        );
+        write(&mut source, "key", 1);
+        write(&mut source, "key", 2000);
+        // The last change is a deletion, and is in one batch with the compaction.
+        let delete = kvorum_model::DeleteRangeRequest {
+            range: kvorum_model::KeyRange::point(Bytes::from_static(b"key")),
+            prev_kv: false,
+        };
+        let batch = [
+            entry_of(&source, 0, Command::DeleteRange(delete).into()),
+            entry_of(&source, 1, Command::Compact(source.revision() + 1).into()),
+        ];
+        source.apply(&batch).unwrap();
+        while source.remove_now().unwrap() {}
+        assert_eq!(source.reader().view().removed(), source.revision());
+    }
+    write(&mut source, "later", 1);
+    source.maintenance(0).unwrap();
+    source.maintenance(4999).unwrap();
+
+    copy_page(&source, &mut standby);
+    let [ours, theirs] = [&standby, &source].map(|machine| machine.reader().view());
+    assert_eq!(ours.revision(), theirs.revision());
+    assert_eq!(ours.chain().unwrap(), theirs.chain().unwrap());
+    assert_eq!(crate::inspect::Inspector::new(ours).time_of(3), Some(1000));
+}
+
+#[test]
+fn backlog_is_bounded_in_size_and_lost_in_a_restart() {
+    let (mut source, far_behind) = pair();
+    for _ in 0..40 {
+        write(&mut source, "key", 1000);
+    }
+    let in_sync = further_standby(&source);
+    write(&mut source, "key", 1);
+    compact_all(&mut source);
+    assert_eq!(next(&source, &far_behind), Progress::Gap);
+    assert!(matches!(next(&source, &in_sync), Progress::Changes(_)));
+    assert_eq!(next(&copy_of(&source), &in_sync), Progress::Gap);
 }
