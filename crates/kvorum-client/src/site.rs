@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_proto::STANDBY_LEVEL;
 use tokio::time::timeout;
 use tonic::{Request, Streaming};
 
@@ -55,7 +56,7 @@ impl Client {
 
     /// `Replication/Pull` for a wish, or else `Replication/Snapshot`, for kvorum's own members. It is not repeated.
     #[doc(hidden)]
-    pub async fn pull_site(&self, wish: Option<Bytes>) -> Result<Pieces, Error> {
+    pub async fn pull_site(&self, wish: Option<Bytes>, feature_level: u32) -> Result<Pieces, Error> {
         let (_, endpoint) = self.inner.endpoints.preferred();
         let channel = endpoint.channel(self.attempt_timeout()).await;
         let channel = channel.map_err(Unreachable::into_error)?;
@@ -63,6 +64,7 @@ impl Client {
         let mut request = Request::new(SiteBytes {
             bytes: wish.unwrap_or_default(),
         });
+        request.metadata_mut().insert(STANDBY_LEVEL, feature_level.into());
         let signed = self.sign(&channel, self.attempt_timeout(), &mut request).await;
         signed.map_err(|status| failed(&status))?;
         let mut client = ReplicationClient::new(channel);

@@ -142,7 +142,7 @@ fn page(input: &[u8]) -> bool {
         number += 1;
         true
     };
-    source.frames(&mut stage).unwrap();
+    source.frames(FEATURE_LEVEL, &mut stage).unwrap();
     let card = source.card();
     step(
         &mut standby,

@@ -26,6 +26,9 @@ pub use status::{OUTCOME, Outcome, Rejected, refused, status_of};
 /// The request metadata that chooses the format of `Maintenance.Snapshot`: `etcd` or `kvorum`.
 pub const SNAPSHOT_FORMAT: &str = "kvorum-snapshot-format";
 
+/// The request metadata with which a standby announces its feature level to `Replication.Pull` and `Replication.Snapshot`.
+pub const STANDBY_LEVEL: &str = "kvorum-standby-level";
+
 /// Every message and service as a `google.protobuf.FileDescriptorSet`, encoded.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 

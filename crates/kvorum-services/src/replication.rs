@@ -13,6 +13,7 @@ use kvorum_api::grpc::service::Service;
 use kvorum_api::rpc;
 use kvorum_mvcc::SITES;
 use kvorum_mvcc::site::{Call, Card, Feed, Order, Wish};
+use kvorum_proto::STANDBY_LEVEL;
 use kvorum_proto::kvorum::v1::SiteBytes;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -129,17 +130,28 @@ async fn pull(core: &Core, request: Request<SiteBytes>) -> Result<impl Stream<It
 async fn snapshot(core: &Core, request: Request<SiteBytes>) -> Result<ReceiverStream<Piece>, Status> {
     let context = Context::of(&request, &core.handle)?;
     require_right(core, &context, false).await?;
+    let feature_level = announced_level(&request)?;
     core.barrier(&context).await?;
     let feed = feed(core)?;
     let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
     tokio::task::spawn_blocking(move || {
         // A send fails if the standby has disconnected.
         let mut send = |frame| pieces(frame).all(|piece| sender.blocking_send(piece).is_ok());
-        if let Err(error) = feed.frames(&mut send) {
+        if let Err(error) = feed.frames(feature_level, &mut send) {
             let _ = sender.blocking_send(Err(state_status(error.into())));
         }
     });
     Ok(ReceiverStream::new(receiver))
+}
+
+/// The feature level of the calling standby. It must get no data of a higher level.
+fn announced_level(request: &Request<SiteBytes>) -> Result<u32, Status> {
+    // Version 0.4.0 announces nothing.
+    let Some(value) = request.metadata().get(STANDBY_LEVEL) else {
+        return Ok(SITES);
+    };
+    let level = value.to_str().ok().and_then(|text| text.parse::<u32>().ok());
+    level.filter(|level| *level >= SITES).ok_or_else(malformed)
 }
 
 fn pieces(mut rest: Bytes) -> impl Iterator<Item = Piece> {

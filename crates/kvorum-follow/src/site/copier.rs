@@ -31,9 +31,14 @@ pub(crate) trait Own: Standby {
 /// A member of the source. A call that fails may still take effect, also much later.
 pub(crate) trait Remote {
     async fn call(&self, call: Call) -> Result<Card, Failure>;
-    async fn page(&self, wish: Wish) -> Result<Page, Failure>;
+    /// `level` is the standby's feature level. The source sends no data of a higher one.
+    async fn page(&self, wish: Wish, level: u32) -> Result<Page, Failure>;
     /// Gives the pieces of a snapshot to `take`.
-    async fn snapshot(&self, take: impl AsyncFnMut(Bytes) -> Result<(), Failure>) -> Result<(), Failure>;
+    async fn snapshot(
+        &self,
+        level: u32,
+        take: impl AsyncFnMut(Bytes) -> Result<(), Failure>,
+    ) -> Result<(), Failure>;
 }
 
 /// How far a page has brought the standby.
@@ -94,6 +99,10 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
         self.own.state().site.clone().expect("a site stays one")
     }
 
+    fn level(&self) -> u32 {
+        self.own.feed().card().feature_level
+    }
+
     fn check(&self, card: &Card) -> Result<(), Failure> {
         check_source(&self.site(), self.own.id(), card)
     }
@@ -123,7 +132,7 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
         let wish = self.own.feed().wish(wants_rest).map_err(unreadable)?;
         let started_ms = self.own.monotonic_ms();
         let asked_ms = self.own.now_ms();
-        let page = self.remote.page(wish.clone()).await?;
+        let page = self.remote.page(wish.clone(), self.level()).await?;
         let card = page.card;
         self.check(&card)?;
         self.adopt(&card).await?;
@@ -221,7 +230,7 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
             number += 1;
             self.apply(SiteStep::Stage(number - 1, piece)).await
         };
-        self.remote.snapshot(stage).await?;
+        self.remote.snapshot(self.level(), stage).await?;
         self.apply(SiteStep::Install(Provenance { card, unix_ms }))
             .await?;
         match self.own.state().contact.trouble.as_str() {

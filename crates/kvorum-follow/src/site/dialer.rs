@@ -307,12 +307,12 @@ impl Member {
         card
     }
 
-    async fn pull(&self, wish: Option<Bytes>) -> Result<Pieces, Error> {
-        match self.client.pull_site(wish.clone()).await {
+    async fn pull(&self, wish: Option<Bytes>, level: u32) -> Result<Pieces, Error> {
+        match self.client.pull_site(wish.clone(), level).await {
             // The token may have expired. A call renews it.
             Err(Error::Rejected { .. }) => {
                 self.ask(Call::Describe).await?;
-                self.client.pull_site(wish).await
+                self.client.pull_site(wish, level).await
             }
             opened => opened,
         }
@@ -330,9 +330,9 @@ impl Remote for Member {
         answer.map_err(|error| Failure::Trouble(unanswered(&self.url, fences, &error).why))
     }
 
-    async fn page(&self, wish: Wish) -> Result<Page, Failure> {
+    async fn page(&self, wish: Wish, level: u32) -> Result<Page, Failure> {
         let receive = async {
-            let mut pieces = self.pull(Some(wish.encode())).await?;
+            let mut pieces = self.pull(Some(wish.encode()), level).await?;
             let mut bytes = Vec::new();
             while let Some(piece) = pieces.next().await? {
                 bytes.extend_from_slice(&piece);
@@ -344,8 +344,15 @@ impl Remote for Member {
         Ok(page)
     }
 
-    async fn snapshot(&self, mut take: impl AsyncFnMut(Bytes) -> Result<(), Failure>) -> Result<(), Failure> {
-        let mut pieces = self.pull(None).await.map_err(|error| self.trouble(&error))?;
+    async fn snapshot(
+        &self,
+        level: u32,
+        mut take: impl AsyncFnMut(Bytes) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut pieces = self
+            .pull(None, level)
+            .await
+            .map_err(|error| self.trouble(&error))?;
         while let Some(piece) = pieces.next().await.map_err(|error| self.trouble(&error))? {
             take(piece).await?;
         }

@@ -101,8 +101,8 @@ pub trait Feed: Send {
     fn wish(&self, wants_rest: bool) -> Result<Wish, ReadError>;
     /// What this source answers.
     fn answer(&self, wish: &Wish) -> Result<Page, ReadError>;
-    /// Gives each frame of a snapshot to `send`, as long as that returns true.
-    fn frames(&self, send: &mut dyn FnMut(Bytes) -> bool) -> Result<(), ReadError>;
+    /// Gives each frame of a snapshot to `send`, as long as that returns true. `feature_level` is the standby's.
+    fn frames(&self, feature_level: u32, send: &mut dyn FnMut(Bytes) -> bool) -> Result<(), ReadError>;
 }
 
 impl<S: Store> Feed for ReadView<S> {
@@ -202,9 +202,9 @@ impl<S: Store> Feed for ReadView<S> {
         Ok(page)
     }
 
-    fn frames(&self, send: &mut dyn FnMut(Bytes) -> bool) -> Result<(), ReadError> {
+    fn frames(&self, feature_level: u32, send: &mut dyn FnMut(Bytes) -> bool) -> Result<(), ReadError> {
         refuse_if_corrupt(self)?;
-        let mut snapshot = self.snapshot();
+        let mut snapshot = self.snapshot_for_site(feature_level);
         while snapshot.next_frame()?.is_some_and(&mut *send) {
             snapshot.renew();
         }

@@ -8,6 +8,7 @@ pub(crate) mod backlog;
 pub(crate) mod chain;
 pub(crate) mod codec;
 mod feed;
+pub(crate) mod levels;
 mod lineage;
 mod position;
 

@@ -11,6 +11,7 @@ use crate::features::HISTORY_EXPIRES;
 use crate::machine::StateMachine;
 use crate::read::{Published, ReadView};
 use crate::retention::Retention;
+use crate::site::levels::is_sent;
 
 /// Yields the frames of a snapshot, one a call; on any thread, while entries are applied elsewhere.
 ///
@@ -19,6 +20,8 @@ use crate::retention::Retention;
 pub struct SnapshotReader<V> {
     view: V,
     header: SnapshotHeader,
+    /// The feature level of the state. The header has a lower one if the snapshot is for an older site.
+    own_level: u32,
     header_hash: Option<Hash>,
     /// For each chunk that was read: its hash, its last key, and its records.
     chunks: Vec<(Hash, Bytes, u64)>,
@@ -49,6 +52,13 @@ impl<S: Store> ReadView<S> {
     pub fn snapshot(&self) -> SnapshotReader<S::View> {
         SnapshotReader::new(self.shared().0)
     }
+
+    /// A snapshot that a standby at this feature level can install. It may lack records that a member of this cluster needs.
+    pub(crate) fn snapshot_for_site(&self, feature_level: u32) -> SnapshotReader<S::View> {
+        let mut reader = self.snapshot();
+        reader.header.feature_level = feature_level.min(reader.own_level);
+        reader
+    }
 }
 
 impl<S: Store> StateMachine<S> {
@@ -74,6 +84,7 @@ impl<V: View> SnapshotReader<V> {
                 digest: state.digest,
                 configuration: published.configuration.clone(),
             },
+            own_level: published.cluster.feature_level,
             header_hash: None,
             chunks: Vec::new(),
             resume_at: 0,
@@ -139,7 +150,8 @@ impl<V: View> SnapshotReader<V> {
     }
 
     fn chunk(&mut self) -> Result<Option<Bytes>, StoreError> {
-        let leaves_compacted_out = self.header.feature_level >= HISTORY_EXPIRES;
+        let leaves_compacted_out = self.own_level >= HISTORY_EXPIRES;
+        let is_for_older_site = self.header.feature_level < self.own_level;
         let mut retention = Retention::new(self.header.compacted);
         let from = match self.chunks.last() {
             Some((_, last, _)) => {
@@ -153,6 +165,9 @@ impl<V: View> SnapshotReader<V> {
         for item in self.view.lazy_range(from, Bound::Unbounded) {
             let (key, value) = item?;
             if leaves_compacted_out && !retention.keeps_record(&key, value.head())? {
+                continue;
+            }
+            if is_for_older_site && !is_sent(&key, self.header.feature_level) {
                 continue;
             }
             let value = value.read()?;

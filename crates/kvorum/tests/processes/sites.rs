@@ -10,7 +10,7 @@ use crate::program::{Ran, eventually, try_run};
 
 const NO_WAIT: &str = "--listen-before-founding=0s";
 
-fn scratch() -> tempfile::TempDir {
+pub fn scratch() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
@@ -19,7 +19,7 @@ async fn at(member: &Member, words: &str) -> Ran {
     try_run(&args).await
 }
 
-async fn done(member: &Member, words: &str) -> Ran {
+pub async fn done(member: &Member, words: &str) -> Ran {
     let ran = at(member, words).await;
     assert_eq!(ran.code, Some(0), "{words}: {ran:?}");
     ran
@@ -40,7 +40,7 @@ async fn writer(dir: &Path, settings: &[&str]) -> Member {
     member
 }
 
-fn new_standby(name: &str, dir: &Path, source: &Member, settings: &[&str]) -> Member {
+pub fn new_standby(name: &str, dir: &Path, source: &Member, settings: &[&str]) -> Member {
     let mut member = Member::new(name, dir, settings);
     member
         .settings
@@ -55,14 +55,14 @@ async fn standby(name: &str, dir: &Path, source: &Member) -> Member {
     member
 }
 
-async fn until(member: &Member, what: &str, holds: impl Fn(&SiteStatus) -> bool) -> SiteStatus {
+pub async fn until(member: &Member, what: &str, holds: impl Fn(&SiteStatus) -> bool) -> SiteStatus {
     eventually(what, PATIENCE, async || {
         member.client().site_status().await.ok().filter(&holds)
     })
     .await
 }
 
-async fn caught_up(standby: &Member, source: &Member) {
+pub async fn caught_up(standby: &Member, source: &Member) {
     let revision = source.status().await.unwrap().revision;
     let is_equal = |site: &SiteStatus| {
         site.equal_revision == revision && site.trouble.is_empty() && !site.awaits_snapshot

@@ -2,6 +2,8 @@
 //!
 //! `KVORUM_TEST_RELEASED` names the program of 0.4.0, 0.3.0 or 0.2.0; `tools/release/build` builds them.
 
+mod sites;
+
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -162,15 +162,21 @@ impl Remote for Session {
         Ok(Card::decode(&card.encode()).unwrap())
     }
 
-    async fn page(&self, wish: Wish) -> Result<Page, Failure> {
+    async fn page(&self, wish: Wish, _: u32) -> Result<Page, Failure> {
         let (site, other, wish) = (self.site, self.other, Wish::decode(&wish.encode()).unwrap());
         let page = self.effect(move |world| world.page(site, other, &wish)).await?;
         Ok(Page::decode(&page.encode()).unwrap())
     }
 
-    async fn snapshot(&self, mut take: impl AsyncFnMut(Bytes) -> Result<(), Failure>) -> Result<(), Failure> {
+    async fn snapshot(
+        &self,
+        level: u32,
+        mut take: impl AsyncFnMut(Bytes) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let (site, other) = (self.site, self.other);
-        let mut rest = self.effect(move |world| world.snapshot(site, other)).await?;
+        let mut rest = self
+            .effect(move |world| world.snapshot(site, other, level))
+            .await?;
         // Pieces need not end where frames do.
         take(rest.split_to(rest.len() / 3)).await?;
         take(rest).await

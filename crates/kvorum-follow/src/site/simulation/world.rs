@@ -103,10 +103,13 @@ impl World {
                 election_timeout_ms: 1000,
             };
             world.commit(site, name.into());
-            world.commit(
-                site,
-                Command::ClusterSetting(Setting::FeatureLevel(FEATURE_LEVEL)).into(),
-            );
+            // One site is not upgraded yet.
+            let level = if site == 1 {
+                kvorum_mvcc::SITES
+            } else {
+                FEATURE_LEVEL
+            };
+            world.commit(site, Command::ClusterSetting(Setting::FeatureLevel(level)).into());
         }
         for site in 1..SITES {
             world.order(site, Order::Attach);
@@ -273,14 +276,14 @@ impl World {
         }
     }
 
-    pub fn snapshot(&mut self, site: usize, source: usize) -> Bytes {
+    pub fn snapshot(&mut self, site: usize, source: usize, level: u32) -> Bytes {
         self.reigns[site].extend(self.reigns[source].clone());
         let mut bytes = Vec::new();
         let mut keep = |frame: Bytes| {
             bytes.extend(frame);
             true
         };
-        self.view(source).frames(&mut keep).unwrap();
+        self.view(source).frames(level, &mut keep).unwrap();
         bytes.into()
     }
 
@@ -389,6 +392,12 @@ impl World {
     fn compact(&mut self, site: usize) {
         self.commit(site, Command::Compact(self.view(site).revision()).into());
         while self.machines[site].remove_now().unwrap() {}
+        // Some standbys come in time for the backlog, and the others need a snapshot.
+        if !self.now_ms.is_multiple_of(3) {
+            for now_ms in [0, 60_000] {
+                self.machines[site].maintenance(now_ms).unwrap();
+            }
+        }
     }
 
     fn restart(&mut self, site: usize) {

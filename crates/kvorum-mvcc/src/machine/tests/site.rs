@@ -1,6 +1,7 @@
 //! Sites as pairs of state machines. `kvorum-follow` simulates the switches.
 
 use kvorum_model::{Error, Setting};
+use kvorum_store::{Batch, View};
 
 use super::*;
 use crate::follow::{Following, Phase, Provenance, SiteStep, Step};
@@ -64,12 +65,16 @@ fn write(machine: &mut Machine, key: &str, bytes: usize) -> ApplyOutcome {
 }
 
 fn snapshot(source: &Machine) -> Vec<u8> {
+    snapshot_for(source, FEATURE_LEVEL)
+}
+
+fn snapshot_for(source: &Machine, feature_level: u32) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut keep = |frame: Bytes| {
         bytes.extend(frame);
         true
     };
-    source.reader().view().frames(&mut keep).unwrap();
+    source.reader().view().frames(feature_level, &mut keep).unwrap();
     bytes
 }
 
@@ -562,4 +567,33 @@ fn backlog_is_bounded_in_size_and_lost_in_a_restart() {
     assert_eq!(next(&source, &far_behind), Progress::Gap);
     assert!(matches!(next(&source, &in_sync), Progress::Changes(_)));
     assert_eq!(next(&copy_of(&source), &in_sync), Progress::Gap);
+}
+
+#[test]
+fn standby_at_a_lower_level_gets_a_snapshot_without_newer_records() {
+    let (mut source, _) = pair();
+    write(&mut source, "first", 2);
+    let newer = Bytes::from_static(b"z");
+    let batch = Batch {
+        writes: vec![(newer.clone(), Some(newer.clone()))],
+        mark: source.applied().1,
+    };
+    source.store().write(batch).unwrap();
+    commit(&mut source, Command::Compact(3));
+
+    for level in [SITES, FEATURE_LEVEL] {
+        let mut standby = cluster(3, level);
+        order(&mut standby, Order::Attach);
+        install(&mut standby, snapshot_for(&source, level));
+        assert_eq!(state(&standby).contact.trouble, "");
+        let has_newer = standby.store().view().get(&newer).unwrap().is_some();
+        assert_eq!(has_newer, level == FEATURE_LEVEL);
+
+        write(&mut source, "later", 1);
+        copy_page(&source, &mut standby);
+        while standby.remove_now().unwrap() {}
+        let [ours, theirs] = [&standby, &source].map(|machine| machine.reader().view());
+        assert_eq!(ours.hash_kv(0).unwrap(), theirs.hash_kv(0).unwrap());
+        assert_eq!(ours.ttls().unwrap(), [(5, 60)]);
+    }
 }
