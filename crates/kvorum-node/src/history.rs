@@ -7,6 +7,7 @@
 //! Invariant: two summaries of one history never differ, however far one member is behind.
 
 mod membership;
+mod provenance;
 mod rivals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use kvorum_mvcc::{ReadView, Store, TermMark};
 use kvorum_raft::{Configuration, DecodeError, Index, LogId, MemberId, Term};
 
 pub use self::membership::Membership;
+pub use self::provenance::Provenance;
 pub use self::rivals::{Rival, Rivals};
 
 /// A summary of the entries that a member has applied. It outlives the log, and travels with snapshots.

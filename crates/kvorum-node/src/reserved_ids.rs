@@ -5,6 +5,7 @@
 //! ff 55 50 | 1 bit: is a hold | 7 bits: the level | 32 bits: cluster time in seconds    an upgrade
 //! ff 55 51 | 32 bits: the number of earlier changes | 8 bits: the size                  the size, below feature level 7
 //! ff 55 52 | the low 16 bits of the survivor | the low 24 bits of the entry's index     a forced new cluster
+//! ff 55 53 | the same 40 bits                                                           that cluster is a copy of this one
 //! ```
 //!
 //! This form is only for facts that cannot wait for a feature level. Any other fact is a [`kvorum_model::Note`].
@@ -18,6 +19,10 @@ use kvorum_raft::{Index, MemberId};
 const UPGRADES: Range<MemberId> = with_prefix(0xff_5550);
 const SIZES: Range<MemberId> = with_prefix(0xff_5551);
 const FORCINGS: Range<MemberId> = with_prefix(0xff_5552);
+const COPIES: Range<MemberId> = with_prefix(0xff_5553);
+
+/// The bits of an ID after its prefix.
+const PAYLOAD: u64 = (1 << 40) - 1;
 
 const fn with_prefix(prefix: u64) -> Range<MemberId> {
     prefix << 40..(prefix + 1) << 40
@@ -78,6 +83,25 @@ pub(crate) fn forcings(cluster: &ClusterState) -> impl Iterator<Item = u64> {
     cluster.removed.range(FORCINGS).copied()
 }
 
+/// Whether the ID of a forcing fits this survivor. It has only a part of the survivor's ID, so it may fit several members.
+pub(crate) fn fits_survivor(forcing: u64, member: MemberId) -> bool {
+    (forcing & PAYLOAD) >> 24 == member & 0xffff
+}
+
+/// Records that the cluster with this forcing was made from a copy of a member's disk. A cluster needs this protection at
+/// every feature level, because people often make a copy to rehearse an upgrade.
+pub(crate) fn record_copy(forcing: u64) -> Command {
+    Command::RemoveMember(COPIES.start | (forcing & PAYLOAD))
+}
+
+/// All forcings of [`record_copy`].
+pub(crate) fn copies(cluster: &ClusterState) -> impl Iterator<Item = u64> {
+    cluster
+        .removed
+        .range(COPIES)
+        .map(|id| FORCINGS.start | (id & PAYLOAD))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -93,6 +117,7 @@ mod tests {
             (record_wait(6, 0x1234), 0xff55_5006_0000_1234),
             (record_size(size), 0xff55_5100_0000_0205),
             (record_forcing(0x1_abcd, 0x100_0007), 0xff55_52ab_cd00_0007),
+            (record_copy(0xff55_52ab_cd00_0007), 0xff55_53ab_cd00_0007),
         ] {
             assert_eq!(command, Command::RemoveMember(id));
         }

@@ -31,6 +31,7 @@ const PACKAGE: &str = "kvorum.v1";
 /// The released messages that have grown or contain one that has, each with the number of its last released field.
 const GROWN: &[(&str, i32)] = &[
     ("CheckupResponse", 5),
+    ("HistoryWitness", 13),
     ("IntroduceRequest", 2),
     ("IntroduceResponse", 8),
     ("MemberReport", 18),

@@ -1,4 +1,4 @@
-//! Every way in which a member gets its data. All of them keep six rules:
+//! Every way in which a member gets its data. All of them keep seven rules:
 //!
 //! 1. **What may be the only copy is never deleted or overwritten.** Data is spare only once a majority of the same cluster and
 //!    history has all that it committed. Otherwise it is set aside, once, and `doctor` names it.
@@ -9,6 +9,8 @@
 //! 4. **Check everything before the point of no return.** Where etcd would start, kvorum starts. Each refusal comes before the fence.
 //! 5. **Numbers do not go back.** No swap or forcing lowers the term, and a restore from a backup goes on above an earlier one.
 //! 6. **Data that is taken over means what it meant in etcd.**
+//! 7. **A copy never harms its original.** People copy disks for staging and drills, with all IDs and addresses on them. A cluster
+//!    that is made from a copy must not stop or demote the running original, nor take over its backup unnoticed.
 //!
 //! A start gathers the [`evidence`], chooses the [`origin`] without IO, and acts. Then it starts the member on the resulting
 //! directory, and keeps clients away until the member may serve.
@@ -26,6 +28,7 @@ mod peer_port;
 pub mod restore;
 mod running_cluster;
 mod self_join;
+mod site_advice;
 mod standby;
 
 use kvorum_api::audit::Audit;

@@ -17,6 +17,8 @@ pub struct Membership {
     pub incarnations: BTreeMap<MemberId, u128>,
     /// An ID for each time that the cluster was forced.
     pub forcings: BTreeSet<u64>,
+    /// The forcings of other clusters that were made from a copy of a running member's disk.
+    pub copies: BTreeSet<u64>,
 }
 
 /// The life of a member, in order. No request demotes a voter.
@@ -35,6 +37,7 @@ impl Membership {
             configuration,
             incarnations: started.map(|member| (member.id, member.incarnation)).collect(),
             forcings: reserved_ids::forcings(cluster).collect(),
+            copies: reserved_ids::copies(cluster).collect(),
         }
     }
 
@@ -53,7 +56,14 @@ impl Membership {
         self.configuration.contains(id) && !self.has_other_directory(id, incarnation)
     }
 
-    fn has_other_directory(&self, id: MemberId, incarnation: u128) -> bool {
+    /// Whether `original` has recorded that this cluster was forced from a copy of one of its disks.
+    pub fn is_copy_of(&self, original: &Membership) -> bool {
+        self.forcings
+            .difference(&original.forcings)
+            .any(|forcing| original.copies.contains(forcing))
+    }
+
+    pub(super) fn has_other_directory(&self, id: MemberId, incarnation: u128) -> bool {
         self.incarnations
             .get(&id)
             .is_some_and(|known| *known != incarnation)

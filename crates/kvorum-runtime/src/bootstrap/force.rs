@@ -15,10 +15,10 @@ use kvorum_raft::Configuration;
 use kvorum_wal::disk::replace_file_durably;
 use kvorum_wal::{Disk, RealDisk};
 
-use crate::bootstrap::adoption;
 use crate::bootstrap::context::StartContext;
 use crate::bootstrap::peer_port::Found;
 use crate::bootstrap::restore::survivor::copy;
+use crate::bootstrap::{adoption, site_advice};
 use crate::directory::recovery::apply_log;
 use crate::directory::recovery::recover;
 use crate::directory::{Directory, is_initialized, others, yielded};
@@ -123,6 +123,7 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
         .values()
         .cloned()
         .collect();
+    let following = replica.apply.machine().reader().view().following();
     drop(replica);
     let is_old = |own: &MemberRecord| {
         own.id == identity.member && own.incarnation != 0 && own.feature_level < FIRST_LEVEL
@@ -153,9 +154,13 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
     let _ = std::fs::remove_file(directory.path.join(yielded::FILE));
     tracing::warn!(
         "forced a new cluster of one; never start the other members on their old data, because a majority of them would take \
-         writes too; remove --force-new-cluster, and delete the copy of the old files in {} when it is no longer needed",
+         writes too; if this directory is a copy, disable its original as well, or the old cluster does not yield; \
+         remove --force-new-cluster, and delete the copy of the old files in {} when it is no longer needed",
         backup.display()
     );
+    if let Some(advice) = following.as_deref().and_then(site_advice::after_force) {
+        tracing::warn!("{advice}");
+    }
     Ok(None)
 }
 

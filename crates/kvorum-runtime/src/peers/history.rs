@@ -3,6 +3,7 @@
 //! A member compares before it opens a connection, and again and again while that is open: a peer that is merely behind may still
 //! begin another history. A sole voter also asks the addresses in its settings, because its disk may be older than its peers.
 
+mod copies;
 mod message;
 
 use std::collections::BTreeMap;
@@ -14,19 +15,19 @@ use kvorum_api::grpc::service::Service;
 use kvorum_api::names::member_name;
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::NodeStatus;
-use kvorum_node::history::{Difference, History, Witness};
+use kvorum_node::history::{Difference, History, Membership, Rival, Rivals, Witness};
 use kvorum_node::shell::word;
-use kvorum_proto::kvorum::v1::HistoryWitness;
-use kvorum_proto::kvorum::v1::peer_history_client::PeerHistoryClient;
+use kvorum_proto::current::HistoryWitness;
 use kvorum_raft::{Index, MEMBERS_MAX};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
+use self::copies::Examined;
 use crate::directory::yielded;
 use crate::ending::End;
-use crate::peers::dial::{CONNECT_TIMEOUT, explained};
+use crate::peers::dial::{CONNECT_TIMEOUT, explained, unary};
 use crate::peers::{PeerNet, Shared};
 use crate::threads::clock;
 
@@ -48,6 +49,8 @@ pub(crate) struct OwnHistory {
     committed_at_start: Index,
     data_dir: PathBuf,
     yielding: Once,
+    /// Held while this member finds out whether forced rivals are copies.
+    examining: Arc<tokio::sync::Mutex<()>>,
     /// See [`Shared::note_namesake`]: their names, and the last contact.
     namesakes: Mutex<BTreeMap<String, Instant>>,
 }
@@ -59,6 +62,7 @@ impl OwnHistory {
             committed_at_start,
             data_dir,
             yielding: Once::new(),
+            examining: Arc::default(),
             namesakes: Mutex::default(),
         }
     }
@@ -100,7 +104,7 @@ impl PeerNet {
         if shared.meet_witness(peer).await?.is_some() {
             self.shared.runtime.spawn(async move {
                 sleep(ANSWER_GRACE).await;
-                shared.yield_if_outvoted();
+                shared.judge_rivals();
             });
         }
         Ok(Response::new(message::encode(self.shared.witness().await?)))
@@ -123,6 +127,8 @@ impl PeerNet {
         }
         // A difference is recorded, and silence is normal at these addresses.
         questions.join_all().await;
+        // A member that starts must not serve clients before it has decided whether to yield.
+        drop(self.shared.history.examining.lock().await);
     }
 
     /// Repeats [`Self::look_for_rivals`] for ever. A later cluster does not call a member that it has removed.
@@ -140,7 +146,7 @@ impl PeerNet {
         let identity = self.shared.replica.identity();
         let side = Side {
             name: &identity.name,
-            has_majority: status.connected && status.leader != 0,
+            has_majority: has_quorum(&status),
         };
         let mut links = self.shared.links();
         links.rivals().expire(clock::now(), &own);
@@ -152,11 +158,11 @@ impl PeerNet {
         let mut lines = Vec::new();
         for rival in links.rivals().all() {
             uncompared.retain(|id| *id != rival.witness.member);
-            lines.push(side.describe(
-                &rival.witness.name,
-                &rival.difference.to_string(),
-                rival.is_member_of(&own),
-            ));
+            let line = side.describe_rival(rival, &own);
+            // For a while, a forced rival that has restarted is known as two processes.
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
         }
         for id in uncompared {
             let name = member_name(&status, &identity.founders, id);
@@ -182,10 +188,10 @@ impl Shared {
     ///
     /// # Errors
     /// `FailedPrecondition` if they differ. Other codes if the comparison has failed.
-    pub(super) async fn compare(&self, channel: Channel) -> Result<Compared, Status> {
-        let mut client = PeerHistoryClient::new(channel);
-        let peer = match client.compare(message::encode(self.witness().await?)).await {
-            Ok(answer) => message::decode(answer.into_inner())?,
+    pub(super) async fn compare(self: &Arc<Self>, channel: Channel) -> Result<Compared, Status> {
+        let own = self.witness().await?;
+        let peer = match exchange(channel.clone(), own).await {
+            Ok(peer) => peer,
             Err(status) if status.code() == Code::Unimplemented => return Ok(Compared::Unsupported),
             Err(status) => return Err(explained(status)),
         };
@@ -195,10 +201,10 @@ impl Shared {
         };
         if !is_known_to_peer {
             // If this fails, the peer misses only the report to its operator.
-            let report = client.compare(message::encode(self.witness().await?));
+            let report = exchange(channel, self.witness().await?);
             let _ = timeout(REPLICA_PATIENCE, report).await;
         }
-        self.yield_if_outvoted();
+        self.judge_rivals();
         Err(Status::failed_precondition(format!(
             "it has another history: {difference}"
         )))
@@ -262,9 +268,35 @@ impl Shared {
         Ok(difference)
     }
 
-    fn yield_if_outvoted(&self) {
+    /// Yields if the rivals demand it. If one of them may be a copy, a task decides, so that a caller's timeout cannot cancel it.
+    fn judge_rivals(self: &Arc<Self>) {
+        // The decision uses this list only. A rival that is met later has not been examined.
+        let mut rivals = self.links().rivals().clone();
+        let possible_copies = rivals.possible_copies(&self.history.read().membership);
+        if possible_copies.is_empty() {
+            self.yield_if_outvoted(&rivals);
+            return;
+        }
+
+        // Rivals compare again and again, so the next contact makes up for a decision that is skipped here.
+        let Ok(examining) = self.history.examining.clone().try_lock_owned() else {
+            return;
+        };
+        let shared = self.clone();
+        self.runtime.spawn(async move {
+            for forced in possible_copies {
+                if shared.examine(&forced).await == Examined::Copy {
+                    rivals.forget(forced.boot);
+                }
+            }
+            shared.yield_if_outvoted(&rivals);
+            drop(examining);
+        });
+    }
+
+    fn yield_if_outvoted(&self, rivals: &Rivals) {
         let own = self.history.read().membership;
-        let Some(winner) = self.links().rivals().winner(&own).cloned() else {
+        let Some(winner) = rivals.winner(&own) else {
             return;
         };
         let hello = self.links().own().clone();
@@ -283,6 +315,17 @@ impl Shared {
             (self.on_end)(End::Stranger(yielded::advice(dir, &hello.name, &cause)));
         });
     }
+}
+
+/// Sends this member's witness, and returns the peer's.
+async fn exchange(channel: Channel, own: Witness) -> Result<Witness, Status> {
+    let request = Request::new(message::encode(own));
+    let answer: Response<HistoryWitness> = unary(channel, "/kvorum.v1.PeerHistory/Compare", request).await?;
+    message::decode(answer.into_inner())
+}
+
+fn has_quorum(status: &NodeStatus) -> bool {
+    status.connected && status.leader != 0
 }
 
 fn sole_voter_end(status: &NodeStatus) -> Option<Index> {
@@ -312,6 +355,22 @@ struct Side<'a> {
 }
 
 impl Side<'_> {
+    fn describe_rival(&self, rival: &Rival, own: &Membership) -> String {
+        let peer = &rival.witness.name;
+        let theirs = &rival.witness.history.membership;
+        let cause = if theirs.is_copy_of(own) {
+            "a process with that name belongs to a cluster that was forced from a copy of this cluster's data"
+        } else if own.is_copy_of(theirs) {
+            "this cluster was forced from a copy of that member's cluster, which still runs"
+        } else {
+            return self.describe(peer, &rival.difference.to_string(), rival.is_member_of(own));
+        };
+        format!(
+            "{peer}: split brain: {cause}; both clusters go on; if the copy is for tests, stop it and create it with \
+             `kvorum restore` instead; if it is to replace the original cluster, stop and disable all original members"
+        )
+    }
+
     fn describe(&self, peer: &str, difference: &str, is_member: bool) -> String {
         let replace = |name| {
             format!(

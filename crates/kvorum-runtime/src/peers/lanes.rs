@@ -156,7 +156,7 @@ struct Opened {
     feature_level: u32,
 }
 
-async fn open(shared: &Shared, id: u64, address: &str, lane: Lane) -> Result<Opened, Status> {
+async fn open(shared: &Arc<Shared>, id: u64, address: &str, lane: Lane) -> Result<Opened, Status> {
     let channel = shared.calls.channel(address).await?;
     let compared = shared.compare(channel.clone()).await?;
     let to_compare = (lane == Lane::Control && compared == Compared::Alike).then(|| channel.clone());

@@ -2,7 +2,7 @@
 
 use kvorum_model::{Command, LogEntry, MemberRecord, Origin, Setting};
 use kvorum_mvcc::{ApplyEntry, FEATURE_LEVEL, MemStore, Options, Payload, SnapshotSink, StateMachine};
-use kvorum_node::history::{Difference, History, Rivals, Witness};
+use kvorum_node::history::{Difference, History, Provenance, Rivals, Witness};
 use kvorum_raft::{Configuration, MemberChange, MemberId};
 use kvorum_testkit::Random;
 
@@ -108,6 +108,27 @@ impl Branch {
         self.change(MemberChange::Remove(id));
         self.run(Command::RemoveMember(id));
         self
+    }
+
+    /// The cluster that `survivor` forces, with the note that docs/design/state-format.md describes.
+    fn forced(&self, survivor: MemberId, boot: u64) -> Branch {
+        let others = self
+            .configuration
+            .members()
+            .into_iter()
+            .filter(|id| *id != survivor);
+        let mut forced = others.fold(self.restarted(boot), Branch::without);
+        let index = self.machine.applied().1 + 1;
+        forced.run(Command::RemoveMember(
+            (0xff_5552 << 40) | ((survivor & 0xffff) << 24) | index,
+        ));
+        forced
+    }
+
+    /// What `member` of this branch concludes about `forced` while its `peers` run.
+    fn judges(&self, member: MemberId, forced: &Branch, peers: &[MemberId]) -> Provenance {
+        let peers: Vec<Witness> = peers.iter().map(|id| self.witness(*id)).collect();
+        Provenance::of(&forced.history().membership, &self.witness(member), &peers)
     }
 
     fn step(mut self, random: &mut Random) -> Branch {
@@ -255,4 +276,69 @@ fn sides_that_have_both_changed_their_members_go_on() {
     let left = trunk.restarted(2).with(2).with(3);
     let right = trunk.restarted(3).with(2);
     assert!(!left.yields(2, &right, &[1, 2]) && !right.yields(1, &left, &[2, 3]));
+}
+
+#[test]
+fn forced_cluster_is_a_copy_only_while_its_original_runs() {
+    // The note of a forcing does not tell the first member from the last.
+    let voters = [1, 2, 0x1_0001];
+    let trunk = Branch::found(FEATURE_LEVEL, &voters);
+    for survivor in voters {
+        let forced = trunk.forced(survivor, 2);
+        for member in voters {
+            for peer in voters {
+                let is_copy = trunk.judges(member, &forced, &[peer]) != Provenance::Recovery;
+                assert_eq!(
+                    is_copy,
+                    [member, peer].contains(&survivor),
+                    "{survivor} {member} {peer}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn verdict_on_a_copy_outlasts_its_original_and_spares_no_later_recovery() {
+    for level in [7, FEATURE_LEVEL] {
+        let trunk = Branch::found(level, &[1, 2, 3]);
+        let copy = trunk.forced(1, 2);
+        let mut production = trunk.restarted(3);
+        let lagging = production.witness(3);
+        assert!(production.yields(2, &copy, &[1]));
+
+        let Provenance::NewCopy { verdict } = production.judges(2, &copy, &[1]) else {
+            panic!("the original runs");
+        };
+        production.run(verdict);
+        let production = production.restarted(4);
+        assert!(!production.yields(2, &copy, &[1]));
+        assert!(!copy.yields(1, &production, &[1, 2, 3]));
+        assert_eq!(
+            Provenance::of(&copy.history().membership, &lagging, &[production.witness(2)]),
+            Provenance::KnownCopy
+        );
+
+        let grown = copy.with(4).with(5).without(1);
+        assert!(!production.yields(2, &grown, &[4, 5]));
+
+        let recovered = production.forced(1, 5);
+        assert!(production.restarted(6).yields(2, &recovered, &[1]));
+    }
+}
+
+#[test]
+fn copy_stays_refused_when_its_original_answers_and_is_forgotten_when_it_stops() {
+    let trunk = Branch::found(FEATURE_LEVEL, &[1, 2, 3]);
+    let copy = trunk.forced(1, 2).witness(1);
+    let production = trunk.restarted(3);
+    let own = production.witness(2);
+
+    let mut rivals = Rivals::default();
+    rivals.meet(0, &own, None, copy.clone());
+    rivals.meet(0, &own, None, production.witness(1));
+    assert_eq!(Vec::from_iter(rivals.refused_boots()), [copy.boot]);
+
+    rivals.expire(60_000_000, &own.history.membership);
+    assert!(!rivals.refuses(copy.boot));
 }

@@ -7,6 +7,7 @@ use kvorum_client::proto::v1::kvorum_client::KvorumClient;
 
 use crate::cluster::{Cluster, Member, PATIENCE};
 use crate::discovery::roster;
+use crate::place::{Words, command, settings};
 use crate::program::{eventually, run, try_run};
 use crate::recovery::{planned, start};
 
@@ -36,6 +37,14 @@ async fn yields(member: &mut Member) {
     member
         .wait_for_log("lacks a majority of the later configuration")
         .await;
+}
+
+async fn reports_split_brain(member: &Member) {
+    eventually("the doctor reports a split brain", PATIENCE, async || {
+        let ran = try_run(&["doctor", "--output=json", "--endpoints", &member.client]).await;
+        (ran.code != Some(0) && ran.stdout.contains("forced from a copy")).then_some(())
+    })
+    .await;
 }
 
 async fn new_sessions(member: &Member) -> BTreeSet<u64> {
@@ -212,6 +221,47 @@ async fn forced_cluster_repeats_no_session_or_term_and_outlasts_the_old_majority
     yields(&mut cluster.members[1]).await;
     yields(&mut cluster.members[2]).await;
     cluster.members[0].client().put("still", "here").await.unwrap();
+}
+
+#[tokio::test]
+async fn forced_copy_of_a_running_member_stops_nobody_even_after_restarts() {
+    let mut cluster = planned(3).await;
+    (0..3).for_each(|at| start(&mut cluster, at, &[]));
+    cluster.wait_for_setup().await;
+    keep_copy(&mut cluster.members[0]).await;
+    cluster.members[1].kill().await;
+    cluster.members[2].kill().await;
+
+    // The copy has other ports, and the old list of members. It can be forced only while it reaches none of them.
+    let mut copy = Member::new("m1.copy", cluster.dir.path(), &[]);
+    copy.name = "m1".to_owned();
+    let listed = [&copy, &cluster.members[1], &cluster.members[2]]
+        .map(|member| (member.name.clone(), member.peer.clone()));
+    let flags = settings(&copy, &listed, &[("force-new-cluster", "true")]);
+    copy.start_as(command(cluster.dir.path(), Words::Variables, &flags));
+    copy.wait_for_log("forced a new cluster").await;
+    copy.client().put("staging", "1").await.unwrap();
+    copy.terminate();
+    copy.end(PATIENCE).await;
+
+    (0..3).for_each(|at| start(&mut cluster, at, &[]));
+    cluster.members[0].client().put("production", "1").await.unwrap();
+    copy.start_as(command(cluster.dir.path(), Words::Variables, &flags));
+    reports_split_brain(&cluster.members[1]).await;
+    reports_split_brain(&copy).await;
+
+    // Without the original, only the stored verdict tells the copy from a recovery.
+    for member in &mut cluster.members {
+        member.terminate();
+        member.end(PATIENCE).await;
+    }
+    (1..3).for_each(|at| start(&mut cluster, at, &[]));
+    for member in &cluster.members[1..] {
+        reports_split_brain(member).await;
+        member.client().put("production", "2").await.unwrap();
+        assert!(!has(member, "staging").await);
+    }
+    assert!(!has(&copy, "production").await);
 }
 
 #[tokio::test]

@@ -597,6 +597,22 @@ async fn standby_takes_a_new_snapshot_after_a_long_outage_and_its_backup_restore
 }
 
 #[tokio::test]
+async fn restore_says_what_becomes_of_a_primary_and_of_a_standby() {
+    let (_turn, dir) = (turn().await, scratch());
+    let source = writer(dir.path(), &[]).await;
+    let copy = standby("b", dir.path(), &source).await;
+    for (mut member, warning) in [(copy, "second primary beside"), (source, "is from a primary")] {
+        member.kill().await;
+        let target = member.data_dir.with_extension("restored");
+        let [from, to] = [&member.data_dir, &target].map(|path| path.to_str().unwrap());
+        let ran = try_run(&["restore", from, "--data-dir", to]).await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        assert!(ran.stderr.contains(warning), "{ran:?}");
+        assert!(ran.stderr.contains("without --standby-of"), "{ran:?}");
+    }
+}
+
+#[tokio::test]
 async fn standby_keeps_its_data_when_its_source_is_replaced() {
     let (_turn, dir) = (turn().await, scratch());
     let mut source = writer(dir.path(), &[]).await;

@@ -34,6 +34,7 @@ use self::saved::{HASH_BYTES, Saved};
 use self::state::State;
 pub(crate) use self::target::discard_partial;
 pub use self::tools::{SavedDirectory, SnapshotFormat, SnapshotStatus, inspect, save_directory};
+use super::site_advice;
 use crate::directory;
 use crate::directory::identity::initial_members_by_id;
 
@@ -172,7 +173,13 @@ fn restore_with(
                 .write(partial, replaced)
                 .map_err(|error| ErrorKind::Target.in_directory(partial, error))?;
         }
-        let report = state.found(options, &configuration, members, how.bump_revision as Revision)?;
+
+        // The new cluster has no role among sites, so the old one must be read first.
+        let following = state.machine.reader().view().following();
+        let mut report = state.found(options, &configuration, members, how.bump_revision as Revision)?;
+        if let Some(advice) = following.as_deref().and_then(site_advice::after_restore) {
+            report.notes.push(format!("warning: {advice}"));
+        }
         drop(state);
         target::complete(options, partial, identity)?;
         Ok(report)

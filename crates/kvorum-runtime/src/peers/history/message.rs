@@ -2,8 +2,8 @@
 
 use kvorum_mvcc::TermMark;
 use kvorum_node::history::{History, Membership, Witness};
-use kvorum_proto::kvorum::v1::HistoryWitness;
-use kvorum_proto::kvorum::v1::history_witness::Mark;
+use kvorum_proto::current::HistoryWitness;
+use kvorum_proto::current::history_witness::Mark;
 use kvorum_raft::{Configuration, LogId};
 use tonic::Status;
 
@@ -35,6 +35,7 @@ pub(super) fn encode(witness: Witness) -> HistoryWitness {
         configuration: configuration.into(),
         incarnations: incarnations.map(|(id, number)| (id, bytes_of(number))).collect(),
         forcings: membership.forcings.into_iter().collect(),
+        copies: membership.copies.into_iter().collect(),
     }
 }
 
@@ -64,6 +65,7 @@ pub(super) fn decode(message: HistoryWitness) -> Result<Witness, Status> {
             configuration,
             incarnations: incarnations.collect::<Result<_, Status>>()?,
             forcings: message.forcings.into_iter().collect(),
+            copies: message.copies.into_iter().collect(),
         },
     };
     Ok(Witness {
