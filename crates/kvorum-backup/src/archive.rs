@@ -68,6 +68,8 @@ pub struct Archive {
     pub(crate) folder: String,
     /// It was recognized by its objects, without `kvorum-backup.json`.
     pub(crate) lacks_owner: bool,
+    /// Whether a takeover notice is only a warning.
+    pub(crate) accepts_stored_history: bool,
 }
 
 impl Archive {
@@ -163,6 +165,7 @@ impl Archive {
                     key,
                     folder,
                     lacks_owner: false,
+                    accepts_stored_history: false,
                 });
             }
         };

@@ -24,6 +24,7 @@ mod prefetch;
 mod retention;
 mod salvage;
 mod seal;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod writer;

@@ -38,6 +38,7 @@ impl Archive {
             key,
             folder: folder.to_owned(),
             lacks_owner: true,
+            accepts_stored_history: false,
         };
         let mut listing = location.objects.list(folder)?;
         listing.retain(|(name, _)| Changes::parse(name).is_some() || Base::parse(name).is_some());

@@ -9,6 +9,7 @@ mod audit;
 mod bases;
 mod bulletin;
 mod changes;
+mod heartbeats;
 mod lookout;
 mod pace;
 mod readback;
@@ -60,6 +61,10 @@ pub trait Member: Send + Sync + 'static {
     fn snapshot(&self) -> Result<(Point, Frames), String>;
     /// Asks it to keep the entries above `index`, within the limit of its log.
     fn keep_log(&self, index: u64);
+    /// Whether an entry is one that an idle standby writes all the time. It changes no key, lease or user.
+    fn is_heartbeat(&self, _entry: &Entry) -> bool {
+        false
+    }
     /// Whether it refuses writes because its log cannot grow.
     fn is_log_full(&self) -> bool {
         false

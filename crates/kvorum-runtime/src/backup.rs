@@ -13,11 +13,13 @@ use kvorum_api::core::conditions::Detect;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_backup::{Frames, Key, Lineage, Location, Mark, Member, Options, Point, Standing, Status, Writer};
+use kvorum_model::{Content, LogEntry};
+use kvorum_mvcc::follow::preview;
 use kvorum_mvcc::{LsmStore, ReadView, Reader, StoreError, TermMark};
 use kvorum_node::LogReader;
 use kvorum_options::MemberOptions;
 use kvorum_proto::kvorum::v1::BackupStatus;
-use kvorum_raft::Entry;
+use kvorum_raft::{Entry, EntryKind};
 use tokio::runtime::Handle;
 
 use crate::directory::log_disk::LogDisk;
@@ -203,6 +205,14 @@ pub(crate) fn point_of(view: &ReadView<LsmStore>) -> Result<Point, StoreError> {
     Ok(point)
 }
 
+/// `None` for Raft's own entries, and for a malformed one, which the applier reports.
+pub(crate) fn content_of(entry: &Entry) -> Option<Content> {
+    match entry.kind {
+        EntryKind::Command => Some(LogEntry::decode(entry.data.clone()).ok()?.content),
+        EntryKind::Config | EntryKind::Noop => None,
+    }
+}
+
 impl Member for Backed {
     fn standing(&self) -> Option<Standing> {
         let (status, mut standing) = (self.handle.status(), Standing::default());
@@ -253,6 +263,10 @@ impl Member for Backed {
 
     fn keep_log(&self, index: u64) {
         (self.notices)(Notice::KeepLog(index));
+    }
+
+    fn is_heartbeat(&self, entry: &Entry) -> bool {
+        matches!(content_of(entry), Some(Content::StandbyPart(part)) if preview::is_heartbeat(&part))
     }
 
     fn is_log_full(&self) -> bool {

@@ -361,7 +361,7 @@ impl BackupSource {
         to: (SnapshotFormat, &mut dyn Write),
         progress: Progress<'_>,
     ) -> Result<Point, RestoreError> {
-        Ok(self.backup.save(&options.into(), scratch, to, progress)?)
+        Ok(self.backup.save(&options.into(), scratch, to, progress)?.point)
     }
 
     /// See [`restore::Backup::verify`].
@@ -374,7 +374,8 @@ impl BackupSource {
         scratch: &Path,
         progress: Progress<'_>,
     ) -> Result<(Point, u64, u32), RestoreError> {
-        Ok(self.backup.verify(&options.into(), scratch, progress)?)
+        let (reached, keys, hash) = self.backup.verify(&options.into(), scratch, progress)?;
+        Ok((reached.point, keys, hash))
     }
 
     /// See [`restore::Backup::past`].

@@ -561,3 +561,89 @@ fn during_an_upgrade_an_idle_writer_replaces_the_head_every_two_seconds() {
     }
     assert!(world.memory.names("notice").is_empty());
 }
+
+/// Starts a second cluster on copies of the disks, with the same location.
+fn clone_of(world: &World) -> World {
+    let mut clone = World::new(&world.memory, 1, Some("key"));
+    clone.options = world.options.clone();
+    clone.word = "clone";
+    clone.cluster().log = world.cluster().log.clone();
+    clone.cluster().is_upgraded = world.cluster().is_upgraded;
+    clone.cluster().has_bulletins = true;
+    clone.elect();
+    clone.start_all();
+    clone
+}
+
+#[test]
+fn a_displaced_cluster_leaves_one_notice_and_changes_no_data() {
+    for mut world in worlds() {
+        let mut clone = clone_of(&world);
+        clone.pass(10, 1);
+        clone.pass(4, 0);
+        clone.expect_green();
+        let before = world.memory.objects();
+
+        world.pass(40, 1);
+        (1..=3).for_each(|id| world.expect_red(id, "another history"));
+        let mut archive = world.archive();
+        let refusal = archive.check_takeover().unwrap_err().to_string();
+        assert!(
+            refusal.contains("in term 1") && refusal.contains("in term 2"),
+            "{refusal}"
+        );
+        archive.accept_stored_history();
+        assert!(archive.check_takeover().unwrap().is_some());
+
+        assert_eq!(archive.clear_takeover(), Ok(true));
+        world.pass(40, 1);
+        world.start_all();
+        world.pass(40, 1);
+        assert!(world.memory.objects() == before);
+    }
+}
+
+#[test]
+fn a_takeover_notice_is_retried_and_outlasts_the_other_writer_and_damage() {
+    for mut world in worlds() {
+        let mut clone = clone_of(&world);
+        clone.pass(10, 1);
+        world.memory.lock().is_full = true;
+        world.pass(10, 1);
+        world.memory.lock().is_full = false;
+        world.pass(20, 0);
+
+        clone.archive().ask_for_base().unwrap();
+        clone.pass(40, 0);
+        clone.expect_green();
+        world.cut_newest("takeover");
+        assert!(world.archive().check_takeover().is_err());
+    }
+}
+
+#[test]
+fn heartbeats_wait_for_a_write_a_base_or_a_quarter_of_an_hour() {
+    for mut world in worlds() {
+        let stored = |world: &World| world.catalog().spans()[0].last().index;
+        let first = stored(&world);
+        world.word = HEARTBEAT;
+        world.pass(60, 1);
+        assert_eq!(stored(&world), first);
+        assert_eq!(world.status(3).revision, Some(world.newest()));
+
+        type Event = fn(&mut World);
+        let events: [Event; 3] = [
+            |world| world.cluster().cluster_ms += 900_000,
+            |world| world.archive().ask_for_base().unwrap(),
+            |world| world.word = "entry",
+        ];
+        for event in events {
+            let waiting = world.cluster().point().index;
+            event(&mut world);
+            world.pass(30, 1);
+            assert!(stored(&world) >= waiting && world.catalog().gaps().is_empty());
+        }
+        world.pass(4, 0);
+        world.expect_green();
+    }
+}

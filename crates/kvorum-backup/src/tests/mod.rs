@@ -21,6 +21,8 @@ use crate::{
 };
 
 const BUCKET: &str = "s3://memory";
+/// Entries with this word make no revision.
+const HEARTBEAT: &str = "heartbeat";
 
 #[derive(Default)]
 struct Bucket {
@@ -208,6 +210,10 @@ impl Member for Modelled {
         self.1.lock().unwrap().purged.get_mut(&self.0).unwrap().1 = index;
     }
 
+    fn is_heartbeat(&self, entry: &Entry) -> bool {
+        entry.data.starts_with(HEARTBEAT.as_bytes())
+    }
+
     fn is_log_full(&self) -> bool {
         self.1.lock().unwrap().is_log_full
     }
@@ -297,7 +303,10 @@ impl World {
         let data = Bytes::from(format!("{} {index};", self.word));
         let point = Point {
             index,
-            revision: index as i64,
+            revision: match self.word {
+                HEARTBEAT => cluster.point().revision,
+                _ => index as i64,
+            },
             cluster_ms: cluster.cluster_ms,
             wall_ms: cluster.wall_ms,
             digest: xxhash_rust::xxh3::xxh3_128(&data),

@@ -213,6 +213,7 @@ impl Bases {
     fn store_base(&mut self, duty: &Duty) -> Result<(), Error> {
         let archive = self.shared.reopen(&duty.standing)?;
         let (point, frames) = self.shared.member.snapshot().map_err(Error::Unavailable)?;
+        self.shared.state().begun_base = point.index;
         // Of two bases at one point, a restore takes the higher attempt.
         let replaced = duty
             .tip

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::bulletin::{Bulletin, Bulletins, Progress};
+use super::heartbeats::Heartbeats;
 use super::lookout::Lookout;
 use super::pace::{BUSY_HEAD_INTERVAL, IDLE_HEAD_INTERVAL, Pace};
 use super::survey::Comparison;
@@ -34,6 +35,11 @@ pub(crate) struct Shipper {
     complete_ms: Option<u64>,
     /// Whether the log was released since the backup last advanced.
     has_released_log: bool,
+    heartbeats: Heartbeats,
+    /// Whether this member's last step as the writer had no entries to store.
+    was_idle: bool,
+    /// The last tip that this cluster has made while this member ran. It is dropped once a takeover notice names it.
+    own_tip: Option<Head>,
 }
 
 impl Shipper {
@@ -47,6 +53,9 @@ impl Shipper {
             unreadable: None,
             complete_ms: None,
             has_released_log: false,
+            heartbeats: Heartbeats::default(),
+            was_idle: false,
+            own_tip: None,
         }
     }
 
@@ -77,6 +86,7 @@ impl Shipper {
         self.publish(&tick, result.is_ok());
         if result.is_err() {
             self.release_full_log(&tick);
+            self.report_takeover(&tick);
         }
         let of_notice = self.lookout.notice_error.clone().map_or(Ok(()), Err);
         self.shared
@@ -180,6 +190,21 @@ impl Shipper {
         if !self.lookout.is_own {
             self.take_over(tick, &archive, point)?;
         }
+
+        let point = self.point_to_store(point);
+        let is_idle = self
+            .shared
+            .tip()
+            .is_some_and(|tip| tip.point.index == point.index);
+        // An idle writer rarely reads the head in S3, and a copy of its cluster may have continued the backup meanwhile.
+        if self.was_idle && !is_idle {
+            self.look_before_writing(tick)?;
+            if !self.lookout.is_own {
+                return Ok(());
+            }
+        }
+        self.was_idle = is_idle;
+
         if self
             .lookout
             .stored
@@ -205,6 +230,16 @@ impl Shipper {
         self.shared.state().writing = Some(archive);
         self.due_at = (!is_busy && is_whole).then(|| tick.now + WRITE_INTERVAL);
         Ok(())
+    }
+
+    /// `newest`, or the tip's point if only heartbeats have followed it.
+    fn point_to_store(&mut self, newest: Point) -> Point {
+        // A base beyond the stored changes would show as a gap.
+        let begun_base = self.shared.state().begun_base;
+        match self.shared.tip().filter(|tip| begun_base <= tip.point.index) {
+            Some(tip) if self.heartbeats.can_wait(&*self.shared.member, &tip, newest) => tip.point,
+            _ => newest,
+        }
     }
 
     fn take_over(&mut self, tick: &Tick, archive: &Archive, own: Point) -> Result<(), Error> {
@@ -363,6 +398,11 @@ impl Shipper {
         let mut state = self.shared.state();
         let is_writing = is_working && self.lookout.is_own && self.head_stored_at.is_some();
         let heads = tip.zip(self.lookout.stored.clone()).filter(|_| is_writing);
+        if let Some((tip, _)) = &heads {
+            self.own_tip = Some(tip.clone());
+        } else if let Some(writer) = tick.peers.writer().filter(|_| is_working && self.may_write()) {
+            self.own_tip = Some(writer.tip.clone());
+        }
         state.bulletin = Bulletin {
             member: tick.standing.id,
             location: self.shared.options.place(),
@@ -376,6 +416,29 @@ impl Shipper {
             }),
         };
         state.published_at = Instant::now();
+    }
+
+    /// Leaves a notice if another history has displaced this cluster. A cluster that has not written here since its start leaves
+    /// none: it may be the copy, and must not block the restores of its original.
+    fn report_takeover(&mut self, tick: &Tick) {
+        let (Some(tip), Some(archive)) = (&self.own_tip, &self.lookout.archive) else {
+            return;
+        };
+        if self.lookout.check_history(tick).is_ok() {
+            return;
+        }
+        match archive.note_takeover(tip, tick.wall_ms) {
+            Ok(()) => {
+                tracing::warn!(
+                    "left a takeover notice in {}; this cluster's backup there ends at {}",
+                    archive.location,
+                    tip.point
+                );
+                self.own_tip = None;
+            }
+            // The refusal is reported anyway, and the next tick tries again.
+            Err(error) => tracing::debug!("cannot leave a takeover notice: {error}"),
+        }
     }
 
     /// Lets the member purge a log that has filled its disk, until the next tick. Deleting and compacting do not free that space,

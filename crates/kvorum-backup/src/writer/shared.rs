@@ -47,6 +47,8 @@ pub(super) struct State {
     pub writing: Option<Archive>,
     /// How often this member has become the writer.
     pub takeovers: u64,
+    /// The index of the last base that this member has begun to store.
+    pub begun_base: u64,
     /// New objects, on their way to the thread that reads back.
     pub unread: Vec<Changes>,
     /// Bytes of entries that were stored since the last review.
@@ -112,6 +114,7 @@ impl Shared {
             published_at: Instant::now(),
             writing: None,
             takeovers: 0,
+            begun_base: 0,
             unread: Vec::new(),
             unreviewed_bytes: 0,
             is_review_due: true,

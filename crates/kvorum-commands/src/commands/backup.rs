@@ -47,6 +47,8 @@ enum Action {
     Restore(RestoreArgs),
     /// Ask the members to store a new base
     Base(BaseArgs),
+    /// Remove the notice that another history has taken over the location, so that the stored history can be restored
+    ClearNotice(SourceArgs),
 }
 
 #[derive(Args)]
@@ -79,9 +81,18 @@ pub(crate) struct KeyArgs {
 }
 
 #[derive(Args)]
+pub(crate) struct TakeoverArgs {
+    /// Use the backup although a cluster has left a notice that another history took over its location
+    #[arg(long)]
+    accept_stored_history: bool,
+}
+
+#[derive(Args)]
 struct VerifyArgs {
     #[command(flatten)]
     source: SourceArgs,
+    #[command(flatten)]
+    takeover: TakeoverArgs,
     /// Verify this moment instead of the newest
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     at: Option<Moment>,
@@ -99,6 +110,8 @@ struct VerifyArgs {
 struct RestoreArgs {
     #[command(flatten)]
     source: SourceArgs,
+    #[command(flatten)]
+    takeover: TakeoverArgs,
     /// Time or revision to restore [default: the newest]
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     at: Option<Moment>,
@@ -130,6 +143,7 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
         Action::Verify(args) => verify(&args),
         Action::Restore(args) => restore(&args),
         Action::Base(args) => ask_for_base(&args),
+        Action::ClearNotice(args) => clear_notice(&args),
     }
 }
 
@@ -143,6 +157,15 @@ impl KeyArgs {
             eprintln!("{line}")
         })
         .map_err(failure)
+    }
+}
+
+impl TakeoverArgs {
+    pub(crate) fn apply(&self, mut archive: Archive) -> Archive {
+        if self.accept_stored_history {
+            archive.accept_stored_history();
+        }
+        archive
     }
 }
 
@@ -179,10 +202,13 @@ pub(crate) fn find(archive: &Archive, at: Option<Moment>) -> Result<Backup, Fail
 }
 
 fn warn_of_notes(source: &Backup) {
-    source
-        .notes()
-        .iter()
-        .for_each(|note| eprintln!("warning: {note}"));
+    print_warnings(source.notes());
+}
+
+pub(crate) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {warning}");
+    }
 }
 
 pub(crate) fn point_text(point: &Point) -> String {
@@ -221,6 +247,8 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
     if spans.is_empty() {
         lines.push("No moment can be restored: there is no complete base.".to_owned());
     }
+    let takeover = archive.takeover().map_err(failure)?;
+    lines.extend(takeover.iter().map(|histories| format!("NOTICE   {histories}")));
     let verified = verified_ms.map_or("never verified".to_owned(), |ms| {
         format!("last verified {}", format_time(ms))
     });
@@ -231,6 +259,7 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
         "verified_ms": verified_ms,
         "spans": spans,
         "gaps": gaps,
+        "takeover": takeover,
     });
     args.print(&value, &lines)
 }
@@ -244,6 +273,15 @@ fn ask_for_base(args: &BaseArgs) -> Result<(), Failure> {
     let mut out = Output::start();
     out.line(b"asked for a base; running members begin it within 20 s, and `kvorum backup list` shows it when it is stored")?;
     out.end()
+}
+
+fn clear_notice(args: &SourceArgs) -> Result<(), Failure> {
+    let is_cleared = args.open()?.clear_takeover().map_err(failure)?;
+    let line = match is_cleared {
+        true => "cleared the takeover notice; restores now use the stored history, so verify it",
+        false => "the location has no takeover notice",
+    };
+    args.print(&json!({"cleared": is_cleared}), &[line.to_owned()])
 }
 
 /// Why a verification has not passed.
@@ -270,7 +308,7 @@ impl From<RestoreError> for Unverified {
 }
 
 fn verify(args: &VerifyArgs) -> Result<(), Failure> {
-    let archive = args.source.open()?;
+    let archive = args.takeover.apply(args.source.open()?);
     let options = args.skip.options()?;
     let verification = archive.begin_verification().map_err(failure)?;
     let warn = |error: kvorum_backup::Error| {
@@ -292,7 +330,7 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
 }
 
 fn verify_moments(args: &VerifyArgs, archive: &Archive, options: &MemberOptions) -> Result<(), Unverified> {
-    // Only lost objects keep the newest moment from being found.
+    // Only lost objects and a takeover notice keep the newest moment from being found.
     let lost = |error: RestoreError| match error.kind() {
         ErrorKind::Invalid => Unverified::Damaged(error),
         _ => error.into(),
@@ -309,7 +347,9 @@ fn verify_moments(args: &VerifyArgs, archive: &Archive, options: &MemberOptions)
     let scratch = args.scratch.clone().unwrap_or_else(std::env::temp_dir);
     for source in sources {
         let verified = progress::shown(|progress| source.verify(options, &scratch, progress));
-        let (moment, keys, hash) = verified?;
+        let (reached, keys, hash) = verified?;
+        print_warnings(reached.warning.as_slice());
+        let moment = reached.point;
         let value =
             json!({"revision": moment.revision, "time_ms": known_time(&moment), "keys": keys, "hash": hash});
         let line = format!(
@@ -326,7 +366,7 @@ fn verify_moments(args: &VerifyArgs, archive: &Archive, options: &MemberOptions)
 }
 
 fn restore(args: &RestoreArgs) -> Result<(), Failure> {
-    let open = || args.source.open();
+    let open = || args.source.open().map(|archive| args.takeover.apply(archive));
     let (options, is_json) = (args.skip.options()?, args.source.output == Format::Json);
     let Some(data_dir) = &args.data_dir else {
         let file = args

@@ -16,7 +16,7 @@ use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_runtime::restore::{Error, Progress, RestoreOptions, Source, restore_from};
 use serde_json::json;
 
-use crate::commands::backup::{self, KeyArgs, point_json, point_text};
+use crate::commands::backup::{self, KeyArgs, TakeoverArgs, point_json, point_text};
 use crate::inspect::words::count;
 use crate::{Format, Output, is_dash};
 
@@ -43,6 +43,8 @@ pub struct RestoreArgs {
     at: Option<Moment>,
     #[command(flatten)]
     key: KeyArgs,
+    #[command(flatten)]
+    takeover: TakeoverArgs,
     #[command(flatten)]
     member: MemberArgs,
     /// Add this to the revision, and drop the history, so that watchers start over
@@ -132,7 +134,14 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
     how.keep_revisions = args.keep_revisions;
     let is_json = args.output == Format::Json;
     match backup_location(&args.source) {
-        Some(location) => of_backup(|| args.key.open(location), args.at, &options, &how, is_json),
+        Some(location) => {
+            let open = || {
+                args.key
+                    .open(location)
+                    .map(|archive| args.takeover.apply(archive))
+            };
+            of_backup(open, args.at, &options, &how, is_json)
+        }
         None if args.at.is_some() => Err(Failure::usage(format!(
             "{} is not the location of a backup, and only a backup has several moments; check it, or remove --at",
             args.source.display()

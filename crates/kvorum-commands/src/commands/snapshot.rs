@@ -13,7 +13,7 @@ use kvorum_etcdctl::restoring::print_in_doubt;
 use kvorum_options::MemberOptions;
 use kvorum_runtime::restore::{Backup, SnapshotFormat, inspect, save_directory};
 
-use crate::commands::backup::{self, KeyArgs, point_json, point_text};
+use crate::commands::backup::{self, KeyArgs, TakeoverArgs, point_json, point_text};
 use crate::commands::restore::{self, SkipArgs};
 use crate::new_file::NewFile;
 use crate::{ClientArgs, LONG_TIMEOUT, Output, is_dash, run_client};
@@ -61,6 +61,8 @@ struct SaveArgs {
     at: Option<Moment>,
     #[command(flatten)]
     key: KeyArgs,
+    #[command(flatten)]
+    takeover: TakeoverArgs,
     #[command(flatten)]
     skip: SkipArgs,
     #[command(flatten)]
@@ -129,7 +131,7 @@ fn show(args: &StatusArgs) -> Result<(), Failure> {
 async fn save(args: SaveArgs) -> Result<(), Failure> {
     let path = &args.file;
     if let Some(location) = &args.from {
-        let source = backup::find(&args.key.open(location)?, args.at)?;
+        let source = backup::find(&args.takeover.apply(args.key.open(location)?), args.at)?;
         return of_backup(
             &source,
             &args.skip.options()?,
@@ -183,6 +185,8 @@ pub(crate) fn of_backup(
     let scratch = scratch_for(path)?;
     let write = |out: &mut dyn Write| {
         progress::shown(|progress| source.save(options, &scratch, (format.into(), out), progress))
+            .inspect(|reached| backup::print_warnings(reached.warning.as_slice()))
+            .map(|reached| reached.point)
             .map_err(backup::failure)
     };
     let moment = if is_dash(path.as_os_str()) {

@@ -10,6 +10,7 @@
 //! ```
 
 pub(crate) mod codec;
+pub mod preview;
 
 use bytes::Bytes;
 use kvorum_model::{Event, Revision};

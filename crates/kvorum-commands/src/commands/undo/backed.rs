@@ -116,6 +116,7 @@ impl Backed {
         let past =
             progress::shown(|progress| to.past(&range, (until.as_ref(), revision), &scratch, progress));
         let past = past.map_err(failure)?;
+        backup::print_warnings(&past.warnings);
         if revision < past.moment.revision
             || past
                 .until

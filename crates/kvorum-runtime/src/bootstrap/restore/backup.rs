@@ -11,7 +11,7 @@ use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
 use tempfile::TempDir;
 
-use super::replay::{Replay, moment_of, plan};
+use super::replay::{Reached, Replay, plan};
 use super::revisions::{fixed_bump, rising_bump};
 use super::state::{State, new_store};
 use super::{Error, ErrorKind, Progress, RestoreOptions, RestoreReport, SnapshotFormat, restore_with, tools};
@@ -57,10 +57,12 @@ impl Backup {
     /// Finds the way to a moment. Blocks, as all other functions here do.
     ///
     /// # Errors
-    /// The moment is not kept. The message says which ones are.
+    /// The location has a takeover notice, or the moment is not kept. The message then says which ones are.
     pub fn new(archive: &Archive, at: BackupMoment) -> Result<Backup, Error> {
+        let takeover = archive.check_takeover()?;
         let catalog = archive.catalog_to_restore()?;
-        let plan = plan(&catalog, at)?;
+        let mut plan = plan(&catalog, at)?;
+        plan.notes.extend(takeover);
         Ok(Backup {
             archive: archive.clone(),
             substitutes: catalog.substitutes(&plan),
@@ -77,6 +79,7 @@ impl Backup {
     /// # Errors
     /// As for the newest moment.
     pub fn all(archive: &Archive) -> Result<Vec<Backup>, Error> {
+        archive.check_takeover()?;
         let catalog = archive.catalog_to_restore()?;
         catalog.plan_newest()?;
         let source = |plan| Backup {
@@ -107,16 +110,17 @@ impl Backup {
         progress: Progress<'_>,
     ) -> Result<RestoreReport, Error> {
         let bump = (how.keep_revisions || how.bump_revision > 0).then_some(how.bump_revision);
-        let (mut moment, mut notes) = (Point::default(), Vec::new());
+        let mut reached = Reached::default();
+        let mut notes = Vec::new();
         let is_alone = options.initial_members().len() == 1;
         let mut report = self.around_damage(&self.substitutes, &mut notes, |way| {
             restore_with(options, |_, store| {
                 let mut replay = Replay::begin(options, &self.archive, way, store, progress)?;
                 replay.run_to(self.plan.stop, progress)?;
-                moment = moment_of(&replay.machine().reader().view())?;
+                reached = replay.finish(self.plan.stop)?;
                 let usual = match is_alone {
-                    true => rising_bump(moment.revision, &self.newest, now_ms()),
-                    false => fixed_bump(moment.revision, &self.newest),
+                    true => rising_bump(reached.point.revision, &self.newest, now_ms()),
+                    false => fixed_bump(reached.point.revision, &self.newest),
                 };
                 let how = RestoreOptions {
                     bump_revision: bump.unwrap_or(usual),
@@ -125,6 +129,9 @@ impl Backup {
                 Ok((State::of_machine(replay.into_machine(), 0), how))
             })
         })?;
+
+        let moment = reached.point;
+        notes.extend(reached.warning.map(|warning| format!("warning: {warning}")));
         if report.restored.revision < self.newest.revision && bump != Some(0) {
             notes.push(format!(
                 "the old cluster went on to revision {}, so revisions are used again; bump by more, or restart all clients",
@@ -219,12 +226,14 @@ impl Backup {
         scratch: &Path,
         (format, out): (SnapshotFormat, &mut dyn Write),
         progress: Progress<'_>,
-    ) -> Result<Point, Error> {
-        let (replay, work) = self.replayed(options, scratch, progress)?;
-        let saved = tools::save(replay.machine(), format, out, progress);
-        let moment = moment_of(&replay.machine().reader().view());
+    ) -> Result<Reached, Error> {
+        let (mut replay, work) = self.replayed(options, scratch, progress)?;
+        let saved = replay.finish(self.plan.stop).and_then(|reached| {
+            tools::save(replay.machine(), format, out, progress)?;
+            Ok(reached)
+        });
         drop((replay, work));
-        saved.and(Ok(moment?))
+        saved
     }
 
     /// Restores the moment below `scratch`, reads all of it, and removes it again. Returns the moment, its number of keys, and etcd's
@@ -237,7 +246,7 @@ impl Backup {
         options: &MemberOptions,
         scratch: &Path,
         progress: Progress<'_>,
-    ) -> Result<(Point, u64, u32), Error> {
+    ) -> Result<(Reached, u64, u32), Error> {
         if let Some(last) = self.hole_after {
             return Err(ErrorKind::Damaged.because(format!(
                 "the backup went up to {}, but an object after {last} is missing; verify that moment with --at {}",
@@ -245,10 +254,11 @@ impl Backup {
             )));
         }
         let way = (&self.plan, &mut self.archive.base(&self.plan));
-        let (replay, work) = self.replayed_from(way, options, scratch, progress)?;
+        let (mut replay, work) = self.replayed_from(way, options, scratch, progress)?;
+        let reached = replay.finish(self.plan.stop);
         let view = replay.machine().reader().view();
         let hash = with_ticks("reading all keys", progress, || view.hash_kv(0));
-        let verified = (moment_of(&view), view.live_keys(), hash);
+        let verified = (reached, view.live_keys(), hash);
         drop((view, replay, work));
         Ok((
             verified.0?,

@@ -6,6 +6,7 @@
 //! snapshot's index and term. On its first start, the member resets the log to that position.
 
 mod backup;
+mod cutoff;
 pub(crate) mod error;
 mod past;
 mod replay;
@@ -30,6 +31,7 @@ use sha2::{Digest, Sha256};
 pub use self::backup::{Backup, open_backup, open_backup_reporting};
 pub use self::error::{Error, ErrorKind};
 pub use self::past::{Fate, Past};
+pub use self::replay::Reached;
 use self::saved::{HASH_BYTES, Saved};
 use self::state::State;
 pub(crate) use self::target::discard_partial;

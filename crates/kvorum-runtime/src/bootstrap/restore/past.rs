@@ -11,7 +11,7 @@ use kvorum_options::MemberOptions;
 use tempfile::TempDir;
 
 use super::backup::Backup;
-use super::replay::{Replay, moment_of};
+use super::replay::Replay;
 use super::{Error, ErrorKind, Progress};
 
 const PAGE_BYTES: usize = 4 << 20;
@@ -34,6 +34,8 @@ pub struct Past {
     pub until: Option<Point>,
     /// The last state of which the changes are known.
     pub end: Point,
+    /// Why `moment` or `until` may differ from the times that were asked for.
+    pub warnings: Vec<String>,
     before: ReadView<LsmStore>,
     after: ReadView<LsmStore>,
     /// Only the keys that have changed.
@@ -59,6 +61,9 @@ impl Backup {
         let (reader, mut fates) = (replay.machine().reader(), BTreeMap::<Bytes, Fate>::new());
         replay.revision_max = last;
         let before = reader.view();
+        let start = replay.reached(self.plan.stop)?;
+        let mut warnings = Vec::from_iter(start.warning);
+
         let mut follow = |stop| -> Result<Point, Error> {
             let mut seen = reader.view().revision();
             while replay.step(stop, progress)? {
@@ -76,13 +81,16 @@ impl Backup {
                 });
                 seen = changed.map_err(|error| ErrorKind::Target.because(error))?.through;
             }
-            Ok(moment_of(&reader.view())?)
+            let reached = replay.reached(stop)?;
+            warnings.extend(reached.warning);
+            Ok(reached.point)
         };
         let until = until.map(|until| follow(until.plan.stop)).transpose()?;
         Ok(Past {
-            moment: moment_of(&before)?,
+            moment: start.point,
             until,
             end: follow(Stop::Revision(last))?,
+            warnings,
             before,
             after: reader.view(),
             fates,

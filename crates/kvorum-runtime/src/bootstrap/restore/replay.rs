@@ -5,15 +5,17 @@ use std::io::BufReader;
 
 use kvorum_backup::{Archive, BaseReader, Catalog, ChangesReader, Plan, Point, Stop};
 use kvorum_model::{Command, Content, LogEntry, Revision};
+use kvorum_mvcc::follow::preview;
 use kvorum_mvcc::{LsmStore, MemoryLimit, ReadView, SnapshotSink, StateMachine, StoreError};
 use kvorum_node::ApplyDriver;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
 use kvorum_raft::{Entry, EntryKind};
 
+use super::cutoff::Cutoff;
 use super::saved::read_frames;
 use super::{Error, ErrorKind, Progress};
-use crate::backup::point_of;
+use crate::backup::{content_of, point_of};
 use crate::threads::clock;
 
 /// At most so many entries, or about so many bytes of them, are applied as one batch.
@@ -30,12 +32,22 @@ pub(super) fn plan(catalog: &Catalog, at: BackupMoment) -> Result<Plan, kvorum_b
 }
 
 /// The point of a restored state. It has no time unless a leader had written its clock by then.
-pub(super) fn moment_of(view: &ReadView<LsmStore>) -> Result<Point, StoreError> {
+fn moment_of(view: &ReadView<LsmStore>) -> Result<Point, StoreError> {
     let mut point = point_of(view)?;
     if view.wall_offset_ms()?.is_none() {
         point.wall_ms = 0;
     }
     Ok(point)
+}
+
+/// The moment at which a replay has stopped.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Reached {
+    /// Its revision and time.
+    pub point: Point,
+    /// Why it may differ from the moment that was asked for.
+    pub warning: Option<String>,
 }
 
 /// A state on its way through the changes of a backup.
@@ -48,6 +60,7 @@ pub(super) struct Replay {
     /// The wall clock minus cluster time, after the applied entries and those of the next batch.
     offset_ms: Option<i64>,
     bytes: u64,
+    cutoff: Cutoff,
     /// No stop leads beyond this revision.
     pub(super) revision_max: Revision,
 }
@@ -85,6 +98,7 @@ impl Replay {
             pending: VecDeque::new(),
             end: Some(plan.start()),
             bytes: 0,
+            cutoff: Cutoff::default(),
             revision_max: Revision::MAX,
         };
         replay.check_end()?;
@@ -117,6 +131,53 @@ impl Replay {
         }
     }
 
+    /// Like [`Self::reached`], but first applies those revisions of a standby's next page that belong to the moment. The replay
+    /// cannot go on afterwards.
+    pub(super) fn finish(&mut self, stop: Stop) -> Result<Reached, Error> {
+        if let Some(last) = self
+            .cutoff
+            .revision
+            .filter(|last| *last > self.machine().revision())
+            && let Some(entry) = self.shortened_entry(last)?
+        {
+            self.apply(vec![entry])?;
+        }
+        self.reached(stop)
+    }
+
+    /// The next entry without the revisions after `last`, if it completes a page.
+    fn shortened_entry(&self, last: Revision) -> Result<Option<Entry>, Error> {
+        let Some(mut entry) = self.pending.front().cloned() else {
+            return Ok(None);
+        };
+        let mut decoded =
+            LogEntry::decode(entry.data.clone()).map_err(|error| ErrorKind::Damaged.because(error))?;
+        let Content::StandbyPart(part) = &decoded.content else {
+            return Ok(None);
+        };
+        let Some(shortened) = preview::shorten_page(&self.machine().reader().view(), part, last)? else {
+            return Ok(None);
+        };
+
+        decoded.content = Content::StandbyPart(shortened);
+        entry.data = decoded.encode();
+        Ok(Some(entry))
+    }
+
+    /// Describes the present state, once the replay has come to `stop`. It may then go on to a later stop.
+    pub(super) fn reached(&mut self, stop: Stop) -> Result<Reached, Error> {
+        let view = self.machine().reader().view();
+        let mut point = moment_of(&view)?;
+        let Stop::Time { wall_ms, .. } = stop else {
+            return Ok(Reached { point, warning: None });
+        };
+
+        // A standby may have copied the last writes long after the primary made them.
+        point.wall_ms = point.wall_ms.min(wall_ms);
+        let warning = std::mem::take(&mut self.cutoff).warning(&view, wall_ms);
+        Ok(Reached { point, warning })
+    }
+
     /// Applies one batch; false at `stop`, or after the last entry. A compaction is the first entry of its batch, so the history
     /// has all revisions of the batch afterwards.
     pub(super) fn step(&mut self, stop: Stop, progress: Progress<'_>) -> Result<bool, Error> {
@@ -142,14 +203,20 @@ impl Replay {
             let content = content_of(entry);
             let is_compaction = matches!(content, Some(Content::Command(Command::Compact(_))));
             let (offset_ms, written_ms) = time_of(entry, content.as_ref(), self.offset_ms);
-            let is_later =
-                matches!(stop, Stop::Time { after, wall_ms } if entry.index > after && written_ms > wall_ms);
+            let is_later = match stop {
+                Stop::Time { after, wall_ms } if entry.index > after => {
+                    let view = self.driver.machine().reader().view();
+                    self.cutoff
+                        .ends_before(&view, content.as_ref(), written_ms, wall_ms)?
+                }
+                _ => false,
+            };
             if is_later || is_compaction && !batch.is_empty() {
                 break;
             }
             (self.offset_ms, bytes) = (offset_ms, bytes + entry.data.len());
             batch.extend(self.pending.pop_front());
-            // An entry of a standby can make many revisions.
+            // An entry of a standby can make many revisions, and the cutoff must see its effect.
             if matches!(content, Some(Content::StandbyPart(_))) {
                 break;
             }
@@ -157,14 +224,19 @@ impl Replay {
         if batch.is_empty() {
             return Ok(false);
         }
+        self.apply(batch)?;
+        self.bytes += bytes as u64;
+        progress("applying the changes", self.bytes, 0);
+        self.check_end().map(|()| true)
+    }
+
+    fn apply(&mut self, batch: Vec<Entry>) -> Result<(), Error> {
         self.driver
             .apply(batch)
             .map_err(|error| ErrorKind::Damaged.because(error))?;
         self.driver.machine_mut().take_unread();
         self.driver.machine_mut().maintenance(clock::now() / 1000)?;
-        self.bytes += bytes as u64;
-        progress("applying the changes", self.bytes, 0);
-        self.check_end().map(|()| true)
+        Ok(())
     }
 
     /// At the end of an object, compares the state with the one that the cluster had there.
@@ -178,14 +250,6 @@ impl Replay {
             ))),
             _ => Ok(()),
         }
-    }
-}
-
-/// `None` for Raft's own entries, and for a malformed one, which the applier reports.
-fn content_of(entry: &Entry) -> Option<Content> {
-    match entry.kind {
-        EntryKind::Command => Some(LogEntry::decode(entry.data.clone()).ok()?.content),
-        EntryKind::Config | EntryKind::Noop => None,
     }
 }
 
