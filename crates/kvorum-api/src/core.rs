@@ -6,6 +6,7 @@ pub mod delegation;
 mod entries;
 mod limits;
 pub mod peers;
+pub mod primary;
 mod quota;
 pub mod report;
 mod revocation;

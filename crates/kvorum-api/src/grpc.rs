@@ -3,6 +3,7 @@
 pub mod answering;
 mod aside;
 pub mod context;
+mod handover;
 pub mod patience;
 pub mod received;
 pub mod resuming;

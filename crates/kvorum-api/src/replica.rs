@@ -1,6 +1,7 @@
 //! The way to the replica and back: requests, waiting callers, the local state and watch events.
 
 pub mod cancellation;
+pub mod demotion;
 pub mod errors;
 pub mod handle;
 pub mod local;

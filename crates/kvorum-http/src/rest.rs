@@ -29,7 +29,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use self::cors::Caller;
-use self::health::{Probe, health};
+use self::health::{Probe, health, primary};
 pub(crate) use self::table::route_of;
 use self::table::{Endpoint, Found};
 use crate::answers::{error_response, in_json_text, json_response};
@@ -227,6 +227,7 @@ async fn answer(
         Endpoint::Livez | Endpoint::Readyz if request.uri().path().ends_with('/') => dist_kv::no_such_page(),
         Endpoint::Livez => Probe::Livez.answer(core, parameter, &query).await,
         Endpoint::Readyz => Probe::Readyz.answer(core, parameter, &query).await,
+        Endpoint::Primary => primary(core).await,
         Endpoint::Version => json_response(StatusCode::OK, &version(core)),
         Endpoint::Metrics => metrics(core).await,
         Endpoint::DebugVars => json_response(StatusCode::OK, &debug_vars(core)),

@@ -97,6 +97,23 @@ impl Connections {
     }
 }
 
+/// Makes the clients of a running server reconnect.
+#[derive(Clone, Debug)]
+pub struct Dismissal(pub(crate) Arc<Connections>);
+
+impl Dismissal {
+    /// Closes each open connection once its requests in progress have ended, and returns their number. HTTP/2 clients get
+    /// a GOAWAY at once. Later connections are not affected.
+    pub fn dismiss_all(&self) -> usize {
+        let open = self.0.open();
+        for activity in open.values() {
+            activity.is_dismissed.store(true, Ordering::Relaxed);
+            activity.evict();
+        }
+        open.len()
+    }
+}
+
 /// Keeps a connection listed in [`Connections`] until dropped.
 #[derive(Debug)]
 pub(crate) struct Slot {
@@ -137,6 +154,7 @@ pub(crate) struct Activity {
     /// Whether the TLS handshake is unfinished.
     is_handshaking: AtomicBool,
     is_leaving: AtomicBool,
+    is_dismissed: AtomicBool,
     leave: Notify,
     abort: Notify,
     closed: Notify,
@@ -169,6 +187,7 @@ impl Activity {
             written: AtomicU64::new(0),
             is_handshaking: AtomicBool::new(is_handshaking),
             is_leaving: AtomicBool::new(false),
+            is_dismissed: AtomicBool::new(false),
             leave: Notify::new(),
             abort: Notify::new(),
             closed: Notify::new(),
@@ -229,7 +248,11 @@ impl Activity {
         self.clone()
     }
 
-    /// Waits until the server evicts this connection to make room for a new one.
+    pub(crate) fn is_dismissed(&self) -> bool {
+        self.is_dismissed.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the server evicts this connection, to make room for a new one or by a [`Dismissal`].
     pub(crate) async fn evicted(&self) {
         self.leave.notified().await;
     }

@@ -32,7 +32,7 @@ use self::conversation::{answer_probe, serve_connection};
 use self::gate::{Gate, WorkerHandle};
 use self::service::AnyService;
 use crate::address::Address;
-use crate::connections::Slot;
+use crate::connections::{Connections, Dismissal, Slot};
 use crate::descriptors::Share;
 use crate::handshakes::Handshakes;
 use crate::sockets::{self, Socket};
@@ -229,6 +229,7 @@ enum Ticket {
 /// A running server. Dropping it without [`HttpServer::drain`] ends all connections at once.
 pub struct HttpServer {
     addresses: Vec<SocketAddr>,
+    connections: Arc<Connections>,
     traffic: Arc<Traffic>,
     phase: watch::Sender<Phase>,
     /// Set if a socket has TLS.
@@ -292,6 +293,7 @@ impl HttpServer {
         let traffic = Arc::<Traffic>::default();
         let mut server = HttpServer {
             addresses,
+            connections: Arc::new(Connections::new(traffic.clone())),
             traffic: traffic.clone(),
             phase,
             handshakes: None,
@@ -344,7 +346,12 @@ impl HttpServer {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let gate = Arc::new(Gate::new(worker_handles, limits, self.traffic.clone()));
+        let gate = Arc::new(Gate::new(
+            worker_handles,
+            self.connections.clone(),
+            limits,
+            self.traffic.clone(),
+        ));
         self.traffic
             .connections_max
             .store(gate.connections_max() as u64, Ordering::Relaxed);
@@ -382,6 +389,11 @@ impl HttpServer {
     /// The metrics of the server's connections.
     pub fn traffic(&self) -> Arc<Traffic> {
         self.traffic.clone()
+    }
+
+    /// A handle that makes the clients of this server reconnect.
+    pub fn dismissal(&self) -> Dismissal {
+        Dismissal(self.connections.clone())
     }
 
     /// Stops accepting connections and waits at most `timeout` until the requests in progress are finished. Then drops

@@ -25,7 +25,7 @@ use ::http::{HeaderValue, Response};
 use tonic::body::Body;
 
 pub use self::address::Address;
-pub use self::connections::Http1Connection;
+pub use self::connections::{Dismissal, Http1Connection};
 pub use self::descriptors::Share;
 pub use self::holding::Holding;
 pub use self::http::{ClientAddress, HttpLimits, HttpServer, Phase, RefusedStream, listen};

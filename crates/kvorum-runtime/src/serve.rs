@@ -100,6 +100,11 @@ pub fn run_member(
     let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
     let core = member.core(&options, jwt);
     let server = member.open_client_port(&core, clients, workers, make_routes)?;
+    runtime.spawn(
+        core.handle
+            .clone()
+            .monitor_role(server.dismissal(), core.phase.clone()),
+    );
     runtime.spawn(settings_log::run(core.clone()));
     if let Some(policy) = options.etcd.compaction {
         runtime.spawn(compactor::run(core, policy));

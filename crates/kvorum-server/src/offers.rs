@@ -22,10 +22,10 @@ pub(crate) fn routes_of(builder: RoutesBuilder, core: &Core, serves: Serves) -> 
             let core = core.clone();
             builder
                 .rest(|services| {
-                    let paths = &["/metrics", "/health", "/livez", "/readyz"];
+                    let paths = &["/metrics", "/health", "/livez", "/readyz", "/primary"];
                     Only::new(RestApi::of(core, services), paths)
                 })
-                .purpose("only /metrics, /health, /livez and /readyz are served here")
+                .purpose("only /metrics, /health, /livez, /readyz and /primary are served here")
         }
     }
     .build()

@@ -32,7 +32,7 @@ use kvorum_model::KeyRange;
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
 use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::mvccpb::KeyValue;
-use kvorum_proto::{EtcdError, OUTCOME, status_of};
+use kvorum_proto::{EtcdError, OUTCOME, REASON, status_of};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget};
 use tonic::metadata::MetadataMap;
@@ -105,8 +105,10 @@ pub(crate) fn step_failed(status: Status) -> Status {
         _ => Code::Unknown,
     };
     let mut failed = Status::new(code, status.message());
-    if let Some(outcome) = status.metadata().get(OUTCOME) {
-        failed.metadata_mut().insert(OUTCOME, outcome.clone());
+    for name in [OUTCOME, REASON] {
+        if let Some(value) = status.metadata().get(name) {
+            failed.metadata_mut().insert(name, value.clone());
+        }
     }
     failed
 }
@@ -418,7 +420,7 @@ impl Queues {
         }
     }
 
-    /// Awaits `wait`. Fails if the caller's deadline passes or this member stops first. If the caller set
+    /// Awaits `wait`. Fails if the caller's deadline passes, this member stops, or its site is fenced. If the caller set
     /// `require_leader`, also fails after some time without a Raft leader.
     pub(crate) async fn within<T>(
         &self,
@@ -428,6 +430,7 @@ impl Queues {
         tokio::select! {
             biased;
             result = caller.patience.wait_for(&self.core, wait) => result?,
+            refusal = self.core.handle.fenced() => Err(refusal),
             () = leaderless(&self.core), if caller.require_leader => {
                 Err(Status::unavailable("etcdserver: no leader"))
             }

@@ -239,6 +239,7 @@ async fn renew(
                 None => return,
             },
             () = answers.closed() => return,
+            reason = service.core.handle.demoted() => reason,
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Status::unavailable("etcdserver: server stopped"),
         }
     };

@@ -1,8 +1,8 @@
 //! etcd's Watch service. It forwards the client's requests to the watch hub, which manages all watches of this member.
 //! It converts the hub's output to responses.
 //!
-//! A stream ends when its client disconnects or when this member stops. If the client requires a leader, the stream
-//! also ends when there has been no leader for some time (see [`Streamed`]).
+//! A stream ends when its client disconnects, this member stops, or its site is demoted or fenced. If the client requires
+//! a leader, the stream also ends when there has been no leader for some time (see [`Streamed`]).
 //!
 //! Unlike in etcd, a half-closed stream without watchers ends too. The Java client leaves one behind for each closed watch.
 
@@ -82,6 +82,7 @@ impl EtcdWatch {
         let budget = self.core.reads.memory().events();
         let open = async {
             let context = Context::of(&request, &self.core.handle)?;
+            self.core.handle.refuse_as_fenced()?;
             let (requests, answers) = self.core.watch.open_within(budget);
             let (end, ended) = oneshot::channel();
             let responses = wrap(WatchStream {
@@ -132,6 +133,8 @@ async fn listen(
         tokio::select! {
             Err(why) = asked => why,
             () = end.closed() => return,
+            why = core.handle.fenced() => why,
+            why = core.handle.demoted() => why,
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Status::from(ReadError::Stopped),
         }
     };

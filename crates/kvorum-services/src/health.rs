@@ -11,7 +11,6 @@ use tonic::{Request, Response, Status};
 use crate::{Streamed, requires_leader};
 use kvorum_api::condition::Check;
 use kvorum_api::core::Core;
-use kvorum_api::core::conditions::Conditions;
 use kvorum_api::rpc;
 
 /// The services whose health can be queried. The empty name means the whole server.
@@ -28,6 +27,9 @@ const SERVICES: [&str; 10] = [
     "kvorum.v1.Kvorum",
 ];
 
+/// The name under which load balancers ask for [`Core::check_primary`].
+const PRIMARY: &str = "kvorum.primary";
+
 /// The gRPC service `grpc.health.v1.Health`.
 #[derive(Clone, Debug)]
 pub struct HealthService(Core);
@@ -39,19 +41,25 @@ impl HealthService {
     }
 }
 
-/// How often a stream looks at the conditions.
-const CONDITION_POLL: std::time::Duration = std::time::Duration::from_secs(1);
+/// How often a stream repeats its check. A balancer must learn of a switchover before the old primary closes its connections.
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
-fn fails(conditions: &Conditions) -> bool {
-    conditions.failing(Check::Grpc).next().is_some()
+async fn status_of(core: &Core, service: &str) -> ServingStatus {
+    let is_serving = if service == PRIMARY {
+        core.check_primary().await.is_ok()
+    } else if SERVICES.contains(&service) {
+        let is_stopping = *core.phase.borrow() > Phase::Serving;
+        !is_stopping && core.conditions().failing(Check::Grpc).next().is_none()
+    } else {
+        return ServingStatus::ServiceUnknown;
+    };
+    match is_serving {
+        true => ServingStatus::Serving,
+        false => ServingStatus::NotServing,
+    }
 }
 
-fn answer(phase: Phase, is_failing: bool) -> HealthCheckResponse {
-    let status = if phase == Phase::Serving && !is_failing {
-        ServingStatus::Serving
-    } else {
-        ServingStatus::NotServing
-    };
+fn answer(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse {
         status: status.into(),
     }
@@ -66,9 +74,9 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let check = async {
-            match SERVICES.contains(&request.get_ref().service.as_str()) {
-                true => Ok(answer(*self.0.phase.borrow(), fails(self.0.conditions()))),
-                false => Err(Status::not_found("unknown service")),
+            match status_of(&self.0, &request.get_ref().service).await {
+                ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
+                status => Ok(answer(status)),
             }
         };
         self.0.counted(rpc!("Health/Check"), check).await
@@ -79,28 +87,24 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (changes, receiver) = tokio::sync::mpsc::channel(1);
-        let is_known = SERVICES.contains(&request.get_ref().service.as_str());
-        let (mut phase, conditions) = (self.0.phase.clone(), self.0.conditions().clone());
+        let core = self.0.clone();
+        // The stream must not keep an unknown name, which can be as large as a request.
+        let mut names = SERVICES.into_iter().chain([PRIMARY]);
+        let service = names
+            .find(|name| *name == request.get_ref().service)
+            .unwrap_or("unknown");
         tokio::spawn(async move {
+            let mut phase = core.phase.clone();
+            let mut sent = None;
             loop {
-                let is_failing = fails(&conditions);
-                let change = match is_known {
-                    true => answer(*phase.borrow_and_update(), is_failing),
-                    false => HealthCheckResponse {
-                        status: ServingStatus::ServiceUnknown.into(),
-                    },
-                };
-                let is_over = *phase.borrow() >= Phase::Draining;
-                if changes.send(Ok(change)).await.is_err() || is_over {
+                let is_over = *phase.borrow_and_update() >= Phase::Draining;
+                let status = status_of(&core, service).await;
+                let has_changed = sent.replace(status) != Some(status);
+                if (has_changed && changes.send(Ok(answer(status))).await.is_err()) || is_over {
                     return;
                 }
-                let verdict_changed = async {
-                    while fails(&conditions) == is_failing {
-                        tokio::time::sleep(CONDITION_POLL).await;
-                    }
-                };
                 tokio::select! {
-                    () = verdict_changed, if is_known => {}
+                    () = tokio::time::sleep(POLL_INTERVAL) => {}
                     changed = phase.changed() => if changed.is_err() { return },
                     () = changes.closed() => return,
                 }

@@ -60,6 +60,25 @@ def _upgrade_standby(standby: Release) -> None:
     expect("early" not in standby.kvorum("role", "list"), "a standby has changed its roles")
 
 
+def _fail_over_and_rejoin(old: Release, new: Release) -> None:
+    """The commands that repair a fenced site must reach it while none of its pods is ready."""
+    pods = old.members()
+    for pod in pods:
+        old.kubelet.gate(old.namespace, pod.name).clear()
+        old.api.call("DELETE", pod.path)
+    until("the primary has stopped", lambda: all(pod.process and pod.process.poll() is not None for pod in pods))
+    new.kvorum("promote", "--force", "--yes")
+    for pod in pods:
+        old.kubelet.gate(old.namespace, pod.name).set()
+
+    for ordinal in range(len(pods)):
+        old.waits(ordinal, "fenced")
+    until("no fenced pod is ready", lambda: not any(pod.is_ready for pod in old.members()))
+    old.kvorum("standby", "changes")
+    old.kvorum("standby", "rejoin", "--yes")
+    old.settle(len(pods))
+
+
 def two_sites(east: Release) -> None:
     west = Release(east.kubelet, f"{east.namespace}-west")
     try:
@@ -85,6 +104,8 @@ def two_sites(east: Release) -> None:
             lambda: all(role in pod.get(METRICS_PORT, "/metrics")[1] for pod in west.members()),
         )
         print("    a standby is upgraded and scaled, and two switches lose nothing")
+        _fail_over_and_rejoin(east, west)
+        print("    a fenced site is not ready, and rejoins")
     finally:
         west.close()
 

@@ -199,9 +199,9 @@ conditions! {
         advice: "Save a snapshot: it may have writes that the source has lost. Then run `kvorum standby rejoin`.",
         ..Condition::StandbyStopped.row()
     },
-    /// Another site has replaced its cluster. It stays ready for the same reason.
+    /// Another site has replaced its cluster. Its supervisor still sees it start, because the commands that repair it need it running.
     SiteFenced => Row {
-        fails: &[Status],
+        fails: &[Health, LinearizableRead, Grpc, Status],
         alert: Some("KvorumSiteFenced"),
         scope: Scope::Cluster,
         problem: "This cluster is fenced, and takes no writes.",

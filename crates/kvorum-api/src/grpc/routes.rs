@@ -27,6 +27,7 @@ use crate::grpc::answering::normalize_error;
 pub use crate::grpc::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::grpc::aside::{Candidate, Screened, StepAside};
 use crate::grpc::context::{accepts_status_token, header, requires_leader, timeout_of};
+use crate::grpc::handover;
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;
 use crate::grpc::service::{Service, Table};
@@ -346,6 +347,8 @@ pub struct Routes {
     open: Arc<AtomicUsize>,
     /// The client of the connection, from its first request on.
     client: OnceLock<Arc<Client>>,
+    /// Whether that client is etcd's Go client.
+    is_go_client: OnceLock<bool>,
 }
 
 /// The port clones the routes for each connection, so each clone counts its own requests.
@@ -355,6 +358,7 @@ impl Clone for Routes {
             listener: self.listener.clone(),
             open: Arc::default(),
             client: OnceLock::new(),
+            is_go_client: OnceLock::new(),
         }
     }
 }
@@ -496,6 +500,7 @@ impl RoutesBuilder {
             listener,
             open: Arc::default(),
             client: OnceLock::new(),
+            is_go_client: OnceLock::new(),
         }
     }
 }
@@ -584,10 +589,26 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
             }));
         };
         let trace = client.and_then(|client| self.trace(client, &request, row));
+        let is_go_client = *self
+            .is_go_client
+            .get_or_init(|| handover::is_from_go_client(request.headers()));
+        let replica = self
+            .listener
+            .grpc
+            .0
+            .replica
+            .as_ref()
+            .filter(|_| is_go_client)
+            .cloned();
         let (memory, routed) = (memory.clone(), self.audited(request, is_grpc, found));
         let answering = async move {
             let Ok(response) = routed.await;
-            memory.send_admitted(trace::answered(response), admitted)
+            let response = memory.send_admitted(trace::answered(response), admitted);
+            match replica.is_some_and(|replica| replica.is_handing_over()) {
+                // Boxed, so that the future of a put stays small.
+                true => Box::pin(handover::inviting_retry(response)).await,
+                false => response,
+            }
         };
         Routed::Rest(match trace {
             Some(trace) => Box::pin(trace.over(answering)),

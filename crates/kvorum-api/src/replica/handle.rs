@@ -23,6 +23,7 @@ use crate::condition::Noted;
 #[allow(deprecated)]
 pub use crate::released::StoreFigures;
 use crate::released::slots::HandleSlots;
+use crate::replica::demotion::Demotion;
 pub use crate::replica::errors::{ReadError, WriteError};
 use crate::replica::local::LocalState;
 use crate::replica::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
@@ -106,6 +107,7 @@ struct Shared {
     passwords: Passwords,
     standby_checks: StandbyChecks,
     site_links: SiteLinks,
+    demotion: Demotion,
     released: HandleSlots,
     /// See [`ReplicaHandle::cluster_id`].
     cluster_id: AtomicU64,
@@ -162,6 +164,7 @@ pub fn replica_handle<X: Send + 'static>(
         passwords: Passwords::new(options.auth.bcrypt_cost),
         standby_checks: StandbyChecks::default(),
         site_links: SiteLinks::default(),
+        demotion: Demotion::default(),
         released: HandleSlots::default(),
         state,
         answered: <(AtomicU64, AtomicU64)>::default(),
@@ -615,6 +618,10 @@ impl ReplicaHandle {
     /// What this member has found out about its links to other sites.
     pub fn site_links(&self) -> &SiteLinks {
         &self.0.site_links
+    }
+
+    pub(super) fn demotion(&self) -> &Demotion {
+        &self.0.demotion
     }
 
     pub(crate) fn released(&self) -> &HandleSlots {

@@ -1,10 +1,11 @@
-//! The health endpoints: `/health`, and etcd's `/livez` and `/readyz`.
+//! The health endpoints: `/health`, `/primary`, and etcd's `/livez` and `/readyz`.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::{Response, StatusCode};
 use kvorum_api::condition::{Check, Condition, Present};
 use kvorum_api::core::Core;
+use kvorum_api::core::primary::PROBE_TIMEOUT;
 use kvorum_api::names::{alarm_name, leader_name, state_name};
 use kvorum_api::replica::local::StateError;
 use kvorum_api::time::rfc_3339;
@@ -17,9 +18,6 @@ use tonic::body::Body;
 
 use crate::answers::json_response;
 use crate::compat::dist_kv;
-
-/// How long `/readyz` and `/health` wait for a linearizable read.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The response of `/health`. It combines the fields that clients of raft-kv-store and of etcd expect.
 #[derive(Serialize)]
@@ -88,12 +86,21 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
     json_response(code, &body)
 }
 
+/// Returns 200 at a ready member of the primary, and otherwise 503 with the reason.
+pub(super) async fn primary(core: &Core) -> Response<Body> {
+    match core.check_primary().await {
+        Ok(()) => plain(200, "ok\n"),
+        Err(why) => plain(503, format!("{why}\n")),
+    }
+}
+
 /// The `reason` of `/health`, in etcd's words where it has some.
 fn health_reason(Present { condition, detail }: Present) -> String {
     match (condition, condition.row().alarm) {
         (_, Some(alarm)) => format!("ALARM {}", alarm_name(alarm)),
         (Condition::NoLeader, _) => "RAFT NO LEADER".to_owned(),
         (Condition::StandbyStopped | Condition::SiteStopped, _) => format!("STANDBY STOPPED:{detail}"),
+        (Condition::SiteFenced, _) => format!("SITE FENCED:{detail}"),
         _ => detail,
     }
 }
@@ -203,6 +210,7 @@ fn passes(core: &Core, check: Check) -> Result<(), String> {
     Err(match (condition, condition.row().alarm) {
         (_, Some(alarm)) => format!("alarm activated: {}", alarm_name(alarm)),
         (Condition::StandbyStopped, _) => format!("stopped copying etcd: {detail}"),
+        (Condition::SiteFenced, _) => format!("this site is fenced: {detail}"),
         _ => detail,
     })
 }

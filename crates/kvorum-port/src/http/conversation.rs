@@ -33,7 +33,7 @@ use crate::traffic::{Plaintext, Traffic};
 
 /// Why the server closes a connection.
 enum Leave {
-    /// The server is shutting down gracefully. Requests in progress are finished first.
+    /// The server is shutting down, or wants its clients to reconnect. Requests in progress are finished first.
     Drain,
     /// The connection is idle, and the server closes it to accept a new one.
     MakeRoom,
@@ -51,7 +51,10 @@ pub(super) async fn serve_connection(
     let mut leave = pin!(async {
         tokio::select! {
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Leave::Drain,
-            () = activity.evicted() => Leave::MakeRoom,
+            () = activity.evicted() => match activity.is_dismissed() {
+                true => Leave::Drain,
+                false => Leave::MakeRoom,
+            },
         }
     });
     let takes_tls = matches!(stream, sockets::Accepted::Tls(..));
@@ -128,7 +131,13 @@ pub(super) async fn serve_connection(
                 Some(result) => result?,
                 None => {
                     connection.as_mut().graceful_shutdown();
-                    connection.await?;
+                    // The server may keep running, so a stalled client must not keep its connection.
+                    tokio::select! {
+                        biased;
+                        result = connection.as_mut() => result?,
+                        () = activity.aborted() => return Ok(()),
+                        () = activity.late_header(limits.header_timeout) => return Ok(()),
+                    }
                 }
             }
         }
@@ -140,7 +149,7 @@ pub(super) async fn serve_connection(
 }
 
 /// Path prefixes of health checks and metrics.
-const PROBES: [&str; 4] = ["/livez", "/readyz", "/health", "/metrics"];
+const PROBES: [&str; 5] = ["/livez", "/readyz", "/primary", "/health", "/metrics"];
 
 /// Serves one request on a connection that arrived after the connection limit was reached. Answers only health checks
 /// and metrics over HTTP/1.1, and refuses everything else.

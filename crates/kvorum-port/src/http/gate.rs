@@ -47,7 +47,12 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn new(worker_handles: Vec<WorkerHandle>, limits: HttpLimits, traffic: Arc<Traffic>) -> Gate {
+    pub(super) fn new(
+        worker_handles: Vec<WorkerHandle>,
+        connections: Arc<Connections>,
+        limits: HttpLimits,
+        traffic: Arc<Traffic>,
+    ) -> Gate {
         let capacity = limits.share.capacity();
         let probes = if limits.share == Share::Clients {
             PROBES_MAX
@@ -56,7 +61,7 @@ impl Gate {
         };
         Gate {
             worker_handles,
-            connections: Arc::new(Connections::new(traffic.clone())),
+            connections,
             traffic,
             limits,
             capacity: Capacity {

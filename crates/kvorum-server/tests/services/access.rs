@@ -156,6 +156,7 @@ pub fn rest_routes() -> Vec<(&'static str, &'static str, May, &'static str, &'st
         ("GET", "/health", All, "/health", ""),
         ("GET", "/livez", All, "/livez", ""),
         ("GET", "/livez/{check}", All, "/livez/serializable_read", ""),
+        ("GET", "/primary", All, "/primary", ""),
         ("GET", "/readyz", All, "/readyz", ""),
         ("GET", "/readyz/{check}", All, "/readyz/serializable_read", ""),
         ("GET", "/version", All, "/version", ""),

@@ -96,6 +96,22 @@ async fn each_check_fails_for_the_conditions_of_its_column() {
             Check::Grpc,
             health.unwrap().get_ref().status() != ServingStatus::Serving,
         );
+
+        // At a primary, its check follows readiness, which no lack of space affects.
+        if !condition.fails(Check::TrialRead) {
+            let readiness = get(&server, "/readyz").await.status;
+            assert_eq!(get(&server, "/primary").await.status, readiness, "{condition:?}");
+            let service = "kvorum.primary".to_owned();
+            let health = HealthClient::new(channel.clone())
+                .check(HealthCheckRequest { service })
+                .await;
+            assert_eq!(
+                health.unwrap().get_ref().status() == ServingStatus::Serving,
+                readiness == 200,
+                "{condition:?}"
+            );
+        }
+
         let status = MaintenanceClient::new(channel).status(StatusRequest {}).await;
         expect(Check::EtcdStatus, !status.unwrap().get_ref().errors.is_empty());
     }

@@ -464,6 +464,7 @@ async fn probes() {
 
     server.set(|b| b.reads = Some(Trouble::Failure(ReadFailure::TimedOut)));
     assert_eq!(get(&server, "/livez").await.status, 200);
+    assert_eq!(get(&server, "/primary").await.status, 503);
     let answer = get(&server, "/readyz").await;
     assert_eq!(answer.status, 503);
     assert!(
@@ -518,6 +519,7 @@ async fn probes() {
     }
 
     server.publish(|status| status.configuration = kvorum_raft::Configuration::of_voters([9]));
+    assert_eq!(get(&server, "/primary").await.status, 503);
     let answer = get(&server, "/readyz/non_learner").await;
     let learner = "[-]non_learner failed: not supported for learner\n\n";
     assert_eq!((answer.status, &answer.body[..]), (503, learner));

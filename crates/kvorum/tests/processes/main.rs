@@ -10,6 +10,7 @@
 mod advice;
 mod backup;
 mod bad_input;
+mod balancer;
 mod bench;
 mod cluster;
 mod command_line;

@@ -1,0 +1,69 @@
+//! Makes etcd's Go client retry the calls that a site refuses between its seal and the
+//! [end of its connections](crate::replica::demotion). Otherwise a switchover would fail `Mutex.Lock` and `Mutex.Unlock`.
+//!
+//! That client retries a write only after `Unavailable` with one of two texts, which mean that the call was never sent
+//! (`isSafeRetryMutableRPC` in `client/v3/retry.go`). Invariant: only a call that was not applied gets such a text.
+
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderValue, Response};
+use kvorum_proto::{Outcome, Reason};
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::grpc::context::header;
+
+const NEVER_SENT: &str = "there is no connection available";
+/// The client makes 100 attempts, 25 ms apart. With this delay of each, they outlast a slow switchover.
+const REFUSAL_DELAY: Duration = Duration::from_millis(100);
+
+/// Whether a request comes from etcd's Go client, which states its version in each call.
+pub(super) fn is_from_go_client(headers: &HeaderMap) -> bool {
+    header(headers, "client-api-version").is_some()
+}
+
+/// Changes a refusal into one that the Go client retries, if that is safe. Other responses pass unchanged.
+pub(super) async fn inviting_retry(mut response: Response<Body>) -> Response<Body> {
+    if !Status::from_header_map(response.headers()).is_some_and(|status| may_be_retried(&status)) {
+        return response;
+    }
+    let headers = response.headers_mut();
+    headers.insert("grpc-status", HeaderValue::from(Code::Unavailable as i32));
+    headers.insert("grpc-message", HeaderValue::from_static(NEVER_SENT));
+    tokio::time::sleep(REFUSAL_DELAY).await;
+    response
+}
+
+fn may_be_retried(status: &Status) -> bool {
+    Outcome::of(status) == Some(Outcome::NotApplied)
+        && (status.code() == Code::Unavailable || Reason::of(status) == Some(Reason::WritesElsewhere))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::errors::WriteError;
+
+    #[tokio::test]
+    async fn only_a_write_that_was_not_applied_and_can_succeed_is_retried() {
+        let sealed = Reason::WritesElsewhere.refusal(Code::FailedPrecondition, "sealed");
+        for (status, is_retried) in [
+            (Outcome::NotApplied.mark(sealed), true),
+            (WriteError::LeaderChanged.into(), true),
+            (WriteError::TimedOut.into(), false),
+            (WriteError::LeaderLost.into(), false),
+            (
+                WriteError::Refused(kvorum_model::Error::PermissionDenied).into(),
+                false,
+            ),
+        ] {
+            let response = inviting_retry(status.into_http()).await;
+            let sent = Status::from_header_map(response.headers()).unwrap();
+            assert_eq!(
+                (sent.code(), sent.message()) == (Code::Unavailable, NEVER_SENT),
+                is_retried,
+                "{sent:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Sends the clients of a demoted primary away, so that their load balancer connects them to the new one.
+//!
+//! A balancer routes connections, not requests. So each member takes these steps once, after its site has become a standby
+//! or was fenced. A seal alone starts none of them, because the switchover may still be cancelled.
+//!
+//! 1. It waits for the balancer's health checks. A client that reconnected earlier would return, and stay for good.
+//! 2. It closes its connections to new calls. The calls in progress finish.
+//! 3. It ends the watches and lease renewals, which would never finish. Their clients resume them on the new connections.
+
+use std::time::{Duration, Instant};
+
+use kvorum_mvcc::site::Role;
+use kvorum_port::{Dismissal, Phase};
+use tokio::sync::watch;
+use tonic::Status;
+
+use crate::replica::handle::ReplicaHandle;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The time that a balancer gets to notice the new roles. The checks in `deploy/haproxy.cfg` must fit into it.
+const BALANCER_DELAY: Duration = Duration::from_secs(1);
+/// The time that a client gets to notice that its connection is closing. Until then it would resume its streams there.
+const CLIENT_DELAY: Duration = Duration::from_millis(500);
+
+/// How far a member is with sending its clients away.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// The site is the primary, or is sealed.
+    Primary,
+    AwaitingBalancer {
+        until: Instant,
+    },
+    AwaitingClients {
+        until: Instant,
+    },
+    /// No client has come here to find the primary.
+    #[default]
+    Settled,
+}
+
+impl Stage {
+    fn next(self, role: Role, now: Instant) -> Stage {
+        match self {
+            // Connections that are closing must lose their streams, even if the site is the primary again.
+            Stage::AwaitingClients { until } if now < until => self,
+            Stage::AwaitingClients { .. } => Stage::Settled,
+            _ if role.is_source() => Stage::Primary,
+            Stage::Primary => Stage::AwaitingBalancer {
+                until: now + BALANCER_DELAY,
+            },
+            Stage::AwaitingBalancer { until } if now >= until => Stage::AwaitingClients {
+                until: now + CLIENT_DELAY,
+            },
+            Stage::AwaitingBalancer { .. } | Stage::Settled => self,
+        }
+    }
+}
+
+/// What [`ReplicaHandle::monitor_role`] tells the calls in progress.
+#[derive(Default)]
+pub(super) struct Demotion {
+    stage: watch::Sender<Stage>,
+    is_fenced: watch::Sender<bool>,
+    end_of_streams: watch::Sender<()>,
+}
+
+impl ReplicaHandle {
+    /// Sends the clients away after each demotion of this site. Returns when the member stops.
+    pub async fn monitor_role(self, connections: Dismissal, phase: watch::Receiver<Phase>) {
+        let demotion = self.demotion();
+        let is_running = || *phase.borrow() < Phase::Draining;
+        while is_running() {
+            let role = self.role_for_clients();
+            let is_fenced = matches!(role, Role::Fenced { .. });
+            demotion
+                .is_fenced
+                .send_if_modified(|known| std::mem::replace(known, is_fenced) != is_fenced);
+
+            let before = *demotion.stage.borrow();
+            let after = before.next(role, Instant::now());
+            demotion.stage.send_replace(after);
+            match (before, after) {
+                (Stage::AwaitingBalancer { .. }, Stage::AwaitingClients { .. }) => {
+                    let connections = connections.dismiss_all();
+                    tracing::info!(
+                        connections,
+                        "closing client connections: this site is no longer the primary"
+                    );
+                }
+                (Stage::AwaitingClients { .. }, Stage::Settled) => demotion.end_of_streams.send_replace(()),
+                _ => {}
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The role of this site. A cluster without other sites counts as a primary, and a standby of etcd as a standby.
+    fn role_for_clients(&self) -> Role {
+        if !self.state().is_following() {
+            return Role::Writer;
+        }
+        let following = self.state().following();
+        let site = following.as_ref().and_then(|following| following.site.as_ref());
+        site.map_or(Role::Standby, |site| site.role)
+    }
+
+    /// Whether this site has stopped taking writes, and has yet to send its clients away.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.state().is_following() && *self.demotion().stage.borrow() != Stage::Settled
+    }
+
+    /// Fails at a fenced site, whose watchers would wait for ever.
+    pub fn refuse_as_fenced(&self) -> Result<(), Status> {
+        match self.role_for_clients() {
+            Role::Fenced { .. } => Err(self.standby_refusal()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until this site is fenced, and returns the error for a call that waits for changes. etcd's clients do not resume
+    /// a watch after it, which is right: they may have seen events that the new primary lacks.
+    pub async fn fenced(&self) -> Status {
+        let mut changes = self.demotion().is_fenced.subscribe();
+        loop {
+            if let Err(refusal) = self.refuse_as_fenced() {
+                return refusal;
+            }
+            changes.changed().await.expect("this handle keeps the sender");
+        }
+    }
+
+    /// Waits until this member next sends its clients away, and returns an error after which they resume their streams.
+    pub async fn demoted(&self) -> Status {
+        let mut end = self.demotion().end_of_streams.subscribe();
+        end.changed().await.expect("this handle keeps the sender");
+        Status::unavailable("kvorum: this cluster is no longer the primary; reconnect and try again")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEALED: Role = Role::Sealed { successor: 1 };
+
+    /// The polls at which the connections are closed, if the site has each role for so many polls.
+    fn dismissals(roles: &[(Role, usize)]) -> Vec<u32> {
+        let start = Instant::now();
+        let mut stage = Stage::default();
+        let mut found = Vec::new();
+        let roles = roles
+            .iter()
+            .flat_map(|&(role, polls)| std::iter::repeat_n(role, polls));
+        for (poll, role) in (0_u32..).zip(roles) {
+            let next = stage.next(role, start + POLL_INTERVAL * poll);
+            if next != stage && matches!(next, Stage::AwaitingClients { .. }) {
+                found.push(poll);
+            }
+            stage = next;
+        }
+        found
+    }
+
+    #[test]
+    fn each_demotion_closes_the_connections_once_after_the_balancer_has_noticed() {
+        let switchover = [(Role::Writer, 10), (SEALED, 30), (Role::Standby, 60)];
+        assert_eq!(dismissals(&switchover.repeat(2)), [50, 150]);
+
+        let failover = [
+            (Role::Writer, 10),
+            (Role::Fenced { branch: 1 }, 50),
+            (Role::Standby, 50),
+        ];
+        assert_eq!(dismissals(&failover), [20]);
+    }
+
+    #[test]
+    fn standby_and_primary_that_keep_their_roles_keep_their_connections() {
+        assert!(dismissals(&[(Role::Standby, 50)]).is_empty());
+        assert!(dismissals(&[(Role::Writer, 1), (SEALED, 50), (Role::Writer, 50)]).is_empty());
+        assert!(dismissals(&[(Role::Writer, 1), (Role::Standby, 5), (Role::Writer, 50)]).is_empty());
+    }
+}
