@@ -12,6 +12,7 @@ pub mod report;
 mod revocation;
 mod settings;
 pub mod site;
+mod site_claim;
 pub mod standby;
 mod withdrawal;
 

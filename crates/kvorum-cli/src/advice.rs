@@ -5,6 +5,8 @@
 
 use std::sync::OnceLock;
 
+use crate::escape::shell_word;
+
 const PROGRAM: &str = "kvorum";
 
 static DEFINITION: OnceLock<fn() -> clap::Command> = OnceLock::new();
@@ -30,8 +32,32 @@ pub fn command(line: &str) -> String {
     }
 }
 
+/// Like [`command`], for the one site at `endpoints` among those that the caller has listed.
+pub fn command_at(line: &str, endpoints: &[String]) -> String {
+    match (DEFINITION.get(), CONNECTION.get()) {
+        (Some(definition), Some(words)) if lacks_connection(line, &definition()) => {
+            let mut words = words.clone();
+            if let Some(at) = words.iter().position(|word| word == "--endpoints") {
+                words.drain(at..at + 2);
+            }
+            words.extend(["--endpoints".to_owned(), shell_word(&endpoints.join(","))]);
+            format!("{line} {}", words.join(" "))
+        }
+        _ => line.to_owned(),
+    }
+}
+
 /// A text whose commands in backquotes are for the caller's cluster.
 pub fn text(text: &str) -> String {
+    with_commands(text, command)
+}
+
+/// Like [`text`], for the one site at `endpoints`.
+pub fn text_at(text: &str, endpoints: &[String]) -> String {
+    with_commands(text, |line| command_at(line, endpoints))
+}
+
+fn with_commands(text: &str, command: impl Fn(&str) -> String) -> String {
     if older::is_for_another_site(text) {
         return text.to_owned();
     }

@@ -1,7 +1,8 @@
 //! One call: attempts at one endpoint after another until an answer, a refusal, or the deadline.
 //!
 //! A read may be sent again at any time. A write is sent again only if the last attempt certainly did not take
-//! effect, or under the same number of a session, by which the cluster recognises it.
+//! effect, or under the same number of a session, by which the cluster recognises it. Sites do not share sessions:
+//! a new primary refuses the number, and the outcome of such a write stays unknown.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,6 +23,7 @@ use crate::error::{Error, Verdict, describe, is_want_of_members, judge, rejected
 use crate::kind::with_auth_code;
 use crate::login::Relogin;
 use crate::proto::v1;
+use crate::routing::{Access, Redirect, Route, needs_primary};
 use crate::session::{Admission, Permit};
 use crate::{Client, MESSAGE_BYTES_MAX};
 
@@ -75,6 +77,17 @@ struct Failure {
     verdict: Verdict,
     message: String,
     status: Option<Status>,
+}
+
+impl Failure {
+    /// The request was not sent. `if_final` is the verdict if another attempt would fail in the same way.
+    fn unsent(Unreachable { message, is_final }: Unreachable, if_final: Verdict) -> Self {
+        Failure {
+            verdict: if is_final { if_final } else { Verdict::Retry },
+            status: is_final.then(|| Status::failed_precondition(message.clone())),
+            message,
+        }
+    }
 }
 
 /// A request that can be sent again.
@@ -240,12 +253,14 @@ impl Client {
     }
 
     async fn read_until(&self, deadline: Instant, call: &Call) -> Result<Bytes, Error> {
-        let mut attempts = Attempts::new(self, deadline);
+        let mut attempts = Attempts::new(self, Access::of(call.path, Access::Read), deadline);
         loop {
             match attempts.one(call, None, self.patience_for(call)).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) if attempts.relogin(&failure).is_some() => {}
-                Err(failure) if failure.verdict == Verdict::Elsewhere && attempts.has_others() => {}
+                Err(failure) if failure.verdict == Verdict::Elsewhere && attempts.has_others() => {
+                    attempts.refused = failure.status.filter(needs_primary);
+                }
                 Err(Failure {
                     verdict: Verdict::Refused | Verdict::Unimplemented | Verdict::Elsewhere,
                     status: Some(status),
@@ -324,7 +339,7 @@ impl Client {
         doubtful: &mut bool,
         call: &Call,
     ) -> Result<Bytes, Error> {
-        let mut attempts = Attempts::new(self, deadline);
+        let mut attempts = Attempts::new(self, Access::of(call.path, Access::Write), deadline);
         let patience = self.patience_for(call);
         loop {
             let (permit, at_most) = match &retries {
@@ -348,14 +363,28 @@ impl Client {
                 Some(_) => continue,
                 None => {}
             }
+
+            let is_misdirected = failure.status.as_ref().is_some_and(needs_primary);
             match failure.verdict {
+                // A site that is no longer the primary refuses a retry without looking at its session.
+                Verdict::Refused | Verdict::Elsewhere if *doubtful && is_misdirected => {
+                    return Err(Error::Unknown {
+                        message: failure.message,
+                    });
+                }
+                // The session may have stored the refusal, and would repeat it after a cancelled switchover.
+                Verdict::Retry if is_misdirected && !*doubtful && matches!(retries, Retries::Session(_)) => {
+                    retries = self.renewed(deadline).await?;
+                }
                 Verdict::Refused if *doubtful && Relogin::of(&failure.message).is_some() => {
                     return Err(Error::Unknown {
                         message: failure.message,
                     });
                 }
                 Verdict::Elsewhere if attempts.has_others() => {
-                    attempts.refused = failure.status.filter(is_want_of_members);
+                    attempts.refused = failure
+                        .status
+                        .filter(|status| is_misdirected || is_want_of_members(status));
                     continue;
                 }
                 Verdict::Refused | Verdict::Unimplemented | Verdict::Elsewhere => {
@@ -375,6 +404,8 @@ impl Client {
                     }
                     // This refusal answers everything that was sent under this number, so another number is safe.
                     retries = self.renewed(deadline).await?;
+                    // This server accepts writes, whatever an earlier one has answered.
+                    attempts.refused = None;
                 }
                 Verdict::Unknown if matches!(retries, Retries::Never) => {
                     return Err(Error::Unknown {
@@ -386,7 +417,9 @@ impl Client {
             }
             if let Err(given_up) = attempts.pause(failure.message).await {
                 return Err(match (*doubtful, given_up) {
-                    (true, Error::Unavailable { message }) => Error::Unknown { message },
+                    (true, Error::Unavailable { message } | Error::Rejected { message, .. }) => {
+                        Error::Unknown { message }
+                    }
                     (_, given_up) => given_up,
                 });
             }
@@ -464,7 +497,7 @@ impl Client {
     /// Makes one attempt of a read at the preferred endpoint. Returns the status if the server refused it, and the
     /// message if no server answered. After the latter, the next endpoint is preferred.
     pub(crate) async fn read_once(&self, call: &Call, at_most: Duration) -> Result<Option<Status>, String> {
-        let mut attempts = Attempts::new(self, Instant::now() + at_most);
+        let mut attempts = Attempts::new(self, Access::Read, Instant::now() + at_most);
         loop {
             match attempts.one(call, None, at_most).await {
                 Ok(_) => return Ok(None),
@@ -521,6 +554,7 @@ fn is_own_timeout(status: &Status) -> bool {
 /// The attempts of one call.
 struct Attempts<'a> {
     client: &'a Client,
+    access: Access,
     started: Instant,
     /// The error of the last attempt.
     said: Option<String>,
@@ -528,15 +562,17 @@ struct Attempts<'a> {
     backoff: Backoff,
     /// Attempts since the last pause. Between two pauses, each endpoint is tried once.
     in_this_round: usize,
-    /// A member of this round answered that too few members run. Final, unless another endpoint knows better.
+    /// A member of this round answered that too few members run, or that its site is not the primary. Final, unless
+    /// another endpoint knows better.
     refused: Option<Status>,
     logins: usize,
 }
 
 impl<'a> Attempts<'a> {
-    fn new(client: &'a Client, deadline: Instant) -> Self {
+    fn new(client: &'a Client, access: Access, deadline: Instant) -> Self {
         Attempts {
             client,
+            access,
             started: Instant::now(),
             said: None,
             deadline,
@@ -582,29 +618,50 @@ impl<'a> Attempts<'a> {
         at_most: Duration,
     ) -> Result<Bytes, Failure> {
         self.in_this_round += 1;
-        let endpoints = &self.client.inner.endpoints;
-        let (position, endpoint) = endpoints.preferred();
-        let remaining = || self.deadline.saturating_duration_since(Instant::now());
-        let channel = match endpoint.channel(remaining().min(at_most)).await {
-            Ok(channel) => channel,
-            Err(Unreachable { message, is_final }) => {
-                endpoints.failed(position);
-                return Err(match is_final {
-                    true => Failure {
-                        verdict: Verdict::Elsewhere,
-                        message: message.clone(),
-                        status: Some(Status::failed_precondition(message)),
-                    },
-                    false => Failure {
-                        verdict: Verdict::Retry,
-                        message,
-                        status: None,
-                    },
-                });
+        let client = self.client;
+        loop {
+            let route = client.route(self.access, self.remaining()).await;
+            let route = route.map_err(|why| Failure::unsent(why, Verdict::Refused))?;
+            let mut failure = match self.send(route, call, permit, at_most).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failure,
+            };
+
+            if let Some(status) = &failure.status {
+                match client.redirect(route, status, self.remaining()).await {
+                    Some(Redirect::FirstContact) => continue,
+                    Some(Redirect::Retry) => failure.verdict = Verdict::Retry,
+                    Some(Redirect::TryOthers) => failure.verdict = Verdict::Elsewhere,
+                    None => {}
+                }
             }
-        };
-        let wait = remaining().min(at_most);
-        let mut head = Request::new(());
+
+            // etcd has no sessions, which is no reason to leave a member that answers.
+            let lacks_sessions = failure.verdict == Verdict::Unimplemented && call.path == REGISTER_SESSION;
+            if !lacks_sessions && !matches!(failure.verdict, Verdict::Refused | Verdict::SessionExpired) {
+                client.inner.endpoints.failed(route.position);
+            }
+            return Err(failure);
+        }
+    }
+
+    fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Connects, logs in and sends the request.
+    async fn send(
+        &mut self,
+        route: Route,
+        call: &Call,
+        permit: Option<&Permit>,
+        at_most: Duration,
+    ) -> Result<Bytes, Failure> {
+        let endpoint = self.client.inner.endpoints.at(route.position);
+        let channel = endpoint.channel(self.remaining().min(at_most)).await;
+        let channel = channel.map_err(|why| Failure::unsent(why, Verdict::Elsewhere))?;
+        let wait = self.remaining().min(at_most);
+        let mut head = route.request(());
         head.set_timeout(wait);
         if let Err(status) = self.client.sign(&channel, wait, &mut head).await {
             // The request itself was never sent.
@@ -612,9 +669,6 @@ impl<'a> Attempts<'a> {
                 Verdict::Unknown => Verdict::Retry,
                 verdict => verdict,
             };
-            if verdict == Verdict::Retry {
-                endpoints.failed(position);
-            }
             let message = format!("{}: {}", endpoint.name, describe(&status));
             return Err(Failure {
                 verdict,
@@ -630,7 +684,6 @@ impl<'a> Attempts<'a> {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(status)) if !is_own_timeout(&status) => status,
             Ok(Err(_)) | Err(_) => {
-                endpoints.failed(position);
                 endpoint.disconnect();
                 // A timeout after such a short wait proves nothing. The previous error tells more.
                 let said = self.said.take().filter(|_| wait < REST);
@@ -643,11 +696,6 @@ impl<'a> Attempts<'a> {
             }
         };
         let verdict = judge(&status);
-        // etcd has no sessions, which is no reason to leave a member that answers.
-        let lacks_sessions = verdict == Verdict::Unimplemented && call.path == REGISTER_SESSION;
-        if !lacks_sessions && !matches!(verdict, Verdict::Refused | Verdict::SessionExpired) {
-            endpoints.failed(position);
-        }
         let broken = std::error::Error::source(&status).is_some();
         if broken {
             endpoint.disconnect();

@@ -221,12 +221,20 @@ impl Endpoints {
     /// The preferred one, with its position for [`Endpoints::failed`].
     pub(crate) fn preferred(&self) -> (usize, &Endpoint) {
         let at = self.preferred.load(Ordering::Relaxed);
-        (at, &self.all[at % self.all.len()])
+        (at, self.at(at))
+    }
+
+    pub(crate) fn at(&self, position: usize) -> &Endpoint {
+        &self.all[position % self.all.len()]
     }
 
     /// The endpoint at `position` failed. Prefers the next one, unless another call has already changed the preference.
     pub(crate) fn failed(&self, position: usize) {
-        let next = position.wrapping_add(1);
+        self.prefer(position, position.wrapping_add(1));
+    }
+
+    /// Moves the preference from `position` to `next`, unless another call has already changed it.
+    pub(crate) fn prefer(&self, position: usize, next: usize) {
         // Losing the race means that another call made the same move.
         let _ = self
             .preferred

@@ -3,12 +3,13 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::{Instant, timeout};
-use tonic::{Code, Request, Streaming};
+use tonic::{Code, Streaming};
 
 use crate::call::Backoff;
 use crate::error::{Error, Verdict, describe, judge, rejected};
 use crate::proto::v1::kvorum_client::KvorumClient;
 use crate::proto::{etcd, mvcc, v1};
+use crate::routing::{Access, Redirect};
 use crate::shared::{Source, Steps};
 use crate::{Client, MESSAGE_BYTES_MAX};
 
@@ -155,9 +156,14 @@ impl Exporting {
 
     async fn open(&mut self) -> Result<Vec<mvcc::KeyValue>, Cut> {
         let inner = &self.client.inner;
-        let (position, endpoint) = inner.endpoints.preferred();
+        let route = self
+            .client
+            .route(Access::Read, self.client.attempt_timeout())
+            .await;
+        let route = route.map_err(|why| Cut::Lost(why.message))?;
+        let endpoint = inner.endpoints.at(route.position);
         let lost = |message: String| {
-            inner.endpoints.failed(position);
+            inner.endpoints.failed(route.position);
             Cut::Lost(message)
         };
         let channel = endpoint.channel(self.client.attempt_timeout()).await;
@@ -171,7 +177,7 @@ impl Exporting {
             revision: self.revision,
             serializable: self.serializable,
         };
-        let mut request = Request::new(request);
+        let mut request = route.request(request);
         let signed = self
             .client
             .sign(&channel, self.client.attempt_timeout(), &mut request)
@@ -195,7 +201,16 @@ impl Exporting {
                 if std::error::Error::source(&status).is_some() {
                     endpoint.disconnect();
                 }
-                Err(match cut(&self.client, &status) {
+                let failure = match self
+                    .client
+                    .redirect(route, &status, self.client.attempt_timeout())
+                    .await
+                {
+                    Some(Redirect::FirstContact) => return Ok(Vec::new()),
+                    Some(Redirect::Retry) => Cut::Lost(describe(&status)),
+                    Some(Redirect::TryOthers) | None => cut(&self.client, &status),
+                };
+                Err(match failure {
                     Cut::Lost(message) => lost(format!("{}: {message}", endpoint.name)),
                     refused => refused,
                 })

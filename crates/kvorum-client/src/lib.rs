@@ -58,6 +58,11 @@
 //! outcome fails with [`Error::Unknown`], never with another error. After a reconnect, watches resume where they were,
 //! and exports continue at the same revision.
 //!
+//! # Primary and standby
+//! Given the endpoints of several sites, a client follows the primary, and keeps its leases, locks and watches through a
+//! switchover. It never returns to a replaced primary, and sends no writes while two sites claim that role. Calls that
+//! administer one cluster, such as [`Client::member_remove`], need a client with the endpoints of only one site.
+//!
 //! # Sessions
 //! The first write registers a session, because only a number that the first attempt had can tell the cluster that a
 //! second attempt is the same write. Without a session, a lost answer could only be reported. Sessions are shared by all
@@ -106,6 +111,7 @@ mod maintenance;
 mod pages;
 mod queue;
 mod renewal;
+mod routing;
 mod session;
 mod settings;
 mod shared;
@@ -141,6 +147,7 @@ pub use proto::mvcc::KeyValue;
 use proto::{etcd, v1};
 pub use queue::Observer;
 pub use renewal::Lease;
+use routing::Routing;
 use session::Sessions;
 #[doc(hidden)]
 pub use site::Pieces;
@@ -223,6 +230,7 @@ pub struct Client {
 #[derive(Debug)]
 struct Inner {
     endpoints: Endpoints,
+    routing: Routing,
     /// As in [`Options`], whatever the limit of a handle is.
     timeout: Duration,
     attempt_timeout: Duration,
@@ -299,6 +307,7 @@ impl Client {
         Ok(Client {
             inner: Arc::new(Inner {
                 endpoints: Endpoints::parse(&options.endpoints, tls)?,
+                routing: Routing::new(options.endpoints.len()),
                 timeout: options.timeout,
                 attempt_timeout: options.attempt_timeout,
                 use_sessions: options.sessions,

@@ -12,6 +12,7 @@ use crate::claim::Progress;
 use crate::error::{Verdict, describe, judge, rejected, restored};
 use crate::proto::election::election_client::ElectionClient;
 use crate::proto::{EtcdError, election, lock};
+use crate::routing::{Access, Redirect, Route};
 use crate::shared::{Source, Steps, to_the_end};
 use crate::{Client, Error};
 
@@ -116,16 +117,15 @@ impl Client {
         while !progress.is_abandoned() {
             let sent = Instant::now();
             let send = async |channel, head| match progress.may_send() {
-                true => Ok(call.send(channel, head).await),
-                false => Err("the caller gave up".to_owned()),
+                true => call.send(channel, head).await,
+                false => Err(Status::unavailable("the caller gave up")),
             };
-            let status = match self.attempt_to_wait(send).await {
-                Ok(Ok(answer)) => {
+            let status = match self.attempt_to_wait(Access::Write, send).await {
+                Ok((_, answer)) => {
                     self.note_attempt(started, None);
                     return Ok(answer);
                 }
-                Ok(Err(status)) => status,
-                Err(message) => Status::unavailable(message),
+                Err(status) => status,
             };
             // The server and the login worked for as long as the call waited.
             if sent.elapsed() > self.attempt_timeout() {
@@ -166,35 +166,49 @@ impl Client {
         again
     }
 
-    /// Makes one attempt. The outer error is one of the connection, or of `send`.
+    /// Makes one attempt, and returns its route with the answer.
     async fn attempt_to_wait<A>(
         &self,
-        send: impl AsyncFnOnce(Channel, Request<()>) -> Result<Result<A, Status>, String>,
-    ) -> Result<Result<A, Status>, String> {
-        let (position, endpoint) = self.inner.endpoints.preferred();
+        access: Access,
+        send: impl AsyncFnOnce(Channel, Request<()>) -> Result<A, Status>,
+    ) -> Result<(Route, A), Status> {
+        let route = self
+            .route(access, self.attempt_timeout())
+            .await
+            .map_err(Status::unavailable)?;
+        let endpoint = self.inner.endpoints.at(route.position);
         let channel = endpoint
             .channel(self.attempt_timeout())
             .await
-            .inspect_err(|_| self.inner.endpoints.failed(position))?;
-        let mut head = Request::new(());
+            .inspect_err(|_| self.inner.endpoints.failed(route.position))
+            .map_err(Status::unavailable)?;
+
+        let mut head = route.request(());
         // Without a leader, the member then ends the call instead of letting it wait.
         head.metadata_mut()
             .insert("hasleader", AsciiMetadataValue::from_static("true"));
         let signed = self.sign(&channel, self.attempt_timeout(), &mut head).await;
         let answer = match signed {
-            Ok(()) => send(channel, head).await?,
+            Ok(()) => self.while_routed(route, send(channel, head)).await,
             Err(status) => Err(status),
         };
-        if let Err(status) = &answer {
-            let verdict = judge(status);
-            if !matches!(verdict, Verdict::Refused) {
-                self.inner.endpoints.failed(position);
-            }
-            if std::error::Error::source(status).is_some() {
-                endpoint.disconnect();
-            }
+        let status = match answer {
+            Ok(answer) => return Ok((route, answer)),
+            Err(status) => status,
+        };
+
+        let status = match self.redirect(route, &status, self.attempt_timeout()).await {
+            Some(Redirect::FirstContact) => return Err(status),
+            Some(Redirect::Retry) => Status::unavailable(status.message()),
+            Some(Redirect::TryOthers) | None => status,
+        };
+        if judge(&status) != Verdict::Refused {
+            self.inner.endpoints.failed(route.position);
         }
-        Ok(answer)
+        if std::error::Error::source(&status).is_some() {
+            endpoint.disconnect();
+        }
+        Err(status)
     }
 }
 
@@ -206,7 +220,7 @@ pub struct Observer(Steps<Observing>);
 struct Observing {
     client: Client,
     name: Bytes,
-    stream: Option<(usize, Streaming<election::LeaderResponse>)>,
+    stream: Option<(Route, Streaming<election::LeaderResponse>)>,
     /// The create revision and the mod revision of the last delivered key. The latter alone does not order leaders: the
     /// next leader may have written its key before the last proclamation of this one.
     seen: (i64, i64),
@@ -239,7 +253,7 @@ impl Source for Observing {
         let mut started = Instant::now();
         loop {
             let status = match &mut self.stream {
-                Some((position, stream)) => match stream.message().await {
+                Some((route, stream)) => match self.client.while_routed(*route, stream.message()).await {
                     Ok(Some(answer)) => {
                         self.client.note_attempt(started, None);
                         self.logins = 0;
@@ -254,7 +268,7 @@ impl Source for Observing {
                         continue;
                     }
                     ended => {
-                        self.client.inner.endpoints.failed(*position);
+                        self.client.inner.endpoints.failed(route.position);
                         self.stream = None;
                         // The connection worked until now.
                         started = Instant::now();
@@ -270,19 +284,17 @@ impl Source for Observing {
                     let request = election::LeaderRequest {
                         name: self.name.clone(),
                     };
-                    let position = self.client.inner.endpoints.preferred().0;
                     let open = async |channel, head: Request<()>| {
                         let request = head.map(|()| request);
                         let opened = ElectionClient::new(channel).observe(request).await;
-                        Ok(opened.map(Response::into_inner).map_err(restored))
+                        opened.map(Response::into_inner).map_err(restored)
                     };
-                    match self.client.attempt_to_wait(open).await {
-                        Ok(Ok(stream)) => {
-                            self.stream = Some((position, stream));
+                    match self.client.attempt_to_wait(Access::Read, open).await {
+                        Ok(opened) => {
+                            self.stream = Some(opened);
                             continue;
                         }
-                        Ok(Err(status)) => status,
-                        Err(message) => Status::unavailable(message),
+                        Err(status) => status,
                     }
                 }
             };

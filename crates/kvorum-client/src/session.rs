@@ -120,6 +120,12 @@ impl Sessions {
         self.changed.notify_waiters();
     }
 
+    /// Another site is the primary, and sites do not share sessions. Pending writes keep their numbers, which that site refuses.
+    pub(crate) fn forget_all(&self) {
+        *self.lock() = State::default();
+        self.changed.notify_waiters();
+    }
+
     /// The cluster does not know sessions.
     pub(crate) fn unsupported(&self) {
         self.lock().unsupported = true;

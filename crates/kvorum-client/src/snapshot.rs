@@ -6,11 +6,12 @@ use kvorum_proto::SNAPSHOT_FORMAT;
 use kvorum_proto::etcdserverpb::SnapshotRequest;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use sha2::{Digest, Sha256};
+use tonic::Status;
 use tonic::metadata::MetadataValue;
-use tonic::{Request, Status};
 
 use crate::endpoint::Unreachable;
 use crate::error::{Error, Verdict, describe, judge, rejected};
+use crate::routing::Access;
 use crate::{Client, MESSAGE_BYTES_MAX};
 
 /// The error of a snapshot that did not begin, because it was refused or not answered.
@@ -55,14 +56,15 @@ impl Client {
         // Finds a server that answers. If there is none, this call explains why, as every call does that can be
         // repeated.
         self.etcd_status().await?;
-        let inner = &self.inner;
-        let (_, endpoint) = inner.endpoints.preferred();
+        let route = self.route(Access::Read, self.attempt_timeout()).await;
+        let route = route.map_err(Unreachable::into_error)?;
+        let endpoint = self.inner.endpoints.at(route.position);
         let unavailable = |message: String| Error::Unavailable { message };
         let channel = endpoint
             .channel(self.attempt_timeout())
             .await
             .map_err(Unreachable::into_error)?;
-        let mut request = Request::new(SnapshotRequest {});
+        let mut request = route.request(SnapshotRequest {});
         if let Some(format) = format {
             request
                 .metadata_mut()

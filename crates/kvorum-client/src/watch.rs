@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::{Request, Streaming};
 
 use crate::call::Backoff;
 use crate::error::{Error, Verdict, describe, judge, rejected};
 use crate::into_bytes::copied;
 use crate::proto::{EtcdError, etcd, mvcc};
+use crate::routing::{Access, Redirect, Route};
 use crate::shared::{Source, Steps};
 use crate::{Client, MESSAGE_BYTES_MAX, prefix_range};
 
@@ -118,7 +119,7 @@ struct Watching {
 #[derive(Debug)]
 struct Stream {
     answers: Streaming<etcd::WatchResponse>,
-    position: usize,
+    route: Route,
 }
 
 impl Client {
@@ -250,7 +251,7 @@ impl Watching {
                     tokio::time::sleep(self.backoff.next()).await;
                 }
                 match self.open().await {
-                    Ok(stream) => self.stream = Some(stream),
+                    Ok(stream) => self.stream = stream,
                     Err(loss) => {
                         self.failed = true;
                         match loss {
@@ -265,8 +266,9 @@ impl Watching {
                 }
                 continue;
             };
-            let position = stream.position;
-            let loss = match stream.answers.message().await {
+            let route = stream.route;
+            let received = self.client.while_routed(route, stream.answers.message()).await;
+            let loss = match received {
                 // Nothing is lost and the server works: it only requires another token.
                 Ok(Some(answer)) if self.wants_login(&answer) => {
                     self.close();
@@ -282,7 +284,7 @@ impl Watching {
             };
             self.close();
             self.failed = true;
-            self.client.inner.endpoints.failed(position);
+            self.client.inner.endpoints.failed(route.position);
             match loss {
                 Loss::Final(error) => return Err(error),
                 Loss::Passing(reason) => {
@@ -299,11 +301,17 @@ impl Watching {
         *lock(&self.requests) = None;
     }
 
-    async fn open(&mut self) -> Result<Stream, Loss> {
+    /// `None` if the client has just met its first site, and must choose the endpoint again.
+    async fn open(&mut self) -> Result<Option<Stream>, Loss> {
         let inner = &self.client.inner;
-        let (position, endpoint) = inner.endpoints.preferred();
+        let route = self
+            .client
+            .route(Access::Read, self.client.attempt_timeout())
+            .await;
+        let route = route.map_err(|why| Loss::Passing(why.message))?;
+        let endpoint = inner.endpoints.at(route.position);
         let failed = |reason: String| {
-            inner.endpoints.failed(position);
+            inner.endpoints.failed(route.position);
             Loss::Passing(reason)
         };
         let channel = endpoint
@@ -331,7 +339,7 @@ impl Watching {
             request_union: Some(create),
         };
         requests.try_send(create).expect("the channel is new and empty");
-        let mut request = Request::new(ReceiverStream::new(receiver));
+        let mut request = route.request(ReceiverStream::new(receiver));
         // Without a leader, the member then ends the stream instead of staying silent.
         request
             .metadata_mut()
@@ -352,7 +360,16 @@ impl Watching {
                 if std::error::Error::source(&status).is_some() {
                     endpoint.disconnect();
                 }
-                return Err(match Loss::of(&status) {
+                let loss = match self
+                    .client
+                    .redirect(route, &status, self.client.attempt_timeout())
+                    .await
+                {
+                    Some(Redirect::FirstContact) => return Ok(None),
+                    Some(Redirect::Retry) => Loss::Passing(describe(&status)),
+                    Some(Redirect::TryOthers) | None => Loss::of(&status),
+                };
+                return Err(match loss {
                     Loss::Passing(reason) => failed(format!("{}: {reason}", endpoint.name)),
                     refused => refused,
                 });
@@ -364,7 +381,7 @@ impl Watching {
         };
         *lock(&self.requests) = Some(requests);
         self.had_server = true;
-        Ok(Stream { answers, position })
+        Ok(Some(Stream { answers, route }))
     }
 
     /// Whether the watcher was refused only because it needs another login, and can be created again.

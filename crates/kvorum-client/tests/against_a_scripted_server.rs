@@ -15,7 +15,7 @@ use kvorum_client::proto::etcd::{self, kv_server, watch_server};
 use kvorum_client::proto::mvcc;
 use kvorum_client::proto::v1::{self, kvorum_server};
 use kvorum_client::{Client, Error, ErrorKind, Options, Update, WatchItem, WatchOptions, prefix_range};
-use kvorum_proto::Outcome;
+use kvorum_proto::{Outcome, Reason};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
@@ -975,4 +975,33 @@ async fn updates_come_by_revision_and_end_after_a_refusal() {
         ]
     );
     assert_eq!(server.script().watch_starts, [6, 8]);
+}
+
+fn not_the_primary() -> Status {
+    Outcome::NotApplied.mark(Reason::WritesElsewhere.refusal(Code::FailedPrecondition, "a standby"))
+}
+
+#[tokio::test]
+async fn write_with_a_lost_answer_stays_unknown_when_its_site_steps_down() {
+    let script = Script {
+        puts: [unknown(), not_the_primary()].into(),
+        ..Script::default()
+    };
+    let (_server, address) = Server::start(script).await;
+    let error = client(&[&address], LONG).put("key", "1").await.unwrap_err();
+    assert!(error.is_unknown(), "{error}");
+}
+
+#[tokio::test]
+async fn refused_write_goes_on_to_a_primary_that_makes_no_claim() {
+    let refusing = |status: Status| {
+        Server::start(Script {
+            puts: [status].into(),
+            ..Script::default()
+        })
+    };
+    let (_standby, first) = refusing(not_the_primary()).await;
+    let (primary, second) = refusing(expired()).await;
+    client(&[&first, &second], LONG).put("key", "1").await.unwrap();
+    assert_eq!(primary.script().sessions, 1);
 }

@@ -17,6 +17,8 @@ pub mod convert;
 pub mod current;
 mod etcd_error;
 mod reason;
+#[doc(hidden)]
+pub mod site_claim;
 mod status;
 
 pub use etcd_error::EtcdError;

@@ -1,5 +1,6 @@
 //! `doctor`: prints what a member finds wrong with the cluster. If no member can check, it reports why.
 
+mod listed;
 mod view;
 
 use std::io::Write;
@@ -15,12 +16,13 @@ use kvorum_client::proto::current::member_report::Reach;
 use kvorum_client::proto::current::{Finding, MemberReport};
 use serde_json::{Value, json};
 
+use self::listed::Examination;
 use crate::commands::status;
 use crate::inspect::words::{count, size};
 use crate::table::aligned;
-use crate::{ClientArgs, Output, TIMEOUT, block_on};
+use crate::{ClientArgs, Output, block_on};
 
-/// Time limit for the status of an endpoint after a checkup without an answer.
+/// Time limit for the status of an endpoint.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const CHECKED: &str = "Checked: leader and majority, disks, slow members, round trips, clocks, certificates, quota and \
@@ -45,34 +47,21 @@ pub fn run(args: DoctorArgs) -> Result<(), Failure> {
 }
 
 async fn execute(args: DoctorArgs) -> Result<(), Failure> {
-    let client = args.client.client(TIMEOUT)?;
-    client.accept_status_login();
-    let checkup = match client.inspect().current_checkup().await {
-        Ok(checkup) => view::of_majority(&args.client, client.endpoints(), checkup).await?,
-        Err(Error::Unavailable { message }) => {
-            let findings = why_no_answer(&args.client, client.endpoints(), &message).await?;
-            print(&args.client, None, &[], &findings, 0)?;
-            return Err(Failure::new(
-                Code::Unavailable,
-                "no member could check the cluster",
-            ));
-        }
-        Err(error) => return Err(error.into()),
-    };
-
-    let (members, mut findings) = (checkup.members, checkup.findings);
-    let has_answered = |report: &&MemberReport| {
-        report
-            .member
-            .as_ref()
-            .is_some_and(|member| member.id == checkup.member_id)
-    };
-    let viewer = members.iter().find(has_answered).map(name);
-    if client.endpoints().len() > 1 {
-        let answers = status::ask(client.endpoints(), &args.client.identity()?, PROBE_TIMEOUT).await?;
-        findings.splice(..0, status::several_clusters(&answers).map(several_clusters));
+    let Examination {
+        has_checkup,
+        viewers,
+        members,
+        mut findings,
+    } = listed::examine(&args.client).await?;
+    if !has_checkup {
+        print(&args.client, None, &[], &findings, 0)?;
+        return Err(Failure::new(
+            Code::Unavailable,
+            "no member could check the cluster",
+        ));
     }
 
+    let viewer = (!viewers.is_empty()).then(|| viewers.join(" and "));
     let all = findings.len();
     findings.retain(|finding| !args.ignore.contains(&finding.code));
     print(&args.client, viewer, &members, &findings, all - findings.len())?;
@@ -82,57 +71,43 @@ async fn execute(args: DoctorArgs) -> Result<(), Failure> {
     }
 }
 
-fn several_clusters(clusters: String) -> Finding {
+/// The finding for an endpoint that has not checked its cluster. `last_error` is that of the checkup.
+fn no_answer(answer: &status::Answer, last_error: &str) -> Finding {
+    let cause = answer
+        .status
+        .as_ref()
+        .err()
+        .map_or(last_error.to_owned(), Error::to_string);
+    let runs = answer
+        .status
+        .as_ref()
+        .err()
+        .is_none_or(|error| matches!(error, Error::Rejected { .. }) || status::is_from_member(error));
+    let (problem, advice) = match runs {
+        true => (
+            "runs, but cannot check the cluster",
+            "Start the members that are down, if there are any, and read this member's log.",
+        ),
+        false if cause.to_lowercase().contains("refused") => (
+            "accepts no connections",
+            "Start the member, or give its client address in --endpoints. If it stopped by itself, the \
+             end of its log says why.",
+        ),
+        false => (
+            "does not answer",
+            "Check the address, the network and firewalls, and whether the member's process is paused or its \
+             machine is overloaded.",
+        ),
+    };
     Finding {
-        code: "several-clusters".to_owned(),
+        code: "no-answer".to_owned(),
         severity: Severity::Critical.into(),
         member: String::new(),
-        problem: format!("The endpoints belong to different clusters: {clusters}."),
-        cause: "An address is wrong, or old data directories were started after a restore.".to_owned(),
-        advice: "Clients with these endpoints write to either. Find out which one has the right data, and stop the other.".to_owned(),
+        problem: format!("{} {problem}.", answer.endpoint),
+        cause: user_message(&cause).to_owned(),
+        advice: advice.to_owned(),
         command: "kvorum status".to_owned(),
     }
-}
-
-/// One finding for each endpoint. `last_error` is that of the checkup.
-async fn why_no_answer(
-    args: &ClientArgs,
-    endpoints: Vec<String>,
-    last_error: &str,
-) -> Result<Vec<Finding>, Failure> {
-    let answers = status::ask(endpoints, &args.identity()?, PROBE_TIMEOUT).await?;
-    let findings = answers.iter().map(|answer| {
-        let cause = answer.status.as_ref().err().map_or(last_error.to_owned(), Error::to_string);
-        let runs = answer.status.as_ref().err().is_none_or(|error| {
-            matches!(error, Error::Rejected { .. }) || status::is_from_member(error)
-        });
-        let (problem, advice) = match runs {
-            true => (
-                "runs, but cannot check the cluster",
-                "Start the members that are down, if there are any, and read this member's log.",
-            ),
-            false if cause.to_lowercase().contains("refused") => (
-                "accepts no connections",
-                "Start the member, or give its client address in --endpoints. If it stopped by itself, the \
-                 end of its log says why.",
-            ),
-            false => (
-                "does not answer",
-                "Check the address, the network and firewalls, and whether the member's process is paused or its \
-                 machine is overloaded.",
-            ),
-        };
-        Finding {
-            code: "no-answer".to_owned(),
-            severity: Severity::Critical.into(),
-            member: String::new(),
-            problem: format!("{} {problem}.", answer.endpoint),
-            cause: user_message(&cause).to_owned(),
-            advice: advice.to_owned(),
-            command: "kvorum status".to_owned(),
-        }
-    });
-    Ok(findings.collect())
 }
 
 fn print(

@@ -1,5 +1,7 @@
 //! `status`: shows the state of the members. Each member reports its own state.
 
+pub(crate) mod sites;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -38,7 +40,7 @@ type Commits = BTreeMap<bytes::Bytes, u64>;
 #[derive(Args)]
 #[command(before_help = example(&["kvorum status --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379"]))]
 #[command(
-    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, has met another history, reports a differing digest, is a standby that has stopped, or is fenced."
+    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, has met another history, reports a differing digest, is a standby that has stopped, or is fenced, and if two sites claim to be the primary."
 )]
 pub struct StatusArgs {
     /// Show the given endpoints only, not all members
@@ -67,7 +69,7 @@ pub async fn ask(
 }
 
 /// Also returns the clients, which can ask again without another login.
-async fn ask_with_clients(
+pub(crate) async fn ask_with_clients(
     endpoints: Vec<String>,
     identity: &Identity,
     timeout: Duration,
@@ -125,7 +127,7 @@ pub(crate) fn is_from_member(error: &Error) -> bool {
     matches!(error, Error::Unavailable { message } if marks.iter().any(|mark| message.contains(mark)))
 }
 
-fn answered(answers: &[Answer]) -> impl Iterator<Item = &StatusResponse> {
+pub(crate) fn answered(answers: &[Answer]) -> impl Iterator<Item = &StatusResponse> {
     answers.iter().filter_map(|answer| answer.status.as_ref().ok())
 }
 
@@ -136,28 +138,6 @@ fn commits(answers: &[Answer]) -> Commits {
         *newest = status.commit_index.max(*newest);
     }
     commits
-}
-
-/// Names the endpoints by cluster, if they belong to several.
-pub(crate) fn several_clusters(answers: &[Answer]) -> Option<String> {
-    let mut clusters: BTreeMap<&[u8], Vec<&str>> = BTreeMap::new();
-    for answer in answers {
-        if let Some(status) = answer
-            .status
-            .as_ref()
-            .ok()
-            .filter(|status| status.cluster_uuid.iter().any(|byte| *byte != 0))
-        {
-            clusters
-                .entry(&status.cluster_uuid)
-                .or_default()
-                .push(&answer.endpoint);
-        }
-    }
-    let lists: Vec<String> = clusters.values().map(|endpoints| endpoints.join(", ")).collect();
-    (lists.len() > 1)
-        .then(|| lists.join("; another has "))
-        .map(|lists| format!("one cluster has {lists}"))
 }
 
 fn lag(status: &StatusResponse, commits: &Commits) -> u64 {
@@ -195,23 +175,6 @@ async fn standby(answers: &[Answer], clients: &[Client]) -> Option<(usize, v1::F
     (state.phase() != v1::FollowPhase::None).then_some((position, state))
 }
 
-/// The state of a site, and the position of the member that has applied most. Older versions are no site.
-async fn site(answers: &[Answer], clients: &[Client]) -> Option<(usize, v1::SiteStatus)> {
-    let applied = |position: &usize| {
-        answers[*position]
-            .status
-            .as_ref()
-            .ok()
-            .map(|status| status.applied_index)
-    };
-    let position = (0..answers.len())
-        .rev()
-        .max_by_key(applied)
-        .filter(|position| applied(position).is_some())?;
-    let state = clients[position].site_status().await.ok()?;
-    (state.role() != v1::SiteRole::None).then_some((position, state))
-}
-
 /// The backup as each member sees it that has one, with the position of its answer.
 async fn backups(answers: &[Answer], clients: &[Client]) -> Vec<(usize, v1::BackupStatus)> {
     let positions = (0..answers.len()).filter(|position| answers[*position].status.is_ok());
@@ -221,6 +184,22 @@ async fn backups(answers: &[Answer], clients: &[Client]) -> Vec<(usize, v1::Back
     backups
         .filter(|(_, backup)| !backup.location.is_empty())
         .collect()
+}
+
+/// Prints one view of the backup, from the answers whose position `is_included`. Each site has its own backup.
+fn print_backup(
+    out: &mut Output,
+    backups: &[(usize, v1::BackupStatus)],
+    is_included: impl Fn(usize) -> bool,
+) -> Result<(), Failure> {
+    let included = backups.iter().filter(|(position, _)| is_included(*position));
+    // A failure on any member comes before the freshest view.
+    let shown =
+        included.min_by_key(|(_, backup)| (backup.error.is_empty(), backup.revision == 0, backup.age_ms));
+    if let Some((_, backup)) = shown {
+        out.line(crate::commands::backup::describe(backup).as_bytes())?;
+    }
+    Ok(())
 }
 
 /// Whether the member has never had a leader: its log has only the entry that it began with.
@@ -261,10 +240,10 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         clients.push(client);
     }
     let commits = commits(&answers);
-    let site = site(&answers, &clients).await;
-    let standby = match site {
-        Some(_) => None,
-        None => standby(&answers, &clients).await,
+    let sites = sites::ask(&answers, &clients).await;
+    let standby = match sites.is_empty() {
+        false => None,
+        true => standby(&answers, &clients).await,
     };
     let backups = backups(&answers, &clients).await;
     confirm_lag(&mut answers, clients, &commits).await;
@@ -274,8 +253,8 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         if let Some((position, state)) = &standby {
             lines[*position]["follow"] = crate::standby::to_json(state);
         }
-        if let Some((position, state)) = &site {
-            lines[*position]["site"] = crate::site::to_json(state);
+        for site in &sites {
+            lines[site.position]["site"] = crate::site::to_json(&site.state);
         }
         for (position, backup) in &backups {
             lines[*position]["backup"] = crate::commands::backup::to_json(backup);
@@ -287,20 +266,27 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         if let Some((_, state)) = &standby {
             out.line(advice::text(&crate::standby::describe(state)).as_bytes())?;
         }
-        if let Some((_, state)) = &site {
-            out.line(advice::text(&crate::site::describe(state)).as_bytes())?;
+        for site in &sites {
+            let mut state = crate::site::describe(&site.state);
+            if sites.len() > 1 {
+                state = advice::text_at(&state, &site.endpoints);
+                out.line(format!("\n{}:", site.endpoints.join(",")).as_bytes())?;
+            }
+            out.line(advice::text(&state).as_bytes())?;
+            print_backup(&mut out, &backups, |position| {
+                site.endpoints.contains(&answers[position].endpoint)
+            })?;
         }
-        let backups = backups.iter().map(|(_, backup)| backup);
-        // A failure on any member comes before the freshest view.
-        if let Some(shown) =
-            backups.min_by_key(|backup| (backup.error.is_empty(), backup.revision == 0, backup.age_ms))
-        {
-            out.line(crate::commands::backup::describe(shown).as_bytes())?;
+        if sites.is_empty() {
+            print_backup(&mut out, &backups, |_| true)?;
         }
     }
     out.end()?;
-    if let Some(clusters) = several_clusters(&answers) {
+    if let Some(clusters) = sites::unrelated_clusters(&answers, &sites) {
         eprintln!("warning: these members do not have the same data: {clusters}");
+    } else if let Some(primaries) = sites::several_primaries(&sites) {
+        let message = format!("split brain: {primaries} each claim to be the primary; run `kvorum doctor`");
+        return Err(Failure::new(Code::Unavailable, message));
     }
     if let Some(difference) = unequal_members(answered(&answers)) {
         return Err(Failure::new(
@@ -325,7 +311,9 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
 
     // A member of 0.4.0 shows its fence only in the state of its site.
     let has_stopped = standby.is_some_and(|(_, state)| state.phase() == v1::FollowPhase::Stopped)
-        || site.is_some_and(|(_, state)| state.is_stopped || state.role() == v1::SiteRole::Fenced);
+        || sites
+            .iter()
+            .any(|site| site.state.is_stopped || site.state.role() == v1::SiteRole::Fenced);
     let mut conditions = answered(&answers).flat_map(condition::reported);
     match has_stopped || conditions.any(|present| present.condition.fails(Check::Status)) {
         true => Err(Failure::new(Code::Unavailable, "")),
@@ -379,12 +367,26 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
     })
 }
 
-/// The members that have not answered. The member list comes from the response with the highest applied index.
+/// The members that have not answered. The member list of each cluster comes from its response with the highest applied index.
 fn other_members(answers: &[Answer]) -> Vec<v1::Member> {
-    let best = answered(answers).max_by_key(|status| status.applied_index);
-    let members = best.into_iter().flat_map(|status| &status.members);
-    let others = members.filter(|member| answered(answers).all(|status| status.member_id != member.id));
-    others.cloned().collect()
+    let mut clusters = sites::clusters(answers);
+    // Members that have not applied their cluster's UUID yet still count as having answered.
+    if clusters.len() <= 1 {
+        clusters = vec![(0..answers.len()).collect()];
+    }
+
+    let mut others = Vec::new();
+    for cluster in clusters {
+        let statuses = || cluster.iter().filter_map(|at| answers[*at].status.as_ref().ok());
+        let best = statuses().max_by_key(|status| status.applied_index);
+        let members = best.into_iter().flat_map(|status| &status.members);
+        others.extend(
+            members
+                .filter(|member| statuses().all(|status| status.member_id != member.id))
+                .cloned(),
+        );
+    }
+    others
 }
 
 /// The role of the member in one word.

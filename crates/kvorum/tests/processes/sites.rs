@@ -243,6 +243,71 @@ async fn sites_from_one_recipe_have_different_cluster_ids_and_keep_them() {
     }
 }
 
+#[tokio::test]
+async fn client_of_both_sites_follows_the_primary_and_never_goes_back() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut east = writer(dir.path(), &[]).await;
+    let mut west = standby("b", dir.path(), &east).await;
+    let both = format!("{},{}", west.client, east.client);
+    let at_both = async |words: &str| {
+        let args: Vec<&str> = words.split(' ').chain(["--endpoints", &both]).collect();
+        try_run(&args).await
+    };
+
+    let status = at_both("status").await;
+    assert!(
+        status.code == Some(0) && !status.stderr.contains("same data"),
+        "{status:?}"
+    );
+    let doctor = at_both("doctor").await;
+    assert!(
+        doctor.stdout.contains("view of b and a") && !doctor.stdout.contains("several-"),
+        "{doctor:?}"
+    );
+    at_both("alarm disarm").await.failed(1, &["for one site"]);
+
+    let client = kvorum_client::Client::connect(&both)
+        .await
+        .unwrap()
+        .with_timeout(PATIENCE);
+    let guard = client
+        .acquire("job", std::time::Duration::from_secs(600))
+        .await
+        .unwrap();
+    let mut watcher = client.start_watch(WatchOptions::key("key")).await.unwrap();
+    for (next, former) in [(&west, &east), (&east, &west)] {
+        done(next, "promote").await;
+        let revision = client.put("key", "2").await.unwrap().header.unwrap().revision;
+        let events = loop {
+            let item = tokio::time::timeout(PATIENCE, watcher.next()).await.unwrap();
+            if let WatchItem::Events(events) = item.unwrap() {
+                break events;
+            }
+        };
+        assert_eq!(events[0].kv.as_ref().unwrap().mod_revision, revision);
+        assert_eq!(
+            client.lease_keep_alive(guard.lease().id()).await.unwrap().ttl,
+            600
+        );
+        guard.proclaim("held").await.unwrap();
+        assert!(!guard.is_lost());
+        caught_up(former, next).await;
+    }
+
+    // After a failover, the old primary returns while the new one is down and cannot fence it.
+    east.kill().await;
+    done(&west, "promote --force --yes").await;
+    client.get("key").await.unwrap();
+    client.put("key", "3").await.unwrap();
+    west.kill().await;
+    east.start();
+    east.wait_for_status().await;
+    done(&east, "put key old").await;
+    let impatient = client.with_timeout(std::time::Duration::from_secs(1));
+    impatient.put("key", "4").await.unwrap_err();
+    assert_eq!(done(&east, "get key").await.stdout, "old\n");
+}
+
 /// Copies the directory of a stopped member.
 fn old_disk(member: &Member) -> PathBuf {
     let copy = member.data_dir.with_extension("old");

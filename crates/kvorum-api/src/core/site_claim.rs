@@ -1,0 +1,45 @@
+//! Refuses the calls of a client that expects another site; see [`kvorum_proto::site_claim`].
+
+use kvorum_mvcc::site::{Role, SiteId};
+use kvorum_proto::site_claim::{Expectation, SiteClaim};
+use tonic::Status;
+
+use crate::replica::handle::ReplicaHandle;
+
+/// The feature level from which sites make claims. A client would take a member of an older version for another cluster.
+const SITES_MAKE_CLAIMS: u32 = 8;
+
+impl ReplicaHandle {
+    /// Fails with this site's claim, unless the site meets the expectation in `header` or the cluster is no site.
+    #[inline(never)]
+    pub(crate) fn require_expected_site(&self, header: &[u8]) -> Result<(), Status> {
+        let state = self.state();
+        let following = state.following();
+        let Some(site) = following.as_ref().and_then(|following| following.site.as_ref()) else {
+            return Ok(());
+        };
+
+        let cluster = state.cluster();
+        let members = cluster.members.len() as u64;
+        let is_primary = site.role == Role::Writer;
+        let is_expected = match Expectation::parse(header) {
+            Expectation::Primary(reign) => is_primary && site.lineage.head() == reign,
+            Expectation::NoPrimary => !is_primary,
+            Expectation::Standby(endpoints) => site.role == Role::Standby && endpoints <= members,
+            Expectation::NoSite => false,
+        };
+        if is_expected || cluster.feature_level < SITES_MAKE_CLAIMS {
+            return Ok(());
+        }
+
+        let claim = SiteClaim {
+            site: cluster.uuid as SiteId,
+            is_primary,
+            has_leader: self.leader() != 0,
+            applied: state.facts().applied,
+            members,
+            reigns: site.lineage.reign_ids().collect(),
+        };
+        Err(claim.refusal())
+    }
+}

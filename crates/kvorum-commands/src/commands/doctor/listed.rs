@@ -1,0 +1,158 @@
+//! Checks what the endpoints lead to: one cluster, or each of several sites.
+
+use std::time::Duration;
+
+use kvorum_cli::advice;
+use kvorum_cli::failure::Failure;
+use kvorum_client::proto::current::finding::Severity;
+use kvorum_client::proto::current::{Finding, MemberReport};
+use kvorum_client::{Client, Error};
+
+use super::{PROBE_TIMEOUT, name, no_answer, view};
+use crate::commands::status::sites::{self, ListedSite};
+use crate::commands::status::{self, Answer};
+use crate::{ClientArgs, TIMEOUT};
+
+/// Time limit for the status of an endpoint that may be in another region.
+const REGION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The result of all checkups.
+#[derive(Default)]
+pub(super) struct Examination {
+    /// Whether any member could check its cluster.
+    pub(super) has_checkup: bool,
+    /// The members whose views these are, one for each site.
+    pub(super) viewers: Vec<String>,
+    pub(super) members: Vec<MemberReport>,
+    pub(super) findings: Vec<Finding>,
+}
+
+pub(super) async fn examine(args: &ClientArgs) -> Result<Examination, Failure> {
+    let client = args.client(TIMEOUT)?;
+    if client.endpoints().len() == 1 {
+        return examine_cluster(args, &client).await;
+    }
+
+    let identity = args.identity()?;
+    let asked = status::ask_with_clients(client.endpoints(), &identity, PROBE_TIMEOUT).await?;
+    let (mut answers, mut clients): (Vec<Answer>, Vec<Client>) = asked.into_iter().unzip();
+    let may_span_sites = sites::clusters(&answers).len() > 1 || !strays(&answers).is_empty();
+    let mut listed = match may_span_sites {
+        true => sites::ask(&answers, &clients).await,
+        false => Vec::new(),
+    };
+
+    // Connecting and logging in at another region may take longer than a probe.
+    if !listed.is_empty() && !strays(&answers).is_empty() {
+        let asked = status::ask_with_clients(
+            client.endpoints(),
+            &identity,
+            args.timeout.unwrap_or(REGION_TIMEOUT),
+        )
+        .await?;
+        (answers, clients) = asked.into_iter().unzip();
+        listed = sites::ask(&answers, &clients).await;
+    }
+
+    let mut all = Examination::default();
+    if listed.is_empty() {
+        all = examine_cluster(args, &client).await?;
+    } else {
+        all.findings
+            .extend(strays(&answers).into_iter().map(|answer| no_answer(answer, "")));
+    }
+    for site in &listed {
+        let client = identity.client(site.endpoints.clone(), args.timeout.unwrap_or(TIMEOUT))?;
+        let one = examine_cluster(args, &client).await?;
+        all.has_checkup |= one.has_checkup;
+        all.viewers.extend(one.viewers);
+        all.members.extend(one.members);
+        all.findings
+            .extend(one.findings.into_iter().map(|finding| at_site(finding, site)));
+    }
+
+    let conflict = match sites::unrelated_clusters(&answers, &listed) {
+        Some(clusters) => Some(several_clusters(clusters)),
+        None => sites::several_primaries(&listed).map(several_primaries),
+    };
+    all.findings.splice(..0, conflict);
+    Ok(all)
+}
+
+async fn examine_cluster(args: &ClientArgs, client: &Client) -> Result<Examination, Failure> {
+    client.accept_status_login();
+    let checkup = match client.inspect().current_checkup().await {
+        Ok(checkup) => view::of_majority(args, client.endpoints(), checkup).await?,
+        Err(Error::Unavailable { message }) => {
+            let answers = status::ask(client.endpoints(), &args.identity()?, PROBE_TIMEOUT).await?;
+            return Ok(Examination {
+                findings: answers.iter().map(|answer| no_answer(answer, &message)).collect(),
+                ..Examination::default()
+            });
+        }
+        Err(error) => return Err(error.into()),
+    };
+
+    let has_answered = |report: &&MemberReport| {
+        report
+            .member
+            .as_ref()
+            .is_some_and(|member| member.id == checkup.member_id)
+    };
+    let viewers = checkup.members.iter().filter(has_answered).map(name).collect();
+    Ok(Examination {
+        has_checkup: true,
+        viewers,
+        members: checkup.members,
+        findings: checkup.findings,
+    })
+}
+
+/// The failed endpoints that no responding cluster advertises. A whole site may be down, which no checkup would show.
+fn strays(answers: &[Answer]) -> Vec<&Answer> {
+    let is_advertised = |endpoint: &str| {
+        status::answered(answers)
+            .flat_map(|status| &status.members)
+            .flat_map(|member| &member.client_urls)
+            .any(|url| status::host_port(url) == endpoint)
+    };
+    answers
+        .iter()
+        .filter(|answer| answer.status.is_err() && !is_advertised(&answer.endpoint))
+        .collect()
+}
+
+/// Members of two sites may have the same names, and a repair needs the endpoints of only one site.
+fn at_site(finding: Finding, site: &ListedSite) -> Finding {
+    Finding {
+        problem: format!("In {}: {}", site.name(), finding.problem),
+        cause: advice::text_at(&finding.cause, &site.endpoints),
+        advice: advice::text_at(&finding.advice, &site.endpoints),
+        command: advice::command_at(&finding.command, &site.endpoints),
+        ..finding
+    }
+}
+
+fn several_primaries(sites: String) -> Finding {
+    Finding {
+        code: "several-primaries".to_owned(),
+        severity: Severity::Critical.into(),
+        member: String::new(),
+        problem: format!("Split brain: {sites} each claim to be the primary."),
+        cause: "The old primary was not fenced after a failover, or two standbys were promoted.".to_owned(),
+        advice: "Keep all clients away from the site that you give up. Restore the link between the sites, and check again.".to_owned(),
+        command: "kvorum status".to_owned(),
+    }
+}
+
+fn several_clusters(clusters: String) -> Finding {
+    Finding {
+        code: "several-clusters".to_owned(),
+        severity: Severity::Critical.into(),
+        member: String::new(),
+        problem: format!("The endpoints belong to different clusters: {clusters}."),
+        cause: "An address is wrong, or old data directories were started after a restore.".to_owned(),
+        advice: "Clients with these endpoints write to either. Find out which one has the right data, and stop the other.".to_owned(),
+        command: "kvorum status".to_owned(),
+    }
+}

@@ -1,0 +1,148 @@
+//! The metadata with which a client finds the primary among several sites. It is internal to kvorum.
+//!
+//! A client with several endpoints sends an [`Expectation`] with each call. A site that does not meet it refuses the call before
+//! executing it, and returns its [`SiteClaim`]. Other servers ignore the metadata, so their clients need no further request.
+//!
+//! Both values are hexadecimal numbers, separated by spaces.
+
+use tonic::Status;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+
+use crate::Outcome;
+
+/// The request header with an [`Expectation`].
+pub const EXPECTATION: &str = "kvorum-expected-site";
+/// The trailer with a [`SiteClaim`].
+const CLAIM: &str = "kvorum-site-claim";
+
+/// Which site may execute a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expectation {
+    /// The primary in the reign with this ID.
+    Primary(u64),
+    /// Any site but a primary.
+    NoPrimary,
+    /// A standby with at least this number of members. All of the client's endpoints may belong to such a standby.
+    Standby(u64),
+    /// No site: each one returns its claim.
+    NoSite,
+}
+
+impl Expectation {
+    /// Adds the header to a request.
+    pub fn add_to(self, metadata: &mut MetadataMap) {
+        let value = match self {
+            Expectation::NoSite => encode(&[0]),
+            Expectation::Primary(reign) => encode(&[1, reign]),
+            Expectation::NoPrimary => encode(&[2]),
+            Expectation::Standby(members) => encode(&[3, members]),
+        };
+        metadata.insert(EXPECTATION, value);
+    }
+
+    /// Reads the header. No site meets an expectation that it cannot read.
+    pub fn parse(value: &[u8]) -> Expectation {
+        match decode(value).as_deref() {
+            Some(&[1, reign]) => Expectation::Primary(reign),
+            Some(&[2]) => Expectation::NoPrimary,
+            Some(&[3, members]) => Expectation::Standby(members),
+            _ => Expectation::NoSite,
+        }
+    }
+}
+
+/// The role of a site, as one of its members has applied it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SiteClaim {
+    /// The ID of the site.
+    pub site: u32,
+    /// Whether the site accepts writes.
+    pub is_primary: bool,
+    /// Whether the member has a leader.
+    pub has_leader: bool,
+    /// The member's applied index, which orders the claims of one site.
+    pub applied: u64,
+    /// The number of the site's members.
+    pub members: u64,
+    /// The IDs of the reigns in the site's lineage, oldest first.
+    pub reigns: Vec<u64>,
+}
+
+impl SiteClaim {
+    /// The ID of the last reign; 0 for a standby without data.
+    pub fn reign(&self) -> u64 {
+        self.reigns.last().copied().unwrap_or(0)
+    }
+
+    /// The retryable refusal that carries this claim.
+    pub fn refusal(&self) -> Status {
+        let mut numbers = vec![
+            u64::from(self.site),
+            u64::from(self.is_primary),
+            u64::from(self.has_leader),
+            self.applied,
+            self.members,
+        ];
+        numbers.extend(&self.reigns);
+
+        let mut status = Status::unavailable(format!(
+            "kvorum: site {:08x} does not have the role that the client expected; try again",
+            self.site
+        ));
+        status.metadata_mut().insert(CLAIM, encode(&numbers));
+        Outcome::NotApplied.mark(status)
+    }
+
+    /// The claim in a refusal, if it has one.
+    pub fn of(status: &Status) -> Option<SiteClaim> {
+        let numbers = decode(status.metadata().get(CLAIM)?.as_encoded_bytes())?;
+        let (&[site, is_primary, has_leader, applied, members], reigns) = numbers.split_first_chunk::<5>()?;
+        Some(SiteClaim {
+            site: u32::try_from(site).ok()?,
+            is_primary: is_primary != 0,
+            has_leader: has_leader != 0,
+            applied,
+            members,
+            reigns: reigns.to_vec(),
+        })
+    }
+}
+
+fn encode(numbers: &[u64]) -> AsciiMetadataValue {
+    let words: Vec<String> = numbers.iter().map(|number| format!("{number:x}")).collect();
+    AsciiMetadataValue::try_from(words.join(" ")).expect("digits and spaces")
+}
+
+fn decode(value: &[u8]) -> Option<Vec<u64>> {
+    let words = std::str::from_utf8(value).ok()?.split(' ');
+    words.map(|word| u64::from_str_radix(word, 16).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expectations_and_claims_survive_their_encoding() {
+        use Expectation::*;
+        for expectation in [Primary(u64::MAX), NoPrimary, Standby(6), NoSite] {
+            let mut metadata = MetadataMap::new();
+            expectation.add_to(&mut metadata);
+            let value = metadata.get(EXPECTATION).unwrap();
+            assert_eq!(Expectation::parse(value.as_encoded_bytes()), expectation);
+        }
+        for malformed in ["", "1", "1 x", "1 10000000000000000", "9 9"] {
+            assert_eq!(Expectation::parse(malformed.as_bytes()), NoSite);
+        }
+
+        let claim = SiteClaim {
+            site: u32::MAX,
+            is_primary: true,
+            has_leader: false,
+            applied: 77,
+            members: 3,
+            reigns: vec![1 << 32, u64::MAX],
+        };
+        assert_eq!(SiteClaim::of(&claim.refusal()), Some(claim));
+    }
+}
