@@ -105,6 +105,7 @@ impl Client {
             name: name.into(),
             stream: None,
             seen: (0, 0),
+            reign: None,
             backoff: Backoff::new(),
             failed: false,
             logins: 0,
@@ -224,6 +225,8 @@ struct Observing {
     /// The create revision and the mod revision of the last delivered key. The latter alone does not order leaders: the
     /// next leader may have written its key before the last proclamation of this one.
     seen: (i64, i64),
+    /// The reign of the last primary that accepted the observer.
+    reign: Option<u64>,
     backoff: Backoff,
     /// The last attempt failed, so a pause comes before the next one.
     failed: bool,
@@ -290,8 +293,12 @@ impl Source for Observing {
                         opened.map(Response::into_inner).map_err(restored)
                     };
                     match self.client.attempt_to_wait(Access::Read, open).await {
-                        Ok(opened) => {
-                            self.stream = Some(opened);
+                        Ok((route, stream)) => {
+                            if self.client.has_diverged(route, self.reign) {
+                                self.seen = (0, 0);
+                            }
+                            self.reign = route.reign().or(self.reign);
+                            self.stream = Some((route, stream));
                             continue;
                         }
                         Err(status) => status,

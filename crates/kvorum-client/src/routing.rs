@@ -20,7 +20,7 @@ use self::site_map::{Probe, SiteMap, Usable};
 use crate::Client;
 use crate::call::Call;
 use crate::endpoint::Unreachable;
-use crate::error::{Verdict, judge};
+use crate::error::{Verdict, judge, restored};
 use crate::proto::v1::SiteStatusRequest;
 use crate::shared::Shared;
 
@@ -69,6 +69,14 @@ pub(crate) struct Route {
 }
 
 impl Route {
+    /// The reign of the primary, if the route leads to one.
+    pub(crate) fn reign(self) -> Option<u64> {
+        match self.expectation {
+            Some(Expectation::Primary(reign)) => Some(reign),
+            _ => None,
+        }
+    }
+
     /// A request that only the expected site executes.
     pub(crate) fn request<T>(self, message: T) -> Request<T> {
         let mut request = Request::new(message);
@@ -185,11 +193,27 @@ impl Client {
         if route.expectation.is_none() {
             return work.await;
         }
-        tokio::select! {
+        let result = tokio::select! {
             biased;
             () = self.site_left(route) => Err(Status::unavailable("another site is the primary")),
             result = work => result,
+        };
+        let status = match result {
+            Err(status) if needs_primary(&restored(status.clone())) => restored(status),
+            result => return result,
+        };
+
+        // A fenced site ends its streams with an error that is final only for a client without another site.
+        match self.redirect(route, &status, self.attempt_timeout()).await {
+            Some(Redirect::Retry) => Err(Status::unavailable(status.message())),
+            _ => Err(status),
         }
+    }
+
+    /// Whether the site of `route` does not descend from `reign`, as after a split brain. Their revisions are then not comparable.
+    pub(crate) fn has_diverged(&self, route: Route, reign: Option<u64>) -> bool {
+        let index = route.position % self.inner.endpoints.len();
+        reign.is_some_and(|reign| self.inner.routing.map.borrow().lacks_reign(index, reign))
     }
 
     async fn site_left(&self, route: Route) {

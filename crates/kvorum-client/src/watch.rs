@@ -98,6 +98,8 @@ struct Watching {
     incomplete: Vec<mvcc::Event>,
     /// The first revision that is not delivered yet; 0 until a server has reported its current revision.
     next_revision: i64,
+    /// The reign of the last primary that accepted the watcher.
+    reign: Option<u64>,
     stream: Option<Stream>,
     /// Shared with the [`Watcher`]. The sender in it keeps the request side of `stream` open.
     requests: Requests,
@@ -179,6 +181,7 @@ impl Client {
             options,
             fragment,
             incomplete: Vec::new(),
+            reign: None,
             stream: None,
             requests: requests.clone(),
             backoff: Backoff::new(),
@@ -309,6 +312,13 @@ impl Watching {
             .route(Access::Read, self.client.attempt_timeout())
             .await;
         let route = route.map_err(|why| Loss::Passing(why.message))?;
+        if self.client.has_diverged(route, self.reign) {
+            // Callers read the present state after this error, which also drops the changes that this site never had.
+            return Err(Loss::Final(Error::Compacted {
+                compact_revision: self.next_revision,
+            }));
+        }
+
         let endpoint = inner.endpoints.at(route.position);
         let failed = |reason: String| {
             inner.endpoints.failed(route.position);
@@ -381,6 +391,7 @@ impl Watching {
         };
         *lock(&self.requests) = Some(requests);
         self.had_server = true;
+        self.reign = route.reign().or(self.reign);
         Ok(Some(Stream { answers, route }))
     }
 

@@ -16,6 +16,7 @@ use kvorum_node::Readiness;
 use kvorum_port::ClientAddress;
 use kvorum_port::plain;
 use kvorum_proto::Outcome;
+use kvorum_proto::site_claim::EXPECTATION;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
@@ -186,11 +187,14 @@ impl Services {
     }
 
     /// Counts and checks a request to etcd's services, as etcd's interceptors do. Fails on a learner if the method is
-    /// only for voters. Also fails if the request requires a leader and none is known.
+    /// only for voters. Also fails if the request requires a leader and none is known, or if it expects another site.
     fn admit(&self, method: &MethodInfo, headers: &HeaderMap) -> Result<(), Status> {
         let Some(replica) = &self.0.replica else {
             return Ok(());
         };
+        if let Some(expected) = header(headers, EXPECTATION) {
+            replica.require_expected_site(expected.as_bytes())?;
+        }
         if !method.is_etcd {
             return Ok(());
         }
@@ -204,7 +208,7 @@ impl Services {
         if !method.on_learners && replica.is_learner() {
             return Err(Outcome::NotApplied.mark(not_by_learner()));
         }
-        if requires_leader(headers) && replica.leader() == 0 && !method.resumes {
+        if replica.leader() == 0 && requires_leader(headers) && !method.resumes {
             return Err(match method.is_write {
                 true => WriteError::NoLeader.into(),
                 false => ReadError::NoLeader.into(),

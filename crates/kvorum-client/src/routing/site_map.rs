@@ -34,6 +34,12 @@ struct Surveyed {
     has_responded: bool,
 }
 
+impl Surveyed {
+    fn site(&self) -> Option<u32> {
+        self.claim.as_ref().map(|claim| claim.site)
+    }
+}
+
 /// The result of all surveys so far.
 #[derive(Debug)]
 pub(super) struct SiteMap {
@@ -170,15 +176,23 @@ impl SiteMap {
         }
     }
 
+    /// Whether the site at `index` has a lineage without `reign`.
+    pub(super) fn lacks_reign(&self, index: usize, reign: u64) -> bool {
+        let mut claims = self
+            .claims()
+            .filter(|claim| Some(claim.site) == self.endpoints[index].site())
+            .peekable();
+        claims.peek().is_some() && claims.all(|claim| !claim.reigns.contains(&reign))
+    }
+
     pub(super) fn has_sites(&self) -> bool {
         self.claims().next().is_some()
     }
 
     /// Whether every endpoint is known to belong to the same site, so that there is nothing to choose.
     pub(super) fn is_one_site(&self) -> bool {
-        let site = |endpoint: &Surveyed| endpoint.claim.as_ref().map(|claim| claim.site);
-        let first = site(&self.endpoints[0]);
-        first.is_some() && self.endpoints.iter().all(|endpoint| site(endpoint) == first)
+        let first = self.endpoints[0].site();
+        first.is_some() && self.endpoints.iter().all(|endpoint| endpoint.site() == first)
     }
 
     /// Whether the endpoints lead to a site and to something else.
@@ -276,6 +290,7 @@ mod tests {
             Access::Write,
             &[0],
         );
+        assert!(map.lacks_reign(0, 20) && !map.lacks_reign(0, 10));
     }
 
     #[test]

@@ -62,6 +62,11 @@ impl Lineage {
         self.reigns.last().map_or(0, |reign| reign.id)
     }
 
+    /// The IDs of the reigns, oldest first.
+    pub fn reign_ids(&self) -> impl Iterator<Item = u64> {
+        self.reigns.iter().map(|reign| reign.id)
+    }
+
     /// Whether it has no reign.
     pub fn is_empty(&self) -> bool {
         self.reigns.is_empty()
