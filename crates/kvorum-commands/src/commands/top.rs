@@ -11,7 +11,8 @@ use kvorum_cli::moment::format_time;
 use kvorum_cli::units::{format_duration, parse_duration};
 use kvorum_cli::{advice, escape};
 use kvorum_client::Error;
-use kvorum_client::proto::current::{Holder, Load, SlowRequest, SlowWatcher, TopRequest, TopResponse};
+use kvorum_client::proto::current::{Holder, TopResponse};
+use kvorum_client::proto::v1::{Load, SlowRequest, SlowWatcher, TopRequest};
 use serde_json::{Value, json};
 
 use crate::inspect::json::with_bytes;
