@@ -170,9 +170,9 @@ pub mod proto {
     /// The messages with all their fields, for kvorum's commands. The services stay out: with a hidden path, their traits count as sealed.
     #[doc(hidden)]
     pub mod current {
-        pub use kvorum_proto::current::{Holder, TopResponse, 
-            BackupStatus, CheckupResponse, Finding, Member, MemberReport, Role, StatusResponse, Suffrage,
-            finding, member_report,
+        pub use kvorum_proto::current::{
+            BackupStatus, CheckupResponse, Finding, Holder, Member, MemberReport, Role, StatusResponse,
+            Suffrage, TopResponse, finding, member_report,
         };
     }
 }

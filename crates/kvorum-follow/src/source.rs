@@ -270,11 +270,6 @@ impl Etcd {
         }
     }
 
-    /// Whether the source is a kvorum, which serves no reads during an alarm CORRUPT.
-    pub async fn is_kvorum(&self) -> bool {
-        self.client.status().await.is_ok()
-    }
-
     /// Watches all keys.
     pub fn watch(&self, start_revision: Revision) -> Watcher {
         let (key, range_end) = prefix_range(b"");

@@ -255,11 +255,9 @@ mod tests {
 
     #[test]
     fn lag_grows_while_either_clock_stands_still() {
-        let contact = Contact {
-            term: 2,
-            time_ms: 1000,
-            ..Contact::default()
-        };
+        let mut contact = Contact::default();
+        contact.term = 2;
+        contact.time_ms = 1000;
         assert_eq!(lag_ms(&contact, 61_000, 0), 60_000 - CONFIRMATION_MS);
         assert_eq!(lag_ms(&contact, 1000, 60_000), 60_000 - CONFIRMATION_MS);
         assert_eq!(lag_ms(&Contact::default(), 61_000, 0), 0);

@@ -53,7 +53,7 @@ impl Session<'_> {
 
     /// Fails if the source cannot be fenced.
     pub(super) async fn check_source(&self) -> Result<Reachable, Failure> {
-        if self.etcd.is_kvorum().await {
+        if self.etcd.is_kvorum().await == Some(true) {
             let why = "the source is a kvorum whose upgrade to 0.4.0 was not finished when this standby began; finish it, and begin a new \
                        standby with empty directories";
             return Err(Failure::Trouble(why.to_owned()));

@@ -127,6 +127,61 @@ pub struct IntroduceResponse {
     #[prost(bytes = "bytes", tag = "9")]
     pub adoption_report: ::prost::bytes::Bytes,
 }
+/// A process, and what it has applied.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoryWitness {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    /// The number of the data directory, 16 bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub incarnation: ::prost::bytes::Bytes,
+    /// The random number of the process.
+    #[prost(fixed64, tag = "3")]
+    pub boot: u64,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// The processes in which it has found another history.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub refused_boots: ::prost::alloc::vec::Vec<u64>,
+    /// 16 bytes; empty until the cluster is named.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub cluster_uuid: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "7")]
+    pub applied_index: u64,
+    #[prost(uint64, tag = "8")]
+    pub applied_term: u64,
+    /// The recent terms, by their first known index.
+    #[prost(map = "uint64, uint64", tag = "9")]
+    pub terms: ::std::collections::HashMap<u64, u64>,
+    /// In ascending order.
+    #[prost(message, repeated, tag = "10")]
+    pub marks: ::prost::alloc::vec::Vec<history_witness::Mark>,
+    /// In the encoding of the log.
+    #[prost(bytes = "bytes", tag = "11")]
+    pub configuration: ::prost::bytes::Bytes,
+    /// By member.
+    #[prost(map = "uint64, bytes", tag = "12")]
+    pub incarnations: ::std::collections::HashMap<u64, ::prost::bytes::Bytes>,
+    /// A note for each time that the cluster was forced.
+    #[prost(fixed64, repeated, tag = "13")]
+    pub forcings: ::prost::alloc::vec::Vec<u64>,
+    /// The forcings of other clusters that are known to be copies of this one.
+    #[prost(fixed64, repeated, tag = "14")]
+    pub copies: ::prost::alloc::vec::Vec<u64>,
+}
+/// Nested message and enum types in `HistoryWitness`.
+pub mod history_witness {
+    /// The first command of a term.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Mark {
+        #[prost(uint64, tag = "1")]
+        pub index: u64,
+        #[prost(uint64, tag = "2")]
+        pub term: u64,
+        #[prost(fixed64, tag = "3")]
+        pub hash: u64,
+    }
+}
 /// The tables are in descending order of calls. Under heavy load they count a sample.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopResponse {
