@@ -237,7 +237,11 @@ class Kvorum(Cluster):
         command = [self.program, "serve", "--until-stdin-closes"]
         command += ["--name", self.member_name(n), "--data-dir", self.data_dir(n)]
         command += ["--listen-client", self.client(n), "--listen-peer", self.peer(n)]
-        return [*command, "--initial-cluster", self.initial_cluster()]
+        return [*command, "--initial-cluster", self.initial_cluster_of(n)]
+
+    def initial_cluster_of(self, n: int) -> str:
+        """A subclass can divide its members among several clusters."""
+        return self.initial_cluster()
 
     def certify(self, *subject: str) -> None:
         """Creates a certificate in the folder `certs`, and the first time the authority that signs it."""

@@ -7,7 +7,7 @@ from functools import partial
 import rules
 from actors import Client, Keeper, Locker, Roamer, Writer
 from gateway import ALL_KEYS, Json, Refused, encode
-from ledger import LEASED, Change, Ledger, State, Write, era, state_of
+from ledger import LEASED, Change, Ledger, State, Write, check_lock, check_same, era, state_of
 from sites import Site
 from waiting import NotYet, Violation, eventually
 from watcher import Mirror, Watcher
@@ -93,7 +93,7 @@ class Audit:
         answer = eventually("the writer serves", lambda: world.writer.call(0, "kv/range", ALL_KEYS))
         revision, state = int(answer["header"]["revision"]), state_of(answer)
         rules.check_one_store([write for write in writes if write not in self.lost])
-        rules.check_lock(self.ledger.holds[:])
+        check_lock(self.ledger.holds[:])
         fresh = writes[self._checked :]
         self._checked = len(writes)
         if beyond := [write for write in fresh if write.change.revision > revision]:
@@ -105,7 +105,7 @@ class Audit:
         for watcher in self.watchers:
             mirror = eventually(f"{watcher.name} reaches {revision}", partial(self._mirror_at, watcher, revision))
             if mirror and mirror.listed_at <= revision:
-                rules.check_same(watcher.name, mirror.state(revision), world.writer.name, state)
+                check_same(watcher.name, mirror.state(revision), world.writer.name, state)
             rules.check_events(watcher, fresh, self.ledger)
         self.check_clients()
 
@@ -162,7 +162,7 @@ class Audit:
         if branch is None:
             return
         at_branch, at_end = read(old, branch), read(old)
-        rules.check_same(f"{old.name} at its branch", at_branch, f"{new.name} at first", inherited)
+        check_same(f"{old.name} at its branch", at_branch, f"{new.name} at first", inherited)
         if (last := int(old.wait_for_role("fenced")["revision"])) >= first:
             raise Violation(f"{old.name} has reached revision {last}, and {new.name} begins at {first}")
         fresh = self.ledger.writes[self._checked :]

@@ -4,7 +4,7 @@ import bisect
 import itertools
 from collections.abc import Collection
 
-from ledger import LEASED, Change, Hold, Ledger, State, Write, apply, era
+from ledger import LEASED, Change, Ledger, State, Write, apply, check_same
 from waiting import Violation
 from watcher import Watcher
 
@@ -23,14 +23,6 @@ def check_one_store(writes: list[Write]) -> None:
             raise Violation(f"the revision falls from {highest[earlier - 1]} to {write}")
 
 
-def check_lock(holds: list[Hold]) -> None:
-    """Holds follow each other in the order of their tokens. Only the two sides of a forced switch may overlap."""
-    real = sorted((hold for hold in holds if hold.since < hold.until), key=lambda hold: hold.token)
-    for one, other in itertools.pairwise(real):
-        if era(one.token) == era(other.token) and other.since < one.until:
-            raise Violation(f"the lock is held twice: {one} and {other}")
-
-
 def check_events(watcher: Watcher, writes: list[Write], ledger: Ledger) -> None:
     for mirror in watcher.mirrors:
         for write in writes:
@@ -40,12 +32,6 @@ def check_events(watcher: Watcher, writes: list[Write], ledger: Ledger) -> None:
     for event in watcher.mirrors[-1].events:
         if event.value in ledger.refused:
             raise Violation(f"{watcher.name} has received {event}, which was refused")
-
-
-def check_same(one_name: str, one: State, other_name: str, other: State) -> None:
-    for key in sorted(one.keys() | other.keys()):
-        if one.get(key) != other.get(key):
-            raise Violation(f"for {key}, {one_name} has {one.get(key)}, and {other_name} has {other.get(key)}")
 
 
 def last_changes(writes: list[Write]) -> State:

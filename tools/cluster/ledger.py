@@ -1,9 +1,11 @@
 """What the clients have been told. Times are Unix times, because `promote --force` names one."""
 
+import itertools
 import threading
 from dataclasses import dataclass, field
 
 from gateway import Json, decode
+from waiting import Violation
 
 # A forced switch adds at least this to the revision. A run makes far fewer writes.
 JUMP = 1_000_000_000
@@ -74,3 +76,17 @@ class Ledger:
     # The violations and exceptions in the clients' threads.
     failures: list[str] = field(default_factory=list[str])
     is_closed: threading.Event = field(default_factory=threading.Event)
+
+
+def check_lock(holds: list[Hold]) -> None:
+    """Holds follow each other in the order of their tokens. Only the two sides of a forced switch may overlap."""
+    real = sorted((hold for hold in holds if hold.since < hold.until), key=lambda hold: hold.token)
+    for one, other in itertools.pairwise(real):
+        if era(one.token) == era(other.token) and other.since < one.until:
+            raise Violation(f"the lock is held twice: {one} and {other}")
+
+
+def check_same(one_name: str, one: State, other_name: str, other: State) -> None:
+    for key in sorted(one.keys() | other.keys()):
+        if one.get(key) != other.get(key):
+            raise Violation(f"for {key}, {one_name} has {one.get(key)}, and {other_name} has {other.get(key)}")
