@@ -18,7 +18,7 @@ use crate::log_driver::{LogDriver, encoded, entry_from_log, entry_to_log};
 use crate::node::Node;
 use crate::reserved_ids::record_forcing;
 
-/// A forced cluster skips so many terms. The lost members may have held elections without the survivor, and clients such as Patroni
+/// A forced cluster skips at least so many terms. The lost members may have held elections without the survivor, and clients such as Patroni
 /// refuse a term below one that they have seen.
 pub const FORCED_TERMS: Term = 1000;
 
@@ -63,9 +63,20 @@ pub fn founding_write(founders: &[u64]) -> Write {
 /// The write with which an operator makes a member the only one of its cluster, without the consent of a majority. The member
 /// then elects itself, and commits its whole log.
 pub fn sole_voter_write(raft: &Raft) -> Write {
+    sole_voter_write_at(raft, 0)
+}
+
+/// The term in which a forced cluster begins. The time raises it above the terms of earlier recoveries, of which an old disk
+/// knows nothing: no cluster holds an election in each millisecond.
+pub fn forced_term(term: Term, unix_ms: u64) -> Term {
+    unix_ms.max(term + FORCED_TERMS)
+}
+
+/// Like [`sole_voter_write`], in the [`forced_term`] of this time.
+pub fn sole_voter_write_at(raft: &Raft, unix_ms: u64) -> Write {
     let id = raft.id();
     let old = raft.latest_configuration();
-    let term = raft.term() + FORCED_TERMS;
+    let term = forced_term(raft.term(), unix_ms);
     let index = raft.last().index + 1;
     let others = || old.members().into_iter().filter(move |other| *other != id);
     let mut configuration = Configuration::of_voters([id]);

@@ -49,6 +49,9 @@ pub fn run(args: UnswapArgs) -> Result<(), Failure> {
         "Gave {} back to etcd. Start etcd when this is done on all members.",
         dir.display()
     );
+    println!(
+        "Revision and term go back. Restart the clients that remember them, such as Kubernetes API servers and Patroni."
+    );
     Ok(())
 }
 

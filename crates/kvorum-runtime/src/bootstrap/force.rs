@@ -6,12 +6,14 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use kvorum_api::activity::now_ms;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::lsm;
 use kvorum_node::discovery::Content;
-use kvorum_node::recovery::sole_voter_write;
+use kvorum_node::recovery::sole_voter_write_at;
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
+use kvorum_wal::Write;
 use kvorum_wal::disk::replace_file_durably;
 use kvorum_wal::{Disk, RealDisk};
 
@@ -102,10 +104,19 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
     let raft = replica.node.raft();
     let (configuration, write, commit) = (
         raft.latest_configuration().clone(),
-        sole_voter_write(raft),
+        sole_voter_write_at(raft, now_ms()),
         raft.commit(),
     );
     if configuration.members().into_iter().eq([identity.member]) {
+        // There is nobody to remove. But the disk may be old, and clients must not see the term fall.
+        drop(replica);
+        append(
+            &mut directory,
+            Write {
+                entries: Vec::new(),
+                ..write
+            },
+        )?;
         return Ok(None);
     }
     let has_state = Content::of(&replica.node.status()).has_state;
@@ -147,9 +158,7 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
         dir: directory.path.clone(),
         why: format!("cannot copy it to {}: {error}; free up space", backup.display()),
     })?;
-    let (mut wal, _) = directory.open_log()?;
-    wal.append(&[write]).map_err(StartError::other)?;
-    wal.close().map_err(StartError::other)?;
+    append(&mut directory, write)?;
     // The operator has chosen this history. A note that stays names itself at the start.
     let _ = std::fs::remove_file(directory.path.join(yielded::FILE));
     tracing::warn!(
@@ -162,6 +171,13 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
         tracing::warn!("{advice}");
     }
     Ok(None)
+}
+
+fn append(directory: &mut Directory, write: Write) -> Result<(), ServeError> {
+    let (mut wal, _) = directory.open_log()?;
+    wal.append(&[write]).map_err(StartError::other)?;
+    wal.close().map_err(StartError::other)?;
+    Ok(())
 }
 
 /// Copies the member's files to `backup`, which becomes a data directory.

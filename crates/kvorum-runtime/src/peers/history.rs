@@ -222,9 +222,15 @@ impl Shared {
     /// A member that cannot apply entries must still vote and fetch a snapshot, so it shows what it has.
     fn has_replayed(&self) -> bool {
         let (_, applied) = self.history.state.view().applied();
-        applied >= self.history.committed_at_start
+        let status = self.replica.status();
+        // Until a forced member has applied its forcing, it would take itself for an old disk, and yield.
+        let awaits_forcing = status.configuration.is_sole_voter(status.id)
+            && self.history.read().membership.configuration.members().len()
+                > status.configuration.members().len();
+
+        (applied >= self.history.committed_at_start && !awaits_forcing)
             || self.replica.damage().is_some()
-            || self.replica.status().space_exhausted
+            || status.space_exhausted
     }
 
     async fn witness(&self) -> Result<Witness, Status> {

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use kvorum_api::activity::now_ms;
 use kvorum_model::{MemberRecord, Revision};
 use kvorum_node::adoption::{self, Choice, Evidence, Keys, Rank, Span, Standing, Step};
-use kvorum_node::recovery::FORCED_TERMS;
+use kvorum_node::recovery::forced_term;
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use tokio::sync::watch;
@@ -334,7 +335,7 @@ impl<'a> Adopter<'a> {
         }
         let heritage = match self.is_forced {
             true => Heritage {
-                term: self.etcd.term() + FORCED_TERMS,
+                term: forced_term(self.etcd.term(), now_ms()),
                 addresses: Vec::new(),
             },
             false => Heritage {
