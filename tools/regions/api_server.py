@@ -1,4 +1,4 @@
-"""A real API server of Kubernetes goes through both kinds of switch. It reaches the writer through a relay."""
+"""A real API server of Kubernetes goes through switchovers and failovers."""
 
 import http.client
 import itertools
@@ -12,16 +12,16 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT), str(ROOT / "deploy/helm/test")]
 
+from balancer import ADDRESS
+from deployment import Deployment
 from gateway import Json, decode, encode
-from relay import Cut, Link
+from relay import Cut
 from waiting import NotYet, Violation, eventually
-from world import World
 
 from deploy.helm.test.control_plane import Api, ApiError
 
 OBJECTS = "/api/v1/namespaces/default/configmaps"
 KEYS = "/registry/configmaps/default/"
-STORE_PORT = 2379
 START_S = 600
 PAUSE_S = 0.05
 FAILURES = (ApiError, OSError, http.client.HTTPException)
@@ -31,10 +31,19 @@ Versions = dict[str, int]
 
 
 class ApiServer(Api):
+    def __init__(self, deployment: Deployment) -> None:
+        self._store_flags = [
+            f"--etcd-servers=https://{ADDRESS}",
+            f"--etcd-cafile={deployment.credentials.authority}",
+            f"--etcd-certfile={deployment.credentials.certificate('root')}",
+            f"--etcd-keyfile={deployment.credentials.key('root')}",
+        ]
+        super().__init__(deployment.root / "kubernetes")
+
     def _start(self, *command: str) -> None:
-        """The relay takes the place of the store."""
+        """The balancer takes the place of the store."""
         if command[0] == "kube-apiserver":
-            super()._start(*command)
+            super()._start(*(word for word in command if not word.startswith("--etcd-")), *self._store_flags)
 
     def ask(self, method: str, path: str, body: Json | None = None) -> Json:
         try:
@@ -117,36 +126,27 @@ class Creator:
         eventually("the API server creates objects", has_more)
 
 
-class Trial:
-    def __init__(self, world: World) -> None:
-        self.world = world
-        self._target = world.writer
-        self._relay = Link("127.0.0.1", 0.0)
-        self._relay.relay(lambda: self._target.client(0), STORE_PORT)
-        self.api = ApiServer(world.root / "kubernetes")
+class Kubernetes:
+    def __init__(self, deployment: Deployment) -> None:
+        self._deployment = deployment
+        self.api = ApiServer(deployment)
         namespace = "/api/v1/namespaces/default"
         eventually("the API server starts", lambda: self.api.ask("GET", namespace), patience_s=START_S)
         self.informer = Informer(self.api)
         self.creator = Creator(self.api)
-        # The objects that the test has deleted, or that a forced switch has lost.
+        # The objects that the test has deleted, or that a failover has lost.
         self._gone: set[str] = set()
-
-    def repoint(self) -> None:
-        self._target = self.world.writer
-        self._relay.cut(Cut.RESET)
-        self._relay.mend()
 
     def _stored(self) -> Versions:
         request = {"key": encode(KEYS), "range_end": encode(KEYS + "~"), "keys_only": True}
-        rows = self.world.writer.call(0, "kv/range", request).get("kvs", [])
+        rows = self._deployment.primary.call(0, "kv/range", request).get("kvs", [])
         return {decode(row["key"]).removeprefix(KEYS): int(row["mod_revision"]) for row in rows}
 
     def check(self) -> None:
         """The store has what was acknowledged, and each kind of list and the informer agree with the store."""
-        self.world.wait_for_roles()
         self.creator.wait_for_more()
         with self.creator.pause:
-            stored = eventually("the writer serves", self._stored)
+            stored = eventually("the primary serves", self._stored)
             for name, created in self.creator.created.items():
                 if stored.get(name) != (None if name in self._gone else created):
                     raise Violation(f"{name} was created at {created}, and the store has {stored.get(name)}")
@@ -167,43 +167,45 @@ class Trial:
         if self.informer.repeated:
             raise Violation(f"a watch goes back: {self.informer.repeated[0]}")
 
-    def planned(self) -> None:
+    def switchover(self) -> None:
         lists = self.informer.lists
-        self.world.standby.insist("promote")
-        self.world.swap_roles()
-        self.repoint()
+        self._deployment.switch_over()
         self.check()
         if self.informer.lists != lists:
-            raise Violation("a planned switch makes the informer list again")
+            raise Violation("a switchover makes the informer list again")
 
-    def forced(self) -> None:
+    def failover(self) -> None:
         """The API server goes on with the old site for a while, so its cache has changes that the new one lacks."""
-        world, old, lists = self.world, self.world.writer, self.informer.lists
-        world.link.cut(Cut.SILENT)
+        deployment = self._deployment
+        old = deployment.primary
+        lists = self.informer.lists
+        deployment.link.cut(Cut.SILENT)
         revived = next(name for name in list(self.creator.created) if name not in self._gone)
         self.api.call("DELETE", f"{OBJECTS}/{revived}")
         self.creator.wait_for_more()
-        outcome = world.standby.insist("promote", "--force", "--yes", "--output=json")
-        complete_at = json.loads(outcome.stdout)["complete_ms"] / 1000
-        world.swap_roles()
+
         with self.creator.pause:
-            lost = self.creator.created.keys() - eventually("the writer serves", self._stored).keys() - self._gone
-            self.repoint()
+            complete_at = deployment.fail_over()
+            lost = self.creator.created.keys() - eventually("the primary serves", self._stored).keys() - self._gone
         if early := [name for name in lost if self.creator.acknowledged[name] < complete_at]:
-            raise Violation(f"the new writer claims all writes before {complete_at}, and lacks {early}")
+            raise Violation(f"the new primary claims all writes before {complete_at}, and lacks {early}")
         self._gone |= lost
-        world.link.mend()
-        old.wait_for_role("fenced")
+        self.check()
+
+        deployment.return_unfenced()
+        self.check()
+        deployment.fence()
         rows = map(json.loads, old.insist("standby", "changes", "--output=json").stdout.splitlines())
         changes = {row["key"].removeprefix(KEYS): row["deleted"] for row in rows if row["key"].startswith(KEYS)}
         if changes != dict.fromkeys(lost, False) | {revived: True}:
             raise Violation(f"{sorted(lost)} and the deletion of {revived} are lost, and the site lists {changes}")
-        old.insist("standby", "rejoin", "--yes")
+
+        deployment.rejoin()
         self.check()
         if self.informer.lists == lists:
-            raise Violation("after a forced switch, the informer has not listed again")
+            raise Violation("after a failover, the informer has not listed again")
         self._check_update(revived)
-        world.counts["objects lost by force"] += len(lost)
+        deployment.counts["objects lost by force"] += len(lost)
 
     def _check_update(self, name: str) -> None:
         """An object from before the switch takes an update at its resource version, and only one."""
@@ -213,14 +215,3 @@ class Trial:
             raise Violation(f"{name} takes an update at an old resource version")
         self.api.call("DELETE", f"{OBJECTS}/{name}")
         self._gone.add(name)
-
-
-def play(world: World, planned_count: int, forced_count: int) -> None:
-    trial = Trial(world)
-    trial.check()
-    for number, switch in enumerate([trial.planned] * planned_count + [trial.forced] * forced_count, 1):
-        world.note(f"switch {number}: {switch.__name__}, to {world.standby.name}")
-        switch()
-        world.counts[f"{switch.__name__} switches"] += 1
-    trial.check()
-    world.counts.update({"objects": len(trial.creator.created), "lists of the informer": trial.informer.lists})
