@@ -69,6 +69,8 @@ class Credentials:
     def member_flags(self) -> list[str]:
         files = {"trusted-ca": self.authority, "cert": self.certificate("member"), "key": self.key("member")}
         flags = [f"--{port}{flag}-file={file}" for port in ("", "peer-") for flag, file in files.items()]
+        # At the default cost, logins can time out in a debug build on a busy machine.
+        flags.append("--bcrypt-cost=4")
         if self.login is Login.CERTIFICATE:
             flags.append("--client-cert-auth")
         if self.login is Login.JWT:

@@ -1,6 +1,8 @@
-"""Two real PostgreSQL servers under Patroni, in its default timings, go through switchovers and failovers."""
+"""Two real PostgreSQL servers under Patroni go through switchovers and failovers."""
 
 import json
+import time
+from functools import partial
 
 from balancer import ADDRESS
 from deployment import Deployment
@@ -44,7 +46,8 @@ class Server:
                 "username": "app",
                 "password": credentials.password,
             },
-            "bootstrap": {"dcs": {}, "initdb": ["no-sync"]},
+            # With the default of 10 s, most switchovers would fall between two renewals of the leader lock.
+            "bootstrap": {"dcs": {"loop_wait": 1}, "initdb": ["no-sync"]},
             "watchdog": {"mode": "off"},
             "postgresql": {
                 "listen": self._address,
@@ -74,6 +77,9 @@ class Patroni:
         self._checks = 0
         create = "CREATE TABLE IF NOT EXISTS checks (number int PRIMARY KEY)"
         eventually("PostgreSQL starts", lambda: self._leader().query(create), patience_s=START_S)
+        # Patroni can miss a setting that changes while it creates a replica.
+        for server in self._servers.values():
+            eventually(f"{server.name} has the table", partial(server.query, "TABLE checks"), patience_s=START_S)
 
     def _lock(self) -> Json:
         rows = self._deployment.primary.call(0, "kv/range", LEADER).get("kvs")
@@ -111,17 +117,21 @@ class Patroni:
         if not outcome.succeeded:
             raise NotYet(outcome.output)
 
+    def _remaining_s(self) -> int:
+        lease = self._deployment.primary.call(0, "lease/timetolive", {"ID": self._lock()["lease"]})
+        return int(lease.get("TTL", 0))
+
     def _wait_for_renewal(self) -> None:
-        """A promotion gives each lease its full TTL, so only a rise of the remaining time shows that Patroni renews."""
-        remaining_s: list[int] = []
+        """A promotion gives each lease its full TTL, so only a later expiry shows that Patroni renews it."""
+        remaining_s = eventually("the leader lock has a lease", self._remaining_s)
+        # The remaining time is rounded to seconds.
+        expiry = time.monotonic() + remaining_s + 2
 
-        def has_risen() -> None:
-            lease = self._deployment.primary.call(0, "lease/timetolive", {"ID": self._lock()["lease"]})
-            remaining_s.append(int(lease.get("TTL", 0)))
-            if remaining_s[-1] == min(remaining_s):
-                raise NotYet(f"its remaining seconds were {remaining_s}")
+        def expires_later() -> None:
+            if time.monotonic() + self._remaining_s() <= expiry:
+                raise NotYet("its expiry has not moved")
 
-        eventually("Patroni renews the leader lock at the primary", has_risen, pause_s=1.0)
+        eventually("Patroni renews the leader lock at the primary", expires_later, pause_s=1.0)
 
     def switchover(self) -> None:
         before = eventually("PostgreSQL has a leader", self._tenure)
