@@ -84,7 +84,11 @@ func contend(ctx context.Context, client *clientv3.Client, succeeded func(*pb.Re
 
 	mutex := concurrency.NewMutex(session, "app/contended")
 	for {
-		if err := mutex.Lock(ctx); err != nil {
+		// A failover can bring back the key of this session's previous turn, and Lock would wait for that key for ever.
+		limited, cancel := context.WithTimeout(ctx, time.Duration(*ttl)*time.Second)
+		err := mutex.Lock(limited)
+		cancel()
+		if err != nil {
 			return fmt.Errorf("lock: %w", err)
 		}
 		time.Sleep(3 * interval)
