@@ -5,8 +5,9 @@ from contextlib import suppress
 from functools import partial
 
 import gateway
-from cluster import Data, Machine, endpoints, names
+from cluster import Cluster, Data, Machine, endpoints, names
 from gateway import View
+from headers import read_header
 from oracle import check_agreement, describe, difference
 from waiting import NotYet, Violation, within
 from world import ANOTHER_HISTORY, World
@@ -27,20 +28,19 @@ def check(world: World) -> None:
         world.wait("the cluster takes a write", lambda: world.oracle.write(cluster.voting[-1].client_port))
     unseen = set(world.oracle.kept)
     for member in cluster.started:
-        read = partial(world.oracle.read, member.name, member.client_port)
+        read = partial(world.oracle.read, member.label, member.client_port)
         if member in expected:
-            views[member.name] = world.wait(f"{member.name} serves", read)
+            views[member.label] = world.wait(f"{member.label} serves", read)
         elif member.data is not Data.STRANGE:
             with suppress(NotYet):
-                views[member.name] = read(GLANCE_S)
+                views[member.label] = read(GLANCE_S)
     check_agreement(views)
+    if expected:
+        check_headers(world, cluster, expected)
     for member in expected:
-        view = views[member.name]
+        view = views[member.label]
         unseen -= view.writes
-        cluster.term = max(cluster.term, view.term)
-        cluster.revision = max(cluster.revision, view.revision)
         member.holds = view.writes
-        member.term = view.term
         member.member_id = view.member_id
     world.oracle.check_files(unseen)
     if returned := [member for member in expected if member.data is Data.LOST]:
@@ -51,17 +51,22 @@ def check(world: World) -> None:
         check(world)
 
 
+def check_headers(world: World, cluster: Cluster, members: list[Machine]) -> None:
+    headers = [world.wait(f"{member.label} serves", partial(read_header, member)) for member in members]
+    world.headers.check(cluster, headers)
+
+
 def check_voters(world: World) -> None:
     cluster = world.cluster
     listed = gateway.members(cluster.voting[0].client_port)
     voters = {row.peer_port for row in listed if not row.is_learner}
     has_all = voters >= {member.peer_port for member in cluster.intact}
     if not has_all or not {row.peer_port for row in listed} <= {member.peer_port for member in cluster.members}:
-        raise NotYet(f"{cluster.voting[0].name} lists {listed}")
+        raise NotYet(f"{cluster.voting[0].label} lists {listed}")
 
 
 def check_logs(world: World) -> None:
-    for log in world.root.glob("?.log"):
+    for log in world.root.glob("*.log"):
         _, panic, rest = log.read_text(errors="replace").partition("panicked at")
         if panic:
             raise Violation(f"{log.stem} {panic}{rest[:300]}")
@@ -103,10 +108,10 @@ def disagreement(world: World, stranger: Machine) -> str | None:
     except NotYet:
         return None
     if missing := owed - view.writes:
-        return f"{stranger.name} serves without {describe(missing)}"
+        return f"{stranger.label} serves without {describe(missing)}"
     for member in world.cluster.expected_to_serve()[:1]:
-        if writes := difference(view, world.oracle.read(member.name, member.client_port)):
-            return f"{stranger.name} and {member.name} differ in {describe(writes)}"
+        if writes := difference(view, world.oracle.read(member.label, member.client_port)):
+            return f"{stranger.label} and {member.label} differ in {describe(writes)}"
     return None
 
 
@@ -122,6 +127,10 @@ def is_reported(world: World, strangers: list[Machine]) -> bool:
     return not status.succeeded and ANOTHER_HISTORY in doctor.output and ANOTHER_HISTORY in status.output
 
 
-def check_term(world: World, before: int) -> None:
-    if world.cluster.term < before:
-        raise Violation(f"the term fell from {before} to {world.cluster.term}")
+def wait_for_finding(world: World, member: Machine, code: str, text: str = "") -> None:
+    def is_found() -> None:
+        doctor = world.run("doctor", "--output=json", endpoints([member]))
+        if doctor.succeeded or f'"{code}"' not in doctor.stdout or text not in doctor.stdout:
+            raise NotYet(doctor.output)
+
+    world.wait(f"`doctor` fails with {code} at {member.label}", is_found, 0.5)

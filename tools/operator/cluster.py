@@ -34,6 +34,8 @@ class Data(Enum):
 @dataclass(eq=False)
 class Machine:
     name: str
+    # Names the machine in the logs, because clones and other sites may have members with the same name.
+    label: str
     client_port: int
     peer_port: int
     disk: Disk
@@ -42,8 +44,7 @@ class Machine:
     member_id: int = 0
     # A former peer port that is still in etcd's --initial-… flags.
     stale_port: int | None = None
-    # The term and the writes that it was last seen to have.
-    term: int = 0
+    # The writes that it was last seen to have.
     holds: frozenset[Write] = frozenset()
     # Set from the operator's start to the operator's stop, even if the process has ended.
     process: Process | None = None
@@ -65,7 +66,7 @@ class Machine:
 
 
 def names(machines: list[Machine]) -> str:
-    return ",".join(machine.name for machine in machines)
+    return ",".join(machine.label for machine in machines)
 
 
 def endpoints(machines: list[Machine]) -> str:
@@ -87,11 +88,12 @@ class Cluster:
     backup: Path | None = None
     # Flags of all members, beyond the usual ones.
     flags: list[str] = field(default_factory=list[str])
+    # The members of the other site that --standby-of names.
+    standby_of: list[Machine] = field(default_factory=list[Machine])
     # Counts the changes of members and of their addresses.
     changes: int = 0
-    # The highest numbers that a client has seen.
-    term: int = 0
-    revision: int = 0
+    # The ID that clients have last seen.
+    cluster_id: int = 0
     # The writes in etcd's files, as long as a swap can be undone.
     before_swap: frozenset[Write] | None = None
 
@@ -126,6 +128,12 @@ class Cluster:
         self.changes += 1
         self.before_swap = None
 
+    def follow(self, primary: list[Machine]) -> None:
+        """Sets --standby-of for the next start. Only `kvorum serve` has that flag."""
+        self.standby_of = list(primary)
+        if self.kind is Kind.ETCD_FLAGS:
+            self.kind = Kind.LISTED
+
     def identity_flags(self, machine: Machine) -> list[str]:
         """The flags that a start and a restore have in common."""
         flags = [f"--name={machine.name}", f"--data-dir={machine.disk.data}"]
@@ -156,6 +164,8 @@ class Cluster:
             flags += [f"--discover={peers(self.machines)}", f"--cluster-size={len(self.members)}"]
         elif machine.joins and self.members != [machine]:
             flags.append("--join")
+        if self.standby_of:
+            flags.append("--standby-of=" + ",".join(f"http://{member.client}" for member in self.standby_of))
         if machine.disk.is_log_apart:
             flags.append(f"--log-dir={machine.disk.log}")
         if machine.disk.is_store_apart:

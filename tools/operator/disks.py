@@ -73,6 +73,13 @@ class Disk:
         before.log.rename(self.log)
         before.store.rename(self.store)
 
+    def suit_etcd_flags(self) -> None:
+        """Moves the store into the data directory, because etcd's flags have no other place for it."""
+        if self.is_store_apart and self.store.exists():
+            self.unmount()
+            self.store.rename(self.data / "store")
+        self.is_store_apart = False
+
     def place_parts(self) -> bool:
         """Moves what a restore has put into the data directory to where the settings have it. False if nothing moves."""
         parts = [part for part in (self.log, self.store) if part.parent != self.data]

@@ -140,7 +140,7 @@ def serves_restarted(world: World, machine: Machine) -> None:
     """Reads from a machine that the supervisor of the cluster does not look after yet."""
     if machine.process and not machine.is_alive():
         machine.process = machine.process.again()
-    world.oracle.read(machine.name, machine.client_port)
+    world.oracle.read(machine.label, machine.client_port)
 
 
 def add_by_token(world: World, machine: Machine) -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 import gateway
-from checks import check, check_term, let_start
+from checks import check, let_start
 from cluster import Cluster, Data, Kind, Machine, endpoints
 from disks import bind
 from membership import ensure_all, ensure_majority, found, serves_restarted
@@ -48,7 +48,8 @@ def swap(world: World) -> None:
         world.stop(members[: world.random.randint(1, len(members))], kill=True)
         world.start(members)
     check(world)
-    check_term(world, before.term)
+    if world.cluster.cluster_id != before.cluster_id:
+        raise Violation(f"the swap changed the cluster ID from {before.cluster_id:x} to {world.cluster.cluster_id:x}")
 
 
 def swap_with_pending_removal(world: World) -> None:
@@ -165,6 +166,7 @@ def unswap(world: World) -> None:
             unswap_member(world, member)
         member.holds &= before.before_swap
     world.oracle.go_back_to(before.before_swap)
+    world.headers.forget_revision()
     world.succeed(Kind.ETCD, before.members, before.token)
     world.start(before.members)
 
@@ -208,6 +210,8 @@ def go_back_to_etcd(world: World) -> None:
     with world.writer.pause:
         save_snapshot(world, "etcd")
         aside = begin_anew(world, world.oracle.owed, kind=Kind.ETCD)
+    # etcdutl begins in term 1, and a snapshot cannot give it another.
+    world.headers.forget_all_terms()
     cluster = world.cluster
     for member in cluster.members:
         flags = cluster.identity_flags(member)

@@ -3,11 +3,12 @@
 import re
 from pathlib import Path
 
-from checks import check, check_strangers, check_term
-from cluster import Data, Kind, Machine
+from checks import check, check_strangers
+from cluster import Cluster, Data, Kind, Machine
 from disks import Disk, absent
 from gateway import Write
 from membership import ensure_all, ensure_majority, found, resize_to
+from volumes import copies_of_all_members, put_back
 from waiting import NotYet, Violation, eventually, within
 from world import Snapshot, World
 
@@ -59,17 +60,26 @@ def start_restored(world: World) -> None:
     eventually("the restored members serve", serves)
 
 
+def choose_bump(world: World) -> int:
+    """Returns 0, or a bump that leads above all revisions that clients have seen. A standby needs that to rejoin."""
+    if not world.other_site and world.chance(0.7):
+        world.headers.forget_revision()
+        return 0
+    restored = max((write.revision for write in world.oracle.owed), default=0)
+    return max(world.headers.revision - restored, 0) + 1_000_000
+
+
 def restore(world: World, source: Path) -> None:
     """Starts the planned cluster from a snapshot or a directory."""
     cluster = world.cluster
-    bumps = world.chance(0.3)
+    bump = choose_bump(world)
     if cluster.kind is Kind.DISCOVER:
-        found(world, f"--initial-snapshot={source}", *(["--initial-revision-bump=1000000"] if bumps else []))
+        found(world, f"--initial-snapshot={source}", *([f"--initial-revision-bump={bump}"] if bump else []))
         return
     command = ["etcdutl", "snapshot", "restore"] if cluster.kind.has_etcd_flags else ["restore"]
-    bump = ["--bump-revision=1000000", "--mark-compacted"] if bumps else []
+    bump_flags = [f"--bump-revision={bump}", "--mark-compacted"] if bump else []
     for member in cluster.members:
-        world.must(*command, source, *cluster.identity_flags(member), *bump)
+        world.must(*command, source, *cluster.identity_flags(member), *bump_flags)
     start_restored(world)
 
 
@@ -95,15 +105,14 @@ def remaining_writes(world: World, survivor: Machine) -> frozenset[Write]:
     return owed - absent(owed - survivor.holds, survivor.disk.home)
 
 
-def readable_members(world: World) -> list[Machine]:
+def readable_members(cluster: Cluster) -> list[Machine]:
     """The commands that read a directory have no flag for a log in etcd's --wal-dir."""
-    cluster = world.cluster
     return [member for member in cluster.intact if not (cluster.kind.has_etcd_flags and member.disk.is_log_apart)]
 
 
 def restore_directory(world: World) -> None:
     before = world.cluster
-    survivor = world.random.choice(readable_members(world))
+    survivor = world.random.choice(readable_members(before))
     world.stop_all()
     writes = remaining_writes(world, survivor)
     remaining = survivor.disk
@@ -162,7 +171,6 @@ def wait_for_backup(world: World, backup: Path, revision: int) -> None:
 
 
 def restore_moment(world: World, backup: Path, writes: frozenset[Write], size: int, revision: int | None) -> None:
-    before = world.cluster
     aside = begin_anew(world, writes, size)
     cluster = world.cluster
     at = [f"--at={revision}"] if revision else []
@@ -177,11 +185,6 @@ def restore_moment(world: World, backup: Path, writes: frozenset[Write], size: i
         world.must("backup", "restore", backup, *at, "--format=etcd", f"--file={snapshot}")
         restore(world, snapshot)
     finish(world, aside)
-    first = min(write.revision for write in world.oracle.owed - writes)
-    # A snapshot keeps the revision of its moment, and members that are restored one by one ignore earlier restores.
-    goes_above = cluster.kind is Kind.DISCOVER or (cluster.kind is Kind.LISTED and len(cluster.members) == 1)
-    if goes_above and first <= before.revision:
-        raise Violation(f"clients have seen revision {before.revision}, and the restored cluster writes {first}")
 
 
 def restore_backup(world: World) -> None:
@@ -199,34 +202,59 @@ def restore_backup(world: World) -> None:
     # Members that are restored one by one need a fixed moment.
     restore_moment(world, backup, writes, size, None if size == 1 else revision)
     if world.chance(0.5):
+        if world.cluster.kind is Kind.LISTED and size > 1:
+            # Members that are restored one by one ignore earlier restores.
+            world.headers.forget_revision()
         restore_moment(world, backup, writes, size, revision)
 
 
 def reinstall(world: World) -> None:
     """The operator gives up the data, and grows a new cluster on the same machines."""
     aside = begin_anew(world, frozenset(), size=1)
+    # Empty disks show nothing of the old cluster.
+    world.headers.forget_all_terms()
+    world.headers.forget_revision()
     found(world)
     finish(world, aside)
     resize_to(world, 3)
+
+
+def force_survivor(world: World, survivor: Machine) -> None:
+    before = world.cluster
+    world.stop_all()
+    world.oracle.go_back_to(remaining_writes(world, survivor))
+    # As in etcd, the flag goes on from the survivor's revision.
+    world.headers.forget_revision()
+    for machine in before.machines:
+        machine.disk.suit_etcd_flags()
+        if machine is not survivor:
+            machine.data = Data.STRANGE
+    world.succeed(Kind.ETCD_FLAGS, [survivor], before.token)
+    world.start([survivor], "--force-new-cluster")
+    check(world)
+    # The flag counts again only after a start without it.
+    world.stop([survivor])
+    world.start([survivor])
+
+
+def force_old_disk(world: World) -> None:
+    """The operator stops all members for good, recovers from a copied disk, and may do so again from another."""
+    copy = world.random.choice(copies_of_all_members(world))
+    for _ in range(world.random.choice([1, 2])):
+        survivor = world.random.choice(list(copy.disks))
+        world.stop_all()
+        put_back(world, copy, survivor)
+        survivor.data = Data.INTACT
+        world.oracle.go_back_to(copy.writes)
+        force_survivor(world, survivor)
+        check(world)
 
 
 def force_new_cluster(world: World) -> None:
     before = world.cluster
     survivor = world.random.choice(before.intact)
     others = [member for member in before.intact if member is not survivor]
-    world.stop_all()
-    world.oracle.go_back_to(remaining_writes(world, survivor))
-    for machine in before.machines:
-        if machine is not survivor:
-            machine.data = Data.STRANGE
-    term = survivor.term
-    world.succeed(Kind.ETCD_FLAGS, [survivor], before.token)
-    world.start([survivor], "--force-new-cluster")
-    check(world)
-    check_term(world, term)
-    # The flag counts again only after a start without it.
-    world.stop([survivor])
-    world.start([survivor])
+    force_survivor(world, survivor)
     if before.kind is Kind.ETCD_FLAGS and world.chance(0.6):
         check(world)
         world.start(others, cluster=before)

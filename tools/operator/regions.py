@@ -6,9 +6,9 @@ from contextlib import suppress
 from functools import partial
 
 import gateway
-from checks import check
+from checks import check, check_headers
 from cluster import Cluster, Data, Kind, Machine
-from gateway import Write
+from gateway import Json, Write
 from membership import ensure_all, ensure_majority, serves_restarted
 from oracle import describe
 from waiting import NotYet, Violation
@@ -24,21 +24,26 @@ def check_standby(world: World) -> None:
     """A linearizable read at a standby needs the writer, and then has all of its writes."""
     if world.other_site and world.cluster.expected_to_serve():
         for member in world.other_site.members:
-            world.wait(f"{member.name} serves as a standby", partial(serves_restarted, world, member))
+            world.wait(f"{member.label} serves as a standby", partial(serves_restarted, world, member))
+        check_headers(world, world.other_site, world.other_site.members)
+
+
+def site_status(member: Machine) -> Json:
+    return gateway.call(member.client_port, "kvorum/site", {})
 
 
 def wait_for_role(world: World, site: Cluster, role: str) -> None:
     def has_role(member: Machine) -> None:
-        status = gateway.call(member.client_port, "kvorum/site", {})
+        status = site_status(member)
         if status.get("role") != f"SITE_ROLE_{role.upper()}" or status.get("awaits_snapshot"):
             raise NotYet(str(status))
 
     for member in site.started:
-        world.wait(f"{member.name} has the role {role}", partial(has_role, member))
+        world.wait(f"{member.label} has the role {role}", partial(has_role, member))
 
 
 def found_standby(world: World, standby: Cluster) -> None:
-    standby.flags = ["--standby-of=" + ",".join(f"http://{member.client}" for member in world.cluster.members)]
+    standby.follow(world.cluster.members)
     for member in standby.members:
         member.data = Data.INTACT
         member.joins = False
@@ -47,11 +52,22 @@ def found_standby(world: World, standby: Cluster) -> None:
         world.insist("cluster", "found", "--wait=20s", at=standby.members[:1])
 
 
+def plan_standby(world: World) -> Cluster:
+    primary = world.cluster
+    if not primary.kind.has_etcd_flags and world.chance(0.6):
+        # One recipe gives both sites the same names and token, from which the ID of the bootstrap is derived.
+        machines = world.new_machines(primary.kind, "".join(machine.name for machine in primary.machines))
+        return world.new_cluster(
+            primary.kind, machines, machines[: 1 if len(primary.members) == 1 else 3], primary.token
+        )
+    kind = world.random.choice([Kind.DISCOVER, Kind.LISTED])
+    machines = world.new_machines(kind, "vwxyz" if primary.machines[0].name in "abcde" else "abcde")
+    return world.new_cluster(kind, machines, machines[: world.random.choice([1, 3])])
+
+
 def begin_standby(world: World) -> None:
     ensure_majority(world)
-    kind = world.random.choice([Kind.DISCOVER, Kind.LISTED])
-    machines = world.new_machines(kind, "vwxyz" if world.cluster.machines[0].name in "abcde" else "abcde")
-    standby = world.new_cluster(kind, machines, machines[: world.random.choice([1, 3])])
+    standby = plan_standby(world)
     world.other_site, world.standby = standby, standby.members
     found_standby(world, standby)
 
@@ -60,7 +76,7 @@ def delete_standby(world: World) -> None:
     machines = other_site(world).machines
     world.stop(machines)
     world.other_site, world.standby = None, []
-    world.cluster.flags = []
+    world.cluster.standby_of = []
     for machine in machines:
         world.discard(machine.disk)
 
@@ -95,7 +111,7 @@ def lose_disk_of_standby(world: World) -> None:
         if sorted(voters) != sorted(one.peer_port for one in standby.members):
             raise NotYet(f"the voters have the ports {voters}")
 
-    world.wait(f"{member.name} votes again", votes)
+    world.wait(f"{member.label} votes again", votes)
     member.data = Data.INTACT
 
 
@@ -104,7 +120,6 @@ def swap_roles(world: World) -> None:
     old, new = world.cluster, other_site(world)
     old.note_change()
     new.note_change()
-    new.revision = max(new.revision, old.revision)
     world.cluster, world.other_site, world.standby = new, old, old.members
 
 
@@ -112,7 +127,7 @@ def check_refusal(world: World, site: Cluster) -> None:
     for member in site.started:
         with suppress(NotYet):
             world.oracle.write(member.client_port)
-            raise Violation(f"{member.name} takes a write after the switch")
+            raise Violation(f"{member.label} takes a write, although its site is not the primary")
 
 
 def switch_sites(world: World) -> None:
@@ -145,7 +160,7 @@ def force_switch(world: World) -> None:
         # The old site takes writes until it is fenced, so the manual keeps the clients away from it.
         world.standby = []
         first = new.members[0]
-        view = world.wait(f"{first.name} serves", partial(world.oracle.read, first.name, first.client_port))
+        view = world.wait(f"{first.label} serves", partial(world.oracle.read, first.label, first.client_port))
         world.oracle.go_back_to(acknowledged & view.writes)
     if view.revision <= max(write.revision for write in acknowledged):
         raise Violation(f"after a forced switch, the revision is only {view.revision}")

@@ -4,10 +4,12 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import clones
 import membership
 import moving
 import recovery
 import regions
+import site_recovery
 import volumes
 from checks import check, check_logs
 from cluster import Kind
@@ -31,7 +33,7 @@ def table(world: World) -> list[Step]:
     has_majority = len(cluster.intact) >= cluster.majority
     can_set_aside = kind is Kind.DISCOVER and not world.is_0_3
     recoveries = [
-        Step(recovery.restore_directory, 2 if has_majority else 8, bool(recovery.readable_members(world))),
+        Step(recovery.restore_directory, 2 if has_majority else 8, bool(recovery.readable_members(cluster))),
         Step(recovery.found_from_set_aside, 1 if has_majority else 8, can_set_aside and bool(cluster.intact)),
         Step(recovery.restore_snapshot, 2, has_majority or bool(world.snapshots)),
         Step(recovery.force_new_cluster, 4, kind.has_etcd_flags and bool(cluster.intact)),
@@ -46,6 +48,9 @@ def table(world: World) -> list[Step]:
         Step(membership.start, 20, cluster.voting != cluster.intact),
         Step(membership.restart_all, 5),
         Step(membership.replace, 3 if cluster.intact == cluster.members else 12, size >= 3),
+        Step(clones.force_clone, 2, is_kvorum and size > 1),
+        Step(clones.restore_clone, 2, is_kvorum),
+        Step(clones.clone_with_backup_location, 2, cluster.backup is not None),
     ]
     if standby := world.other_site:
         return [
@@ -54,7 +59,15 @@ def table(world: World) -> list[Step]:
             Step(regions.force_switch, 7),
             Step(regions.restart_standby, 5),
             Step(regions.lose_disk_of_standby, 8, not standby.kind.has_etcd_flags),
-            Step(regions.delete_standby, 20),
+            Step(regions.delete_standby, 15),
+            Step(clones.clone_primary, 3),
+            Step(clones.clone_standby, 4),
+            Step(clones.clone_both_sites, 5),
+            Step(site_recovery.restore_primary, 7),
+            Step(site_recovery.force_primary, 7, size >= 3),
+            Step(site_recovery.force_standby, 7, len(standby.members) > 1),
+            Step(site_recovery.replace_standby, 3),
+            Step(site_recovery.restore_from_standby, 4, bool(recovery.readable_members(standby))),
         ]
     return [
         *recoveries,
@@ -69,6 +82,7 @@ def table(world: World) -> list[Step]:
         Step(volumes.empty_directory, 5 if size > 1 else 1, is_kvorum),
         Step(volumes.mount_late, 4, kind is Kind.DISCOVER or (is_kvorum and size > 1)),
         Step(volumes.change_directories, 4),
+        Step(recovery.force_old_disk, 6, kind.has_etcd_flags and bool(volumes.copies_of_all_members(world))),
         Step(recovery.save_snapshot, 3),
         Step(recovery.restore_backup, 4, cluster.backup is not None),
         Step(recovery.restore_unfinished_directory, 2, kind is Kind.DISCOVER and size >= 3),
@@ -81,7 +95,7 @@ def table(world: World) -> list[Step]:
         Step(moving.unswap_without_etcd_files, 2, kind is Kind.ETCD_FLAGS),
         Step(moving.start_etcd_by_mistake, 3, kind is Kind.ETCD_FLAGS),
         Step(moving.go_back_to_etcd, 3 if kind is Kind.ETCD_FLAGS else 0.5, is_kvorum),
-        Step(regions.begin_standby, 2, is_kvorum and not world.is_0_3),
+        Step(regions.begin_standby, 6, is_kvorum and not world.is_0_3),
     ]
 
 

@@ -113,6 +113,9 @@ def roll_back_majority(world: World) -> None:
     for member in chosen:
         put_back(world, copy, member)
     world.oracle.go_back_to(copy.writes)
+    # These members cannot tell their start from an ordinary one.
+    world.headers.forget_term(before)
+    world.headers.forget_revision()
     world.succeed(before.kind, before.members, before.token)
     world.start(chosen)
     check(world)

@@ -12,6 +12,7 @@ from typing import TypeVar
 from cluster import Cluster, Data, Kind, Machine, endpoints, names
 from disks import Disk, bind
 from gateway import Write
+from headers import Headers
 from oracle import Oracle
 from processes import Outcome, Process, append, execute
 from waiting import PATIENCE_S, NotYet, Violation, eventually
@@ -24,6 +25,7 @@ RESTART_DELAY_S = 1.0
 ETCD_STOP_S = 2.0
 # About the time of a write, so that signals meet writes in each stage.
 WRITE_S = 0.02
+IN_OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 
 
 @dataclass(frozen=True)
@@ -64,6 +66,8 @@ class World:
         self.copies: list[Copy] = []
         self.snapshots: list[Snapshot] = []
         self.oracle = Oracle(root / "disks")
+        self.headers = Headers()
+        self.all_machines: list[Machine] = []
         kind = self.random.choice([Kind.DISCOVER] * 3 + [Kind.LISTED] * 2 + [Kind.ETCD] * 3 + [Kind.ETCD_FLAGS])
         machines = self.new_machines(kind)
         self.cluster = self.new_cluster(kind, machines, machines[: self.random.choice([1, 3])])
@@ -96,8 +100,15 @@ class World:
             bind(disk.data, disk.data)
         return disk
 
+    def new_machine(self, name: str, disk: Disk) -> Machine:
+        namesakes = sum(machine.name == name for machine in self.all_machines)
+        label = f"{name}{namesakes + 1}" if namesakes else name
+        machine = Machine(name, label, next(self.ports), next(self.ports), disk)
+        self.all_machines.append(machine)
+        return machine
+
     def new_machines(self, kind: Kind, letters: str = "abcde") -> list[Machine]:
-        return [Machine(name, next(self.ports), next(self.ports), self.new_disk(name, kind)) for name in letters]
+        return [self.new_machine(name, self.new_disk(name, kind)) for name in letters]
 
     def new_cluster(self, kind: Kind, machines: list[Machine], members: list[Machine], token: str = "") -> Cluster:
         backup = self.new_path("saved", "backup") if kind is not Kind.ETCD and self.chance(0.5) else None
@@ -108,17 +119,20 @@ class World:
         self.cluster = self.new_cluster(kind, self.cluster.machines, members, token)
         return self.cluster
 
-    def start(self, machines: list[Machine], *flags: str, cluster: Cluster | None = None) -> None:
+    def start(
+        self, machines: list[Machine], *flags: str, cluster: Cluster | None = None, is_isolated: bool = False
+    ) -> None:
         """Starts those machines that are not started, with the settings of `cluster` or of the current one."""
         cluster = cluster or self.cluster
         program = self.programs.etcd if cluster.kind is Kind.ETCD else self.programs.kvorum
         variables = {"KVORUM_BACKUP_TO": str(cluster.backup)} if cluster.backup else {}
+        wrapper = IN_OWN_NETWORK if is_isolated else []
         machines = [machine for machine in machines if not machine.process]
         if machines:
             self.note(" ".join([f"start {names(machines)} as {cluster.kind.value}", *flags]))
         for machine in machines:
-            command = [str(program), *cluster.arguments(machine), *flags]
-            machine.process = Process(command, variables, self.root / f"{machine.name}.log")
+            command = [*wrapper, str(program), *cluster.arguments(machine), *flags]
+            machine.process = Process(command, variables, self.root / f"{machine.label}.log")
 
     def stop(self, machines: list[Machine], *, kill: bool | None = None) -> None:
         """Ends the processes, by default with either signal."""
@@ -134,7 +148,7 @@ class World:
             if self.cluster.kind is Kind.ETCD and not process.ends_within(ETCD_STOP_S):
                 process.send_signal(signal.SIGKILL)
             if not process.ends_within(PATIENCE_S):
-                raise Violation(f"{machine.name} does not end after a signal")
+                raise Violation(f"{machine.label} does not end after a signal")
             machine.process = None
         # The last answer of a cluster must be in the account before a step takes stock.
         if not self.cluster.started:
@@ -162,13 +176,14 @@ class World:
     def run(self, *arguments: str | Path, program: Path | str | None = None) -> Outcome:
         return execute([str(program or self.programs.kvorum), *map(str, arguments)], self.root / "commands.log")
 
-    def must(self, *arguments: str | Path, program: Path | None = None) -> None:
+    def must(self, *arguments: str | Path, program: Path | None = None) -> str:
         """Runs a command that needs no cluster, and so has no reason to fail."""
         text = " ".join([program.name if program else "kvorum", *map(str, arguments)]).replace(f"{self.root}/", "")
         self.note(text)
         outcome = self.run(*arguments, program=program)
         if not outcome.succeeded:
             raise Violation(f"`{text}` fails: {outcome.output}")
+        return outcome.output
 
     def insist(self, *arguments: str, at: list[Machine] | None = None) -> str:
         """Repeats a command to the cluster until it succeeds, because an election may come between."""
@@ -198,5 +213,5 @@ class World:
             if not process or process.is_alive() or time.monotonic() < process.started_at + RESTART_DELAY_S:
                 continue
             if member.data is Data.INTACT and ANOTHER_HISTORY in process.last_line():
-                raise Violation(f"{member.name} yields although its history must go on: {process.last_line()}")
+                raise Violation(f"{member.label} yields although its history must go on: {process.last_line()}")
             member.process = process.again()
