@@ -166,6 +166,8 @@ def unswap(world: World) -> None:
             unswap_member(world, member)
         member.holds &= before.before_swap
     world.oracle.go_back_to(before.before_swap)
+    # etcd gets its files back unchanged, so the manual has the operator restart the clients.
+    world.headers.forget_term(before)
     world.headers.forget_revision()
     world.succeed(Kind.ETCD, before.members, before.token)
     world.start(before.members)
