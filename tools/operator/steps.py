@@ -82,7 +82,7 @@ def table(world: World) -> list[Step]:
         Step(volumes.empty_directory, 5 if size > 1 else 1, is_kvorum),
         Step(volumes.mount_late, 4, kind is Kind.DISCOVER or (is_kvorum and size > 1)),
         Step(volumes.change_directories, 4),
-        Step(recovery.force_old_disk, 6, kind.has_etcd_flags and bool(volumes.copies_of_all_members(world))),
+        Step(recovery.force_old_disk, 6, bool(volumes.copies_of_all_members(world))),
         Step(recovery.save_snapshot, 3),
         Step(recovery.restore_backup, 4, cluster.backup is not None),
         Step(recovery.restore_unfinished_directory, 2, kind is Kind.DISCOVER and size >= 3),
