@@ -219,6 +219,16 @@ def clone_primary(world: World) -> None:
     delete_clone(world, clone)
 
 
+def forget_lost_sites(world: World, primary: Cluster, standby: Cluster) -> None:
+    """The original primary may run at a lost site's addresses. A clone that finds it there refuses a switchover."""
+    standby_id = world.wait("the standby answers", partial(site_status, standby.machines[0]))["id"]
+    machine = primary.machines[0]
+    world.wait(f"{machine.label} serves", partial(gateway.read, machine.client_port))
+    for other in world.wait(f"{machine.label} answers", partial(site_status, machine)).get("others", []):
+        if other["id"] != standby_id:
+            world.insist("standby", "forget", f"{other['id']:08x}", "--yes", at=[machine])
+
+
 def clone_both_sites(world: World) -> None:
     """The clones name each other in --standby-of and switch over. The original sites keep their roles."""
     ensure_all(world)
@@ -235,6 +245,7 @@ def clone_both_sites(world: World) -> None:
     check_no_switchover(world, standby.machines)
 
     start_clone(world, primary)
+    forget_lost_sites(world, primary, standby)
     world.insist("promote", at=standby.machines)
     check_independence(world, standby)
     wait_for_role(world, world.cluster, "writer")

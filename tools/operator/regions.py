@@ -98,6 +98,9 @@ def lose_disk_of_standby(world: World) -> None:
     world.stop([member])
     world.empty([member])
     if len(standby.members) == 1:
+        # The new cluster cannot continue the backup of the old one.
+        if standby.backup:
+            standby.backup = world.new_path("saved", "backup")
         found_standby(world, standby)
         return
     if standby.kind is Kind.LISTED:
