@@ -41,7 +41,7 @@ impl ReplicaHandle {
         let following = self.state().following();
         let refusal = match following.as_ref().and_then(|following| following.site.as_ref()) {
             Some(site) if site.role == Role::Writer => {
-                Status::failed_precondition(format!("kvorum: {}", elsewhere(site)))
+                Status::unavailable(format!("kvorum: {}", elsewhere(site)))
             }
             Some(site) => Reason::WritesElsewhere
                 .refusal(Code::FailedPrecondition, format!("kvorum: {}", elsewhere(site))),

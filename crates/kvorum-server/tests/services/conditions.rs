@@ -44,6 +44,7 @@ async fn server_with(condition: Condition) -> Option<Server> {
         Condition::NoSpaceAlarm => raise(AlarmType::Nospace).await,
         Condition::CorruptAlarm => raise(AlarmType::Corrupt).await,
         Condition::AuditFailing
+        | Condition::StandbyNotPromotable
         | Condition::StandbyStopped
         | Condition::SiteStopped
         | Condition::SiteFenced => return None,
