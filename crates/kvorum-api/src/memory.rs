@@ -7,6 +7,7 @@
 //! | long answers of JSON streams, each of which is one HTTP chunk | half of that | streams wait |
 //! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
 //! | requests in progress, beyond the first few of a connection | three quarters of that | the connections with the most are refused |
+//! | unlocks and revocations beyond the share of their connection | 1/128 of that | they are refused |
 //! | request bodies and writes; the callers' copies of them | `write-bytes-max` ([`crate::memory::write_budget`]), each | writes are refused |
 //! | connections | `connections-max` | idle connections are closed |
 //!
@@ -51,6 +52,8 @@ struct Budgets {
     chunks: Budget,
     events: Budget,
     calls: Budget,
+    /// For the urgent unary calls that get nothing from `calls`.
+    urgent: Budget,
     refused: Counter,
 }
 
@@ -64,6 +67,7 @@ impl ClientMemory {
             chunks: Budget::new(bytes / 2),
             events: Budget::new(bytes / 4),
             calls: Budget::new(bytes / 4 * 3),
+            urgent: Budget::new(bytes / 128),
             refused: Counter::default(),
         }))
     }
@@ -99,10 +103,11 @@ impl ClientMemory {
         if held >= CALLS_PER_CONNECTION {
             let calls = &self.0.calls;
             let is_stream = method.is_some_and(|method| method.shape != Shape::Unary);
+            let is_urgent = method.is_some_and(|method| method.is_urgent);
             let bytes = if is_stream { STREAM_BYTES } else { CALL_BYTES };
 
             // Streams stay open for long, so they must leave room for other requests. All must leave room for urgent ones.
-            let kept_bytes = match (method.is_some_and(|method| method.is_urgent), is_stream) {
+            let kept_bytes = match (is_urgent, is_stream) {
                 (false, true) => calls.max() / 8,
                 (false, false) => calls.max() / 32,
                 (true, true) => calls.max() / 64,
@@ -111,6 +116,11 @@ impl ClientMemory {
             let free_bytes = calls.free().saturating_sub(kept_bytes);
             if is_within_share(held * bytes, free_bytes) {
                 admitted.1 = calls.reserve(bytes);
+            }
+
+            // A share shrinks when other connections grow. If waiters for a lock fill it, only an unlock can end them.
+            if admitted.1.is_none() && is_urgent && !is_stream {
+                admitted.1 = self.0.urgent.reserve(bytes);
             }
             if admitted.1.is_none() {
                 self.note_refusal();
@@ -138,6 +148,7 @@ impl ClientMemory {
             chunks,
             events,
             calls,
+            urgent,
             refused,
         } = &*self.0;
         let budgets = [
@@ -146,6 +157,7 @@ impl ClientMemory {
             ("chunks", chunks),
             ("events", events),
             ("requests", calls),
+            ("urgent", urgent),
         ];
         let mut family = page.gauge(
             "kvorum_client_memory_bytes",
@@ -226,5 +238,20 @@ mod tests {
         assert_eq!(fill(&other, "Watch").len(), CALLS_PER_CONNECTION);
         drop((streams, calls));
         assert_eq!((memory.0.calls.used(), crowded.load(Ordering::Relaxed)), (0, 0));
+    }
+
+    #[test]
+    fn connection_whose_waiters_exceed_its_share_can_still_unlock() {
+        let memory = ClientMemory::new(Budget::new(RESPONSE_BYTES_MIN));
+        let crowded = Arc::default();
+        let _waiters = fill(&memory, &crowded, "Lock");
+        let _others = fill(&memory, &Arc::default(), "Lock");
+
+        for name in ["Unlock", "Resign", "LeaseRevoke"] {
+            assert_eq!(fill(&memory, &crowded, name).len(), 32, "{name}");
+        }
+        for name in ["Lock", "LeaseKeepAlive"] {
+            assert!(fill(&memory, &crowded, name).is_empty(), "{name}");
+        }
     }
 }
