@@ -50,7 +50,7 @@ impl Connections {
     ) -> Slot {
         let (number, activity) = (
             self.next.fetch_add(1, Ordering::Relaxed),
-            Arc::new(Activity::new(is_handshaking)),
+            Arc::new(Activity::new(host, is_handshaking)),
         );
         self.open().insert(number, activity.clone());
         worker.fetch_add(1, Ordering::Relaxed);
@@ -59,7 +59,6 @@ impl Connections {
             self.traffic.hosts.add(host);
         }
         Slot {
-            host,
             connections: self.clone(),
             number,
             worker,
@@ -69,10 +68,16 @@ impl Connections {
 
     /// Asks the longest-idle connection to close and returns its [`Activity`], so the caller can await
     /// [`Activity::closed`]. Returns `None` if no connection has been idle for `idle_min`.
-    pub(crate) fn close_idlest(&self, idle_min: Duration) -> Option<Arc<Activity>> {
+    /// With `only_host`, the connections of other hosts stay open.
+    pub(crate) fn close_idlest(
+        &self,
+        idle_min: Duration,
+        only_host: Option<IpAddr>,
+    ) -> Option<Arc<Activity>> {
         let open = self.open();
         let idle = open
             .values()
+            .filter(|activity| only_host.is_none() || activity.host == only_host)
             .filter_map(|activity| Some((activity.idle_since()?, activity)));
         let (since, idlest) = idle.min_by_key(|(since, _)| *since)?;
         if since.elapsed() < idle_min {
@@ -117,7 +122,6 @@ impl Dismissal {
 /// Keeps a connection listed in [`Connections`] until dropped.
 #[derive(Debug)]
 pub(crate) struct Slot {
-    host: Option<IpAddr>,
     connections: Arc<Connections>,
     number: u64,
     /// The connection counter of the worker that serves this connection.
@@ -131,7 +135,7 @@ impl Drop for Slot {
         self.worker.fetch_sub(1, Ordering::Relaxed);
         let traffic = &self.connections.traffic;
         traffic.connections.fetch_sub(1, Ordering::Relaxed);
-        if let Some(host) = self.host {
+        if let Some(host) = self.activity.host {
             traffic.hosts.remove(host);
         }
         self.activity.closed.notify_one();
@@ -142,6 +146,7 @@ impl Drop for Slot {
 /// timestamp is 1, because 0 means "not set".
 #[derive(Debug)]
 pub(crate) struct Activity {
+    host: Option<IpAddr>,
     came: Instant,
     /// Number of requests without a complete response.
     requests: AtomicUsize,
@@ -178,8 +183,9 @@ impl Http1Connection {
 }
 
 impl Activity {
-    fn new(is_handshaking: bool) -> Self {
+    fn new(host: Option<IpAddr>, is_handshaking: bool) -> Self {
         Activity {
+            host,
             came: Instant::now(),
             requests: AtomicUsize::new(0),
             idle_since: AtomicU64::new(1),
@@ -308,12 +314,16 @@ mod tests {
             .map(|_| connections.enter(Arc::default(), None, false))
             .collect();
         let close = || {
-            let closed = connections.close_idlest(Duration::ZERO)?;
+            let closed = connections.close_idlest(Duration::ZERO, None)?;
             places
                 .iter()
                 .position(|place| Arc::ptr_eq(&place.activity, &closed))
         };
-        assert!(connections.close_idlest(Duration::from_secs(3600)).is_none());
+        assert!(
+            connections
+                .close_idlest(Duration::from_secs(3600), None)
+                .is_none()
+        );
         let busy = places[0].activity.begin();
         for at in [1, 2] {
             let until = places[at].activity.now() + 1;
@@ -325,5 +335,19 @@ mod tests {
         assert_eq!(close(), Some(0));
         drop(places);
         assert_eq!(connections.len(), 0);
+    }
+
+    #[test]
+    fn host_beyond_its_share_replaces_only_its_own_connections() {
+        let connections = Arc::new(Connections::new(Arc::default()));
+        let [other, leaky] = [1, 2].map(|last: u8| Some(IpAddr::from([127, 0, 0, last])));
+        let [_idle, own] = [other, leaky].map(|host| connections.enter(Arc::default(), host, false));
+
+        let busy = own.activity.begin();
+        assert!(connections.close_idlest(Duration::ZERO, leaky).is_none());
+
+        drop(busy);
+        let closed = connections.close_idlest(Duration::ZERO, leaky).unwrap();
+        assert!(Arc::ptr_eq(&closed, &own.activity));
     }
 }

@@ -1,5 +1,6 @@
 //! Accepts new connections and distributes them to the workers. When the connection limit is reached, a new connection
-//! replaces an unfinished TLS handshake or an idle connection. So does a connection from a host that has used up its share.
+//! replaces an unfinished TLS handshake or an idle connection. Below the limit, a host that has used up its share replaces
+//! such a handshake or one of its own idle connections.
 //!
 //! If all connections are busy, a few more are accepted for health checks, so that a busy member does not look like a
 //! failed one.
@@ -86,7 +87,7 @@ impl Gate {
                 // The client closed the connection before it was accepted.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    self.connections.close_idlest(self.limits.idle_min);
+                    self.connections.close_idlest(self.limits.idle_min, None);
                     self.note_refusal(&format!("cannot accept connections: {error}"));
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
@@ -135,8 +136,10 @@ impl Gate {
     /// Closes an idle connection to make room for `stream`. If none is idle, accepts the new one for a health check only.
     fn replace_idle(self: &Arc<Self>, stream: sockets::Accepted, service: AnyService) {
         let waiting = self.waiting.load(Ordering::Relaxed);
+        // If there is room, the host has used up its share. Replacing the connections of others would let it grow further.
+        let only_host = stream.host().filter(|_| self.has_room(&stream, waiting));
         let idlest = (waiting < WAITING_MAX)
-            .then(|| self.connections.close_idlest(self.limits.idle_min))
+            .then(|| self.connections.close_idlest(self.limits.idle_min, only_host))
             .flatten();
         let Some(idlest) = idlest else {
             return self.take_as_probe(stream, service);
