@@ -309,7 +309,7 @@ conditions! {
     NearLimit => Row {
         problem: "The clients of {member} are close to a limit.",
         cause: "It reports: {details}.",
-        advice: "Look for a client that holds more than it needs. If there is none, raise --memory-budget, or --connections-max for connections.",
+        advice: "Look for a client that holds more than it needs. If there is none, raise --memory-budget, --connections-max for connections, or --requests-max for pending requests.",
         command: "kvorum top",
         ..warning("near-limit")
     },

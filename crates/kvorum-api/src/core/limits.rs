@@ -49,7 +49,14 @@ impl Core {
             Some(format!("{client} holds {count} {}", resource.name()))
         };
         let memory = self.reads.memory();
+        let pending = self.handle.pending();
         let mut usages = vec![
+            Usage {
+                name: "pending-requests",
+                used: pending.most_waits() as u64,
+                max: pending.waits_max() as u64,
+                largest: None,
+            },
             Usage {
                 name: "request-memory",
                 used: memory.calls().used() as u64,

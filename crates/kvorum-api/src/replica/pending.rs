@@ -161,6 +161,17 @@ impl Pending {
         self.shards.iter().map(|shard| shard.waiters().slots.len()).sum()
     }
 
+    /// The limit of the waiting callers of one kind in one shard.
+    pub(crate) fn waits_max(&self) -> usize {
+        self.waits_max
+    }
+
+    /// The count that is closest to [`Self::waits_max`].
+    pub(crate) fn most_waits(&self) -> usize {
+        let counts = self.shards.iter().flat_map(|shard| shard.waiters().counts);
+        counts.max().unwrap_or(0)
+    }
+
     /// Whether no caller waits.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -585,5 +596,24 @@ mod tests {
             assert!(matches!(admin.await, Answer::Admin(Err(AdminError::Unknown))));
             assert_eq!(register(&table, Kind::Read, soon(60_000)).err(), Some("closed"));
         });
+    }
+
+    #[test]
+    fn use_of_the_limit_is_that_of_the_fullest_kind_and_shard() {
+        let table = Pending::new(2, 8);
+        let callers = [
+            (0, Kind::Read),
+            (1, Kind::Read),
+            (1, Kind::Read),
+            (1, Kind::Lease),
+        ];
+        let waits = callers.map(|(shard, kind)| {
+            set_worker(shard);
+            register(&table, kind, soon(60_000)).unwrap()
+        });
+        assert_eq!((table.most_waits(), table.waits_max()), (2, 4));
+
+        drop(waits);
+        assert_eq!(table.most_waits(), 0);
     }
 }
