@@ -1,12 +1,15 @@
-//! What sites send each other, and the orders and steps that follow from it.
+//! What sites send each other and their clients, and the orders and steps that follow from it.
 
 use kvorum_model::{Command, Content, LogEntry, Origin, PutRequest, Setting};
 use kvorum_mvcc::follow::{Provenance, SiteStep, Step};
 use kvorum_mvcc::site::{Call, Card, Feed, Order, Page, Position, Progress, Reign, Seal, Wish};
 use kvorum_mvcc::{FEATURE_LEVEL, MemStore, Options, StateMachine, Store};
+use kvorum_proto::site_claim::{EXPECTATION, Expectation, SiteClaim};
+use tonic::Status;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
-use crate::Target;
 use crate::stored::apply;
+use crate::{Target, texts};
 
 pub(crate) const TARGETS: &[Target] = &[
     Target {
@@ -20,6 +23,18 @@ pub(crate) const TARGETS: &[Target] = &[
         examples: || vec![source().reader().view().answer(&WISH).unwrap().encode().to_vec()],
         check: page,
         rounds: 1000,
+    },
+    Target {
+        name: "site-claim",
+        examples: || texts(&["2 0 0 0 1", "ffffffff 1 1 4d 3 100000000 ffffffffffffffff"]),
+        check: claim,
+        rounds: 5000,
+    },
+    Target {
+        name: "site-expectation",
+        examples: || texts(&["1 100000000", "2", "3 6"]),
+        check: expectation,
+        rounds: 5000,
     },
 ];
 
@@ -171,4 +186,29 @@ fn force_and_reopen(mut machine: Machine) {
         opened.reader().view().following(),
         machine.reader().view().following()
     );
+}
+
+fn claim(input: &[u8]) -> bool {
+    let Ok(value) = AsciiMetadataValue::try_from(input) else {
+        return false;
+    };
+    let mut status = Status::unavailable("");
+    status.metadata_mut().insert("kvorum-site-claim", value);
+
+    let Some(claim) = SiteClaim::of(&status) else {
+        return false;
+    };
+    assert_eq!(SiteClaim::of(&claim.refusal()), Some(claim));
+    true
+}
+
+fn expectation(input: &[u8]) -> bool {
+    let expectation = Expectation::parse(input);
+    let mut metadata = MetadataMap::new();
+    expectation.add_to(&mut metadata);
+    let value = metadata.get(EXPECTATION).unwrap();
+    assert_eq!(Expectation::parse(value.as_encoded_bytes()), expectation);
+
+    // A malformed header is read as the expectation that no site meets.
+    expectation != Expectation::NoSite
 }
