@@ -32,6 +32,11 @@ async fn has(member: &Member, key: &'static str) -> bool {
     member.client().get(key).await.unwrap().is_some()
 }
 
+async fn term_of_a_write(member: &Member) -> u64 {
+    let response = member.client().put("term", "1").await.unwrap();
+    response.header.unwrap().raft_term
+}
+
 async fn yields(member: &mut Member) {
     assert_eq!(member.ended(PATIENCE).await.code(), Some(1));
     member
@@ -207,7 +212,7 @@ async fn forced_cluster_repeats_no_session_or_term_and_outlasts_the_old_majority
     let mut cluster = planned(3).await;
     (0..3).for_each(|at| start(&mut cluster, at, &[]));
     cluster.wait_for_setup().await;
-    cluster.members[0].kill().await;
+    keep_copy(&mut cluster.members[0]).await;
     let lost = new_sessions(&cluster.members[1]).await;
     let term = cluster.members[1].wait_for_status().await.term;
     cluster.members[1].kill().await;
@@ -220,7 +225,28 @@ async fn forced_cluster_repeats_no_session_or_term_and_outlasts_the_old_majority
     (1..3).for_each(|at| start(&mut cluster, at, &[]));
     yields(&mut cluster.members[1]).await;
     yields(&mut cluster.members[2]).await;
-    cluster.members[0].client().put("still", "here").await.unwrap();
+    let forced_term = term_of_a_write(&cluster.members[0]).await;
+
+    // The disk of a second recovery has no trace of the first one.
+    put_back(&mut cluster.members[0]).await;
+    start(&mut cluster, 0, &[("force-new-cluster", "true")]);
+    cluster.members[0].wait_for_status().await;
+    assert!(term_of_a_write(&cluster.members[0]).await > forced_term);
+}
+
+#[tokio::test]
+async fn forced_single_member_on_an_old_disk_repeats_no_term() {
+    let mut cluster = planned(1).await;
+    start(&mut cluster, 0, &[]);
+    cluster.members[0].client().put("kept", "1").await.unwrap();
+    keep_copy(&mut cluster.members[0]).await;
+    start(&mut cluster, 0, &[]);
+    let lost_term = term_of_a_write(&cluster.members[0]).await;
+
+    put_back(&mut cluster.members[0]).await;
+    start(&mut cluster, 0, &[("force-new-cluster", "true")]);
+    assert!(term_of_a_write(&cluster.members[0]).await > lost_term);
+    assert!(has(&cluster.members[0], "kept").await);
 }
 
 #[tokio::test]
