@@ -18,7 +18,7 @@ use kvorum_node::NodeStatus;
 use kvorum_node::history::{Difference, History, Membership, Rival, Rivals, Witness};
 use kvorum_node::shell::word;
 use kvorum_proto::current::HistoryWitness;
-use kvorum_raft::{Index, MEMBERS_MAX};
+use kvorum_raft::{Configuration, Index, MEMBERS_MAX, MemberId};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
@@ -221,16 +221,12 @@ impl Shared {
 
     /// A member that cannot apply entries must still vote and fetch a snapshot, so it shows what it has.
     fn has_replayed(&self) -> bool {
-        let (_, applied) = self.history.state.view().applied();
+        let history = self.history.read();
         let status = self.replica.status();
-        // Until a forced member has applied its forcing, it would take itself for an old disk, and yield.
-        let awaits_forcing = status.configuration.is_sole_voter(status.id)
-            && self.history.read().membership.configuration.members().len()
-                > status.configuration.members().len();
+        let is_current = history.applied.index >= self.history.committed_at_start
+            && !awaits_forcing(status.id, &status.configuration, &history.membership);
 
-        (applied >= self.history.committed_at_start && !awaits_forcing)
-            || self.replica.damage().is_some()
-            || status.space_exhausted
+        is_current || self.replica.damage().is_some() || status.space_exhausted
     }
 
     async fn witness(&self) -> Result<Witness, Status> {
@@ -302,7 +298,8 @@ impl Shared {
 
     fn yield_if_outvoted(&self, rivals: &Rivals) {
         let own = self.history.read().membership;
-        let Some(winner) = rivals.winner(&own) else {
+        let status = self.replica.status();
+        let Some(winner) = winner_over(rivals, status.id, &status.configuration, &own) else {
             return;
         };
         let hello = self.links().own().clone();
@@ -328,6 +325,26 @@ async fn exchange(channel: Channel, own: Witness) -> Result<Witness, Status> {
     let request = Request::new(message::encode(own));
     let answer: Response<HistoryWitness> = unary(channel, "/kvorum.v1.PeerHistory/Compare", request).await?;
     message::decode(answer.into_inner())
+}
+
+/// Whether the log, whose last configuration is `latest`, has made this member the sole voter by a removal that is not applied yet.
+fn awaits_forcing(id: MemberId, latest: &Configuration, applied: &Membership) -> bool {
+    latest.is_sole_voter(id) && applied.configuration.members().len() > latest.members().len()
+}
+
+/// The rival to which this member must yield.
+///
+/// Until a forced member has applied its forcing, it looks like an old disk. A full disk can keep it in that state, in which it
+/// takes no writes and still meets its peers.
+fn winner_over<'a>(
+    rivals: &'a Rivals,
+    id: MemberId,
+    latest: &Configuration,
+    applied: &Membership,
+) -> Option<&'a Rival> {
+    rivals
+        .winner(applied)
+        .filter(|_| !awaits_forcing(id, latest, applied))
 }
 
 fn has_quorum(status: &NodeStatus) -> bool {
@@ -413,6 +430,34 @@ fn describe_namesake(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn forced_member_does_not_yield_before_it_has_applied_its_forcing() {
+        let old = Configuration::of_voters([1, 2, 3]);
+        let witness = |member: MemberId, applied: Index| {
+            let mut witness = Witness {
+                member,
+                incarnation: u128::from(member),
+                boot: member,
+                ..Witness::default()
+            };
+            witness.history.uuid = 7;
+            witness.history.applied.index = applied;
+            witness.history.membership.configuration = old.clone();
+            witness
+        };
+
+        // The forcing is entry 11, and the old majority has gone on without it.
+        let own = witness(1, 10);
+        let mut rivals = Rivals::default();
+        for peer in [2, 3] {
+            assert!(rivals.meet(0, &own, Some(11), witness(peer, 20)).is_some());
+        }
+
+        let applied = &own.history.membership;
+        assert!(winner_over(&rivals, 1, &old, applied).is_some());
+        assert!(winner_over(&rivals, 1, &Configuration::of_voters([1]), applied).is_none());
+    }
 
     #[test]
     fn both_sides_advise_to_replace_the_member_without_a_majority() {
