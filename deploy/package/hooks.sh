@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# What the .deb and the .rpm do when they are installed and removed. Their scripts consist of this file and one call.
+# What the .deb and the .rpm do when they are installed and removed. Their scripts consist of this file and calls of it.
 # Nothing here starts or restarts a member: a first start founds a cluster, and a restart needs the other members.
 
 has_systemd() { [ -d /run/systemd/system ]; }
@@ -16,6 +16,18 @@ add_user() (
     getent passwd kvorum >/dev/null ||
         useradd --system --gid kvorum --home-dir /var/lib/kvorum --no-create-home --shell /usr/sbin/nologin kvorum
 )
+
+# create_settings PREVIOUS-VERSION, for the .deb. An upgrade does not bring a deleted file back, because the example would
+# bootstrap a new cluster.
+create_settings() {
+    settings=/etc/kvorum/kvorum.toml
+    [ -n "$1" ] || [ -e $settings ] || [ -L $settings ] || install -m 644 /usr/share/kvorum/kvorum.toml $settings
+}
+
+purge_settings() {
+    rm -f /etc/kvorum/kvorum.toml
+    rmdir /etc/kvorum 2>/dev/null || true
+}
 
 after_install() {
     add_user
