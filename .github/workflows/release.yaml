@@ -24,8 +24,8 @@ jobs:
     timeout-minutes: 180
     container:
       image: rust:1.95-bookworm
-      # The checks mount file systems and boot a Debian root.
-      options: --privileged
+      # The checks mount file systems and boot a Debian root. Without an init, a process that has ended stays a zombie.
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v4
         with:
@@ -65,17 +65,21 @@ jobs:
         run: tools/release/publish-files "$GITHUB_REF_NAME" target/packages
 
   images:
-    needs: packages
+    needs: files
     runs-on: ubuntu-24.04
     environment: release
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
-        with:
-          name: packages
-          path: target/packages
+      # A rerun builds another binary, because its profile differs. Published files stay, so the images come from those.
+      - env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          gh release download "$GITHUB_REF_NAME" --dir target/packages
+          cd target/packages
+          sha256sum --check --quiet SHA256SUMS
       - env:
           PREFIX: ${{ vars.IMAGE_PREFIX }}
           REGISTRY_USER: ${{ vars.REGISTRY_USER }}

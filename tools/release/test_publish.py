@@ -125,14 +125,15 @@ class Crates(unittest.TestCase):
         self.assertEqual(self.registry.uploads, ["model", "client"])
 
 
-# The release is the folder ../release, with ../draft beside it. Uploads break off while ../outage exists.
+# The release is the folder ~/release, with ~/draft beside it. Uploads break off while ~/outage exists.
 GH = """#!/bin/bash -e
 case "$2 ${*:4}" in
-'view --json isDraft'*) cat ../draft ;;
-'view --json assets'*) ls ../release ;;
-'create --draft'*) mkdir ../release; echo true >../draft ;;
-'upload --clobber'*) for file in "${@:5}"; do cp "$file" ../release; [ ! -e ../outage ]; done ;;
-'edit --draft=false') echo false >../draft ;;
+'view --json isDraft'*) cat ~/draft ;;
+'view --json assets'*) ls ~/release ;;
+'create --draft'*) mkdir ~/release; echo true >~/draft ;;
+'upload --clobber'*) for file in "${@:5}"; do cp "$file" ~/release; [ ! -e ~/outage ]; done ;;
+'edit --draft=false') echo false >~/draft ;;
+'download --dir'*) mkdir -p "$5"; cp ~/release/* "$5" ;;
 *) exit 2 ;;
 esac
 """
@@ -149,7 +150,7 @@ class Files(unittest.TestCase):
         (self.root / "packages/program").write_bytes(content)
         (self.root / "packages/SHA256SUMS").write_text(f"{hashlib.sha256(content).hexdigest()}  program\n")
         command = [HERE / "publish-files", "v1.0.0", self.root / "packages"]
-        environment = {"PATH": f"{self.root}:{os.environ['PATH']}"}
+        environment = {"HOME": str(self.root), "PATH": f"{self.root}:{os.environ['PATH']}"}
         return subprocess.run(command, env=environment, capture_output=True, check=False).returncode == 0
 
     def test_draft_is_completed_and_published_files_stay(self):
