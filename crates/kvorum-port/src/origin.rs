@@ -6,7 +6,9 @@ use std::net::IpAddr;
 
 use kvorum_tls::{Hosts, dns};
 use rustls::pki_types::CertificateDer;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
+use tonic::Status;
 
 /// Checks a peer's source address (`from`) against the hosts in its certificate. A certificate without hosts, or with a
 /// wildcard name (`*`), is accepted from every address.
@@ -36,10 +38,27 @@ pub(crate) async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> io:
     let addresses = addresses.iter().map(ToString::to_string);
     let hosts: Vec<String> = addresses.chain(names).collect();
     Err(io::Error::other(format!(
-        "the peer's certificate is for {}, which does not include {from}, the peer's address{failed_lookup}; set \
-         --peer-skip-client-san-verification to skip this check",
+        "the certificate of the connecting member is for {}, which does not include {from}, its source \
+         address{failed_lookup}; add that address to the certificate, or set --peer-skip-client-san-verification on the \
+         other members",
         hosts.join(", ")
     )))
+}
+
+/// Fails the gRPC calls of a rejected peer with `reason`, and closes the connection. The TLS handshake has succeeded,
+/// so without this the peer could only report a broken connection.
+pub(crate) async fn refuse(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    reason: String,
+) -> Result<(), h2::Error> {
+    let mut connection = h2::server::handshake(stream).await?;
+    while let Some(call) = connection.accept().await {
+        let (_request, mut response) = call?;
+        // The peer may retry: its name may appear in DNS, or its certificate may be renewed.
+        response.send_response(Status::unavailable(reason.as_str()).into_http::<()>(), true)?;
+        connection.graceful_shutdown();
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -105,8 +105,13 @@ impl Handshake {
         };
         let shown = stream.get_ref().1.peer_certificates();
         let certificate = shown.and_then(|shown| shown.first());
-        if let Some(certificate) = certificate.filter(|_| self.tls.checks_origin()) {
-            origin::check(certificate, client.ip()).await?;
+        if let Some(certificate) = certificate.filter(|_| self.tls.checks_origin())
+            && let Err(error) = origin::check(certificate, client.ip()).await
+        {
+            // Ignores errors, because the peer may have closed the connection already.
+            let refusal = Box::pin(origin::refuse(stream, error.to_string()));
+            let _ = tokio::time::timeout(REFUSAL_TIMEOUT, refusal).await;
+            return Err(error);
         }
         let user = certificate.filter(|_| self.tls.names_users());
         let user = user.and_then(kvorum_tls::common_name).map(Into::into);

@@ -22,6 +22,7 @@ pub(crate) mod discovery;
 pub(crate) mod evidence;
 pub(crate) mod force;
 mod initial;
+mod join_failures;
 mod names;
 mod origin;
 mod peer_port;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
-use crate::certificate::is_for_clients;
+use crate::certificate::{Hosts, is_for_clients};
 use crate::client::{ClientOptions, Terms};
 use crate::files::File;
 use crate::port::{Demands, Names, Port, ServerTls, Shown};
@@ -51,6 +51,26 @@ impl PeerOptions {
     /// Whether members use TLS.
     pub fn is_on(&self) -> bool {
         self.cert_file.is_some() || self.auto
+    }
+
+    /// Warns if the certificate lacks `host`, at which the other members connect to this one. Their TLS alert would
+    /// not name that reason. A file that cannot be read is left to [`PeerTls::open`].
+    pub fn warn_unless_valid_for(&self, host: &str) {
+        let Some(path) = &self.cert_file else {
+            return;
+        };
+        let file = File {
+            setting: OF_MEMBERS.certificate,
+            path,
+        };
+        let chain = file.certificates().unwrap_or_default();
+        if chain.first().is_some_and(|own| !Hosts::of(own).contains(host)) {
+            tracing::warn!(
+                "peer-cert-file {} is not valid for {host}, this member's peer address, so other members reject it there; \
+                 add that host to the certificate",
+                path.display()
+            );
+        }
     }
 
     /// Whether any host that reaches the peer port can act as a member.

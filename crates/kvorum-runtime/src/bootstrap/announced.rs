@@ -2,8 +2,8 @@
 
 use kvorum_node::peers::Hello;
 use kvorum_options::MemberOptions;
-use tonic::Status;
 
+use super::join_failures::JoinFailures;
 use crate::directory::identity::Identity;
 use crate::directory::{incarnation, others};
 use crate::ending::StartError;
@@ -15,10 +15,17 @@ pub(super) fn join(
     calls: &Calls,
     runtime: &tokio::runtime::Handle,
 ) -> Result<Identity, StartError> {
-    let mut last = Status::unavailable("no peer is listed in --initial-cluster");
+    let peers = others(options);
+    if peers.is_empty() {
+        return Err(StartError::Refused(
+            "no peer is listed in --initial-cluster".to_owned(),
+        ));
+    }
     let own: Vec<String> = options.peer_addresses().iter().map(ToString::to_string).collect();
-    runtime.block_on(await_names(&others(options)));
-    for address in others(options) {
+    runtime.block_on(await_names(&peers));
+
+    let mut failures = JoinFailures::default();
+    for address in peers {
         let hello = Hello::of_joiner(&options.name, own.clone());
         match runtime.block_on(calls.ask(&address, hello)) {
             Ok(hello) => {
@@ -39,8 +46,10 @@ pub(super) fn join(
                      `etcdctl member remove`, stop all members, and start them as kvorum on their data directories"
                 )));
             }
-            Err(status) => last = status,
+            Err(status) => {
+                failures.note(&address, &status);
+            }
         }
     }
-    Err(StartError::Refused(last.message().to_owned()))
+    Err(StartError::Refused(failures.to_string()))
 }

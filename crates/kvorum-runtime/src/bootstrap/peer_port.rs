@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::ending::StartError;
 use crate::listeners::Listeners;
-use crate::peers::dial::{Calls, FRAME_BYTES_MAX, timed_out, unary};
+use crate::peers::dial::{Calls, FRAME_BYTES_MAX, explained, timed_out, unary};
 use crate::peers::older;
 use crate::peers::service::FrameStream;
 
@@ -113,7 +113,7 @@ impl PeerPort {
         match send(&calls, &address, request).await {
             Ok(answer) => Found::Kvorum(answer),
             Err(_) if calls.is_etcd_at(&address).await => Found::Etcd,
-            Err(status) => Found::Nothing(status.message().to_owned()),
+            Err(status) => Found::Nothing(explained(status).message().to_owned()),
         }
     }
 

@@ -23,9 +23,10 @@ use tokio::sync::watch;
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
+use super::join_failures::JoinFailures;
 use crate::directory::identity::Identity;
 use crate::ending::StartError;
-use crate::peers::dial::{Calls, speaks_tls};
+use crate::peers::dial::{Calls, explained, speaks_tls};
 use crate::peers::handshake::encode;
 
 /// First and longest pause between two attempts. The pause doubles each time.
@@ -121,37 +122,36 @@ impl Joiner<'_> {
     async fn until_joined(&self, join_endpoints: &[JoinEndpoint]) -> Result<Identity, StartError> {
         let join_timeout = self.options.join_timeout;
         let deadline = Instant::now() + join_timeout;
-        let (mut pause, mut reported) = (BACKOFF.0, String::new());
+        let mut pause = BACKOFF.0;
+        let mut failures = JoinFailures::default();
         // An address that returned a permanent error is not tried again. Other addresses may still accept the request.
         let mut refused = vec![false; join_endpoints.len()];
         for (at, through) in join_endpoints.iter().enumerate().cycle() {
             if refused[at] {
                 continue;
             }
-            let last = match self.request_join(through).await {
+            let status = match self.request_join(through).await {
                 Ok(identity) => {
                     tracing::info!(member = %format_args!("{:016x}", identity.member), "joined through {through}");
                     return Ok(identity);
                 }
-                Err(status) => {
-                    refused[at] = is_final(status.code());
-                    status.message().to_owned()
-                }
+                Err(status) => explained(status),
             };
+            refused[at] = is_final(status.code());
+            let is_new = failures.note(&through.to_string(), &status);
             if refused.iter().all(|refused| *refused) {
-                return Err(StartError::Refused(last));
+                return Err(StartError::Refused(failures.to_string()));
             }
-            if last != reported {
-                tracing::warn!("cannot join through {through} yet: {last}");
+            if is_new {
+                tracing::warn!("cannot join through {through} yet: {}", status.message());
             }
             if Instant::now() + pause >= deadline {
                 return Err(StartError::NotJoined {
                     through: through.to_string(),
                     seconds: join_timeout.as_secs_f64(),
-                    last,
+                    last: failures.to_string(),
                 });
             }
-            reported = last;
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(BACKOFF.1);
         }
@@ -163,8 +163,14 @@ impl Joiner<'_> {
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.ask_to_join(through));
         let answer = answer.await.map_err(slow)??;
         let id = answer.member.as_ref().map_or(0, |member| member.id);
-        let mut last = Status::unavailable("the response lists no other member of the cluster");
         let others = answer.members.iter().filter(|member| member.id != id);
+        let addresses: Vec<_> = others.flat_map(|member| &member.peer_addresses).collect();
+        if addresses.is_empty() {
+            return Err(Status::unavailable(
+                "the response lists no other member of the cluster",
+            ));
+        }
+
         // Sends the join token's cluster UUID in the Hello, so that members of other clusters reject the handshake. A
         // peer that has no UUID yet cannot make that check, so the loop below also checks the UUID in each response.
         let cluster = self.token.as_ref().map(|token| token.cluster);
@@ -172,12 +178,13 @@ impl Joiner<'_> {
             cluster_uuid: cluster.unwrap_or(0),
             ..Hello::of_joiner(&self.options.name, Vec::new())
         };
-        for address in others.flat_map(|member| &member.peer_addresses) {
-            match self.calls.ask(address, own.clone()).await {
+        let mut failures = JoinFailures::default();
+        for address in addresses {
+            let status = match self.calls.ask(address, own.clone()).await {
                 Ok(hello) if cluster.is_some_and(|cluster| cluster != hello.cluster_uuid) => {
-                    last = Status::unavailable(format!(
+                    Status::unavailable(format!(
                         "{address} is not in the cluster that issued the join token"
-                    ));
+                    ))
                 }
                 Ok(hello) if hello.to == id && id != 0 => {
                     return Ok(Identity {
@@ -191,13 +198,14 @@ impl Joiner<'_> {
                         started: false,
                     });
                 }
-                Ok(_) => last = Status::unavailable(format!("{address} does not know of this member yet")),
-                Err(status) => last = status,
-            }
+                Ok(_) => Status::unavailable(format!("{address} does not know of this member yet")),
+                Err(status) => status,
+            };
+            failures.note(address, &status);
         }
         // The join was accepted, but no member has confirmed the new ID yet. A member that is behind or down may still
         // confirm the ID later, so return `Unavailable`, which the caller retries.
-        Err(Status::unavailable(last.message()))
+        Err(Status::unavailable(failures.to_string()))
     }
 
     async fn ask_to_join(&self, through: &JoinEndpoint) -> Result<JoinResponse, Status> {
@@ -230,7 +238,7 @@ impl Joiner<'_> {
             None => client.join(request).await,
             Some(_) => client.join_with_token(request).await,
         };
-        let explained = |status: Status| match status.code() {
+        let with_advice = |status: Status| match status.code() {
             _ if speaks_tls(&status) => Status::invalid_argument(format!(
                 "{through} speaks TLS; set cert-file, key-file and trusted-ca-file"
             )),
@@ -239,7 +247,7 @@ impl Joiner<'_> {
             )),
             _ => status,
         };
-        answer.map(Response::into_inner).map_err(explained)
+        answer.map(Response::into_inner).map_err(with_advice)
     }
 }
 

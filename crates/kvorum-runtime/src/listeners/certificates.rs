@@ -56,6 +56,9 @@ pub(super) fn of_peers(options: &MemberOptions) -> Result<Option<Arc<PeerTls>>, 
             |why: &String| tracing::warn!("cannot connect to members that have an https:// URL: {why}");
         return Ok(opened.inspect_err(warn).ok());
     }
+    for address in options.peer_addresses() {
+        peer.warn_unless_valid_for(&address.host);
+    }
     if let Some(own) = own {
         (peer.cert_file, peer.key_file) = (own.cert_file, own.key_file);
     }

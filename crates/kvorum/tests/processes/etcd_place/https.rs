@@ -4,11 +4,13 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use rcgen::{CertificateParams, Issuer, KeyPair};
+
 use super::{directory, three};
 use crate::cluster::{Cluster, Member, PATIENCE, turn};
 use crate::http::request;
 use crate::place::{Settings, Words, command, settings};
-use crate::program::{eventually, run};
+use crate::program::{Ran, eventually, run};
 use crate::tls::certify;
 
 /// Makes the URLs of these flags begin with `https://`.
@@ -185,4 +187,63 @@ async fn peers_move_to_https_with_certificates() {
 #[tokio::test]
 async fn peers_move_to_https_with_auto_tls() {
     peers_move_to_https(&[("peer-auto-tls", "true")]).await;
+}
+
+#[tokio::test]
+async fn joining_member_names_the_address_that_its_certificate_lacks() {
+    let (_turn, dir) = (turn().await, directory());
+    let (mut members, initial) = three(dir.path());
+    run(&[
+        "cert",
+        "member",
+        "infra1",
+        "--host",
+        "127.0.0.1",
+        "--dir",
+        dir.path().to_str().unwrap(),
+    ])
+    .await;
+
+    // `kvorum cert` would add the loopback address.
+    let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
+    let authority_key = KeyPair::from_pem(&read("ca.key")).unwrap();
+    let authority = Issuer::from_ca_cert_pem(&read("ca.crt"), authority_key).unwrap();
+    let key = KeyPair::generate().unwrap();
+    let elsewhere = CertificateParams::new(["127.0.0.9".to_owned()]).unwrap();
+    let certificate = elsewhere.signed_by(&key, &authority).unwrap();
+    std::fs::write(dir.path().join("infra2.crt"), certificate.pem()).unwrap();
+    std::fs::write(dir.path().join("infra2.key"), key.serialize_pem()).unwrap();
+
+    let start = |member: &Member, listed: usize, state: &str| {
+        let certificate = format!("{}.crt", member.name);
+        let key = format!("{}.key", member.name);
+        let more = [
+            ("initial-cluster-state", state),
+            ("peer-cert-file", &certificate),
+            ("peer-key-file", &key),
+            ("peer-trusted-ca-file", "ca.crt"),
+        ];
+        let mut all = settings(member, &initial[..listed], &more);
+        secure(
+            &mut all,
+            &[
+                "listen-peer-urls",
+                "initial-advertise-peer-urls",
+                "initial-cluster",
+            ],
+        );
+        command(dir.path(), Words::Variables, &all)
+    };
+    let first = start(&members[0], 1, "new");
+    members[0].start_as(first);
+    members[0].wait_for_status().await;
+
+    // The member that is listed last is down, which must not hide the refusal.
+    let refused = Ran::of(start(&members[1], 3, "existing")).await;
+    for words in [
+        "is not valid for 127.0.0.1",
+        "is for 127.0.0.9, which does not include 127.0.0.1",
+    ] {
+        assert!(refused.stderr.contains(words), "{refused:?}");
+    }
 }
