@@ -32,6 +32,11 @@ impl NewFile {
         })
     }
 
+    /// The temporary file, to set its owner and permissions before it appears.
+    pub fn as_file(&self) -> &File {
+        self.partial.get_ref().as_file()
+    }
+
     /// Syncs the temporary file, renames it to the final path, and syncs the directory.
     ///
     /// # Errors

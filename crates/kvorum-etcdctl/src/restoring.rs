@@ -1,9 +1,10 @@
-//! The messages about a snapshot that is read or restored. kvorum's own commands print the same.
+//! What `etcdutl` and kvorum's own commands share when they read or restore a snapshot.
 
 use std::path::Path;
 
 use kvorum_cli::failure::{self, Failure};
 use kvorum_runtime::restore::{Error, ErrorKind, RestoreReport};
+use kvorum_wal::disk::inherit_owner;
 
 /// The error for the source at `path`. It names the path if the source is at fault.
 pub fn failure(path: &Path, error: &Error) -> Failure {
@@ -34,4 +35,31 @@ pub fn print_in_doubt(entries: u64) {
             "the last {entries} log entries may not have been committed; their writes are included in the restored data"
         ),
     }
+}
+
+/// Says which clients must restart. `otherwise` names the flags with which a restore avoids that.
+pub fn warn_of_reused_revisions(revision: i64, otherwise: &str) {
+    eprintln!(
+        "warning: the new cluster uses the revisions after {revision} again. Watchers that have seen later ones miss \
+         changes without an error, and Kubernetes serves stale objects; restart all clients that watch or cache keys, \
+         such as Kubernetes API servers and Patroni, or restore {otherwise}"
+    );
+}
+
+/// Gives what root has restored to the owner of `dir`, or to the owner of its parent if `dir` belongs to root.
+///
+/// # Errors
+/// The directory cannot be read, or the disk fails.
+pub fn give_to_owner(dir: &Path) -> Result<(), Failure> {
+    let given = match (dir.parent(), dir.file_name()) {
+        (Some(parent), Some(name)) if !dir.is_symlink() => inherit_owner(&parent.join("."), Path::new(name)),
+        _ => inherit_owner(dir, Path::new("")),
+    };
+    given.map_err(|error| {
+        Failure::error(format!(
+            "restored the data, but cannot set the owner of {}: {}; give it to the member's user with `chown -R`",
+            dir.display(),
+            failure::os(&error)
+        ))
+    })
 }

@@ -70,6 +70,14 @@ pub fn restore(path: &Path, matches: &ArgMatches) -> Result<(), Failed> {
     let report = progress::shown(|progress| restore_from(&options, Source::Path(path), &how, progress));
     let report = report.map_err(|error| failed(path, &error))?;
     restoring::print_notes(&report);
+    if how.bump_revision == 0 {
+        let otherwise = "with --bump-revision 1000000000 --mark-compacted";
+        restoring::warn_of_reused_revisions(report.restored.revision, otherwise);
+    }
+    restoring::give_to_owner(&options.data_dir)?;
+    if let Some(log_dir) = &options.log_dir {
+        restoring::give_to_owner(log_dir)?;
+    }
     let (keys, revision, dir) = (
         report.restored.keys,
         report.restored.revision,

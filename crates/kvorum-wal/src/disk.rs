@@ -7,12 +7,14 @@
 //!
 //! Every method returns `std::io::Error`; a full disk is [`io::ErrorKind::StorageFull`] (see [`is_no_space`]).
 
+mod owner;
 mod real;
 mod sim;
 
 use std::io;
 use std::path::Path;
 
+pub use owner::inherit_owner;
 pub use real::{RealDisk, RealFile, RealLock};
 pub use sim::{Fault, SimDisk, SimFile, SimLock};
 

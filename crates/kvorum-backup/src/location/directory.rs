@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use kvorum_wal::disk::inherit_owner;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Name;
 use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt, PutMode};
@@ -88,9 +89,20 @@ impl Directory {
                 }
             })
         })?;
-        is_stored
-            .then_some(())
-            .ok_or_else(|| Error::Unavailable("the directory is gone".to_owned()))
+        if !is_stored {
+            return Err(Error::Unavailable("the directory is gone".to_owned()));
+        }
+
+        // Root may run a command such as `backup verify`, and the members must be able to read its record.
+        let is_command = self.data_dir.is_none();
+        if is_command {
+            inherit_owner(&self.path, Path::new(name)).map_err(|error| {
+                Error::Unavailable(format!(
+                    "cannot give {name} to the owner of its directory: {error}"
+                ))
+            })?;
+        }
+        Ok(())
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -312,11 +312,23 @@ fn write_pair(
         let mut file = NewFile::at(path)?;
         file.write_all(text.as_bytes())
             .map_err(|error| cannot("write", path, &error))?;
+        set_access(file.as_file(), path, *mode).map_err(|error| cannot("write", path, &error))?;
         file.commit()?;
-        fs::set_permissions(path, Permissions::from_mode(*mode))
-            .map_err(|error| cannot("write", path, &error))?;
     }
     Ok(files.map(|(path, ..)| path))
+}
+
+/// Gives `file` its `mode`. If it replaces a file at `path`, that file's owner and group keep their access, so that a
+/// member can read a key that root has renewed.
+fn set_access(file: &fs::File, path: &Path, mut mode: u32) -> std::io::Result<()> {
+    const GROUP_READS: u32 = 0o040;
+    // An ordinary user cannot give a file away, and keeps it.
+    if let Ok(former) = fs::metadata(path)
+        && fchown(file, Some(former.uid()), Some(former.gid())).is_ok()
+    {
+        mode |= former.mode() & GROUP_READS;
+    }
+    file.set_permissions(Permissions::from_mode(mode))
 }
 
 fn cannot(what: &str, path: &Path, error: &std::io::Error) -> Failure {

@@ -25,5 +25,8 @@ pub fn run(args: ChooseArgs) -> Result<(), Failure> {
         "Chose the data in {}. The member's log shows when the cluster has taken it over.",
         dir.display()
     );
+    println!(
+        "The revision may go back. After the takeover, restart the clients that watch or cache keys, such as Kubernetes API servers and Patroni."
+    );
     Ok(())
 }

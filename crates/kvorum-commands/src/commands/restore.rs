@@ -11,7 +11,7 @@ use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::progress;
 use kvorum_cli::text::counted;
-use kvorum_etcdctl::restoring::{failure, print_notes};
+use kvorum_etcdctl::restoring::{failure, give_to_owner, print_notes, warn_of_reused_revisions};
 use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_runtime::restore::{Error, Progress, RestoreOptions, Source, restore_from};
 use serde_json::json;
@@ -178,6 +178,7 @@ fn of_one_state(
         0 => warn_of_reused_revisions(revision, "with --bump-revision 1000000000"),
         _ => note_dropped_history(revision),
     }
+    give_to_owner(&options.data_dir)?;
     eprintln!(
         "restored {} at revision {revision}; start the member with `{}`",
         counted(keys, "key"),
@@ -216,6 +217,7 @@ pub(crate) fn of_backup(
         true => warn_of_reused_revisions(revision, "without --keep-revisions"),
         false => note_dropped_history(revision),
     }
+    give_to_owner(&options.data_dir)?;
     let mut out = Output::start();
     if is_json {
         let mut value = point_json(&moment);
@@ -237,13 +239,6 @@ pub(crate) fn of_backup(
         )?;
     }
     out.end()
-}
-
-fn warn_of_reused_revisions(revision: i64, otherwise: &str) {
-    eprintln!(
-        "warning: the new cluster uses the revisions after {revision} again. Watchers that have seen later ones miss \
-         changes without an error, and Kubernetes serves stale objects; restart all clients, or restore {otherwise}"
-    );
 }
 
 fn note_dropped_history(revision: i64) {

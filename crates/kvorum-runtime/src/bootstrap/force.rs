@@ -72,6 +72,7 @@ pub(crate) fn run(options: &MemberOptions, context: &mut StartContext<'_>) -> Re
         }
         adopter.go_alone()?;
         tracing::warn!("forced a new cluster of one from etcd's data; remove --force-new-cluster");
+        warn_of_lower_revision();
     } else if used.exists() {
         tracing::warn!("--force-new-cluster has no effect, because it was set at an earlier start; {again}");
         return Ok(());
@@ -167,10 +168,18 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
          remove --force-new-cluster, and delete the copy of the old files in {} when it is no longer needed",
         backup.display()
     );
+    warn_of_lower_revision();
     if let Some(advice) = following.as_deref().and_then(site_advice::after_force) {
         tracing::warn!("{advice}");
     }
     Ok(None)
+}
+
+fn warn_of_lower_revision() {
+    tracing::warn!(
+        "the revision goes back if this member lacked the last writes; restart all clients that watch or cache keys, \
+         such as Kubernetes API servers and Patroni"
+    );
 }
 
 fn append(directory: &mut Directory, write: Write) -> Result<(), ServeError> {

@@ -6,6 +6,8 @@ use std::path::Path;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::{Errno, Result as Allowed};
 
+use super::aside::is_aside;
+
 /// Maximum directory depth to check. Deep enough to reach the store's table files.
 const DEPTH_MAX: usize = 4;
 
@@ -32,9 +34,10 @@ fn check_below(path: &Path, depth: usize, ask: &dyn Fn(&Path, Access) -> Allowed
     if !is_dir || depth == 0 {
         return Ok(());
     }
-    // Ignore listing errors: files may disappear during the check. Skip `lost+found`, which the file system owns.
+    // Ignore listing errors: files may disappear during the check. Skip `lost+found`, which the file system owns,
+    // and data that is set aside, which root may have moved there.
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-    let mut own = entries.filter(|entry| entry.file_name() != "lost+found");
+    let mut own = entries.filter(|entry| entry.file_name() != "lost+found" && !is_aside(&entry.path()));
     own.try_for_each(|entry| check_below(&entry.path(), depth - 1, ask))
 }
 
@@ -61,5 +64,7 @@ mod tests {
         };
         assert!(refused("1.log").unwrap_err().contains("log/1.log"));
         assert_eq!(refused("lost+found"), Ok(()));
+        std::fs::create_dir(dir.path().join("set-aside-old")).unwrap();
+        assert_eq!(refused("set-aside-old"), Ok(()));
     }
 }

@@ -1,6 +1,7 @@
 //! A member under systemd: the data directory of `deploy/kvorum.service`, and what the member tells its supervisor.
 
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
 
 use tokio::net::UnixDatagram;
 use tokio::process::Command;
@@ -8,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{Cluster, Member, PATIENCE, turn};
 use crate::http::request;
-use crate::program::{Ran, command, run};
+use crate::program::{Ran, command, eventually, run, try_run};
 
 const UNIT: &str = include_str!("../../../../deploy/kvorum.service");
 
@@ -144,4 +145,53 @@ async fn a_member_is_ready_only_with_a_majority_and_asks_for_time_until_then() {
 
     other.kill().await;
     states_until(&supervisor, "STATUS=no majority").await;
+}
+
+/// `path` and everything below it.
+fn tree(path: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(path).into_iter().flatten();
+    let below = entries.flat_map(|entry| tree(&entry.unwrap().path()));
+    below.chain([path.to_owned()]).collect()
+}
+
+#[tokio::test]
+async fn commands_of_root_leave_their_files_to_the_service() {
+    const SERVICE: u32 = 991;
+    if !rustix::process::geteuid().is_root() {
+        return kvorum_testkit::skip("only root can change owners");
+    }
+    let _turn = turn().await;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let backup = dir.path().join("backup");
+    let verify = ["backup", "verify", text(&backup)];
+    let certify = ["cert", "client", "a", "--replace", "--dir", text(dir.path())];
+    let mut member = Member::new("a", dir.path(), &["--backup-to", text(&backup)]);
+    member.start();
+    member.client().put("k", "v").await.unwrap();
+    eventually("a backup", PATIENCE, async || {
+        (try_run(&verify).await.code == Some(0)).then_some(())
+    })
+    .await;
+    member.kill().await;
+    run(&certify).await;
+    // Data that a member has set aside has no lock file, so the restore creates one.
+    std::fs::remove_file(member.data_dir.join("lock")).unwrap();
+    for path in tree(dir.path()) {
+        chown(path, Some(SERVICE), Some(SERVICE)).unwrap();
+    }
+
+    run(&verify).await;
+    run(&certify).await;
+    for (source, target) in [(&backup, "from-backup"), (&member.data_dir, "from-directory")] {
+        run(&[
+            "restore",
+            text(source),
+            "--data-dir",
+            text(&dir.path().join(target)),
+        ])
+        .await;
+    }
+    for path in tree(dir.path()) {
+        assert_eq!(path.metadata().unwrap().uid(), SERVICE, "{}", path.display());
+    }
 }

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use kvorum_model::Revision;
 use kvorum_node::adoption::Rank;
-use kvorum_wal::disk::{LockError, RealLock, replace_file_durably};
+use kvorum_wal::disk::{LockError, RealLock, inherit_owner, replace_file_durably};
 use kvorum_wal::{Disk, RealDisk};
 
 use super::files::{Files, etcds_log_files};
@@ -114,6 +114,10 @@ impl Unswap {
         replace_file_durably(&RealDisk, &data.join(JOURNAL), name.as_encoded_bytes())?;
         self.set_kvorum_aside()?;
         self.put_etcd_back()?;
+        // If root runs this, etcd and a later swap must still be able to use the new directories.
+        for dir in [data, &self.files.wal] {
+            inherit_owner(dir, Path::new(""))?;
+        }
         fence::remove(&self.files.wal)?;
         fence::remove(&data.join("member/wal"))?;
         remove_file(&data.join("lock"))?;

@@ -298,6 +298,11 @@ impl<'a> Volume<'a> {
         report.notes.iter().for_each(|note| tracing::warn!("{note}"));
         if let Some(moment) = report.moment {
             tracing::info!("restored {moment} from the backup");
+        } else if self.options.formation.initial_revision_bump == 0 {
+            tracing::warn!(
+                "the revision goes back to that of the snapshot; restart all clients that watch or cache keys, such as \
+                 Kubernetes API servers and Patroni"
+            );
         }
         let (revision, keys) = (report.restored.revision, report.restored.keys);
         tracing::info!(revision, keys, "founding a cluster from {source}");

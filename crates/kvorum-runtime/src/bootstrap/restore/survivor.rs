@@ -11,7 +11,7 @@ use kvorum_mvcc::{LsmStore, SkipEntry, StateMachine, lsm};
 use kvorum_node::discovery::Content;
 use kvorum_node::recovery::assemble;
 use kvorum_options::MemberOptions;
-use kvorum_wal::disk::{LockError, RealDisk, RealLock};
+use kvorum_wal::disk::{LockError, RealDisk, RealLock, inherit_owner};
 use kvorum_wal::{Disk, Wal};
 
 use super::{Error, ErrorKind};
@@ -61,6 +61,9 @@ impl Survivor {
             LockError::Io(error) => format!("it cannot be locked: {error}"),
         });
         let lock = lock.map_err(|why| ErrorKind::Unavailable.in_directory(from, why))?;
+        // The lock file may be new, and the member does not start if root owns it.
+        inherit_owner(from, Path::new("lock"))
+            .map_err(|error| ErrorKind::Unavailable.in_directory(from, error))?;
         let (log_dir, store_dir) = (work.join("log"), work.join("store"));
         for (name, to) in [("log", &log_dir), ("store", &store_dir)] {
             copy(&from.join(name), to).map_err(|error| {
