@@ -6,6 +6,7 @@ pub(crate) mod changes;
 pub(crate) mod command_line;
 pub(crate) mod folders;
 pub(crate) mod guard;
+pub(crate) mod hunks;
 pub(crate) mod json;
 pub(crate) mod quota;
 pub(crate) mod words;
