@@ -11,18 +11,16 @@ use kvorum_cli::moment::{self, Moment, Resolver};
 use kvorum_client::proto::v1::DiffRequest;
 use serde_json::json;
 
+use crate::inspect::hunks;
 use crate::inspect::json::{Lists, difference};
 use crate::inspect::words::{self, RESTRICTED, existing, number};
 use crate::range::ImpliedPrefix;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 
-/// How far the text looks into two values for their first difference.
-const COMPARED_BYTES: u32 = 64 << 10;
-
 /// Compare the keys of a prefix at two times
 #[derive(Args)]
 #[command(before_help = example(&["kvorum diff app/ --since 1h --until 10m"]))]
-#[command(after_help = format!("Lines begin with + (added), - (deleted) or ~ (changed).\n{}", moment::HELP))]
+#[command(after_help = format!("Lines begin with + (added), - (deleted) or ~ (changed). The changed lines of a text follow, indented.\n{}", moment::HELP))]
 pub struct DiffArgs {
     /// Prefix of the keys
     #[arg(default_value = "", hide_default_value = true)]
@@ -62,7 +60,7 @@ async fn execute(args: DiffArgs) -> Result<(), Failure> {
         prefix,
         from: from.revision,
         revision: to.revision,
-        value_bytes_max: if is_json { u32::MAX } else { COMPARED_BYTES },
+        value_bytes_max: u32::MAX,
         ..Default::default()
     };
     let mut page = inspect.diff(request.clone()).await?;
@@ -89,6 +87,7 @@ async fn execute(args: DiffArgs) -> Result<(), Failure> {
             } else {
                 let key = out.escaped_key(&found.key);
                 writeln!(out, "{sign} {key}\t{}", words::change(before, after))?;
+                hunks::print_versions(&mut out, before, after)?;
             }
         }
         if page.next.is_empty() {

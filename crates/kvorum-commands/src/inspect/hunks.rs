@@ -8,7 +8,7 @@ use kvorum_client::proto::v1::Version;
 use similar::algorithms::{Capture, Replace, myers};
 use similar::{DiffOp, DiffTag, group_diff_ops};
 
-use super::words::PREVIEW_BYTES;
+use super::words::{PREVIEW_BYTES, is_whole};
 
 const INDENT: &str = "    ";
 /// The unchanged lines before and after a change.
@@ -17,10 +17,11 @@ const CONTEXT_LINES: usize = 2;
 /// diff gets longer but hides no change.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Prints the hunks between two versions with whole values. Prints nothing for a key that is added or deleted.
+/// Prints the hunks between two versions. Prints nothing for a key that is added or deleted.
 pub fn print_versions(out: &mut impl Write, from: Option<&Version>, to: Option<&Version>) -> io::Result<()> {
     match (from, to) {
-        (Some(from), Some(to)) => print(out, &from.value, &to.value),
+        (Some(from), Some(to)) if is_whole(from) && is_whole(to) => print(out, &from.value, &to.value),
+        (Some(_), Some(_)) => writeln!(out, "{INDENT}(long value; it may differ in more places)"),
         _ => Ok(()),
     }
 }

@@ -76,6 +76,11 @@ pub fn existing(version: &Option<Version>) -> Option<&Version> {
     version.as_ref().filter(|version| !version.deleted)
 }
 
+/// Whether the server has sent all of the value.
+pub fn is_whole(version: &Version) -> bool {
+    version.value.len() as u64 == version.value_bytes
+}
+
 /// How a key changes, on one line. Long values are shown from just before their first difference.
 pub fn change(from: Option<&Version>, to: Option<&Version>) -> String {
     let (Some(from), Some(to)) = (from, to) else {
@@ -89,7 +94,6 @@ pub fn change(from: Option<&Version>, to: Option<&Version>) -> String {
         true => String::new(),
         false => format!(", lease {} -> {}", lease(from), lease(to)),
     };
-    let is_whole = |version: &Version| version.value.len() as u64 == version.value_bytes;
     if from.value == to.value && is_whole(from) && is_whole(to) {
         return format!("{}{leases}", preview(to, 0));
     }
