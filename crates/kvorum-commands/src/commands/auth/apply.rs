@@ -3,7 +3,10 @@
 //! Only differences are written, because each change makes the JSON Web Tokens of all users too old.
 
 mod file;
+mod lockout;
+mod prune;
 
+use std::io::Write;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -19,12 +22,18 @@ use crate::{ClientArgs, Output, TIMEOUT, site};
 
 #[derive(Args)]
 #[command(
-    after_help = "Users and roles that the file does not name stay as they are. Without --user, the command logs in as root with \
-                  the password from the file."
+    after_help = "Users and roles that the file lacks are listed, and stay unless --prune is given. Without --user, the command \
+                  logs in as root with the password from the file."
 )]
 pub(crate) struct ApplyArgs {
     /// TOML file with the tables [users.NAME] and [roles.NAME]
     file: PathBuf,
+    /// Delete the users and roles that the file lacks, except the caller and users with kvorum:copy or kvorum:fence
+    #[arg(long)]
+    prune: bool,
+    /// Show the changes, and write nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Succeed without a change if another site takes the writes
     #[arg(long)]
     if_writable: bool,
@@ -35,37 +44,45 @@ pub(crate) struct ApplyArgs {
 }
 
 struct Applying<'a> {
-    args: &'a ClientArgs,
+    args: &'a ApplyArgs,
+    /// The user that this command acts as.
+    caller: String,
     identity: kvorum_cli::args::Identity,
     endpoints: Vec<String>,
     /// What was changed, one line each.
     changes: Vec<String>,
+    /// What stays although the file lacks it, one line each.
+    kept: Vec<String>,
 }
 
 pub(crate) async fn apply(args: &ApplyArgs, client: &Client) -> Result<(), Failure> {
     let accounts = file::read(&args.file)?;
+    let identity = args.client.identity()?;
+    let caller = match (&identity.credentials, &accounts.users[ROOT].password) {
+        (Some(credentials), _) => Some(credentials.user.clone()),
+        (None, None) => identity
+            .tls
+            .cert_file
+            .as_deref()
+            .and_then(lockout::user_of_certificate),
+        (None, Some(_)) => None,
+    };
+
     let mut applying = Applying {
-        args: &args.client,
-        identity: args.client.identity()?,
+        args,
+        caller: caller.unwrap_or_else(|| ROOT.to_owned()),
+        identity,
         endpoints: client.endpoints(),
         changes: Vec::new(),
+        kept: Vec::new(),
     };
     let applied = args
         .patience
         .repeat(async || Ok(applying.all(&accounts).await?))
         .await;
+
     let mut out = Output::start();
-    if args.client.json() {
-        out.json(&json!({"changes": applying.changes}))?;
-    } else {
-        applying
-            .changes
-            .iter()
-            .try_for_each(|line| out.line(line.as_bytes()))?;
-        if applied.is_ok() && applying.changes.is_empty() {
-            out.line(b"nothing to change")?;
-        }
-    }
+    applying.print(&mut out, applied.is_ok())?;
     let is_login = |failure: &Failure| {
         args.client.user.is_none() && EtcdError::AuthenticationFailed.is_in(&failure.to_string())
     };
@@ -81,10 +98,42 @@ pub(crate) async fn apply(args: &ApplyArgs, client: &Client) -> Result<(), Failu
 }
 
 impl Applying<'_> {
+    fn print(&self, out: &mut Output, is_complete: bool) -> Result<(), Failure> {
+        if self.args.client.json() {
+            return out
+                .json(&json!({"changes": self.changes, "kept": self.kept, "dry_run": self.args.dry_run}));
+        }
+        if is_complete && self.changes.is_empty() && self.kept.is_empty() {
+            return out.line(b"nothing to change");
+        }
+
+        let remark = if self.args.dry_run { " (dry run)" } else { "" };
+        for change in &self.changes {
+            writeln!(out, "{change}{remark}")?;
+        }
+        self.kept.iter().try_for_each(|line| out.line(line.as_bytes()))
+    }
+
+    /// Sends a request that changes the cluster, unless this is a dry run.
+    async fn write<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<(), Error> {
+        if !self.args.dry_run {
+            request.await?;
+        }
+        Ok(())
+    }
+
+    fn keep(&mut self, subject: &str, reason: &str) {
+        self.kept
+            .push(format!("{subject} is not in the file, and stays: {reason}"));
+    }
+
     fn client(&self, credentials: Option<Credentials>) -> Result<Client, Error> {
         let mut identity = self.identity.clone();
         identity.credentials = credentials;
-        identity.client(self.endpoints.clone(), self.args.timeout.unwrap_or(TIMEOUT))
+        identity.client(
+            self.endpoints.clone(),
+            self.args.client.timeout.unwrap_or(TIMEOUT),
+        )
     }
 
     /// The client of --user, or else of root.
@@ -100,72 +149,102 @@ impl Applying<'_> {
     }
 
     async fn all(&mut self, accounts: &Accounts) -> Result<(), Error> {
+        // Each attempt finds these again.
+        self.kept.clear();
         let admin = self.admin(&accounts.users[ROOT]).await?;
         let is_on = admin.auth_status(etcd::AuthStatusRequest {}).await?.enabled;
         let roles = admin.role_list(etcd::AuthRoleListRequest {}).await?.roles;
-        let exists =
-            |role: &String| role == ROOT || roles.contains(role) || accounts.roles.contains_key(role);
-        for (name, user) in &accounts.users {
-            if let Some(role) = user.roles.iter().find(|role| !exists(role)) {
-                let message = format!(
-                    "the user {name} has the role `{role}`, which is neither in the file nor in the cluster"
-                );
-                return Err(Error::Rejected {
-                    code: Code::FailedPrecondition,
-                    message,
-                });
-            }
-        }
-        for (name, permissions) in &accounts.roles {
-            if !roles.contains(name) {
-                admin
-                    .role_add(etcd::AuthRoleAddRequest { name: name.clone() })
-                    .await?;
-                self.changes.push(format!("added the role {name}"));
-            }
-            self.permissions(&admin, name, permissions).await?;
-        }
         let users = admin.user_list(etcd::AuthUserListRequest {}).await?.users;
-        // The caller comes last, because a new password ends its login.
-        let caller = self
-            .identity
-            .credentials
-            .as_ref()
-            .map_or(ROOT, |own| &own.user)
-            .to_owned();
-        let mut ordered: Vec<_> = accounts.users.iter().collect();
-        ordered.sort_by_key(|(name, _)| **name == caller);
-        for (name, user) in ordered {
-            let exists = users.contains(name);
-            if !exists {
-                self.add(&admin, name, user).await?;
-            }
-            self.roles(&admin, name, &user.roles).await?;
-            if exists {
-                self.password(&admin, name, user, is_on).await?;
-            }
+        self.check(accounts, &users, &roles)
+            .map_err(|message| Error::Rejected {
+                code: Code::FailedPrecondition,
+                message,
+            })?;
+
+        for (name, permissions) in &accounts.roles {
+            let present = if roles.contains(name) {
+                let request = etcd::AuthRoleGetRequest { role: name.clone() };
+                admin.role_get(request).await?.perm
+            } else {
+                let request = etcd::AuthRoleAddRequest { name: name.clone() };
+                self.write(admin.role_add(request)).await?;
+                self.changes.push(format!("added the role {name}"));
+                Vec::new()
+            };
+            self.permissions(&admin, name, present, permissions).await?;
         }
+
+        // The caller comes last, because a new password ends its login.
+        let (own, others): (Vec<_>, Vec<_>) =
+            accounts.users.iter().partition(|(name, _)| **name == self.caller);
+        for (name, user) in others {
+            self.user(&admin, name, user, users.contains(name), is_on).await?;
+        }
+        self.prune(&admin, accounts, &users, &roles).await?;
+        for (name, user) in own {
+            self.user(&admin, name, user, users.contains(name), is_on).await?;
+        }
+
         if !is_on {
-            admin.auth_enable(etcd::AuthEnableRequest {}).await?;
+            self.write(admin.auth_enable(etcd::AuthEnableRequest {})).await?;
             self.changes.push("turned authentication on".to_owned());
         }
         Ok(())
     }
 
-    async fn permissions(&mut self, admin: &Client, role: &str, wanted: &[Permission]) -> Result<(), Error> {
-        let present = admin
-            .role_get(etcd::AuthRoleGetRequest {
-                role: role.to_owned(),
-            })
-            .await?
-            .perm;
+    /// Checks the file against the `users` and `roles` of the cluster, before anything is written.
+    fn check(&self, accounts: &Accounts, users: &[String], roles: &[String]) -> Result<(), String> {
+        let exists =
+            |role: &String| role == ROOT || roles.contains(role) || accounts.roles.contains_key(role);
+        for (name, user) in &accounts.users {
+            if let Some(role) = user.roles.iter().find(|role| !exists(role)) {
+                return Err(format!(
+                    "the user {name} has the role `{role}`, which is neither in the file nor in the cluster"
+                ));
+            }
+        }
+
+        let has_root = |names: &[String]| names.iter().any(|name| name == ROOT);
+        let can_administer = |user: &User| user.password.is_some() && has_root(&user.roles);
+        if has_root(users)
+            || accounts.users.values().any(can_administer)
+            || self.identity.tls.cert_file.is_some()
+        {
+            return Ok(());
+        }
+        Err("root would be locked out, because it has no password; give it one in the file, or connect with --cert".to_owned())
+    }
+
+    async fn user(
+        &mut self,
+        admin: &Client,
+        name: &str,
+        user: &User,
+        exists: bool,
+        is_on: bool,
+    ) -> Result<(), Error> {
+        if !exists {
+            self.add(admin, name, user).await?;
+            return self.roles(admin, name, &[], &user.roles).await;
+        }
+        let present = roles_of(admin, name).await?;
+        self.roles(admin, name, &present, &user.roles).await?;
+        self.password(admin, name, user, is_on).await
+    }
+
+    async fn permissions(
+        &mut self,
+        admin: &Client,
+        role: &str,
+        present: Vec<Permission>,
+        wanted: &[Permission],
+    ) -> Result<(), Error> {
         let mut is_changed = false;
         // A grant replaces the access to the same keys.
         for permission in wanted.iter().filter(|wanted| !present.contains(wanted)) {
             let (name, perm) = (role.to_owned(), Some(permission.clone()));
-            admin
-                .role_grant_permission(etcd::AuthRoleGrantPermissionRequest { name, perm })
-                .await?;
+            let request = etcd::AuthRoleGrantPermissionRequest { name, perm };
+            self.write(admin.role_grant_permission(request)).await?;
             is_changed = true;
         }
         for Permission { key, range_end, .. } in present {
@@ -174,9 +253,8 @@ impl Applying<'_> {
                 .any(|wanted| wanted.key == key && wanted.range_end == range_end)
             {
                 let role = role.to_owned();
-                admin
-                    .role_revoke_permission(etcd::AuthRoleRevokePermissionRequest { role, key, range_end })
-                    .await?;
+                let request = etcd::AuthRoleRevokePermissionRequest { role, key, range_end };
+                self.write(admin.role_revoke_permission(request)).await?;
                 is_changed = true;
             }
         }
@@ -193,33 +271,37 @@ impl Applying<'_> {
             options: Some(UserAddOptions { no_password }),
             ..Default::default()
         };
-        admin.user_add(request).await?;
+        self.write(admin.user_add(request)).await?;
         self.changes.push(format!("added the user {name}"));
         note_dropped_line_end(name, user);
         Ok(())
     }
 
-    async fn roles(&mut self, admin: &Client, name: &str, wanted: &[String]) -> Result<(), Error> {
-        let present = admin
-            .user_get(etcd::AuthUserGetRequest {
-                name: name.to_owned(),
-            })
-            .await?
-            .roles;
+    async fn roles(
+        &mut self,
+        admin: &Client,
+        name: &str,
+        present: &[String],
+        wanted: &[String],
+    ) -> Result<(), Error> {
         for role in wanted.iter().filter(|role| !present.contains(role)) {
             let request = etcd::AuthUserGrantRoleRequest {
                 user: name.to_owned(),
                 role: role.clone(),
             };
-            admin.user_grant_role(request).await?;
+            self.write(admin.user_grant_role(request)).await?;
             self.changes.push(format!("granted the role {role} to {name}"));
         }
         for role in present.iter().filter(|role| !wanted.contains(role)) {
+            if let Some(reason) = lockout::reason_to_keep_grant(name == self.caller, role, wanted) {
+                self.keep(&format!("the role {role} of {name}"), reason);
+                continue;
+            }
             let request = etcd::AuthUserRevokeRoleRequest {
                 name: name.to_owned(),
                 role: role.clone(),
             };
-            admin.user_revoke_role(request).await?;
+            self.write(admin.user_revoke_role(request)).await?;
             self.changes.push(format!("revoked the role {role} from {name}"));
         }
         Ok(())
@@ -258,11 +340,18 @@ impl Applying<'_> {
             password: password.clone(),
             ..Default::default()
         };
-        admin.user_change_password(request).await?;
+        self.write(admin.user_change_password(request)).await?;
         self.changes.push(format!("set the password of {name}"));
         note_dropped_line_end(name, user);
         Ok(())
     }
+}
+
+async fn roles_of(admin: &Client, user: &str) -> Result<Vec<String>, Error> {
+    let request = etcd::AuthUserGetRequest {
+        name: user.to_owned(),
+    };
+    Ok(admin.user_get(request).await?.roles)
 }
 
 fn note_dropped_line_end(name: &str, user: &User) {
