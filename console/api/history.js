@@ -30,6 +30,7 @@ const [RETRY_FOR, RETRY_PAUSE] = [15000, 300];
 const PREVIEW_BYTES = 80;
 /** @type {Record<string, number>} */
 const UNIT_MS = { s: 1000, m: 60000, h: 3600000, d: 86400000 };
+const REVISION = /^(?:(?:at )?revision )?([1-9]\d{0,14}|[1-9]\d{0,2}(?:,\d{3}){1,4})(?: \(.*\))?$/i;
 const AGO = /^(\d+(?:\.\d+)?) *(s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?)(?: +ago)?$/i;
 
 /**
@@ -40,7 +41,8 @@ const AGO = /^(\d+(?:\.\d+)?) *(s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|day
  */
 export function momentOf(text, signal) {
   const ask = (/** @type {object} */ request) => read("kvorum/moment", request, Moment, signal);
-  if (/^[1-9]\d{0,14}$/.test(text)) return ask({ revision: text });
+  const revision = REVISION.exec(text);
+  if (revision) return ask({ revision: revision[1].replace(/,/g, "") });
   const ago = AGO.exec(text);
   if (ago) return ask({ ago_ms: Math.round(Number(ago[1]) * UNIT_MS[ago[2][0].toLowerCase()]) });
   const dated = /^\d\d?:\d\d(:\d\d)?$/.test(text) ? `${new Date().toDateString()} ${text}` : null;

@@ -40,6 +40,18 @@ pub fn is_dash(path: &OsStr) -> bool {
     path.as_bytes() == b"-"
 }
 
+/// Stands in an error for an argument that may be a secret.
+pub const CONCEALED: &str = "***";
+
+/// Whether an unexpected argument looks like a flag, so that an error may repeat it. Any other may be a password or a value.
+pub fn looks_like_flag(argument: &str) -> bool {
+    let is_of_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '_';
+    match argument.strip_prefix("--") {
+        Some(name) => !name.starts_with('-') && name.chars().all(is_of_name),
+        None => argument.starts_with('-') && argument.len() <= 2,
+    }
+}
+
 /// The error of commands that do not support [`Format::Raw`].
 pub fn raw_refused() -> Failure {
     Failure::usage("-o raw is supported by `get` and `ls` only")

@@ -22,6 +22,7 @@ pub mod permitted;
 pub mod print;
 pub mod progress;
 mod released;
+pub mod stdin;
 pub mod text;
 pub mod txn;
 pub mod units;

@@ -2,6 +2,8 @@
 
 mod local_zone;
 
+use std::sync::Once;
+
 use kvorum_client::proto::v1::{MomentRequest, MomentResponse, moment_request};
 use kvorum_client::{Code, Error, Inspect};
 use kvorum_moment::{Written, unix_ms};
@@ -41,12 +43,31 @@ fn local_zone(instant: OffsetDateTime) -> Option<UtcOffset> {
     UtcOffset::local_offset_at(instant).ok()
 }
 
-/// Parses one of the forms of [`HELP`].
+/// Parses one of the forms of [`HELP`]. Warns of the unit `M`, which means months in other programs.
 ///
 /// # Errors
 /// The text has none of them, or it is a local time that a change of the clocks skips or repeats, or whose zone is unknown.
 pub fn parse(text: &str) -> Result<Moment, String> {
-    parse_in(text, OffsetDateTime::now_utc(), local_zone, local_zone::check)
+    // A command line is parsed again after its context has completed it.
+    static WARNING: Once = Once::new();
+
+    let moment = parse_in(text, OffsetDateTime::now_utc(), local_zone, local_zone::check)?;
+    let mut words = text.split(|c: char| !c.is_ascii_alphabetic());
+    if matches!(moment, Moment::Ago(_)) && words.any(|word| word == "M") {
+        WARNING.call_once(|| eprintln!("warning: M in `{text}` means minutes; for a month, write 30d"));
+    }
+    Ok(moment)
+}
+
+/// Parses a moment that must be a revision, such as `1234` or `1,234`.
+///
+/// # Errors
+/// The text is a time, or no moment at all.
+pub fn parse_revision(text: &str) -> Result<i64, String> {
+    match kvorum_moment::parse(text.strip_prefix('+').unwrap_or(text), OffsetDateTime::now_utc()) {
+        Ok(Written::Revision(revision)) => Ok(revision),
+        _ => Err(format!("a revision is a number from 1 to {}", i64::MAX)),
+    }
 }
 
 fn parse_in(

@@ -2,17 +2,26 @@
 //! a terminal.
 
 use std::fmt;
-use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use kvorum_client::Credentials;
+use kvorum_client::{Client, Credentials, ErrorKind};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use crate::failure::{Failure, os};
-use crate::{context, text};
+use crate::{context, stdin, text};
 
 /// Maximum length of a password on standard input, in bytes.
 const PASSWORD_BYTES_MAX: usize = 64 << 10;
+
+const FIRST_LINE_TAKEN: &str = "the first line of standard input was taken as the password of --user";
+const SEPARATE_THEM: &str = "to pipe only data, give NAME:PASSWORD in --user or KVORUM_USER";
+
+/// Whether this process has read the password of its login from a pipe or file.
+static IS_LOGIN_PIPED: AtomicBool = AtomicBool::new(false);
 
 /// A user given on the command line. `Debug` hides the password. Clones share the password, so it is read only once.
 #[derive(Clone)]
@@ -75,10 +84,41 @@ impl UserArg {
 
     /// The user name and the password.
     pub fn credentials(&self) -> Result<Credentials, Failure> {
+        let is_piped = !self.has_password() && !io::stdin().is_terminal();
+        let password = self.password()?;
+        IS_LOGIN_PIPED.fetch_or(is_piped, Ordering::Relaxed);
         Ok(Credentials {
             user: self.name.clone(),
-            password: self.password()?,
+            password,
         })
+    }
+}
+
+/// Commands call this before they use standard input as data. If the password came from there too, only a login proves that
+/// the first line was no part of the data.
+///
+/// # Errors
+/// The password was piped, and is wrong or cannot be checked.
+pub async fn check_before_data(client: &Client) -> Result<(), Failure> {
+    if !IS_LOGIN_PIPED.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+    let failure = match client.log_in().await {
+        Ok(()) if client.is_logged_in() => return Ok(()),
+        Ok(()) => Failure::usage("it cannot be checked while authentication is off").advise(SEPARATE_THEM),
+        Err(error) if matches!(error.kind(), ErrorKind::Unauthenticated | ErrorKind::Invalid) => {
+            Failure::from(error).advise(SEPARATE_THEM)
+        }
+        Err(error) => error.into(),
+    };
+    Err(failure.context(&format!("nothing was written; {FIRST_LINE_TAKEN}")))
+}
+
+/// Like [`check_before_data`], before a child process inherits standard input. A password with nothing behind it needs no check.
+pub async fn check_before_child(client: &Client) -> Result<(), Failure> {
+    match stdin::has_unread_bytes() {
+        true => check_before_data(client).await,
+        false => Ok(()),
     }
 }
 
@@ -96,12 +136,20 @@ fn read_password(prompt: &str) -> Result<String, Failure> {
         Hidden::start()
     });
     let mut line = Vec::new();
-    let mut input = io::stdin().lock().take(PASSWORD_BYTES_MAX as u64 + 1);
-    let read = input.read_until(b'\n', &mut line);
+    let read = io::stdin().as_fd().try_clone_to_owned().and_then(|input| {
+        // A larger buffer would swallow input that is meant for a child process.
+        let input = BufReader::with_capacity(1, File::from(input));
+        input
+            .take(PASSWORD_BYTES_MAX as u64 + 1)
+            .read_until(b'\n', &mut line)
+    });
     if hidden.is_some() {
         eprintln!();
     }
     match read {
+        Ok(0) if IS_LOGIN_PIPED.load(Ordering::Relaxed) => Err(Failure::usage(format!(
+            "a second password is needed: {FIRST_LINE_TAKEN}; {SEPARATE_THEM}"
+        ))),
         Ok(0) => Err(Failure::usage(
             "a password is needed: write NAME:PASSWORD, or give it on standard input",
         )),
@@ -120,8 +168,8 @@ fn read_password(prompt: &str) -> Result<String, Failure> {
 /// Decodes a password line and strips its line ending and any byte order mark. A password piped from a file then equals
 /// the same password typed at a prompt.
 fn typed(line: Vec<u8>) -> Result<String, Failure> {
-    let line =
-        text::decode(line).map_err(|why| Failure::usage(format!("cannot read the password: {why}")))?;
+    let line = text::decode(line)
+        .map_err(|why| Failure::usage(format!("cannot read the password from standard input: {why}")))?;
     Ok(without_line_end(&line).to_owned())
 }
 

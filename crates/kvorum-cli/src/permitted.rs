@@ -12,6 +12,16 @@ pub const RESTRICTED: &str = "this covers only the keys that you may read";
 /// `key` and `range_end`, as in etcd's requests.
 pub type Range = (Bytes, Bytes);
 
+/// Warns if the key or prefix of a new permission looks like a pattern.
+pub fn warn_of_wildcard(key: &[u8]) {
+    if let Some(prefix) = key.strip_suffix(b"*") {
+        let [key, prefix] = [key, prefix].map(crate::escape::line);
+        eprintln!(
+            "warning: the * in the permission for '{key}' is no wildcard, and matches only itself; grant the prefix '{prefix}' instead"
+        );
+    }
+}
+
 /// Where an interval ends. The order is that of the keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum End {

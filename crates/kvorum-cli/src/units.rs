@@ -27,8 +27,8 @@ const SIZE_PREFIXES: &str = "kmgtp";
 /// A lower number without a unit more likely means megabytes or gigabytes.
 const BARE_BYTES_MIN: u64 = 1000;
 
-/// Parses a duration such as `750ms`, `1.5s` or `1h30m`, with a resolution of microseconds. A number without a unit means
-/// seconds.
+/// Parses a duration such as `750ms`, `1.5s`, `1h30m` or `30 days`, with a resolution of microseconds. A number without a
+/// unit means seconds.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     parse_duration_in(text, "s")
 }
@@ -160,14 +160,16 @@ fn micros(text: &str) -> Option<u64> {
     let mut rest = text;
     while !rest.is_empty() {
         let (number, tail) = rest.split_at(rest.find(|c| !is_of_number(c))?);
+        let tail = tail.strip_prefix(' ').unwrap_or(tail);
         let end = tail
             .find(|c: char| !c.is_ascii_alphabetic())
             .unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(end);
+        let unit = kvorum_moment::unit_symbol(unit);
         let factor = DURATION_UNITS.iter().find(|(name, _)| *name == unit)?.1;
         let part = scale(number, factor).filter(|part| part.is_exact)?;
         total = total.checked_add(part.whole)?;
-        rest = tail;
+        rest = tail.strip_prefix(' ').unwrap_or(tail);
     }
     (!text.is_empty()).then_some(total)
 }
@@ -215,6 +217,8 @@ mod tests {
         check("1h30m", 5_400_000_000);
         check("2d", 172_800_000_000);
         check("1w1d", 8 * 86_400_000_000);
+        check("30 days", 30 * 86_400_000_000);
+        check("1 hour 30min", 5_400_000_000);
         check("5", 5_000_000);
         check("1.5", 1_500_000);
         assert_eq!(parse_duration_in("750", "ms"), parse_duration("750ms"));
@@ -224,7 +228,9 @@ mod tests {
             ".",
             "1m30",
             "s",
-            "5 s",
+            "1M",
+            "1 month",
+            "1 0s",
             "-1s",
             "5S",
             "1.2.3s",

@@ -62,9 +62,15 @@ impl From<Unreachable> for String {
     }
 }
 
+/// An address without the `NAME:PASSWORD@` of a URL, which no login uses and no error may repeat.
+fn without_user(address: &str) -> &str {
+    address.rsplit_once('@').map_or(address, |(_, host)| host)
+}
+
 impl Endpoint {
     fn parse(text: &str, tls: &TlsOptions) -> Result<Self, Error> {
         let malformed = |why: &str| {
+            let text = without_user(text);
             Error::Config(format!(
                 "{BAD_ENDPOINT} `{text}` {why}; write host:port, for example 127.0.0.1:2379"
             ))
@@ -79,6 +85,7 @@ impl Endpoint {
         let (is_secure, address) = tls
             .endpoint(text)
             .ok_or_else(|| malformed("has an unknown scheme"))?;
+        let address = without_user(address);
         let parts = address.rsplit_once(':').filter(|(host, _)| !host.is_empty());
         let parts = parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
         let Some((host, port)) = parts.filter(|(_, port)| *port > 0) else {

@@ -173,6 +173,12 @@ impl Client {
         }
     }
 
+    /// Whether the client holds a token for its password. While authentication is off, [`Client::log_in`] succeeds without one.
+    pub fn is_logged_in(&self) -> bool {
+        let token = self.inner.login.as_ref().and_then(|login| login.token.peek());
+        token.flatten().is_some()
+    }
+
     /// Lets this client and its clones log in at a member without a leader. Until there is one, such a login is good only for
     /// the status of members and for checkups. Other calls are rejected, and do not wait for the leader.
     pub fn accept_status_login(&self) {

@@ -66,6 +66,11 @@ where
         made.clone()
     }
 
+    /// The value, if it has been created.
+    pub(crate) fn peek(&self) -> Option<T> {
+        self.slot().as_ref()?.borrow().clone()?.ok()
+    }
+
     /// Forgets the value, so that the next caller creates another one. A value that is being created is kept, because
     /// it is newer than the one that failed.
     pub(crate) fn forget(&self) {

@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal, Write};
 use bytes::Bytes;
 use clap::ArgMatches;
 use kvorum_cli::password::parse_user;
+use kvorum_cli::permitted::warn_of_wildcard;
 use kvorum_client::proto::auth::{Permission, UserAddOptions, permission::Type};
 use kvorum_client::proto::{EtcdError, etcd};
 use kvorum_client::{Client, Error, permission, prefix_range};
@@ -226,6 +227,7 @@ pub async fn role(global: &Global, what: &str, matches: &ArgMatches) -> Result<(
                 .ok_or_else(|| Failed::arguments(format!("invalid permission type: {access}")))?;
             let (key, range_end) = range(matches, key, end)?;
             let line = format!("Role {name} updated");
+            warn_of_wildcard(&key);
             let perm = Some(permission(access, key, range_end));
             let request = etcd::AuthRoleGrantPermissionRequest { name, perm };
             out.confirm(

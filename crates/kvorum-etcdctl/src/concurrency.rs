@@ -30,6 +30,9 @@ pub async fn lock(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
         ));
     };
     let client = global.client().await?;
+    if !command.is_empty() {
+        kvorum_cli::password::check_before_child(&client).await?;
+    }
     let ttl = Some(number_of(matches, "ttl")).filter(|ttl| *ttl > 0);
     with_lease(&client, ttl.unwrap_or(TTL_S), async |lease, mut interruption| {
         let waiting = until(&mut interruption, client.lock(bytes(name), lease.id));

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use kvorum_cli::password::{parse_user, without_line_end};
+use kvorum_cli::password::{check_before_data, parse_user, without_line_end};
 use kvorum_client::words::BAD_ENDPOINT;
 use kvorum_client::{Client, Credentials, Error, Options, TlsOptions};
 
@@ -55,6 +55,14 @@ impl Global {
     /// A client for all endpoints, which has logged in.
     pub async fn client(&self) -> Result<Client, Failed> {
         self.access.connect(&self.endpoints).await
+    }
+
+    /// Like [`Global::client`], for a command that takes its data from standard input.
+    pub async fn client_for_input(&self) -> Result<Client, Failed> {
+        let client = self.access.client(&self.endpoints)?;
+        check_before_data(&client).await?;
+        client.log_in().await.map_err(Failed::connection)?;
+        Ok(client)
     }
 
     pub fn printer(&self) -> Printer {

@@ -199,7 +199,12 @@ pub fn put_request(matches: &ArgMatches, input: impl Read) -> Result<PutRequest,
 /// Writes a key.
 pub async fn put(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     let request = put_request(matches, std::io::stdin())?;
-    let answer = global.client().await?.put_request(request).await?;
+    let is_value_piped = given(matches).len() == 1 && !request.ignore_value;
+    let client = match is_value_piped {
+        true => global.client_for_input().await?,
+        false => global.client().await?,
+    };
+    let answer = client.put_request(request).await?;
     global.printer().put(&answer)
 }
 

@@ -5,6 +5,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, Command};
+use kvorum_cli::args::{CONCEALED, looks_like_flag};
 
 use crate::{Failed, NAME, command, go};
 
@@ -130,7 +131,13 @@ pub fn refusal(program: &str, error: &clap::Error) -> Failed {
             name => format!("unknown command \"{name}\" for \"{program}\"\n{usage}"),
         },
         ErrorKind::UnknownArgument => {
-            format!("unknown flag: {}\n{usage}", culprit(ContextKind::InvalidArg))
+            let flag = culprit(ContextKind::InvalidArg);
+            let shown = if looks_like_flag(&flag) {
+                flag.as_str()
+            } else {
+                CONCEALED
+            };
+            format!("unknown flag: {shown}\n{usage}")
         }
         _ => {
             let text = error.render().to_string();

@@ -15,7 +15,7 @@ use crate::{Failed, Global, go, keys, print};
 /// Reads a transaction from standard input and runs it.
 pub async fn run(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     let [] = exactly(matches, "txn command does not accept argument")?;
-    let client = global.client().await?;
+    let client = global.client_for_input().await?;
     let mut input = io::stdin().lock().take(TEXT_BYTES_MAX);
     let mut section = |prompt| {
         if matches.get_flag("interactive") {

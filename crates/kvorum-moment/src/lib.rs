@@ -47,19 +47,11 @@ pub fn parse(text: &str, now: OffsetDateTime) -> Result<Written, String> {
         ));
     }
     let text = text.to_ascii_lowercase();
-    match token::split(&text)[..] {
-        // The second form is how commands and console print a moment.
-        [Number(digits)]
-        | [Word("revision"), Space, Number(digits)]
-        | [
-            Word("revision"),
-            Space,
-            Number(digits),
-            Space,
-            Sign('('),
-            ..,
-            Sign(')'),
-        ] => revision(digits),
+    let tokens = token::split(&text);
+    if let Some(digits) = revision_digits(&tokens) {
+        return revision(&digits);
+    }
+    match tokens[..] {
         [Sign('@'), Number(whole)] => unix_time(whole, ""),
         [Sign('@'), Number(whole), Sign('.'), Number(fraction)] => unix_time(whole, fraction),
         ref tokens => match ago(tokens) {
@@ -87,6 +79,29 @@ fn unwrapped(text: &str) -> &str {
         .iter()
         .filter_map(|(open, close)| text.strip_prefix(*open)?.strip_suffix(*close));
     inner.next().map_or(text, str::trim)
+}
+
+/// The digits of a revision as commands and console print it: `1234`, `at revision 1,234` or `revision 1234 (TIME)`.
+fn revision_digits(tokens: &[Token<'_>]) -> Option<String> {
+    let (is_named, number) = match tokens {
+        [Word("at"), Space, Word("revision"), Space, number @ ..]
+        | [Word("revision"), Space, number @ ..] => (true, number),
+        number => (false, number),
+    };
+    let (&Number(first), mut rest) = number.split_first()? else {
+        return None;
+    };
+
+    let mut digits = first.to_owned();
+    while let [Sign(','), Number(group), tail @ ..] = rest
+        && first.len() <= 3
+        && group.len() == 3
+    {
+        digits.push_str(group);
+        rest = tail;
+    }
+    let is_time = is_named && matches!(rest, [Space, Sign('('), .., Sign(')')]);
+    (rest.is_empty() || is_time).then_some(digits)
 }
 
 fn revision(digits: &str) -> Result<Written, String> {
@@ -141,14 +156,26 @@ fn ago(tokens: &[Token<'_>]) -> Option<u64> {
 
 /// Months and years are missing, because their lengths vary.
 fn unit_ms(unit: &str) -> Option<f64> {
-    Some(match unit {
+    Some(match unit_symbol(unit) {
         "us" => 0.001,
         "ms" => 1.0,
-        "s" | "sec" | "secs" | "second" | "seconds" => 1000.0,
-        "m" | "min" | "mins" | "minute" | "minutes" => 60_000.0,
-        "h" | "hr" | "hrs" | "hour" | "hours" => 3_600_000.0,
-        "d" | "day" | "days" => 86_400_000.0,
-        "w" | "week" | "weeks" => 604_800_000.0,
+        "s" => 1000.0,
+        "m" => 60_000.0,
+        "h" => 3_600_000.0,
+        "d" => 86_400_000.0,
+        "w" => 604_800_000.0,
         _ => return None,
     })
+}
+
+/// The symbol of a unit of time, such as `d` for `days`. Any other word stays as it is.
+pub fn unit_symbol(word: &str) -> &str {
+    match word {
+        "sec" | "secs" | "second" | "seconds" => "s",
+        "min" | "mins" | "minute" | "minutes" => "m",
+        "hr" | "hrs" | "hour" | "hours" => "h",
+        "day" | "days" => "d",
+        "week" | "weeks" => "w",
+        other => other,
+    }
 }

@@ -133,3 +133,13 @@ fn doubtful_moments_are_refused() {
         );
     }
 }
+
+#[test]
+fn revision_may_have_separators_of_thousands() {
+    for text in ["1,234,567", "at revision 1,234,567", "Revision 1,234,567 (14:05)"] {
+        assert_eq!(parsed(text), Ok(Written::Revision(1_234_567)), "{text}");
+    }
+    for text in ["1,23", "1234,567", "1,234,", "1.234"] {
+        assert!(parsed(text).is_err(), "{text}");
+    }
+}

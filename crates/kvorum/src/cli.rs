@@ -1,5 +1,7 @@
 //! The command line: its parsing, the layout of the help, and usage errors.
 
+mod secrets;
+
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::LazyLock;
@@ -104,7 +106,7 @@ pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
     }
     let error = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => return Ok(cli.command),
-        Err(error) => error,
+        Err(error) => secrets::conceal(error, &args),
     };
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Err(match failure::printed(error.print()) {
@@ -206,6 +208,24 @@ mod tests {
         let error = error.unwrap_or_else(|| panic!("{args:?} was taken"));
         assert!(error.contains(expected), "{error}");
         assert!(!error.contains('\n'), "{error}");
+    }
+
+    #[test]
+    fn errors_do_not_repeat_secrets() {
+        for line in [
+            "put k two hunter2",
+            "put k -----hunter2",
+            "user add alice hunter2",
+            "user add :hunter2",
+            "user add alice --no-password=hunter2",
+            "get k --user :hunter2",
+            "hunter2 --user alice get k",
+        ] {
+            let args: Vec<OsString> = format!("kvorum {line}").split(' ').map(OsString::from).collect();
+            let error = definition().try_get_matches_from(&args).unwrap_err();
+            let text = secrets::conceal(error, &args).render().to_string();
+            assert!(text.contains("***") && !text.contains("hunter2"), "{text}");
+        }
     }
 
     #[test]

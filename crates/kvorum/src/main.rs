@@ -15,6 +15,7 @@ mod command;
 mod config;
 mod demo;
 mod etcd;
+mod ignored_input;
 mod serve;
 
 use std::process::ExitCode;
@@ -28,10 +29,17 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     kvorum_cli::advice::set_definition(cli::definition);
-    let outcome = match cli::parse(std::env::args_os().collect()) {
-        Ok(command) => command.run(),
+    let command = match cli::parse(std::env::args_os().collect()) {
+        Ok(command) => command,
         Err(exit) => return exit,
     };
+
+    let warning = ignored_input::Warning::of(&command);
+    let outcome = command.run();
+    if let (Ok(()), Some(warning)) = (&outcome, warning) {
+        warning.print_if_due();
+    }
+
     // A command that could not print its result has failed.
     let outcome = outcome.and_then(|()| kvorum_cli::output::printed().map_err(Failure::from));
     let code = match outcome {

@@ -37,7 +37,7 @@ SAMPLES: dict[str, list[str]] = {
         "",
     ],
     "key-bytes-max": ["4096", "31Ki", "32k", "32KB", "32000", "32001", "32Ki", "31.5 KiB", "0.01M", "1Mi"],
-    "history": ["0", "24", "1.5", "24h", "1h30m", "7d", "1w", "24H", "1h30", "24 h", "-1h", ""],
+    "history": ["0", "24", "1.5", "24h", "1h30m", "7d", "1w", "24H", "1h30", "24 h", "30 days", "1M", "-1h", ""],
     "log-level": ["debug", "WARN", "3", "warning", "fatal", ""],
     "compat-version": ["3.5.21", "3.5", "v3.5.21", "3.05.21"],
     "log-format": ["text", "json", "JSON", "console"],

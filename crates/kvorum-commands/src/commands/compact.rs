@@ -13,7 +13,7 @@ use crate::{ClientArgs, LONG_TIMEOUT, Output, revision_failure, run_client};
 #[command(before_help = example(&["kvorum compact 1000 --physical"]))]
 pub struct CompactArgs {
     /// Oldest revision that can still be read after the compaction
-    #[arg(value_parser = clap::value_parser!(i64).range(1..))]
+    #[arg(value_parser = kvorum_cli::moment::parse_revision)]
     revision: i64,
     /// Wait until the server has removed the discarded versions from its store
     #[arg(long)]

@@ -50,7 +50,7 @@ pub(crate) async fn execute(args: DelArgs) -> Result<(), Failure> {
     let answer = client
         .delete(etcd::DeleteRangeRequest {
             key: key.clone(),
-            range_end,
+            range_end: range_end.clone(),
             prev_kv: args.prev_kv,
         })
         .await?;
@@ -71,8 +71,21 @@ pub(crate) async fn execute(args: DelArgs) -> Result<(), Failure> {
     if answer.deleted == 0 && !args.range.is_range() {
         note_folder(&client, &key).await;
     }
-    if let Some(prefix) = prefix.filter(|_| answer.deleted > 0) {
-        guard::offer_undo(&client, &args.client, &prefix, revision(answer.header.as_ref())).await;
+    if args.range.is_range() && guard::deserves_undo(answer.deleted) {
+        // A prefix that is wider than the range does no harm, because the undo covers only this revision.
+        let prefix = prefix
+            .as_deref()
+            .unwrap_or_else(|| common_prefix(&key, &range_end));
+        guard::offer_undo(&client, &args.client, prefix, revision(answer.header.as_ref())).await;
     }
     Ok(())
+}
+
+/// A prefix that all keys of a range have.
+fn common_prefix<'a>(start: &'a [u8], end: &[u8]) -> &'a [u8] {
+    match end {
+        // The range has no end.
+        [0] => &[],
+        _ => &start[..start.iter().zip(end).take_while(|(a, b)| a == b).count()],
+    }
 }

@@ -44,6 +44,9 @@ pub fn run(args: LockArgs) -> Result<(), Failure> {
 
 pub(crate) async fn execute(args: LockArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
+    if !args.command.is_empty() {
+        kvorum_cli::password::check_before_child(&client).await?;
+    }
     let json = args.client.json();
     let name = bytes(args.name);
     let acquire_timeout = AcquireTimeout::start(args.client.timeout);

@@ -53,7 +53,10 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
     let key = key(args.syntax.read(args.key)?)?;
     let value = match args.value {
         Some(value) => bytes(value),
-        None => stdin_value()?,
+        None => {
+            kvorum_cli::password::check_before_data(&client).await?;
+            stdin_value()?
+        }
     };
     let granted = match args.ttl {
         Some(ttl) => Some(grant(&client, ttl).await?),

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
 use kvorum_cli::failure::Failure;
+use kvorum_cli::permitted::warn_of_wildcard;
 use kvorum_client::proto::auth::{Permission, permission::Type};
 use kvorum_client::proto::etcd;
 use kvorum_client::{Client, permission, prefix_range};
@@ -154,6 +155,7 @@ pub(crate) async fn execute(args: RoleArgs) -> Result<(), Failure> {
                 Access::Readwrite => Type::Readwrite,
             };
             let (key, end) = range.range()?;
+            warn_of_wildcard(&key);
             let perm = Some(permission(access, key, end));
             let request = etcd::AuthRoleGrantPermissionRequest { name, perm };
             client.role_grant_permission(request).await?.header

@@ -52,6 +52,7 @@ pub fn run(args: TxnArgs) -> Result<(), Failure> {
 
 pub(crate) async fn execute(args: TxnArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
+    kvorum_cli::password::check_before_data(&client).await?;
     if std::io::stdin().is_terminal() {
         eprintln!("{SYNTAX}\nEnd with Ctrl-D.");
     }

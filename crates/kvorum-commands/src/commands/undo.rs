@@ -32,7 +32,7 @@ use crate::range::{ImpliedPrefix, prefix_words};
 use crate::signals::Signals;
 use crate::{ClientArgs, LONG_TIMEOUT, Output, bytes, key, run_client};
 
-/// How much of each value the plan fetches to show it.
+/// How much of each value the plan fetches. The few values whose changed lines it shows are completed afterwards.
 const PLAN_VALUE_BYTES: u32 = 256;
 /// The feature level of version 0.3.0, whose undo takes no notice of live leases.
 const LEVEL_THAT_IGNORES_LEASES: u32 = 6;
@@ -85,7 +85,7 @@ pub struct UndoArgs {
     #[arg(long, conflicts_with = "implied-prefix")]
     exact: bool,
     /// Revision of an earlier plan; changes after it are never overwritten [default: the newest]
-    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    #[arg(long, value_name = "REVISION", value_parser = moment::parse_revision)]
     plan_rev: Option<i64>,
     #[command(flatten)]
     syntax: KeySyntax,
@@ -148,6 +148,9 @@ async fn execute(args: UndoArgs) -> Result<(), Failure> {
         .await?;
     if plan.has_leased_keys() && !args.include_leased && args.from.is_none() {
         check_members_keep_leased_keys(&client).await?;
+    }
+    if !args.client.json() {
+        plan.complete_values(&client, &undo.request).await?;
     }
     undo.show(&plan)?;
     let planned = plan.keys(|kind| undo.reverts(kind));

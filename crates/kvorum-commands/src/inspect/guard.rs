@@ -1,4 +1,4 @@
-//! Questions before a large change, and the way back after `del --prefix`. Scripts meet neither.
+//! Questions before a large change, and the way back after a deletion. Scripts meet no question.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -15,6 +15,9 @@ use crate::ClientArgs;
 
 /// Time limit for finding out whether the server can undo.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// From this number of deleted keys on, the log of a script gets the way back too.
+const LARGE_DELETION_KEYS: i64 = 100;
 
 /// Whether input and output are both terminals.
 pub fn can_ask() -> bool {
@@ -66,11 +69,13 @@ pub async fn confirm_deletion(client: &Client, prefix: &[u8]) -> Result<(), Fail
     }
 }
 
-/// Tells a person on standard error how to undo the deletion at `revision`, if the server can do that.
+/// Whether the deletion of a range with this many keys calls for [`offer_undo`].
+pub fn deserves_undo(deleted: i64) -> bool {
+    deleted >= LARGE_DELETION_KEYS || (deleted > 0 && io::stderr().is_terminal())
+}
+
+/// Says on standard error how to undo the deletion at `revision`, if the server can do that.
 pub async fn offer_undo(client: &Client, args: &ClientArgs, prefix: &[u8], revision: i64) {
-    if !io::stderr().is_terminal() {
-        return;
-    }
     let (inspect, moment) = (
         client.inspect(),
         Some(moment_request::Moment::Revision(revision - 1)),

@@ -22,6 +22,7 @@ use kvorum_cli::args::{ClientArgs, LONG_TIMEOUT, is_dash};
 use kvorum_cli::failure::{self, Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::text::counted;
+use kvorum_cli::{password, stdin};
 use kvorum_client::{Client, Error, Op, Txn};
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -80,6 +81,11 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
     let client = (!args.dry_run)
         .then(|| args.client.client(LONG_TIMEOUT))
         .transpose()?;
+    if let Some(client) = &client
+        && (is_dash(&args.file) || stdin::is_named_by(&args.file))
+    {
+        password::check_before_data(client).await?;
+    }
     let (input, length): (Box<dyn Read>, Option<u64>) = if is_dash(&args.file) {
         (Box::new(io::stdin()), None)
     } else {

@@ -2,6 +2,7 @@
 
 mod access;
 mod grammar;
+mod input;
 mod looking;
 mod terminal;
 mod undo;

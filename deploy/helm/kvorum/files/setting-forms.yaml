@@ -13,7 +13,7 @@ SIZE:
   pattern: '0|[1-9][0-9]{3,}|[0-9]+(\.[0-9]*)? ?([kKMGTP]|(?i:b|[kmgtp](b|ib?)))'
   advice: a number and a unit, such as 64MiB, 8Gi or 8GB
 DURATION:
-  pattern: '[0-9]+(\.[0-9]*)?|([0-9]+(\.[0-9]*)?(us|ms|s|m|h|d|w))+'
+  pattern: '[0-9]+(\.[0-9]*)?|([0-9]+(\.[0-9]*)? ?(us|ms|s|m|h|d|w|(sec|second|min|minute|hr|hour|day|week)s?) ?)+'
   advice: a number and a unit, such as 750ms, 90s or 24h
 LEVEL:
   pattern: '(?i)error|warn|info|debug|trace|[1-5]'

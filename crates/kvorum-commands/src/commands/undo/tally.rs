@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use kvorum_cli::failure::Failure;
+use kvorum_client::Client;
+use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::v1::undo_step::Verdict;
-use kvorum_client::proto::v1::{Difference, UndoStep};
+use kvorum_client::proto::v1::{Difference, UndoRequest, UndoStep};
 use serde_json::{Value, json};
 
 use crate::Output;
+use crate::inspect::hunks;
 use crate::inspect::json::difference;
-use crate::inspect::words::{change, count, existing, number};
+use crate::inspect::words::{change, count, existing, is_whole, number};
 
 /// The keys of each kind that are named.
 const NAMED_MAX: usize = 10;
@@ -133,6 +136,27 @@ impl Tally {
         groups.map(|(_, group)| group.keys).sum()
     }
 
+    /// Fetches the cut values of the named keys that change, so that the plan can show all changed lines.
+    pub async fn complete_values(&mut self, client: &Client, plan: &UndoRequest) -> Result<(), Failure> {
+        let named = self.0.values_mut().flat_map(|group| &mut group.first);
+        for step in named.filter(|step| existing(&step.before).is_some() && existing(&step.after).is_some()) {
+            for (version, revision) in [(&mut step.before, plan.to), (&mut step.after, plan.revision)] {
+                let Some(version) = version.as_mut().filter(|version| !is_whole(version)) else {
+                    continue;
+                };
+                let request = RangeRequest {
+                    key: step.key.clone(),
+                    revision,
+                    ..Default::default()
+                };
+                if let Some(found) = client.range(request).await?.kvs.pop() {
+                    version.value = found.value;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Prints each kind with its first keys, and what the undo does to their values.
     pub fn print_plan(&self, out: &mut Output, force: bool) -> Result<(), Failure> {
         for (kind, group) in &self.0 {
@@ -177,6 +201,9 @@ impl Group {
                     change(existing(&step.after), existing(&step.before))
                 )?,
                 false => writeln!(out, "  {key}")?,
+            }
+            if with_values {
+                hunks::print_versions(out, existing(&step.after), existing(&step.before))?;
             }
         }
         match self.keys - self.first.len() as u64 {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::password::without_line_end;
+use kvorum_cli::permitted::warn_of_wildcard;
 use kvorum_cli::text;
 use kvorum_client::proto::auth::Permission;
 use kvorum_client::proto::auth::permission::Type;
@@ -140,6 +141,7 @@ impl RoleTable {
             if all.iter().any(|other| other.key == key && other.range_end == end) {
                 return Err(format!("`{name}` has two permissions; keep one"));
             }
+            warn_of_wildcard(&key);
             all.push(permission(kind, key, end));
         }
         Ok(all)
