@@ -7,6 +7,7 @@
 //! optimized. So `run` starts the runtime here, and the command's work is in `execute`.
 
 pub mod alarm;
+pub mod apply;
 pub mod auth;
 pub mod backup;
 pub mod cert;

@@ -1,4 +1,4 @@
-//! `export`: writes the records of one revision as JSON lines, sorted by key.
+//! `export`: writes the records of one revision as JSON lines, sorted by key, or as the files of a folder.
 
 use std::ffi::OsString;
 use std::io::{BufWriter, IsTerminal, Write};
@@ -14,23 +14,24 @@ use kvorum_cli::moment::{self, Moment, revision_at};
 use kvorum_cli::new_file::NewFile;
 use kvorum_cli::permitted::{RESTRICTED, readable_parts};
 use kvorum_cli::text::counted;
-use kvorum_client::{Client, prefix_range};
+use kvorum_client::{Client, KeyValue, prefix_range};
 use serde_json::json;
 
 use crate::Running;
+use crate::folder::{NewFolder, check_prefix};
 use crate::record::ExportLine;
 
-/// Export records as JSON lines
+/// Export records as JSON lines, or as the files of a folder
 #[derive(Args)]
-#[command(before_help = example(&["kvorum export records.jsonl", "kvorum export --prefix app/ app.jsonl"]))]
+#[command(before_help = example(&["kvorum export records.jsonl", "kvorum export --prefix app/ app.jsonl", "kvorum export --prefix app/ config/"]))]
 #[command(after_help = moment::HELP)]
 pub struct ExportArgs {
-    /// File to write, or `-` for standard output. The file appears when it is complete
+    /// File to write, or `-` for standard output. The file appears when it is complete. A new or empty folder, with a slash at its end, gets one file for each key without a lease
     #[arg(default_value = "-")]
     file: OsString,
     /// Prefix of the keys
-    #[arg(long, default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    #[arg(long)]
+    prefix: Option<OsString>,
     /// The former spelling of --at for a revision
     #[arg(long, hide = true, default_value_t = 0)]
     rev: i64,
@@ -46,7 +47,7 @@ pub struct ExportArgs {
     pub client: ClientArgs,
 }
 
-/// Writes the records to standard output or to a file.
+/// Writes the records to standard output, a file or a folder.
 pub async fn run(args: ExportArgs) -> Result<(), Failure> {
     start(args).await
 }
@@ -57,23 +58,40 @@ fn start(args: ExportArgs) -> Running {
 
 async fn export(args: ExportArgs) -> Result<(), Failure> {
     let client = args.client.client(LONG_TIMEOUT)?;
-    let range = prefix_range(args.syntax.read(args.prefix)?.as_encoded_bytes());
+    let prefix = args
+        .syntax
+        .read(args.prefix.clone().unwrap_or_default())?
+        .into_encoded_bytes();
+    let range = prefix_range(&prefix);
     let inspect = client.inspect().serializable(args.serializable);
     let at = revision_at(inspect, args.at).await?.unwrap_or(args.rev);
     if is_dash(&args.file) {
         let mut out = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
         let is_terminal = std::io::stdout().is_terminal();
-        write(&client, range, at, args.serializable, &mut out, is_terminal).await?;
+        read(&client, range, at, args.serializable, |record| {
+            write_line(&mut out, record, is_terminal)
+        })
+        .await?;
         return Ok(out.flush()?);
     }
+
     let path = Path::new(&args.file);
-    if args.file.as_encoded_bytes().ends_with(b"/") {
-        let failure = Failure::error(format!("cannot write {}: it names a directory", path.display()));
-        return Err(failure.advise("name a file, or select keys with --prefix"));
-    }
-    let mut out = NewFile::at(path)?;
-    let (records, revision) = write(&client, range, at, args.serializable, &mut out, false).await?;
-    out.commit()?;
+    let (records, revision) = if args.file.as_encoded_bytes().ends_with(b"/") || path.is_dir() {
+        // `export app/` reads like `ls app/`, but would write the whole store into a folder of that name.
+        if args.prefix.is_none() {
+            let failure = Failure::error(format!("cannot write {}: it names a directory", path.display()));
+            return Err(failure.advise("name a file, or select the keys for this folder with --prefix"));
+        }
+        write_folder(&client, &prefix, at, args.serializable, path).await?
+    } else {
+        let mut out = NewFile::at(path)?;
+        let exported = read(&client, range, at, args.serializable, |record| {
+            write_line(&mut out, record, false)
+        })
+        .await?;
+        out.commit()?;
+        exported
+    };
     match args.client.json() {
         true => println!("{}", json!({"records": records, "revision": revision})),
         false => eprintln!("exported {} at revision {revision}", counted(records, "record")),
@@ -81,14 +99,53 @@ async fn export(args: ExportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes the records. Returns the record count and the revision at which they were read.
-async fn write(
+fn write_line(out: &mut impl Write, record: &KeyValue, is_terminal: bool) -> Result<(), Failure> {
+    let line = ExportLine::new(&record.key, &record.value);
+    if is_terminal {
+        let text = serde_json::to_string(&line).map_err(std::io::Error::from)?;
+        out.write_all(escape::json(&text).as_bytes())?;
+    } else {
+        serde_json::to_writer(&mut *out, &line).map_err(std::io::Error::from)?;
+    }
+    Ok(out.write_all(b"\n")?)
+}
+
+/// Returns the number of files and the revision at which their keys were read.
+async fn write_folder(
+    client: &Client,
+    prefix: &[u8],
+    revision: i64,
+    serializable: bool,
+    path: &Path,
+) -> Result<(u64, i64), Failure> {
+    check_prefix(prefix)?;
+    let mut folder = NewFolder::at(path, prefix)?;
+
+    // With a file, `apply` would bring a leased key back for good once its lease has ended.
+    let mut leased = 0;
+    let write = |record: &KeyValue| {
+        if record.lease != 0 {
+            leased += 1;
+            return Ok(());
+        }
+        folder.add(&record.key, &record.value)
+    };
+    let (records, revision) = read(client, prefix_range(prefix), revision, serializable, write).await?;
+    folder.commit()?;
+
+    if leased > 0 {
+        eprintln!("skipped {} with a lease", counted(leased, "key"));
+    }
+    Ok((records - leased, revision))
+}
+
+/// Passes each record to `write`. Returns the record count and the revision at which they were read.
+async fn read(
     client: &Client,
     range: (Bytes, Bytes),
     revision: i64,
     serializable: bool,
-    out: &mut impl Write,
-    is_terminal: bool,
+    mut write: impl FnMut(&KeyValue) -> Result<(), Failure>,
 ) -> Result<(u64, i64), Failure> {
     let mut export = client.export(range.clone(), revision, serializable);
     // The parts that a restricted user may read, once the whole range has been refused.
@@ -116,16 +173,7 @@ async fn write(
             }
             Err(error) => return Err(revision_failure(client, revision, error).await),
         };
-        for kv in &chunk {
-            let line = ExportLine::new(&kv.key, &kv.value);
-            if is_terminal {
-                let text = serde_json::to_string(&line).map_err(std::io::Error::from)?;
-                out.write_all(escape::json(&text).as_bytes())?;
-            } else {
-                serde_json::to_writer(&mut *out, &line).map_err(std::io::Error::from)?;
-            }
-            out.write_all(b"\n")?;
-        }
+        chunk.iter().try_for_each(&mut write)?;
         records += chunk.len() as u64;
     }
     Ok((records, export.revision()))

@@ -1,4 +1,4 @@
-//! Records as JSON, and the commands `import` and `export`.
+//! Records as JSON and as files, and the commands `import` and `export`.
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 //!
@@ -14,7 +14,8 @@
 extern crate kvorum_cli;
 
 pub mod export;
+pub mod folder;
 pub mod import;
 pub mod record;
 
-type Running = std::pin::Pin<Box<dyn Future<Output = Result<(), kvorum_cli::failure::Failure>>>>;
+type Running<T = ()> = std::pin::Pin<Box<dyn Future<Output = Result<T, kvorum_cli::failure::Failure>>>>;

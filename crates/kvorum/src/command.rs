@@ -55,6 +55,7 @@ commands! {
         History(history::HistoryArgs) => history::run,
         Import(import::ImportArgs) => import::run,
         Export(export::ExportArgs) => export::run,
+        Apply(apply::ApplyArgs) => apply::run,
     }
     "Find a problem, and undo a mistake" {
         Doctor(doctor::DoctorArgs) => doctor::run,

@@ -165,7 +165,7 @@ impl<'a> Place<'a> {
             "KEY" | "PREFIX" | "END" if connects => Wanted::Keys,
             "MEMBER" if connects => Wanted::Members,
             "FILE" | "SOURCE" | "OUTPUT" | "COMMAND" | "FLAGS" => Wanted::Files,
-            "DIR" | "LOCATION" => Wanted::Directories,
+            "DIR" | "FOLDER" | "LOCATION" => Wanted::Directories,
             _ => Wanted::Values(arg),
         }
     }

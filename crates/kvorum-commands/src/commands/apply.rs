@@ -1,0 +1,132 @@
+//! `apply`: makes the keys of a prefix equal to the files of a folder.
+//!
+//! The comparison handles every file, so it is in `kvorum-records`, which a release build optimizes.
+
+mod report;
+mod writer;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::Args;
+use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::help::example;
+use kvorum_records::folder::{Listing, Plan, check_prefix};
+
+use self::report::Report;
+use self::writer::{PlanWriter, RevisionSpan};
+use crate::inspect::command_line::CommandLine;
+use crate::inspect::words::{below, count};
+use crate::signals::Signals;
+use crate::{ClientArgs, LONG_TIMEOUT, bytes, run_client};
+
+const AFTER_HELP: &str = "\
+Each file becomes one key, byte for byte. Lines begin with + (added), - (deleted) or ~ (changed). The change is one \
+transaction, which fails if another client changes one of its keys first. Git's own files, ignored files and links out of \
+the folder are skipped. Their keys stay as they are, and so do keys with a lease.";
+
+/// Store the files of a folder as the keys of a prefix
+#[derive(Args)]
+#[command(before_help = example(&[
+    "kvorum apply config/ --prefix app/",
+    "kvorum apply config/ --prefix app/ --prune --check",
+]))]
+#[command(after_help = AFTER_HELP)]
+pub struct ApplyArgs {
+    /// Folder with one file for each key
+    folder: PathBuf,
+    /// Prefix of the keys, with a slash at its end
+    #[arg(long)]
+    prefix: OsString,
+    /// Delete the keys of the prefix that have no file
+    #[arg(long)]
+    prune: bool,
+    /// Show the differences, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Like --dry-run, but exit with 1 if there are differences
+    #[arg(long)]
+    check: bool,
+    /// Use several transactions if the change does not fit into one. Readers can then see a part of it
+    #[arg(long)]
+    in_batches: bool,
+    #[command(flatten)]
+    syntax: KeySyntax,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+pub fn run(args: ApplyArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), execute(args))
+}
+
+async fn execute(args: ApplyArgs) -> Result<(), Failure> {
+    let prefix = bytes(args.syntax.read(args.prefix.clone())?);
+    let listing = list_files(&args, &prefix)?;
+    let client = args.client.client(LONG_TIMEOUT)?;
+    let plan = Plan::make(client.clone(), listing, prefix.clone(), args.prune).await?;
+    let report = Report::begin(&plan, args.client.json())?;
+
+    let mut writer = PlanWriter::new(client);
+    let outcome = if plan.changes.is_empty() {
+        Ok(())
+    } else if args.check {
+        let keys = count(plan.changes.len() as u64, "key");
+        let message = format!("{} differs from {keys} {}", args.folder.display(), below(&prefix));
+        Err(Failure::error(message).advise("apply the folder without --check, or update its files"))
+    } else if args.dry_run {
+        eprintln!("dry run: nothing was written");
+        Ok(())
+    } else {
+        write(&mut writer, &plan, args.in_batches).await
+    };
+
+    // The batches before a failure stay written, so they need their undo as well.
+    let undo = |span: &RevisionSpan| {
+        CommandLine::new("undo", &[&prefix])
+            .option("--since", Some(span.since))
+            .option("--until", Some(span.until))
+            .for_client(&args.client)
+    };
+    let undo_commands: Vec<String> = writer.spans.iter().rev().map(undo).collect();
+    outcome.and(report.end(&writer, &undo_commands))
+}
+
+/// Lists the folder, and refuses a prune that looks like an unset variable or a failed checkout.
+fn list_files(args: &ApplyArgs, prefix: &[u8]) -> Result<Listing, Failure> {
+    check_prefix(prefix)?;
+    if args.prune && prefix.is_empty() {
+        let failure = Failure::usage(
+            "cannot prune with an empty prefix: that would delete all other keys of the store",
+        );
+        return Err(failure.advise("give a prefix, such as --prefix app/"));
+    }
+
+    let listing = Listing::of(&args.folder)?;
+    report::print_skipped(listing.skipped.iter());
+    if listing.is_empty() {
+        let message = format!("{} has no files to apply", args.folder.display());
+        if args.prune {
+            let failure = Failure::usage(message).context("cannot prune");
+            return Err(
+                failure.advise("check the folder, or delete the keys with `kvorum del --prefix PREFIX`")
+            );
+        }
+        eprintln!("warning: {message}");
+    }
+    Ok(listing)
+}
+
+async fn write(writer: &mut PlanWriter, plan: &Plan, may_split: bool) -> Result<(), Failure> {
+    let mut signals = Signals::new()?;
+    let outcome = tokio::select! {
+        outcome = writer.write(&plan.changes, may_split) => outcome,
+        () = signals.next() => Err(Failure::new(Code::Unknown, "interrupted during a transaction")),
+    };
+    outcome.map_err(|failure| match writer.written {
+        _ if failure.is_unknown() => failure.advise("--dry-run shows what is not written yet"),
+        0 => failure.context("nothing was written"),
+        written => failure.context(&format!("stopped after {written} of {} keys", plan.changes.len())),
+    })
+}

@@ -1,0 +1,155 @@
+//! The output of `apply`: the differences in the format of `diff`, and then what was written.
+
+use std::fmt::Display;
+use std::io::Write;
+
+use bytes::Bytes;
+use kvorum_cli::escape;
+use kvorum_cli::failure::Failure;
+use kvorum_client::proto::v1::Version;
+use kvorum_records::folder::{Change, Plan};
+use serde_json::{Value, json};
+
+use super::writer::PlanWriter;
+use crate::Output;
+use crate::inspect::hunks;
+use crate::inspect::json::{Lists, with_bytes};
+use crate::inspect::words::{self, count, number};
+
+/// How many skipped files or keys are named.
+const NAMED_MAX: usize = 10;
+
+pub struct Report {
+    out: Output,
+    /// The open object, if the output is JSON.
+    json: Option<Lists>,
+}
+
+impl Report {
+    /// Prints the whole plan, so that nothing is written unless the output has it.
+    pub fn begin(plan: &Plan, is_json: bool) -> Result<Self, Failure> {
+        print_skipped(
+            plan.leased
+                .iter()
+                .map(|key| (key, "the key differs from its file, but has a lease")),
+        );
+
+        let mut out = Output::start();
+        let json = if is_json {
+            Some(open_json(&mut out, plan)?)
+        } else {
+            print_text(&mut out, plan)?;
+            None
+        };
+        Ok(Report { out, json })
+    }
+
+    pub fn end(mut self, writer: &PlanWriter, undo_commands: &[String]) -> Result<(), Failure> {
+        let revision = writer.spans.last().map(|span| span.until);
+        if let Some(lists) = self.json {
+            let tail = json!({"written": writer.written, "revision": revision, "undo": undo_commands});
+            lists.close(&mut self.out, &tail)?;
+        } else if let Some(revision) = revision {
+            let keys = count(writer.written as u64, "key");
+            eprintln!(
+                "applied {keys} at revision {revision}; to undo that, run:\n  {}",
+                undo_commands.join("\n  ")
+            );
+        }
+        self.out.end()
+    }
+}
+
+/// Prints paths or keys, each with the reason why it is skipped.
+pub fn print_skipped(skipped: impl ExactSizeIterator<Item = (impl AsRef<[u8]>, impl Display)>) {
+    let unnamed = skipped.len().saturating_sub(NAMED_MAX);
+    for (name, reason) in skipped.take(NAMED_MAX) {
+        eprintln!("skipped {}: {reason}", escape::key(name.as_ref()));
+    }
+    if unnamed > 0 {
+        eprintln!("skipped {} more", number(unnamed as u64));
+    }
+}
+
+fn print_text(out: &mut Output, plan: &Plan) -> Result<(), Failure> {
+    for change in &plan.changes {
+        let [before, after] = values(change).map(|value| value.map(version));
+        let key = out.escaped_key(&change.key);
+        writeln!(
+            out,
+            "{} {key}\t{}",
+            sign(change),
+            words::change(before.as_ref(), after.as_ref())
+        )?;
+        hunks::print_versions(out, before.as_ref(), after.as_ref())?;
+    }
+    out.flush()?;
+
+    let [added, deleted, changed] = ['+', '-', '~'].map(|sign| number(changes_with(plan, sign)));
+    eprintln!(
+        "{added} to add, {deleted} to delete, {changed} to change, {} unchanged",
+        number(plan.unchanged)
+    );
+    if plan.without_file > 0 {
+        eprintln!(
+            "keeping {} without a file (--prune deletes such keys)",
+            count(plan.without_file, "key")
+        );
+    }
+    Ok(())
+}
+
+fn open_json(out: &mut Output, plan: &Plan) -> Result<Lists, Failure> {
+    let head = json!({
+        "compared_revision": plan.revision,
+        "added": changes_with(plan, '+'),
+        "deleted": changes_with(plan, '-'),
+        "changed": changes_with(plan, '~'),
+        "unchanged": plan.unchanged,
+        "without_file": plan.without_file,
+        "leased": plan.leased.len(),
+    });
+    let mut lists = Lists::default();
+    lists.open(out, &head, "differences")?;
+    for change in &plan.changes {
+        lists.item(out, &difference(change))?;
+    }
+    out.flush()?;
+    Ok(lists)
+}
+
+fn difference(change: &Change) -> Value {
+    let [before, after] = values(change).map(|side| side.map(|value| with_bytes(json!({}), "value", value)));
+    with_bytes(json!({"before": before, "after": after}), "key", &change.key)
+}
+
+/// The values before and after the change.
+fn values(change: &Change) -> [Option<&Bytes>; 2] {
+    [
+        change.before.as_ref().map(|record| &record.value),
+        change.after.as_ref(),
+    ]
+}
+
+fn version(value: &Bytes) -> Version {
+    Version {
+        value: value.clone(),
+        value_bytes: value.len() as u64,
+        ..Version::default()
+    }
+}
+
+fn sign(change: &Change) -> char {
+    match values(change) {
+        [None, _] => '+',
+        [_, None] => '-',
+        _ => '~',
+    }
+}
+
+fn changes_with(plan: &Plan, wanted: char) -> u64 {
+    plan.changes
+        .iter()
+        .filter(|change| sign(change) == wanted)
+        .count() as u64
+}

@@ -1,0 +1,103 @@
+//! The ignore rules of git for the paths of a folder.
+//!
+//! The rules also answer for paths that do not exist. A fresh checkout lacks the ignored files, and must not prune their keys.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};
+use kvorum_cli::failure::Failure;
+use kvorum_cli::text;
+
+use super::{as_path, cannot_read, parents};
+
+#[derive(Default)]
+pub struct IgnoreRules {
+    /// The rules of subfolders, by the subfolder's path.
+    inner: BTreeMap<Vec<u8>, Gitignore>,
+    /// The rules for the whole folder in order of precedence, each with the path by which it refers to the folder.
+    outer: Vec<(PathBuf, Gitignore)>,
+}
+
+impl IgnoreRules {
+    /// Reads the rules of the canonical path `root`, and those of the repository around it.
+    pub fn of_folder(root: &Path) -> Result<Self, Failure> {
+        let repository = root.ancestors().find(|folder| folder.join(".git").exists());
+        let top = repository.unwrap_or(root);
+        let mut sources: Vec<(&Path, PathBuf)> = root
+            .ancestors()
+            .take_while(|folder| folder.starts_with(top))
+            .filter_map(|folder| Some((folder, gitignore_in(folder)?)))
+            .collect();
+        if repository.is_some() {
+            sources.push((top, top.join(".git/info/exclude")));
+            sources.extend(gitconfig_excludes_path().map(|file| (top, file)));
+        }
+
+        let mut rules = IgnoreRules::default();
+        for (base, file) in sources {
+            let way = root.strip_prefix(base).expect("the base is an ancestor");
+            rules
+                .outer
+                .extend(read(&file)?.map(|found| (way.to_owned(), found)));
+        }
+        Ok(rules)
+    }
+
+    /// Adds the rules of the subfolder `path`, which is at `location`.
+    pub fn enter(&mut self, path: &[u8], location: &Path) -> Result<(), Failure> {
+        if let Some(file) = gitignore_in(location)
+            && let Some(rules) = read(&file)?
+        {
+            self.inner.insert(path.to_vec(), rules);
+        }
+        Ok(())
+    }
+
+    /// Whether the nearest rule that matches this path ignores it. The caller checks the path's parents.
+    pub fn ignores(&self, path: &[u8], is_folder: bool) -> bool {
+        let inner = parents(path).rev().filter_map(|parent| {
+            let rest = as_path(&path[parent.len() + 1..]);
+            Some(self.inner.get(parent)?.matched(rest, is_folder))
+        });
+        let outer = self
+            .outer
+            .iter()
+            .map(|(way, rules)| rules.matched(way.join(as_path(path)), is_folder));
+        inner
+            .chain(outer)
+            .find(|found| !found.is_none())
+            .is_some_and(|found| found.is_ignore())
+    }
+}
+
+/// Like git, this does not follow a `.gitignore` that is a link.
+fn gitignore_in(folder: &Path) -> Option<PathBuf> {
+    let file = folder.join(".gitignore");
+    (!file.is_symlink()).then_some(file)
+}
+
+/// Reads a file of rules, if it exists. An unreadable rule is an error, because it may be the one that protects a secret.
+fn read(file: &Path) -> Result<Option<Gitignore>, Failure> {
+    let bytes = match fs::read(file) {
+        Ok(bytes) => bytes,
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(None);
+        }
+        Err(error) => return Err(cannot_read(file, &error)),
+    };
+    let invalid = |why: String| Failure::usage(format!("cannot read {}: {why}", file.display()));
+
+    let mut builder = GitignoreBuilder::new(".");
+    for (index, line) in text::decode(bytes).map_err(invalid)?.lines().enumerate() {
+        builder
+            .add_line(None, line)
+            .map_err(|error| invalid(format!("line {}: {error}", index + 1)))?;
+    }
+    builder
+        .build()
+        .map(Some)
+        .map_err(|error| invalid(error.to_string()))
+}

@@ -1,0 +1,103 @@
+//! Compares a folder with the keys of one revision. Only values that differ stay in memory.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use bytes::Bytes;
+use kvorum_cli::failure::Failure;
+use kvorum_client::{Client, KeyValue, prefix_range};
+
+use super::{Listing, WRITE_BYTES_CEILING, cannot_read};
+use crate::Running;
+
+pub struct Change {
+    pub key: Bytes,
+    /// The record that was compared; `None` for a new key.
+    pub before: Option<KeyValue>,
+    /// The content of the file; `None` to delete the key.
+    pub after: Option<Bytes>,
+}
+
+/// What it takes to make a prefix equal to a folder.
+#[derive(Default)]
+pub struct Plan {
+    /// The revision at which the keys were read.
+    pub revision: i64,
+    /// The writes, in key order.
+    pub changes: Vec<Change>,
+    pub unchanged: u64,
+    /// The number of keys that stay only because the plan does not prune.
+    pub without_file: u64,
+    /// The keys that differ from their files, and stay because they have a lease.
+    pub leased: Vec<Bytes>,
+}
+
+impl Plan {
+    pub fn make(client: Client, listing: Listing, prefix: Bytes, prune: bool) -> Running<Plan> {
+        Box::pin(compare(client, listing, prefix, prune))
+    }
+
+    fn add_key_with_file(&mut self, record: KeyValue, content: &[u8]) {
+        if record.value == content {
+            self.unchanged += 1;
+        } else if record.lease != 0 {
+            self.leased.push(record.key);
+        } else {
+            self.replace(record, Some(Bytes::copy_from_slice(content)));
+        }
+    }
+
+    fn replace(&mut self, record: KeyValue, after: Option<Bytes>) {
+        self.changes.push(Change {
+            key: record.key.clone(),
+            before: Some(record),
+            after,
+        });
+    }
+}
+
+async fn compare(client: Client, mut listing: Listing, prefix: Bytes, prune: bool) -> Result<Plan, Failure> {
+    let mut plan = Plan::default();
+    let mut buffer = Vec::new();
+
+    let mut export = client.export(prefix_range(&prefix), 0, false);
+    while let Some(records) = export.next().await? {
+        for record in records {
+            let path = &record.key[prefix.len()..];
+            match listing.files.remove(path) {
+                Some(file) => plan.add_key_with_file(record, read(&file, &mut buffer)?),
+                None if record.lease != 0 || listing.skips(path) => {}
+                None if prune => plan.replace(record, None),
+                None => plan.without_file += 1,
+            }
+        }
+    }
+    plan.revision = export.revision();
+
+    // The remaining files have no key yet.
+    for (path, file) in listing.files {
+        plan.changes.push(Change {
+            key: [&prefix[..], &path[..]].concat().into(),
+            before: None,
+            after: Some(Bytes::copy_from_slice(read(&file, &mut buffer)?)),
+        });
+    }
+    plan.changes.sort_by(|one, other| one.key.cmp(&other.key));
+    Ok(plan)
+}
+
+fn read<'a>(file: &Path, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], Failure> {
+    buffer.clear();
+    let bytes = File::open(file)
+        .and_then(|opened| opened.take(WRITE_BYTES_CEILING as u64).read_to_end(buffer))
+        .map_err(|error| cannot_read(file, &error))?;
+    if bytes == WRITE_BYTES_CEILING {
+        let failure = Failure::usage(format!(
+            "cannot apply {}: it is too large for a value",
+            file.display()
+        ));
+        return Err(failure.advise("move it out of the folder, or list it in .gitignore"));
+    }
+    Ok(buffer.as_slice())
+}
