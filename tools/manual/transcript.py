@@ -14,7 +14,7 @@ PATIENCE_S = 90
 
 BLOCK = re.compile(r"^```(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
 # These show a state that the cluster reaches by itself, so a reader on a slow machine runs them again.
-REPEATABLE = re.compile(r"kvorum (status|doctor|backup verify|undo .* --from)\b")
+REPEATABLE = re.compile(r"(tail|kvorum (status|doctor|backup verify|undo .* --from))\b")
 REPORTS_FAILURE = re.compile(r"^(error:|CRITICAL|WARNING)", re.MULTILINE)
 
 
