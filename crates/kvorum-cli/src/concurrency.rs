@@ -10,18 +10,17 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use kvorum_client::{Client, Error, ErrorKind};
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::{Child, Command};
+use rustix::process::Signal;
+use tokio::process::Command;
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::args::TIMEOUT;
+use crate::child::Child;
 use crate::failure::{self, Failure};
 
 /// Pause between attempts to revoke a lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Grace period between SIGTERM and SIGKILL for the child command.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The lease of a lock or an election.
 pub struct Lease {
@@ -140,16 +139,9 @@ pub fn command(words: &[OsString], key: &[u8], revision: i64) -> Command {
 pub async fn run(
     loss: impl Future<Output = String>,
     mut interruption: Interruption,
-    mut command: Command,
+    command: Command,
 ) -> Result<ExitStatus, Failure> {
-    let mut child = command.spawn().map_err(|error| {
-        let program = command.as_std().get_program().to_string_lossy();
-        Failure::error(format!("cannot run {program}: {}", failure::os(&error)))
-    })?;
-    let failed = |error: std::io::Error| {
-        Failure::error(format!("cannot wait for the command: {}", failure::os(&error)))
-    };
-    let pid = child.id();
+    let mut child = Child::start(command)?;
     let ended = async {
         tokio::select! {
             status = child.wait() => return status,
@@ -157,34 +149,16 @@ pub async fn run(
         }
         // This process was interrupted, so stop the child. Ctrl-C reaches both processes, but a signal from `kill`
         // reaches only this one.
-        send_signal(pid, Signal::TERM);
+        child.signal(Signal::TERM);
         child.wait().await
     };
     let reason = tokio::select! {
         biased;
-        ended = ended => return ended.map_err(failed),
+        ended = ended => return ended,
         reason = loss => reason,
     };
-    stop(&mut child).await;
+    child.stop().await;
     Err(Failure::error(format!(
         "lock lost: {reason}; the command was stopped"
     )))
-}
-
-fn send_signal(pid: Option<u32>, signal: Signal) {
-    let pid = pid
-        .and_then(|pid| i32::try_from(pid).ok())
-        .and_then(Pid::from_raw);
-    if let Some(pid) = pid {
-        // Ignore the error: the child may already have exited.
-        let _ = kill_process(pid, signal);
-    }
-}
-
-async fn stop(child: &mut Child) {
-    send_signal(child.id(), Signal::TERM);
-    if timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-        // Ignore the error: `kill` fails only if the child has already exited.
-        let _ = child.kill().await;
-    }
 }

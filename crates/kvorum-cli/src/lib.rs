@@ -10,6 +10,7 @@ pub mod output;
 
 pub mod advice;
 pub mod args;
+pub mod child;
 pub mod concurrency;
 pub mod context;
 pub mod escape;

@@ -13,9 +13,11 @@ extern crate kvorum_cli;
 
 mod acquire;
 pub mod commands;
+mod copying;
 mod diagnosis;
 pub mod inspect;
 mod member_text;
+mod one_transaction;
 mod patience;
 mod range;
 mod released;

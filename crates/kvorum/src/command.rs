@@ -48,6 +48,9 @@ commands! {
         Put(put::PutArgs) => put::run,
         Get(get::GetArgs) => get::run,
         Del(del::DelArgs) => del::run,
+        Edit(edit::EditArgs) => edit::run,
+        Cp(cp::CpArgs) => cp::run,
+        Mv(mv::MvArgs) => mv::run,
         Ls(ls::LsArgs) => ls::run,
         Tree(tree::TreeArgs) => tree::run,
         Watch(watch::WatchArgs) => watch::run,
@@ -66,6 +69,7 @@ commands! {
         Undo(undo::UndoArgs) => undo::run,
     }
     "Coordinate processes" {
+        Exec(exec::ExecArgs) => exec::run,
         Lease(lease::LeaseArgs) => lease::run,
         Lock(lock::LockArgs) => lock::run,
         Elect(elect::ElectArgs) => elect::run,

@@ -1,10 +1,9 @@
 //! `lock`: acquires a lock, and can run a command while it holds it. [`concurrency`] says when the lock is lost.
 
 use std::ffi::OsString;
-use std::os::unix::process::ExitStatusExt;
-use std::process::ExitStatus;
 
 use clap::Args;
+use kvorum_cli::child::passed_on;
 use kvorum_cli::concurrency::{self, Interruption, Lease};
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
@@ -113,21 +112,4 @@ async fn hold(
         () = interruption.wait() => Ok(()),
         reason = lease.loss(key, revision) => Err(Failure::error(format!("lock lost: {reason}"))),
     }
-}
-
-/// Makes the command's exit code that of this process.
-fn passed_on(status: ExitStatus) -> Result<(), Failure> {
-    match exit_code(status) {
-        0 => Ok(()),
-        code => Err(Failure::of_command(code)),
-    }
-}
-
-/// The command's exit code. If a signal killed the command, returns 128 plus the signal number, as shells do.
-fn exit_code(status: ExitStatus) -> u8 {
-    let code = status
-        .code()
-        .or(status.signal().map(|signal| 128 + signal))
-        .unwrap_or(1);
-    u8::try_from(code).unwrap_or(1)
 }

@@ -5,11 +5,11 @@ use std::io::{IsTerminal, Read};
 
 use bytes::Bytes;
 use clap::Args;
-use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_client::proto::etcd;
-use kvorum_client::{Client, Error};
+use kvorum_client::proto::etcd::{self, request_op::Request, response_op::Response};
+use kvorum_client::{Client, Condition, Error, KeyValue, Op, Txn};
 use serde_json::json;
 
 use crate::commands::lease::{hex, parse_id, parse_ttl};
@@ -34,6 +34,12 @@ pub struct PutArgs {
     /// Delete the key after this time, by a lease of its own. A later put of the key without --ttl keeps it
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl, conflicts_with = "lease")]
     ttl: Option<i64>,
+    /// Write only if the key does not exist; otherwise exit with 1
+    #[arg(long, conflicts_with = "if_revision")]
+    if_absent: bool,
+    /// Write only if the key was last written at this revision, its mod_revision; otherwise exit with 1
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(0..))]
+    if_revision: Option<i64>,
     /// Print the previous record, too
     #[arg(long)]
     prev_kv: bool,
@@ -73,8 +79,13 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         prev_kv: args.prev_kv,
         ..Default::default()
     };
-    let answer = client.put_request(request).await;
-    if let (Err(Error::Rejected { .. }), Some(granted)) = (&answer, &granted) {
+    let answer = match args.if_revision.or(args.if_absent.then_some(0)) {
+        Some(expected) => put_if_revision(&client, request, expected).await,
+        None => client.put_request(request).await.map_err(PutError::Request),
+    };
+    if let Err(PutError::Conflict(_) | PutError::Request(Error::Rejected { .. })) = &answer
+        && let Some(granted) = &granted
+    {
         // If this fails too, the empty lease expires by itself.
         let _ = client.lease_revoke(granted.id).await;
     }
@@ -98,6 +109,61 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         }
     }
     out.end()
+}
+
+pub(crate) enum PutError {
+    /// The key does not have the expected revision, so nothing was written.
+    Conflict(Failure),
+    Request(Error),
+}
+
+impl From<PutError> for Failure {
+    fn from(error: PutError) -> Self {
+        match error {
+            PutError::Conflict(failure) => failure,
+            PutError::Request(error) => error.into(),
+        }
+    }
+}
+
+/// Writes a key if it was last written at the revision `expected`. A missing key has revision 0.
+pub(crate) async fn put_if_revision(
+    client: &Client,
+    request: etcd::PutRequest,
+    expected: i64,
+) -> Result<etcd::PutResponse, PutError> {
+    let key = request.key.clone();
+    let txn = Txn::new()
+        .when(Condition::modified_at(&key, expected))
+        .then(Request::RequestPut(request).into())
+        .otherwise(Op::get(&key));
+    let mut answer = client.txn(txn.into()).await.map_err(PutError::Request)?;
+
+    match answer.responses.pop().and_then(|operation| operation.response) {
+        Some(Response::ResponsePut(put)) => Ok(etcd::PutResponse {
+            header: answer.header,
+            ..put
+        }),
+        Some(Response::ResponseRange(found)) => {
+            Err(PutError::Conflict(conflict(&key, expected, found.kvs.first())))
+        }
+        _ => Err(PutError::Request(Error::Protocol(
+            "a transaction without the result of its operation".to_owned(),
+        ))),
+    }
+}
+
+fn conflict(key: &[u8], expected: i64, found: Option<&KeyValue>) -> Failure {
+    let state = match found {
+        None => "does not exist".to_owned(),
+        Some(_) if expected == 0 => "already exists".to_owned(),
+        Some(found) => format!(
+            "was last written at revision {}, not {expected}",
+            found.mod_revision
+        ),
+    };
+    Failure::error(format!("nothing was written: key `{}` {state}", escape::key(key)))
+        .advise("`kvorum history KEY` shows its changes")
 }
 
 async fn grant(client: &Client, ttl: i64) -> Result<etcd::LeaseGrantResponse, Failure> {

@@ -2,6 +2,8 @@
 
 mod access;
 mod folders;
+mod editing;
+mod exec;
 mod grammar;
 mod input;
 mod looking;

@@ -1,0 +1,165 @@
+//! `edit`: changes a value in the user's editor, and saves it by compare-and-swap.
+//!
+//! The file with the user's text is deleted only if the text is saved or unchanged.
+
+use std::ffi::OsString;
+use std::fs::{self, Permissions};
+use std::io::{self, IsTerminal};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use clap::Args;
+use kvorum_cli::child::{CREDENTIALS_VARIABLE, Child};
+use kvorum_cli::escape::{self, KeySyntax};
+use kvorum_cli::failure::{self, Failure};
+use kvorum_cli::help::example;
+use kvorum_client::proto::etcd::PutRequest;
+use kvorum_client::{Client, KeyValue};
+use serde_json::json;
+use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::commands::put::put_if_revision;
+use crate::range::note_folder;
+use crate::record::revision;
+use crate::{ClientArgs, Output, TIMEOUT, key, run_client};
+
+/// How much of the end of a key is in the name of its file.
+const FILE_NAME_BYTES_MAX: usize = 64;
+
+const AFTER_HELP: &str = "\
+Runs $EDITOR, or vi. The value is saved only if nobody has changed the key meanwhile; otherwise the command names a file \
+with your text. The key keeps its lease. If the value had no final newline, the one that editors add is removed.";
+
+/// Change a value in your editor
+#[derive(Args)]
+#[command(before_help = example(&["kvorum edit app/config.yaml"]))]
+#[command(after_help = AFTER_HELP)]
+pub struct EditArgs {
+    /// Key; created if it does not exist
+    key: OsString,
+    #[command(flatten)]
+    syntax: KeySyntax,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+pub fn run(args: EditArgs) -> Result<(), Failure> {
+    run_client(args.client.clone(), execute(args))
+}
+
+async fn execute(args: EditArgs) -> Result<(), Failure> {
+    let key = key(args.syntax.read(args.key)?)?;
+    let client = args.client.client(TIMEOUT)?;
+    let original = match client.get(&key).await? {
+        Some(record) => record,
+        None => {
+            note_folder(&client, &key).await;
+            KeyValue {
+                key,
+                ..Default::default()
+            }
+        }
+    };
+    if original.value.contains(&0) || std::str::from_utf8(&original.value).is_err() {
+        return Err(Failure::error(format!(
+            "the value of `{}` is not UTF-8 text, so an editor may damage it; use `kvorum get KEY -o raw` and `kvorum put KEY`",
+            escape::key(&original.key)
+        )));
+    }
+
+    let saved_at = edit(&client, &original).await?;
+
+    let mut out = Output::start();
+    match saved_at {
+        _ if args.client.json() => out.json(&json!({"changed": saved_at.is_some(), "revision": saved_at}))?,
+        Some(_) => out.line(b"OK")?,
+        None => out.line(b"unchanged")?,
+    }
+    out.end()
+}
+
+/// Returns the revision of the write, or `None` if the user has changed nothing.
+async fn edit(client: &Client, original: &KeyValue) -> Result<Option<i64>, Failure> {
+    let cannot_write = |error: io::Error| {
+        Failure::error(format!(
+            "cannot write a temporary file: {}; check TMPDIR",
+            failure::os(&error)
+        ))
+    };
+    // A private directory also protects the copies that editors make beside a file.
+    let directory = tempfile::Builder::new()
+        .prefix("kvorum-edit-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()
+        .map_err(cannot_write)?;
+    let name = file_name(&original.key);
+    let file = directory.path().join(&name);
+    fs::write(&file, &original.value).map_err(cannot_write)?;
+
+    let outcome = match run_editor(&file).await {
+        Ok(()) => save(client, original, &file).await,
+        Err(failure) => Err(failure),
+    };
+    if outcome.is_err() && !fs::read(&file).is_ok_and(|text| text == original.value) {
+        eprintln!("your text is kept in {}", directory.keep().join(name).display());
+    }
+    outcome
+}
+
+/// A safe name that ends like the key, because editors choose the syntax by the extension.
+fn file_name(key: &[u8]) -> String {
+    let end = &key[key.len().saturating_sub(FILE_NAME_BYTES_MAX)..];
+    let is_unsafe = |c: char| !c.is_ascii_alphanumeric() && c != '.';
+    format!("key-{}", String::from_utf8_lossy(end).replace(is_unsafe, "-"))
+}
+
+async fn run_editor(file: &Path) -> Result<(), Failure> {
+    let editor = match std::env::var_os("EDITOR").filter(|editor| !editor.is_empty()) {
+        Some(editor) => editor,
+        None if io::stdin().is_terminal() => OsString::from("vi"),
+        None => return Err(Failure::usage("cannot run vi without a terminal; set EDITOR")),
+    };
+
+    // Ctrl-C is a command in some editors. It must end neither this process nor the shell, which splits `code --wait`.
+    let _interrupts = signal(SignalKind::interrupt())
+        .map_err(|error| Failure::error(format!("cannot listen for signals: {}", failure::os(&error))))?;
+    let mut script = OsString::from("trap : INT; ");
+    script.push(&editor);
+    script.push(" \"$1\"");
+    let mut command = Command::new("sh");
+    command.arg("-c").arg(script).arg("sh").arg(file);
+    command.env_remove(CREDENTIALS_VARIABLE);
+
+    let status = Child::start(command)?.wait().await?;
+    if !status.success() {
+        return Err(Failure::error(format!(
+            "nothing was written: the editor {} failed ({status})",
+            editor.display()
+        )));
+    }
+    Ok(())
+}
+
+async fn save(client: &Client, original: &KeyValue, file: &Path) -> Result<Option<i64>, Failure> {
+    let mut text = fs::read(file).map_err(|error| {
+        Failure::error(format!("cannot read {}: {}", file.display(), failure::os(&error)))
+    })?;
+    // Most editors add a final newline, which would break a host name or a password.
+    if text.ends_with(b"\n") && !original.value.ends_with(b"\n") {
+        text.pop();
+        eprintln!("the final newline is left out, because the value had none");
+    }
+    if text == original.value {
+        return Ok(None);
+    }
+
+    let request = PutRequest {
+        key: original.key.clone(),
+        value: text.into(),
+        lease: original.lease,
+        ..Default::default()
+    };
+    let answer = put_if_revision(client, request, original.mod_revision).await?;
+    Ok(Some(revision(answer.header.as_ref())))
+}
