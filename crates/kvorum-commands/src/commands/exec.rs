@@ -16,6 +16,7 @@ use kvorum_cli::child::{self, CREDENTIALS_VARIABLE};
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::password;
 
 use self::variables::{Mapping, Variables};
 use crate::{ClientArgs, TIMEOUT, bytes, run_client};
@@ -67,6 +68,7 @@ async fn execute(args: ExecArgs) -> Result<(), Failure> {
         allowed: args.allow,
     };
     let client = args.client.client(TIMEOUT)?;
+    password::check_before_child(&client).await?;
     let records = client.get_prefix(&mapping.prefix).await?;
     let environment = mapping.environment(&records)?;
     for warning in &environment.warnings {

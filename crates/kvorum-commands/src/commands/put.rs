@@ -8,6 +8,7 @@ use clap::Args;
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::moment::parse_revision;
 use kvorum_client::proto::etcd::{self, request_op::Request, response_op::Response};
 use kvorum_client::{Client, Condition, Error, KeyValue, Op, Txn};
 use serde_json::json;
@@ -38,7 +39,7 @@ pub struct PutArgs {
     #[arg(long, conflicts_with = "if_revision")]
     if_absent: bool,
     /// Write only if the key was last written at this revision, its mod_revision; otherwise exit with 1
-    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(0..))]
+    #[arg(long, value_name = "REVISION", value_parser = parse_revision)]
     if_revision: Option<i64>,
     /// Print the previous record, too
     #[arg(long)]
