@@ -1,14 +1,13 @@
 //! Writes a plan. Each key is written only if it is still as the plan has read it.
-//!
-//! The limits of a transaction are settings of the members. So the writer sends the whole change, and the member decides whether it fits.
 
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
-use kvorum_client::{Client, Condition, ErrorKind, Op, Txn};
+use kvorum_client::{Client, Condition, Op, Txn};
 use kvorum_model::limits::TXN_OPS_MAX;
-use kvorum_records::folder::{Change, WRITE_BYTES_CEILING};
+use kvorum_records::folder::Change;
 
 use crate::inspect::words::{count, size};
+use crate::one_transaction::{self, RAISE_LIMITS};
 
 /// Consecutive revisions of the writer. An undo of them reverts no write of another client.
 pub struct RevisionSpan {
@@ -52,7 +51,7 @@ impl PlanWriter {
             let failure = Failure::error(format!(
                 "the change ({keys}, {bytes}) does not fit into one transaction"
             ));
-            return Err(failure.advise("add --in-batches to allow several, or raise the members' --max-txn-ops and --request-bytes-max"));
+            return Err(failure.advise(format!("add --in-batches to allow several, or {RAISE_LIMITS}")));
         }
 
         let mut waiting: Vec<&[&Change]> = changes.chunks(TXN_OPS_MAX).rev().collect();
@@ -70,21 +69,20 @@ impl PlanWriter {
     }
 
     async fn attempt(&mut self, batch: &[&Change]) -> Result<Attempt, Failure> {
-        if total_bytes(batch) >= WRITE_BYTES_CEILING {
+        if !one_transaction::may_fit(total_bytes(batch)) {
             return Ok(Attempt::TooLarge);
         }
         let txn = batch.iter().fold(Txn::new(), |txn, change| {
             txn.when(condition(change)).then(operation(change))
         });
-        let revision = match self.client.commit(txn).await {
-            Ok(committed) if committed.succeeded => committed.revision,
-            Ok(_) => {
+        let revision = match one_transaction::commit(&self.client, txn).await? {
+            Some(committed) if committed.succeeded => committed.revision,
+            Some(_) => {
                 let failure =
                     Failure::error("another client has changed one of the keys since they were compared");
                 return Err(failure.advise("review the new difference with --dry-run, and apply again"));
             }
-            Err(error) if error.kind() == ErrorKind::TooLarge => return Ok(Attempt::TooLarge),
-            Err(error) => return Err(error.into()),
+            None => return Ok(Attempt::TooLarge),
         };
 
         self.written += batch.len();
@@ -104,10 +102,9 @@ impl PlanWriter {
             return Ok(());
         };
         // A member checks both branches of a transaction, and without a condition it never takes the second one.
-        match self.client.commit(Txn::new().otherwise(operation(largest))).await {
-            Ok(_) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::TooLarge => Err(too_large(largest)),
-            Err(error) => Err(error.into()),
+        match one_transaction::commit(&self.client, Txn::new().otherwise(operation(largest))).await? {
+            Some(_) => Ok(()),
+            None => Err(too_large(largest)),
         }
     }
 }
