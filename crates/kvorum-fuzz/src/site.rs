@@ -3,10 +3,10 @@
 use kvorum_model::{Command, Content, LogEntry, Origin, PutRequest, Setting};
 use kvorum_mvcc::follow::{Provenance, SiteStep, Step};
 use kvorum_mvcc::site::{Call, Card, Feed, Order, Page, Position, Progress, Reign, Seal, Wish};
-use kvorum_mvcc::{FEATURE_LEVEL, MemStore, Options, StateMachine, Store};
 use kvorum_proto::site_claim::{EXPECTATION, Expectation, SiteClaim};
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+use kvorum_mvcc::{Author, FEATURE_LEVEL, MemStore, Options, StateMachine, Store};
 
 use crate::stored::apply;
 use crate::{Target, texts};
@@ -20,7 +20,7 @@ pub(crate) const TARGETS: &[Target] = &[
     },
     Target {
         name: "site-page",
-        examples: || vec![source().reader().view().answer(&WISH).unwrap().encode().to_vec()],
+        examples: pages,
         check: page,
         rounds: 1000,
     },
@@ -133,7 +133,7 @@ fn calls() -> Vec<Vec<u8>> {
 fn call(input: &[u8]) -> bool {
     let mut machine = source();
     if let Some(wish) = Wish::decode(input) {
-        machine.reader().view().answer(&wish).unwrap();
+        machine.reader().view().answer(&wish, FEATURE_LEVEL).unwrap();
     }
     let Some(call) = Call::decode(input) else {
         return false;
@@ -143,6 +143,16 @@ fn call(input: &[u8]) -> bool {
     }
     force_and_reopen(machine);
     true
+}
+
+/// A page without authors, and one with them.
+fn pages() -> Vec<Vec<u8>> {
+    let mut page = source().reader().view().answer(&WISH, FEATURE_LEVEL).unwrap();
+    let plain = page.encode().to_vec();
+    if let Progress::Changes(changes) = &mut page.progress {
+        changes.authors = vec![(2, Author::User("alice".to_owned())), (3, Author::LeaseExpiry)];
+    }
+    vec![plain, page.encode().to_vec()]
 }
 
 fn page(input: &[u8]) -> bool {

@@ -30,6 +30,12 @@ pub struct Caller {
     pub auth_revision: u64,
 }
 
+impl Caller {
+    /// The auth revision of a write that a member makes on its own behalf. No change of users or roles outdates it, and the
+    /// user is not recorded as the author.
+    pub const INTERNAL_REVISION: u64 = u64::MAX;
+}
+
 /// What a permission allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Access {

@@ -79,6 +79,9 @@ pub(crate) const HISTORY_EXPIRES: u32 = kvorum_store::lsm::HISTORY_EXPIRES;
 /// From this level on, a site that began as a standby shows clients a cluster ID of its own. All members must show the same one.
 pub(crate) const SITES_HAVE_OWN_IDS: u32 = 8;
 
+/// From this level on, versions record their [author](crate::Author). Earlier versions of kvorum take such records for damaged.
+pub(crate) const AUTHORS: u32 = 8;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

@@ -12,11 +12,13 @@
 //! big-endian (`!main`: all bits flipped); in records, little-endian. `prev` is the revision of the key's change
 //! before, 0 if that is compacted or there was none: with it, removal after a compaction needs no search.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use kvorum_model::{EventKind, KeyRange, KeyValue, Revision};
-use kvorum_store::{StoreError, history};
+use kvorum_store::{LazyValue, StoreError, history};
+
+use crate::author::{Author, AuthorField};
 
 pub(crate) const AUTH: u8 = b'a';
 pub(crate) const DATA: u8 = history::VERSION;
@@ -32,6 +34,8 @@ const AFTER_TERMINATOR: [u8; 2] = [0, 2];
 
 const LIVE: u8 = 1;
 const LEASED: u8 = 2;
+/// Only a put has this flag: the store recognizes a deletion by its first byte, 0.
+const AUTHORED: u8 = 4;
 /// The revision at the end of a version's key.
 pub(crate) const REVISION_BYTES: usize = 8;
 /// Flags and `sub` before the rest of a version's record.
@@ -141,14 +145,75 @@ pub(crate) fn read_record(stored_key: &Bytes, record: &Bytes) -> Result<Option<K
         return Ok(None);
     }
     let (_, main) = split_data_key(stored_key)?;
-    read_live(raw_key(stored_key)?, main, record).map(Some)
+    let value_at = author_field_of_put(record, record.len())?.end;
+    Ok(Some(read_live(raw_key(stored_key)?, main, record, value_at)))
+}
+
+/// Like [`read_record`], but without a read from the disk. Returns as much of the value as the record's head has, and the size of
+/// the whole value.
+pub(crate) fn read_head(
+    stored_key: &Bytes,
+    record: &LazyValue,
+) -> Result<Option<(KeyValue, usize)>, StoreError> {
+    let head = record.head();
+    if !is_live(head)? {
+        return Ok(None);
+    }
+    let (_, main) = split_data_key(stored_key)?;
+    let record_bytes = head.len() + record.unread_bytes();
+    let value_at = author_field_of_put(head, record_bytes)?.end;
+    let kv = read_live(raw_key(stored_key)?, main, head, value_at.min(head.len()));
+    Ok(Some((kv, record_bytes - value_at)))
+}
+
+/// The author in a version's whole record.
+pub(crate) fn read_author(record: &[u8]) -> Result<Option<Author>, StoreError> {
+    AuthorField::decode(&record[author_field(record)?])
+}
+
+/// A version's record as feature levels without authors write it.
+pub(crate) fn without_author(record: Bytes) -> Result<Bytes, StoreError> {
+    let field = author_field(&record)?;
+    if field.is_empty() {
+        return Ok(record);
+    }
+    let mut stripped = [&record[..field.start], &record[field.end..]].concat();
+    stripped[0] &= !AUTHORED;
+    Ok(stripped.into())
+}
+
+/// The position of the author in a version's whole record; empty if it has none.
+fn author_field(record: &[u8]) -> Result<Range<usize>, StoreError> {
+    if is_live(record)? {
+        return author_field_of_put(record, record.len());
+    }
+    let field = RECORD_HEADER_BYTES..record.len();
+    match field.is_empty() || AuthorField::end(record, field.start)? == field.end {
+        true => Ok(field),
+        false => Err(corrupt("a deletion's author has another length")),
+    }
+}
+
+/// The position of the author in the record of a put, which has `record_bytes` and begins with `head`. The value follows it.
+#[inline(always)] // each record of a range takes this way
+fn author_field_of_put(head: &[u8], record_bytes: usize) -> Result<Range<usize>, StoreError> {
+    let lease_bytes = if head[0] & LEASED != 0 { 8 } else { 0 };
+    let start = RECORD_HEADER_BYTES + REVISIONS_BYTES + lease_bytes;
+    let end = match head[0] & AUTHORED != 0 {
+        true => AuthorField::end(head, start)?,
+        false => start,
+    };
+    if head.len() < start || record_bytes < end {
+        return Err(corrupt("a version's record is too short"));
+    }
+    Ok(start..end)
 }
 
 /// Whether a version's record is a put.
 pub(crate) fn is_live(record: &[u8]) -> Result<bool, StoreError> {
     match record.first() {
-        Some(0) if record.len() == RECORD_HEADER_BYTES => Ok(false),
-        Some(&flags) if flags & LIVE != 0 && flags & !(LIVE | LEASED) == 0 => Ok(true),
+        Some(0) if record.len() >= RECORD_HEADER_BYTES => Ok(false),
+        Some(&flags) if flags & LIVE != 0 && flags & !(LIVE | LEASED | AUTHORED) == 0 => Ok(true),
         _ => Err(corrupt("a version's record has unknown flags")),
     }
 }
@@ -161,21 +226,17 @@ pub(crate) fn record_sub(record: &[u8]) -> Result<u32, StoreError> {
     Ok(u32::from_le_bytes(sub.try_into().expect("four bytes")))
 }
 
-fn read_live(key: Bytes, main: Revision, record: &Bytes) -> Result<KeyValue, StoreError> {
+fn read_live(key: Bytes, main: Revision, record: &Bytes, value_at: usize) -> KeyValue {
     let leased = record[0] & LEASED != 0;
     let lease_at = RECORD_HEADER_BYTES + REVISIONS_BYTES;
-    let value_at = if leased { lease_at + 8 } else { lease_at };
-    if record.len() < value_at {
-        return Err(corrupt("a version's record is too short"));
-    }
-    Ok(KeyValue {
+    KeyValue {
         key,
         create_revision: i64_at(record, RECORD_HEADER_BYTES),
         mod_revision: main,
         version: i64_at(record, RECORD_HEADER_BYTES + 8),
         lease: if leased { i64_at(record, lease_at) } else { 0 },
         value: record.slice(value_at..),
-    })
+    }
 }
 
 fn i64_at(bytes: &[u8], at: usize) -> i64 {
@@ -243,15 +304,16 @@ pub(crate) struct Written {
     pub kv: KeyValue,
 }
 
-/// Encodes a put: one buffer for all four byte strings. `kv` says what the record becomes.
-pub(crate) fn write_put(kv: &KeyValue, sub: u32, prev: Revision) -> Written {
+/// Encodes a put: one buffer for all four byte strings. `kv` says what the record becomes, and `author` has the
+/// bytes of an [`AuthorField`].
+pub(crate) fn write_put(kv: &KeyValue, sub: u32, prev: Revision, author: &[u8]) -> Written {
     let zeros = memchr::memchr_iter(0, &kv.key).count();
     let data_len = 1 + kv.key.len() + zeros + TERMINATOR.len() + 8;
     let history_at = data_len;
     let change_at = history_at + 13;
     let record_at = change_at + HISTORY_HEADER_BYTES + kv.key.len();
     let lease_bytes = if kv.lease != 0 { 8 } else { 0 };
-    let value_at = record_at + RECORD_HEADER_BYTES + REVISIONS_BYTES + lease_bytes;
+    let value_at = record_at + RECORD_HEADER_BYTES + REVISIONS_BYTES + lease_bytes + author.len();
 
     let mut out = Vec::with_capacity(value_at + kv.value.len());
     push_data_key(&mut out, kv, zeros);
@@ -263,6 +325,10 @@ pub(crate) fn write_put(kv: &KeyValue, sub: u32, prev: Revision) -> Written {
     out.extend_from_slice(&kv.version.to_le_bytes());
     if kv.lease != 0 {
         out.extend_from_slice(&kv.lease.to_le_bytes());
+    }
+    if !author.is_empty() {
+        out[record_at] |= AUTHORED;
+        out.extend_from_slice(author);
     }
     out.extend_from_slice(&kv.value);
 
@@ -282,7 +348,7 @@ pub(crate) fn write_put(kv: &KeyValue, sub: u32, prev: Revision) -> Written {
 }
 
 /// Encodes a deletion of `key` at `main`. `Written::kv` is the event's record.
-pub(crate) fn write_delete(key: &Bytes, main: Revision, sub: u32, prev: Revision) -> Written {
+pub(crate) fn write_delete(key: &Bytes, main: Revision, sub: u32, prev: Revision, author: &[u8]) -> Written {
     let kv = KeyValue {
         key: key.clone(),
         mod_revision: main,
@@ -292,12 +358,13 @@ pub(crate) fn write_delete(key: &Bytes, main: Revision, sub: u32, prev: Revision
     let data_len = 1 + key.len() + zeros + TERMINATOR.len() + 8;
     let change_at = data_len + 13;
     let record_at = change_at + HISTORY_HEADER_BYTES + key.len();
-    let mut out = Vec::with_capacity(record_at + RECORD_HEADER_BYTES);
+    let mut out = Vec::with_capacity(record_at + RECORD_HEADER_BYTES + author.len());
     push_data_key(&mut out, &kv, zeros);
     push_history_key(&mut out, main, sub);
     push_change(&mut out, EventKind::Delete, prev, key);
     out.push(0);
     out.extend_from_slice(&sub.to_le_bytes());
+    out.extend_from_slice(author);
     let bytes = Bytes::from(out);
     Written {
         data: (bytes.slice(..data_len), bytes.slice(record_at..)),
@@ -418,7 +485,7 @@ mod tests {
                 value: vec![7; rng.below(9) as usize].into(),
                 lease: rng.below(2) as i64 * 77,
             };
-            let put = write_put(&kv, sub, 5);
+            let put = write_put(&kv, sub, 5, &[]);
             assert_eq!(put.kv, kv);
             assert_eq!(put.data.0, data_key(&kv.key, kv.mod_revision));
             assert_eq!(put.history.0, history_key(kv.mod_revision, sub));
@@ -437,7 +504,7 @@ mod tests {
                 }
             );
 
-            let delete = write_delete(&key, main, sub, 9);
+            let delete = write_delete(&key, main, sub, 9, &[]);
             assert_eq!(
                 delete.kv,
                 KeyValue {
@@ -464,6 +531,37 @@ mod tests {
     }
 
     #[test]
+    fn author_changes_no_other_field_and_can_be_stripped() {
+        for (name_bytes, lease) in [(0, 0), (1, 7), (9, 0), (1024, 0), (1024, 7)] {
+            let author = Author::from_name("x".repeat(name_bytes));
+            let mut field = AuthorField::default();
+            field.set(Some(&author));
+            let kv = KeyValue {
+                key: Bytes::from_static(b"key"),
+                value: Bytes::from_static(b"value"),
+                lease,
+                ..KeyValue::default()
+            };
+            let versions = |author: &[u8]| {
+                [
+                    write_put(&kv, 1, 0, author).data,
+                    write_delete(&kv.key, 2, 1, 0, author).data,
+                ]
+            };
+
+            for ((key, record), (_, plain)) in versions(field.bytes()).into_iter().zip(versions(&[])) {
+                assert_eq!(read_author(&record).unwrap().as_ref(), Some(&author));
+                assert_eq!(read_author(&plain).unwrap(), None);
+                assert_eq!(
+                    read_record(&key, &record).unwrap(),
+                    read_record(&key, &plain).unwrap()
+                );
+                assert_eq!(without_author(record).unwrap(), plain);
+            }
+        }
+    }
+
+    #[test]
     fn damaged_records_are_corrupt_not_a_panic() {
         let kv = KeyValue {
             key: Bytes::from_static(b"k\0"),
@@ -471,7 +569,7 @@ mod tests {
             lease: 3,
             ..KeyValue::default()
         };
-        let put = write_put(&kv, 0, 0);
+        let put = write_put(&kv, 0, 0, b"\x02\0me");
         for cut in 0..put.data.0.len() {
             let short = put.data.0.slice(..cut);
             let _ = raw_key(&short);

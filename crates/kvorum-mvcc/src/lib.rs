@@ -16,6 +16,7 @@
 //! - [`Store`] is what an engine must do for all of them. It comes from `kvorum-store`, and is exported here with its engines.
 
 mod auth;
+mod author;
 mod cache;
 mod events;
 pub mod exchange;
@@ -44,6 +45,7 @@ mod timeline;
 pub mod watch;
 
 pub use auth::{AuthChange, AuthState};
+pub use author::Author;
 pub use features::{FEATURE_LEVEL, SITES};
 pub use join_tokens::{JoinToken, JoinTokens};
 pub use keys::Metadata;

@@ -111,6 +111,7 @@ async fn pull(core: &Core, request: Request<SiteBytes>) -> Result<impl Stream<It
     let context = Context::of(&request, &core.handle)?;
     require_right(core, &context, false).await?;
     let wish = Wish::decode(&request.get_ref().bytes).ok_or_else(malformed)?;
+    let feature_level = announced_level(&request)?;
     let until = context.deadline.min(Instant::now() + WAIT);
     while wish.leases.is_none()
         && core.handle.state().facts().revision <= wish.revision
@@ -122,7 +123,7 @@ async fn pull(core: &Core, request: Request<SiteBytes>) -> Result<impl Stream<It
     let feed = feed(core)?;
     let page = core
         .reads
-        .on_thread(move || feed.answer(&wish).map(|page| page.encode()));
+        .on_thread(move || feed.answer(&wish, feature_level).map(|page| page.encode()));
     let page = page.await?.map_err(|error| state_status(error.into()))?;
     Ok(futures_util::stream::iter(pieces(page)))
 }

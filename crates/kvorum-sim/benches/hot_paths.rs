@@ -10,8 +10,11 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use kvorum_model::{Command, KeyRange, LogEntry, Origin, PutRequest, RangeRequest};
-use kvorum_mvcc::{ApplyEntry, LsmStore, Options, Payload, StateMachine};
+use kvorum_model::{
+    AuthCommand, Caller, Command, Content, KeyRange, LogEntry, Origin, PutRequest, ROOT_ROLE, ROOT_USER,
+    RangeRequest, Secret, Setting,
+};
+use kvorum_mvcc::{ApplyEntry, FEATURE_LEVEL, LsmStore, Options, Payload, StateMachine};
 use kvorum_raft::{Effect, Input, Raft, Restored, founders_entry};
 use kvorum_wal::{SimDisk, Wal, Write};
 
@@ -21,13 +24,19 @@ type Failed = Box<dyn std::error::Error>;
 const KEYS: u64 = 2_000;
 /// Writes in one batch.
 const BATCH: u64 = 100;
+const USER: &str = "deploy-pipeline";
+/// The auth revision after [`enable_authentication`].
+const AUTH_REVISION: u64 = 5;
 
 fn main() -> Result<(), Failed> {
     let mut arguments = std::env::args().filter(|argument| argument != "--bench").skip(1);
     let (path, times) = (arguments.next(), arguments.next());
     let times: u64 = times.ok_or("usage: hot_paths PATH TIMES")?.parse()?;
     match path.as_deref() {
-        Some("apply-put") => apply(times),
+        Some("apply-put") => apply(times, None),
+        // Both pass the same permission check, but a member's own write records no author.
+        Some("put-with-author") => apply(times, Some(&caller(AUTH_REVISION))),
+        Some("put-without-author") => apply(times, Some(&caller(Caller::INTERNAL_REVISION))),
         Some("get") => read(times, |machine, n| {
             let found = machine.reader().view().get(&key(n))?;
             Ok(found.is_some())
@@ -53,7 +62,9 @@ fn main() -> Result<(), Failed> {
         }),
         Some("commit") => commit(times),
         Some("log") => log(times),
-        _ => Err("the paths are apply-put, get, range-100, count, commit and log".into()),
+        _ => {
+            Err("the paths are apply-put, put-with[out]-author, get, range-100, count, commit and log".into())
+        }
     }
 }
 
@@ -61,7 +72,14 @@ fn key(n: u64) -> Bytes {
     format!("key/{:028}", n % KEYS).into()
 }
 
-fn put(index: u64) -> Bytes {
+fn caller(auth_revision: u64) -> Caller {
+    Caller {
+        user: USER.to_owned(),
+        auth_revision,
+    }
+}
+
+fn put(index: u64, caller: Option<&Caller>) -> Bytes {
     let command = Command::Put(PutRequest {
         key: key(index.wrapping_mul(7919)),
         value: Bytes::from(vec![index as u8; 200]),
@@ -76,25 +94,29 @@ fn put(index: u64) -> Bytes {
         time_ms: index / 30,
         origin,
         session: None,
-        caller: None,
+        caller: caller.cloned(),
         content: command.into(),
     }
     .encode()
 }
 
 /// A state machine that has applied `puts` writes, in batches, and gathered its keys.
-fn machine(directory: &Path, puts: u64) -> Result<StateMachine<LsmStore>, Failed> {
+fn machine(directory: &Path, puts: u64, caller: Option<&Caller>) -> Result<StateMachine<LsmStore>, Failed> {
     let store = LsmStore::create(&directory.join("store"), kvorum_mvcc::lsm::Options::default())?;
     let mut machine = StateMachine::open(store, Options::default())?;
     // Like a member without watchers.
     machine.set_reads_previous(false);
-    let mut index = 0;
-    while index < puts {
+    if caller.is_some() {
+        enable_authentication(&mut machine)?;
+    }
+
+    let mut index = machine.applied().1;
+    for _ in 0..puts.div_ceil(BATCH) {
         let entries: Vec<ApplyEntry> = (index + 1..=index + BATCH)
             .map(|index| ApplyEntry {
                 index,
                 term: 1,
-                payload: Payload::Command(put(index)),
+                payload: Payload::Command(put(index, caller)),
             })
             .collect();
         index += BATCH;
@@ -105,10 +127,39 @@ fn machine(directory: &Path, puts: u64) -> Result<StateMachine<LsmStore>, Failed
     Ok(machine)
 }
 
+/// Gives an empty state the newest feature level, and makes [`USER`] an administrator.
+fn enable_authentication(machine: &mut StateMachine<LsmStore>) -> Result<(), Failed> {
+    let mut commands = vec![Command::ClusterSetting(Setting::FeatureLevel(FEATURE_LEVEL))];
+    for name in [ROOT_USER, USER] {
+        commands.push(Command::Auth(AuthCommand::UserAdd {
+            name: name.to_owned(),
+            password: Secret::default(),
+            no_password: true,
+        }));
+        commands.push(Command::Auth(AuthCommand::UserGrantRole {
+            name: name.to_owned(),
+            role: ROOT_ROLE.to_owned(),
+        }));
+    }
+    commands.push(Command::Auth(AuthCommand::Enable));
+
+    for (index, command) in (1..).zip(commands) {
+        let entry = LogEntry::new(Origin::default(), Content::Command(command));
+        let payload = Payload::Command(entry.encode());
+        let outcome = machine.apply(&[ApplyEntry {
+            index,
+            term: 1,
+            payload,
+        }])?;
+        assert!(outcome.replies[0].result.is_ok());
+    }
+    Ok(())
+}
+
 /// Applies puts to existing keys, in batches.
-fn apply(times: u64) -> Result<(), Failed> {
+fn apply(times: u64, caller: Option<&Caller>) -> Result<(), Failed> {
     let directory = tempfile::tempdir()?;
-    machine(directory.path(), KEYS + times)?;
+    machine(directory.path(), KEYS + times, caller)?;
     Ok(())
 }
 
@@ -117,7 +168,7 @@ fn read(
     answers: impl Fn(&StateMachine<LsmStore>, u64) -> Result<bool, Failed>,
 ) -> Result<(), Failed> {
     let directory = tempfile::tempdir()?;
-    let machine = machine(directory.path(), KEYS)?;
+    let machine = machine(directory.path(), KEYS, None)?;
     // Fills the cache.
     for n in 0..KEYS {
         machine.reader().view().get(&key(n))?;

@@ -51,8 +51,7 @@ impl Core {
     async fn write_as_root(&self, command: &Command) -> Result<Applied, WriteError> {
         let root = Some(Caller {
             user: ROOT_USER.to_owned(),
-            // No change of users or roles outdates this caller.
-            auth_revision: u64::MAX,
+            auth_revision: Caller::INTERNAL_REVISION,
         });
         let deadline = self.handle.deadline(None);
         let result = self

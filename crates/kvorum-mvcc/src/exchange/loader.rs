@@ -126,8 +126,8 @@ impl<S: Store> Loader<S> {
             return Err(LoadError::Malformed(revision));
         }
         let written = match kind {
-            EventKind::Put => write_put(kv, *sub, 0),
-            EventKind::Delete => write_delete(&kv.key, revision, *sub, 0),
+            EventKind::Put => write_put(kv, *sub, 0, &[]),
+            EventKind::Delete => write_delete(&kv.key, revision, *sub, 0, &[]),
         };
         self.write((written.data.0, Some(written.data.1)))?;
         if revision == compacted {

@@ -187,6 +187,7 @@ impl SiteStep {
             SiteStep::Copy(changes) => {
                 out.push(COPY);
                 changes.put(out);
+                changes.put_authors(out);
             }
             SiteStep::Complete(completion) => {
                 out.push(COMPLETE);
@@ -215,7 +216,11 @@ impl SiteStep {
     fn read(kind: u8, fields: &mut Fields<'_>) -> Result<SiteStep, StoreError> {
         Ok(match kind {
             ADOPT => SiteStep::Adopt(Card::read(fields)?),
-            COPY => SiteStep::Copy(Changes::read(fields)?),
+            COPY => {
+                let mut changes = Changes::read(fields)?;
+                changes.read_authors(fields)?;
+                SiteStep::Copy(changes)
+            }
             COMPLETE => SiteStep::Complete(Completion {
                 unix_ms: fields.u64()?,
                 lag_ms: fields.u64()?,

@@ -61,6 +61,7 @@ pub fn shorten_page<S: Store>(
     };
 
     changes.events.retain(|event| event.kv.mod_revision <= last);
+    changes.authors.retain(|(revision, _)| *revision <= last);
     changes.chain = chain.after(&changes.events);
     let named: BTreeSet<i64> = changes.events.iter().map(|event| event.kv.lease).collect();
     changes.leases.retain(|(id, _)| named.contains(id));

@@ -8,8 +8,9 @@ use kvorum_store::StoreError;
 
 use super::walk::{Record, Versions, Work, each_key};
 use super::{Inspector, Items, Part, Scope};
+use crate::author::Author;
 use crate::keys::Metadata;
-use crate::layout::{corrupt, data_key, history_key, read_change, read_record};
+use crate::layout::{corrupt, data_key, history_key, read_author, read_change, read_record};
 use crate::read::{ReadError, check_revision};
 
 /// A put or a deletion.
@@ -24,6 +25,15 @@ pub struct Version {
     pub metadata: Option<Metadata>,
     /// The value, cut to [`Part::value_bytes_max`].
     pub value: Bytes,
+    /// `None` if the revision was written without authentication, or below feature level 8.
+    pub author: Option<Author>,
+}
+
+impl Version {
+    /// The bytes that count against the size of an answer.
+    fn bytes(&self) -> usize {
+        self.value.len() + self.author.as_ref().map_or(0, |author| author.name().len())
+    }
 }
 
 /// The revisions whose changes count as one mistake.
@@ -96,8 +106,8 @@ impl Inspector {
                             next = Some(record.revision);
                             break;
                         }
-                        let version = self.version(record.revision, live.as_ref(), part);
-                        let bytes = version.value.len() + scope.prefix.len();
+                        let version = self.version(record.revision, live.as_ref(), record.author()?, part);
+                        let bytes = version.bytes() + scope.prefix.len();
                         found.push(version, bytes);
                         if is_oldest {
                             break;
@@ -127,7 +137,8 @@ impl Inspector {
         if revision < self.compacted {
             return Err(Error::Compacted.into());
         }
-        let (mut found, mut work) = (Items::new(at), Work::of_a_part());
+        let mut found = Items::<(Bytes, Version)>::new(at);
+        let mut work = Work::of_a_part();
         for item in self
             .source
             .range(history_key(revision, sub), history_key(at + 1, 0))
@@ -145,15 +156,27 @@ impl Inspector {
             if !scope.contains(&change.key) {
                 continue;
             }
-            let live = match change.kind {
-                EventKind::Put => Some(self.put(&change.key, change.main, &mut work)?),
-                EventKind::Delete => None,
+            let version = match change.kind {
+                EventKind::Put => self.put(&change.key, change.main, part, &mut work)?,
+                EventKind::Delete => {
+                    // A revision has one author, so the deletion of a large prefix needs only one read.
+                    let author = match found.items.last() {
+                        Some((_, last)) if last.revision == change.main => last.author.clone(),
+                        _ => self.author_of(&change.key, change.main)?,
+                    };
+                    self.version(change.main, None, author, part)
+                }
             };
-            let version = self.version(change.main, live.as_ref(), part);
-            let bytes = change.key.len() + version.value.len();
+            let bytes = change.key.len() + version.bytes();
             found.push((Bytes::copy_from_slice(&change.key), version), bytes);
         }
         Ok(found)
+    }
+
+    /// The author of the version that a revision gave a key, if that version is kept and has one. No scope limits this call.
+    pub fn author_of(&self, key: &[u8], revision: Revision) -> Result<Option<Author>, StoreError> {
+        let record = self.source.get(&data_key(key, revision))?;
+        record.map_or(Ok(None), |record| read_author(&record))
     }
 
     /// The keys that a span has changed, in order.
@@ -172,8 +195,8 @@ impl Inspector {
                     return Ok(ControlFlow::Break(()));
                 }
                 if let Some(difference) = self.difference(versions, span, at, part)? {
-                    let before = difference.before.as_ref().map_or(0, |before| before.value.len());
-                    let bytes = difference.key.len() + before + difference.after.value.len();
+                    let before = difference.before.as_ref().map_or(0, Version::bytes);
+                    let bytes = difference.key.len() + before + difference.after.bytes();
                     found.push(difference, bytes);
                 }
                 Ok(ControlFlow::Continue(()))
@@ -208,37 +231,53 @@ impl Inspector {
                 )
             }
         };
-        let (before, after_live) = (versions.live_at(span.from)?, after.live()?);
+        let before_record = versions.at(span.from)?;
+        let (before, after_live) = (live(&before_record)?, after.live()?);
         if is_same(&before, &after_live) || is_same(&before, &live(&ended)?) {
             return Ok(None);
         }
+        let before_author = before_record.as_ref().map_or(Ok(None), Record::author)?;
         Ok(Some(Difference {
             key: Bytes::copy_from_slice(&versions.key),
             has_other_changes,
             is_outdated: newest.as_ref().is_some_and(|newest| newest.revision > at),
             is_reverted: is_same(&before, &live(&newest)?),
-            before: before.map(|kv| self.version(kv.mod_revision, Some(&kv), part)),
-            after: self.version(after.revision, after_live.as_ref(), part),
+            before: before.map(|kv| self.version(kv.mod_revision, Some(&kv), before_author, part)),
+            after: self.version(after.revision, after_live.as_ref(), after.author()?, part),
         }))
     }
 
-    fn put(&self, key: &[u8], revision: Revision, work: &mut Work) -> Result<KeyValue, StoreError> {
+    fn put(
+        &self,
+        key: &[u8],
+        revision: Revision,
+        part: &Part,
+        work: &mut Work,
+    ) -> Result<Version, StoreError> {
         let (stored, missing) = (data_key(key, revision), || {
             corrupt("a put in the history has no record")
         });
         let record = self.source.get(&stored)?.ok_or_else(missing)?;
         work.note_record(record.len());
-        read_record(&stored, &record)?.ok_or_else(missing)
+        let kv = read_record(&stored, &record)?.ok_or_else(missing)?;
+        Ok(self.version(revision, Some(&kv), read_author(&record)?, part))
     }
 
     /// It shares no memory with the blocks of the store.
-    fn version(&self, revision: Revision, live: Option<&KeyValue>, part: &Part) -> Version {
+    fn version(
+        &self,
+        revision: Revision,
+        live: Option<&KeyValue>,
+        author: Option<Author>,
+        part: &Part,
+    ) -> Version {
         let value = live.map_or(&[][..], |kv| &kv.value);
         Version {
             revision,
             time_ms: self.time_of(revision),
             metadata: live.map(Metadata::of),
             value: Bytes::copy_from_slice(&value[..value.len().min(part.value_bytes_max)]),
+            author,
         }
     }
 }

@@ -7,8 +7,11 @@ use kvorum_model::{KeyRange, KeyValue, Revision};
 use kvorum_store::{StoreError, work};
 
 use super::{Flow, Records, Source};
+use crate::author::Author;
 use crate::keys::Metadata;
-use crate::layout::{after, corrupt, data_bounds, data_key, raw_key, read_record, split_data_key};
+use crate::layout::{
+    after, corrupt, data_bounds, data_key, raw_key, read_author, read_record, split_data_key,
+};
 
 /// Versions that are stepped over before a search, which costs as much as about this many steps.
 const STEPS_PER_SEARCH: u64 = if cfg!(test) { 2 } else { 96 };
@@ -68,6 +71,10 @@ impl Record {
     /// `None` for a deletion.
     pub fn live(&self) -> Result<Option<KeyValue>, StoreError> {
         read_record(&self.stored, &self.record)
+    }
+
+    pub fn author(&self) -> Result<Option<Author>, StoreError> {
+        read_author(&self.record)
     }
 }
 

@@ -16,8 +16,8 @@ use super::follow::changes_data;
 use super::unread::{Reads, Unread};
 use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateMachine};
 use crate::features::{
-    JOIN_TOKENS_APPLIED, KEY_LIMIT_ONLY_RISES, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_BY_PROCESS,
-    SESSIONS_MAKE_ROOM, TERMS_KNOWN, TERMS_MARKED, asked_level,
+    AUTHORS, JOIN_TOKENS_APPLIED, KEY_LIMIT_ONLY_RISES, READS_NOT_REPLICATED, REVISIONS_IN_PARTS,
+    SESSIONS_BY_PROCESS, SESSIONS_MAKE_ROOM, TERMS_KNOWN, TERMS_MARKED, asked_level,
 };
 use crate::follow::Part;
 use crate::join_tokens::JoinTokens;
@@ -455,6 +455,10 @@ impl<V: View> Core<V> {
         }
         if let Err(error) = self.auth.check_entry(caller, &command, &self.leases) {
             return Ok(Err(error));
+        }
+        match self.auth.is_enabled() && self.cluster.has(AUTHORS) {
+            true => self.next.author.set_for(&command, caller),
+            false => self.next.author.clear(),
         }
         let reply = match command {
             Command::Put(request) => self.put(request).map(Reply::Put),

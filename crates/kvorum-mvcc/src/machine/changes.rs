@@ -10,6 +10,7 @@ use kvorum_model::{
 use kvorum_store::{Store, StoreError, View};
 
 use super::core::{Core, check_key};
+use crate::author::AuthorField;
 use crate::cache::{Head, hash_of};
 use crate::events::RevisionEvents;
 use crate::keys::{KeyWrite, Metadata};
@@ -18,7 +19,7 @@ use crate::read::{ReadError, Source, check_bounds, drop_value, kv_bytes};
 
 /// Keys of a range that are found before they are deleted.
 const DELETE_AT_ONCE: usize = if cfg!(test) { 2 } else { 4096 };
-/// What a deletion takes in the batch, beside three copies of its key, in bytes.
+/// What a deletion takes in the batch, beside its author and three copies of its key, in bytes.
 const DELETION_BYTES: usize = 512;
 /// Events for which memory is kept from revision to revision.
 const EVENTS_KEPT: usize = 256;
@@ -26,6 +27,8 @@ const EVENTS_KEPT: usize = 256;
 /// The revision that the current entry makes.
 #[derive(Debug, Default)]
 pub(super) struct NextRevision {
+    /// Each command sets it anew, and so does each revision that a standby copies.
+    pub author: AuthorField,
     changes: u32,
     events: Vec<Event>,
     /// Its events found no room, or nobody waits for them: watchers read them from history.
@@ -184,7 +187,7 @@ impl<V: View> Core<V> {
         old: KeyValue,
         old_bytes: usize,
     ) -> Result<(), StoreError> {
-        self.take_room(DELETION_BYTES + 3 * old.key.len());
+        self.take_room(DELETION_BYTES + 3 * old.key.len() + self.next.author.bytes().len());
         self.delete_key(old, old_bytes)?;
         self.write_part_if_due(store)
     }
@@ -230,7 +233,7 @@ impl<V: View> Core<V> {
         let hash = hash_of(&kv.key);
         let written = match kind {
             EventKind::Put => {
-                let written = write_put(kv, sub, prev);
+                let written = write_put(kv, sub, prev, self.next.author.bytes());
                 if prev_kv.is_none() {
                     let stored = &written.data.0;
                     self.state.live_keys += 1;
@@ -244,7 +247,7 @@ impl<V: View> Core<V> {
             EventKind::Delete => {
                 assert!(prev_kv.is_some(), "only a key that is there is deleted");
                 self.state.live_keys -= 1;
-                write_delete(&kv.key, main, sub, prev)
+                write_delete(&kv.key, main, sub, prev, self.next.author.bytes())
             }
         };
         let write = KeyWrite {

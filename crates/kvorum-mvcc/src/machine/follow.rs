@@ -15,6 +15,7 @@ use kvorum_model::{
 use kvorum_store::{Store, StoreError, View};
 
 use super::core::Core;
+use crate::author::Author;
 use crate::features::SITES;
 use crate::follow::{Contact, Following, Part, Phase, Proof, SiteStep, Step};
 use crate::leases::LeaseRecord;
@@ -115,7 +116,7 @@ impl<V: View> Core<V> {
         let time_ms = self.state.time_ms;
         match step {
             Step::Changes { leases, events } => {
-                return self.copy_changes(store, following, &leases, &events, None);
+                return self.copy_changes(store, following, &leases, &events, None, &[]);
             }
             Step::Site(step) => return self.site_step(store, following, step),
             Step::Order(_) => return Ok(false),
@@ -190,6 +191,7 @@ impl<V: View> Core<V> {
         leases: &[(i64, i64)],
         events: &[Event],
         times: Option<&[(Revision, u64)]>,
+        authors: &[(Revision, Author)],
     ) -> Result<bool, StoreError> {
         for &(id, ttl_s) in leases {
             if !self.leases.contains(id) {
@@ -201,6 +203,8 @@ impl<V: View> Core<V> {
                 (following.phase, following.why) = (Phase::Stopped, why);
                 return Ok(false);
             }
+            let found = authors.binary_search_by_key(&(self.state.revision + 1), |(revision, _)| *revision);
+            self.next.author.set(found.ok().map(|at| &authors[at].1));
             self.copy_events(store, revision)?;
             let Some(times) = times else {
                 self.finish_revision();

@@ -11,6 +11,7 @@ use super::core::Core;
 use super::follow::IGNORED;
 use crate::auth::AuthState;
 use crate::events::RevisionEvents;
+use crate::features::AUTHORS;
 use crate::follow::{Completion, Contact, Following, PIECE, Phase, Proof, SiteStep};
 use crate::records::id_key;
 use crate::site::chain::Chain;
@@ -190,6 +191,10 @@ impl<V: View> Core<V> {
                 Kinship::Same | Kinship::Later { .. } => site.adopt(&card, self.site_id()),
                 _ => return Ok(false),
             },
+            // Members of version 0.4.0 cannot decode such a step, and ignore it.
+            (SiteStep::Copy(changes), _) if !changes.authors.is_empty() && !self.cluster.has(AUTHORS) => {
+                return Ok(false);
+            }
             (SiteStep::Copy(changes), Some(chain)) => {
                 if chain.after(&changes.events) != changes.chain {
                     return Ok(stop(following));
@@ -201,6 +206,7 @@ impl<V: View> Core<V> {
                     &changes.leases,
                     &changes.events,
                     Some(&changes.times),
+                    &changes.authors,
                 );
             }
             (SiteStep::Complete(completion), Some(chain)) => {

@@ -12,7 +12,7 @@ use kvorum_store::{StoreError, View};
 use super::core::Core;
 use crate::cache::{KeyFilter, hash_of};
 use crate::keys::{Gathering, Metadata};
-use crate::layout::{DATA, after, only, raw_key, read_record, split_data_key};
+use crate::layout::{DATA, after, only, raw_key, read_head, split_data_key};
 
 /// Records that one step walks over: well below a millisecond.
 const STEP_RECORDS: usize = 256;
@@ -119,10 +119,10 @@ impl Warmup {
                 filter.add(hash_of(&raw_key(&stored)?));
             }
             if let Some(gathering) = &mut core.gathering
-                && let Some(kv) = read_record(&stored, record.head())?
+                && let Some((kv, value_bytes)) = read_head(&stored, &record)?
             {
                 let mut metadata = Metadata::of(&kv);
-                metadata.value_bytes += record.unread_bytes();
+                metadata.value_bytes = value_bytes;
                 gathering.found(&kv.key, metadata);
             }
         }

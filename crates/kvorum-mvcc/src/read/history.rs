@@ -7,9 +7,12 @@ use kvorum_model::{Event, EventKind, KeyValue, Revision};
 use kvorum_store::{LazyValue, Store, StoreError, View};
 
 use super::{ReadError, ReadView};
+use crate::author::Author;
 use crate::cache::detached;
 use crate::events::event_bytes;
-use crate::layout::{Change, corrupt, data_key, history_key, read_change, read_record, record_sub};
+use crate::layout::{
+    Change, corrupt, data_key, history_key, read_author, read_change, read_head, record_sub,
+};
 
 /// The size of a block of the store. A larger value is most of the buffer that it lies in.
 const BLOCK_BYTES: usize = 4096;
@@ -35,13 +38,19 @@ pub enum Wanted {
 }
 
 /// A version, and its stored record if the value is only a beginning.
-type RequestedRecord = (KeyValue, Option<LazyValue>);
+type RequestedRecord = (KeyValue, Option<UnreadRecord>);
+
+/// A stored record that ends with a value of `value_bytes`.
+struct UnreadRecord {
+    record: LazyValue,
+    value_bytes: usize,
+}
 
 /// An event whose values may still be on their way from the disk.
 pub(crate) struct RequestedEvent {
     beginning: Event,
     /// The whole records of `kv` and `prev_kv`, where those lack a part of their value.
-    unread: [Option<LazyValue>; 2],
+    unread: [Option<UnreadRecord>; 2],
 }
 
 impl RequestedEvent {
@@ -55,17 +64,19 @@ impl RequestedEvent {
 
     /// The [`event_bytes`] of the whole event.
     pub(crate) fn bytes(&self) -> usize {
-        let unread = self.unread.iter().flatten().map(LazyValue::unread_bytes);
+        // The unread part of a record may begin before its value, in the author's name.
+        let missing = |unread: &UnreadRecord| unread.value_bytes.min(unread.record.unread_bytes());
+        let unread = self.unread.iter().flatten().map(missing);
         event_bytes(&self.beginning) + unread.sum::<usize>()
     }
 
     pub(crate) fn read(self) -> Result<Event, StoreError> {
         let mut event = self.beginning;
         let records = [&mut event.kv].into_iter().chain(&mut event.prev_kv);
-        for (kv, record) in records.zip(self.unread) {
-            if let Some(record) = record {
-                let value_at = record.head().len() - kv.value.len();
-                kv.value = record.read()?.slice(value_at..);
+        for (kv, unread) in records.zip(self.unread) {
+            if let Some(unread) = unread {
+                let record = unread.record.read()?;
+                kv.value = record.slice(record.len() - unread.value_bytes..);
             }
         }
         Ok(event)
@@ -251,6 +262,18 @@ pub(crate) fn all_changes(
     read_all(events).map(Some)
 }
 
+/// The revisions of these events that have an author, in order. The view must still have their versions.
+pub(crate) fn authors_of(view: &impl View, events: &[Event]) -> Result<Vec<(Revision, Author)>, StoreError> {
+    let mut authors = Vec::new();
+    for revision in events.chunk_by(|one, next| one.kv.mod_revision == next.kv.mod_revision) {
+        let first = &revision[0].kv;
+        if let Some(record) = view.get(&data_key(&first.key, first.mod_revision))? {
+            authors.extend(read_author(&record)?.map(|author| (first.mod_revision, author)));
+        }
+    }
+    Ok(authors)
+}
+
 fn request_change(
     view: &impl View,
     change: Change,
@@ -281,11 +304,11 @@ fn request_version(
         return Ok(None);
     };
     Ok(
-        read_record(&stored, record.head())?.map(|kv| match record.unread_bytes() {
+        read_head(&stored, &record)?.map(|(kv, value_bytes)| match record.unread_bytes() {
             // It shares a block of the store with others. An event may wait in a stream for long, and must not keep that.
             0 if kv.value.len() < BLOCK_BYTES => (detached(&kv), None),
             0 => (kv, None),
-            _ => (kv, Some(record)),
+            _ => (kv, Some(UnreadRecord { record, value_bytes })),
         }),
     )
 }

@@ -16,7 +16,7 @@ use kvorum_store::StoreError;
 pub(crate) use answer::{answer_range, drop_value, holds, takes_first};
 pub use hash::KeyspaceHash;
 pub use history::{HistoryPage, Wanted};
-pub(crate) use history::{RequestedEvent, all_changes};
+pub(crate) use history::{RequestedEvent, all_changes, authors_of};
 pub use listing::{Listing, Measure};
 pub(crate) use place::{Place, merge};
 pub use scan::Scan;

@@ -13,7 +13,7 @@ use kvorum_store::{StoreError, View};
 use super::Changes;
 use super::chain::{CHECKPOINT_BYTES, checkpoints};
 use crate::events::event_bytes;
-use crate::read::all_changes;
+use crate::read::{all_changes, authors_of};
 use crate::timeline::Times;
 
 /// How long compacted changes are kept, in ms. Their views hold files and memtables for so long.
@@ -97,8 +97,13 @@ impl<V: View> Backlog<V> {
         self.spans().clear();
     }
 
-    /// The events and times of the revisions after `after`, up to `compacted`. `None` if some are not kept, or they are too large.
-    pub fn read(&self, mut after: Revision, compacted: Revision) -> Result<Option<Changes>, StoreError> {
+    /// The changes of the revisions after `after`, up to `compacted`. `None` if some are not kept, or they are too large.
+    pub fn read(
+        &self,
+        mut after: Revision,
+        compacted: Revision,
+        with_authors: bool,
+    ) -> Result<Option<Changes>, StoreError> {
         let mut changes = Changes::default();
         let mut bytes_left = BYTES_MAX;
         while after < compacted {
@@ -111,6 +116,12 @@ impl<V: View> Backlog<V> {
                 Ok(None) | Err(StoreError::ViewExpired) => return Ok(None),
                 Err(error) => return Err(error),
             };
+            if with_authors {
+                match authors_of(&span.view, &events) {
+                    Err(StoreError::ViewExpired) => return Ok(None),
+                    authors => changes.authors.extend(authors?),
+                }
+            }
             bytes_left = bytes_left.saturating_sub(events.iter().map(event_bytes).sum());
             changes.events.extend(events);
             changes.times.extend(span.times.between(after + 1..=through));

@@ -367,7 +367,28 @@ impl Coded for Changes {
             times: fields.list(|fields| Ok((fields.i64()?, fields.u64()?)))?,
             chain: fields.u64()?,
             position: Position::read(fields)?,
+            authors: Vec::new(),
         })
+    }
+}
+
+/// The authors end the page or step that has the changes. Without any, the bytes are those of feature level 7.
+impl Changes {
+    pub(crate) fn put_authors(&self, out: &mut Vec<u8>) {
+        if !self.authors.is_empty() {
+            put_list(out, &self.authors, |out, (revision, author)| {
+                out.put_i64_le(*revision);
+                put_bytes(out, author.name().as_bytes());
+            });
+        }
+    }
+
+    pub(crate) fn read_authors(&mut self, fields: &mut Fields<'_>) -> Result<(), StoreError> {
+        if !fields.0.is_empty() {
+            self.authors =
+                fields.list(|fields| Ok((fields.i64()?, crate::Author::from_name(fields.text()?))))?;
+        }
+        Ok(())
     }
 }
 
@@ -415,10 +436,13 @@ impl Coded for Page {
         }
         put_option(out, self.accounts.as_ref(), put_accounts);
         put_option(out, self.rest.as_ref(), |out, rest| rest.put(out));
+        if let Progress::Changes(changes) = &self.progress {
+            changes.put_authors(out);
+        }
     }
 
     fn read(fields: &mut Fields<'_>) -> Result<Page, StoreError> {
-        Ok(Page {
+        let mut page = Page {
             card: Card::read(fields)?,
             progress: match fields.u8()? {
                 0 => Progress::None,
@@ -428,6 +452,10 @@ impl Coded for Page {
             },
             accounts: read_option(fields, read_accounts)?,
             rest: read_option(fields, Rest::read)?,
-        })
+        };
+        if let Progress::Changes(changes) = &mut page.progress {
+            changes.read_authors(fields)?;
+        }
+        Ok(page)
     }
 }

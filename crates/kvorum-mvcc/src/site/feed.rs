@@ -10,9 +10,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::chain::{Chain, Checkpoint, checkpoints};
 use super::{Card, Position, Role, SiteId, Trail};
+use crate::author::Author;
 use crate::exchange::Accounts;
+use crate::features::AUTHORS;
 use crate::follow::Following;
-use crate::read::{ReadError, ReadView, all_changes};
+use crate::read::{ReadError, ReadView, all_changes, authors_of};
 use crate::state::Settings;
 
 /// A page ends at this checkpoint after the standby's revision and the last compaction, or else at the newest revision.
@@ -68,6 +70,8 @@ pub struct Changes {
     pub events: Vec<Event>,
     /// The Unix time in ms of a revision, and of the following ones without an item.
     pub times: Vec<(Revision, u64)>,
+    /// The revisions that have an author, in order. Empty for a standby below feature level 8.
+    pub authors: Vec<(Revision, Author)>,
     /// The hash of the chain after the last event.
     pub chain: u64,
     /// The source's last applied entry.
@@ -99,8 +103,8 @@ pub trait Feed: Send {
     fn ttls(&self) -> Result<Vec<(i64, i64)>, ReadError>;
     /// What this standby asks for.
     fn wish(&self, wants_rest: bool) -> Result<Wish, ReadError>;
-    /// What this source answers.
-    fn answer(&self, wish: &Wish) -> Result<Page, ReadError>;
+    /// What this source answers. `feature_level` is the standby's.
+    fn answer(&self, wish: &Wish, feature_level: u32) -> Result<Page, ReadError>;
     /// Gives each frame of a snapshot to `send`, as long as that returns true. `feature_level` is the standby's.
     fn frames(&self, feature_level: u32, send: &mut dyn FnMut(Bytes) -> bool) -> Result<(), ReadError>;
 }
@@ -167,7 +171,7 @@ impl<S: Store> Feed for ReadView<S> {
         })
     }
 
-    fn answer(&self, wish: &Wish) -> Result<Page, ReadError> {
+    fn answer(&self, wish: &Wish, feature_level: u32) -> Result<Page, ReadError> {
         refuse_if_corrupt(self)?;
         let card = self.card();
         let (auth, view) = (self.auth(), &self.shared().0.view);
@@ -190,7 +194,10 @@ impl<S: Store> Feed for ReadView<S> {
         };
         let end = checkpoints(view, wish.revision.max(self.compacted()) + 1).nth(CHECKPOINTS_PER_PAGE - 1);
         let end = end.transpose()?.unwrap_or(newest);
-        page.progress = changes(self, wish.revision, end)?.map_or(Progress::Gap, Progress::Changes);
+        // Authors cost a read for each revision, which a store that has never had a user can save.
+        let with_authors = feature_level.min(page.card.feature_level) >= AUTHORS && auth.revision() > 1;
+        page.progress =
+            changes(self, wish.revision, end, with_authors)?.map_or(Progress::Gap, Progress::Changes);
         if let Some(known) = wish.leases.filter(|_| end.revision == newest.revision) {
             page.rest = Some(Rest {
                 leases: Some(self.ttls()?).filter(|ttls| hash_of(ttls) != known),
@@ -229,16 +236,20 @@ fn changes<S: Store>(
     view: &ReadView<S>,
     after: Revision,
     end: Checkpoint,
+    with_authors: bool,
 ) -> Result<Option<Changes>, ReadError> {
     let (published, shared) = view.shared();
     // A compaction also removes the deletions at its own revision, so the store has only the changes above it.
-    let Some(mut changes) = shared.backlog.read(after, view.compacted())? else {
+    let Some(mut changes) = shared.backlog.read(after, view.compacted(), with_authors)? else {
         return Ok(None);
     };
     let stored = after.max(view.compacted()) + 1..=end.revision;
     let Some(events) = all_changes(&published.view, stored.clone(), PAGE_BYTES_MAX)? else {
         return Ok(None);
     };
+    if with_authors {
+        changes.authors.extend(authors_of(&published.view, &events)?);
+    }
     changes.events.extend(events);
     changes.times.extend(published.times.between(stored));
 

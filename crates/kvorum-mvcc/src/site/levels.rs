@@ -3,13 +3,17 @@
 //! Sites are upgraded one at a time, and may switch in between. So a standby announces its cluster's feature level with each
 //! request for a page or a snapshot, and gets only data that this level has.
 //!
-//! **To send new data:** give a new kind of record its level in [`is_sent`]. Append a new field of a page only for a standby that has
-//! announced its level, and let it be absent when a page is decoded. Neither may enter the chain, which all sites must compute alike.
+//! **To send new data:** give a new kind of record its level in [`is_sent`], and a new field of a record in [`as_sent`].
+//! Append a new field of a page only for a standby that has announced its level, and let it be absent when a page is decoded.
+//! None of them may enter the chain, which all sites must compute alike.
+
+use bytes::Bytes;
+use kvorum_store::StoreError;
 
 use super::chain::{CHAIN, CHECKPOINT};
-use crate::features::SITES;
+use crate::features::{AUTHORS, SITES};
 use crate::follow::FOLLOWING_KEY;
-use crate::layout::{AUTH, DATA, HISTORY, LEASE, META};
+use crate::layout::{AUTH, DATA, HISTORY, LEASE, META, without_author};
 use crate::state::{REMOVAL_KEY, TERM_MARKS_KEY};
 use crate::timeline::MARK;
 
@@ -22,4 +26,12 @@ pub(crate) fn is_sent(key: &[u8], feature_level: u32) -> bool {
         _ => return false,
     };
     feature_level >= since_level
+}
+
+/// A record without the fields that a standby at this feature level cannot read.
+pub(crate) fn as_sent(key: &[u8], record: Bytes, feature_level: u32) -> Result<Bytes, StoreError> {
+    match key {
+        [DATA, ..] if feature_level < AUTHORS => without_author(record),
+        _ => Ok(record),
+    }
 }

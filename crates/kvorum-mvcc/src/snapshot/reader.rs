@@ -11,7 +11,7 @@ use crate::features::HISTORY_EXPIRES;
 use crate::machine::StateMachine;
 use crate::read::{Published, ReadView};
 use crate::retention::Retention;
-use crate::site::levels::is_sent;
+use crate::site::levels::{as_sent, is_sent};
 
 /// Yields the frames of a snapshot, one a call; on any thread, while entries are applied elsewhere.
 ///
@@ -170,7 +170,10 @@ impl<V: View> SnapshotReader<V> {
             if is_for_older_site && !is_sent(&key, self.header.feature_level) {
                 continue;
             }
-            let value = value.read()?;
+            let value = match is_for_older_site {
+                true => as_sent(&key, value.read()?, self.header.feature_level)?,
+                false => value.read()?,
+            };
             if !chunk.takes(&key, &value) {
                 break;
             }

@@ -269,7 +269,7 @@ impl World {
         } else {
             self.view(source)
         };
-        let page = view.answer(wish).unwrap();
+        let page = view.answer(wish, self.view(site).card().feature_level).unwrap();
         Page {
             card: self.view(source).card(),
             ..page

@@ -8,7 +8,7 @@ use super::*;
 use crate::auth::AuthChange;
 use crate::snapshot::SnapshotSink;
 
-fn by(index: u64, caller: Option<(&str, u64)>, command: Command) -> ApplyEntry {
+pub(super) fn by(index: u64, caller: Option<(&str, u64)>, command: Command) -> ApplyEntry {
     in_session(index, None, caller, command)
 }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod auth;
+mod authors;
 mod counted;
 mod differential;
 mod expiry;

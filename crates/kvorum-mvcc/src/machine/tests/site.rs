@@ -5,7 +5,7 @@ use kvorum_store::{Batch, View};
 
 use super::*;
 use crate::follow::{Following, Phase, Provenance, SiteStep, Step};
-use crate::site::{Card, Feed, Order, Progress, Reign, Role, Seal};
+use crate::site::{Card, Feed, Order, Page, Progress, Reign, Role, Seal};
 use crate::{ApplyOutcome, FEATURE_LEVEL, Founding, LeaseChange, SITES, Store};
 
 type Machine = StateMachine<MemStore>;
@@ -18,7 +18,7 @@ fn entry_of(machine: &Machine, ahead: u64, content: Content) -> ApplyEntry {
     }
 }
 
-fn commit(machine: &mut Machine, content: impl Into<Content>) -> ApplyOutcome {
+pub(super) fn commit(machine: &mut Machine, content: impl Into<Content>) -> ApplyOutcome {
     machine.apply(&[entry_of(machine, 0, content.into())]).unwrap()
 }
 
@@ -34,11 +34,11 @@ fn step(machine: &mut Machine, step: SiteStep) -> ApplyOutcome {
     commit(machine, part(Step::Site(step), state(machine).sequence))
 }
 
-fn order(machine: &mut Machine, order: Order) -> ApplyOutcome {
+pub(super) fn order(machine: &mut Machine, order: Order) -> ApplyOutcome {
     commit(machine, part(Step::Order(order), 0))
 }
 
-fn cluster(uuid: u128, level: u32) -> Machine {
+pub(super) fn cluster(uuid: u128, level: u32) -> Machine {
     let mut machine = open(MemStore::lazy());
     let election_timeout_ms = 1000;
     commit(
@@ -68,7 +68,7 @@ fn snapshot(source: &Machine) -> Vec<u8> {
     snapshot_for(source, FEATURE_LEVEL)
 }
 
-fn snapshot_for(source: &Machine, feature_level: u32) -> Vec<u8> {
+pub(super) fn snapshot_for(source: &Machine, feature_level: u32) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut keep = |frame: Bytes| {
         bytes.extend(frame);
@@ -86,7 +86,7 @@ fn installation() -> SiteStep {
     SiteStep::Install(Provenance { card, unix_ms: 1000 })
 }
 
-fn install(standby: &mut Machine, snapshot: Vec<u8>) -> ApplyOutcome {
+pub(super) fn install(standby: &mut Machine, snapshot: Vec<u8>) -> ApplyOutcome {
     step(standby, SiteStep::Stage(0, snapshot.into()));
     step(standby, installation())
 }
@@ -104,17 +104,22 @@ fn pair() -> (Machine, Machine) {
 
 fn next(source: &Machine, standby: &Machine) -> Progress {
     let wish = standby.reader().view().wish(false).unwrap();
-    source.reader().view().answer(&wish).unwrap().progress
+    let page = source
+        .reader()
+        .view()
+        .answer(&wish, standby.cluster().feature_level)
+        .unwrap();
+    Page::decode(&page.encode()).unwrap().progress
 }
 
-fn copy_page(source: &Machine, standby: &mut Machine) {
+pub(super) fn copy_page(source: &Machine, standby: &mut Machine) {
     let Progress::Changes(changes) = next(source, standby) else {
         panic!("no changes");
     };
     step(standby, SiteStep::Copy(changes));
 }
 
-fn copy_of(machine: &Machine) -> Machine {
+pub(super) fn copy_of(machine: &Machine) -> Machine {
     machine.store().flush().unwrap();
     open(machine.store().crash())
 }
@@ -184,7 +189,7 @@ fn write_and_compact(machine: &mut Machine) {
     let_backlog_expire(machine);
 }
 
-fn compact_all(machine: &mut Machine) {
+pub(super) fn compact_all(machine: &mut Machine) {
     let revision = machine.revision();
     commit(machine, Command::Compact(revision));
     while machine.remove_now().unwrap() {}
