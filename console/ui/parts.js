@@ -164,3 +164,12 @@ export const choice = (label, options, current, onChoose) => html`
 export const field = (label, attributes) => html`
   <label class="field"><span>${label}</span>
     <input autocomplete="off" autocapitalize="off" spellcheck=${false} ...${attributes} /></label>`;
+
+/**
+ * Who wrote a version, if the cluster has recorded that.
+ * @param {{ author: string, lease_expired: boolean } | null | undefined} version
+ */
+export function authorNote(version) {
+  if (version?.lease_expired) return html`<p class="note">lease expired</p>`;
+  return version?.author ? html`<p class="note">by <bdi>${version.author}</bdi></p>` : null;
+}

@@ -8,7 +8,7 @@ import { mayBeSecret } from "../../lib/kubernetes.js";
 import { link } from "../../lib/route.js";
 import { html } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
-import { badge, empty, keyText, table } from "../../ui/parts.js";
+import { authorNote, badge, empty, keyText, table } from "../../ui/parts.js";
 import { changeBadge } from "./history.js";
 
 /**
@@ -32,7 +32,7 @@ function row(path, { revision, time_ms, puts, deletes, examples }) {
     .join(", ");
   return [
     revision,
-    time(time_ms),
+    html`${time(time_ms)}${authorNote(examples[0])}`,
     html`
       ${examples.map((version) => html`
         <p class="change">${changeBadge(version)}

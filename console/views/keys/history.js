@@ -8,7 +8,7 @@ import { Difference, Value } from "../../ui/code.js";
 import { Confirm, openDialog } from "../../ui/dialog.js";
 import { html } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
-import { badge, empty, keyText } from "../../ui/parts.js";
+import { authorNote, badge, empty, keyText } from "../../ui/parts.js";
 import { VERDICTS } from "./undo.js";
 
 /** @typedef {import("../../api/history.js").Version} Version */
@@ -97,6 +97,7 @@ export function History({ name: key, params }) {
             <a href=${here({ revision: version.revision })} aria-current=${version === chosen ? "true" : undefined}>
               <strong>${version.revision}</strong>${changeBadge(version)}
               <span class="note">${time(version.time_ms)}${!version.deleted && ` · ${size(version.value_bytes)}`}</span>
+              ${authorNote(version)}
             </a>`)}
           ${next_revision > 0 && html`<a href=${here({ from: next_revision })}>Older versions</a>`}
         </nav>

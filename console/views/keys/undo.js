@@ -8,7 +8,7 @@ import { go, link } from "../../lib/route.js";
 import { toast } from "../../ui/dialog.js";
 import { Component, changed, html, submitted } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
-import { badge, empty, field, keyText, notice, table, writeFailure } from "../../ui/parts.js";
+import { authorNote, badge, empty, field, keyText, notice, table, writeFailure } from "../../ui/parts.js";
 import { preview } from "./changes.js";
 
 const mayApply = () => !isReadOnly() && !writesGoElsewhere();
@@ -85,7 +85,7 @@ function row(step) {
   return [
     html`<a href=${link("keys", { key, tab: "history" })}>${keyText(key)}</a>`,
     old ? preview(key, old) : absent,
-    now ? preview(key, now) : absent,
+    html`${now ? preview(key, now) : absent}${authorNote(after)}`,
     verdict === "REVERT" ? action : html`${badge("warn", "keep")} <span class="note">${VERDICTS[verdict]}</span>`,
   ];
 }

@@ -25,6 +25,7 @@ pub mod names;
 pub mod released;
 pub mod replica;
 pub mod time;
+pub mod versions;
 
 pub use released::paths::*;
 

@@ -62,13 +62,37 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Versions", request).await
     }
 
+    /// Like [`Self::versions`], with the authors. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn current_versions(
+        &self,
+        request: v1::VersionsRequest,
+    ) -> Result<current::VersionsResponse, Error> {
+        self.read("/kvorum.v1.Inspect/Versions", request).await
+    }
+
     /// The changes below a prefix, the oldest first.
     pub async fn changes(&self, request: v1::ChangesRequest) -> Result<v1::ChangesResponse, Error> {
         self.read("/kvorum.v1.Inspect/Changes", request).await
     }
 
+    /// Like [`Self::changes`], with the authors. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn current_changes(
+        &self,
+        request: v1::ChangesRequest,
+    ) -> Result<current::ChangesResponse, Error> {
+        self.read("/kvorum.v1.Inspect/Changes", request).await
+    }
+
     /// The keys that differ between two revisions.
     pub async fn diff(&self, request: v1::DiffRequest) -> Result<v1::DiffResponse, Error> {
+        self.read("/kvorum.v1.Inspect/Diff", request).await
+    }
+
+    /// Like [`Self::diff`], with the authors. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn current_diff(&self, request: v1::DiffRequest) -> Result<current::DiffResponse, Error> {
         self.read("/kvorum.v1.Inspect/Diff", request).await
     }
 
@@ -85,12 +109,24 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/PlanUndo", request).await
     }
 
+    /// Like [`Self::plan_undo`], with the authors. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn current_plan_undo(&self, request: v1::UndoRequest) -> Result<current::UndoResponse, Error> {
+        self.read("/kvorum.v1.Inspect/PlanUndo", request).await
+    }
+
     /// Gives keys the value and lease of an earlier revision. Set `revision` to that of the plan, so that no attempt
     /// overwrites a later change. The response lacks the keys that an attempt with a lost answer has reverted.
     ///
     /// # Errors
     /// After any error, a part of the keys may be reverted. The call may be repeated.
     pub async fn undo(&self, request: v1::UndoRequest) -> Result<v1::UndoResponse, Error> {
+        self.current_undo(request).await.map(Into::into)
+    }
+
+    /// Like [`Self::undo`], with the authors. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn current_undo(&self, request: v1::UndoRequest) -> Result<current::UndoResponse, Error> {
         let call = Call::new("/kvorum.v1.Inspect/Undo", request).flag(self.undo_flag);
         let send = || async { answer(self.client.write_idempotent_call(&call).await?) };
         self.client.at_a_server_since("0.3.0", send).await

@@ -171,8 +171,9 @@ pub mod proto {
     #[doc(hidden)]
     pub mod current {
         pub use kvorum_proto::current::{
-            BackupStatus, CheckupResponse, Finding, Holder, Member, MemberReport, Role, StatusResponse,
-            Suffrage, TopResponse, finding, member_report,
+            BackupStatus, CheckupResponse, Difference, Finding, Holder, Member, MemberReport, Role,
+            StatusResponse, Suffrage, TopResponse, UndoResponse, UndoStep, Version, finding, member_report,
+            undo_step,
         };
     }
 }

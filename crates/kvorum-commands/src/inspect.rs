@@ -2,6 +2,7 @@
 //!
 //! Their text is for people: keys are always escaped, and long values are cut. Their JSON is exact.
 
+pub(crate) mod authors;
 pub(crate) mod changes;
 pub(crate) mod command_line;
 pub(crate) mod folders;

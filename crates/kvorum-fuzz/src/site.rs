@@ -3,10 +3,10 @@
 use kvorum_model::{Command, Content, LogEntry, Origin, PutRequest, Setting};
 use kvorum_mvcc::follow::{Provenance, SiteStep, Step};
 use kvorum_mvcc::site::{Call, Card, Feed, Order, Page, Position, Progress, Reign, Seal, Wish};
+use kvorum_mvcc::{Author, FEATURE_LEVEL, MemStore, Options, StateMachine, Store};
 use kvorum_proto::site_claim::{EXPECTATION, Expectation, SiteClaim};
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
-use kvorum_mvcc::{Author, FEATURE_LEVEL, MemStore, Options, StateMachine, Store};
 
 use crate::stored::apply;
 use crate::{Target, texts};

@@ -26,7 +26,7 @@ macro_rules! conversions {
     )*};
 }
 
-conversions!(PeerReportResponse, StatusResponse, TopResponse);
+conversions!(PeerReportResponse, StatusResponse, TopResponse, UndoResponse);
 
 fn recoded<Other: Message + Default>(message: &impl Message) -> Other {
     Other::decode(&message.encode_to_vec()[..]).expect("both forms come from one definition")

@@ -30,7 +30,10 @@ const PACKAGE: &str = "kvorum.v1";
 
 /// The released messages that have grown or contain one that has, each with the number of its last released field.
 const GROWN: &[(&str, i32)] = &[
+    ("ChangesResponse", 4),
     ("CheckupResponse", 5),
+    ("DiffResponse", 4),
+    ("Difference", 3),
     ("HistoryWitness", 13),
     ("IntroduceRequest", 2),
     ("IntroduceResponse", 8),
@@ -39,6 +42,10 @@ const GROWN: &[(&str, i32)] = &[
     ("StatusResponse", 60),
     ("SurveyResponse", 11),
     ("TopResponse", 10),
+    ("UndoResponse", 4),
+    ("UndoStep", 2),
+    ("Version", 9),
+    ("VersionsResponse", 2),
 ];
 
 /// The messages that only new fields use. They have no released form, and so may grow freely.

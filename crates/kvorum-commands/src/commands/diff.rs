@@ -11,6 +11,7 @@ use kvorum_cli::moment::{self, Moment, Resolver};
 use kvorum_client::proto::v1::DiffRequest;
 use serde_json::json;
 
+use crate::inspect::authors;
 use crate::inspect::hunks;
 use crate::inspect::json::{Lists, difference};
 use crate::inspect::words::{self, RESTRICTED, existing, number};
@@ -63,7 +64,7 @@ async fn execute(args: DiffArgs) -> Result<(), Failure> {
         value_bytes_max: u32::MAX,
         ..Default::default()
     };
-    let mut page = inspect.diff(request.clone()).await?;
+    let mut page = inspect.current_diff(request.clone()).await?;
     let (mut out, mut lists) = (Output::start(), Lists::default());
     if is_json {
         lists.open(
@@ -87,6 +88,9 @@ async fn execute(args: DiffArgs) -> Result<(), Failure> {
             } else {
                 let key = out.escaped_key(&found.key);
                 writeln!(out, "{sign} {key}\t{}", words::change(before, after))?;
+                if let Some(author) = found.after.as_ref().and_then(authors::text) {
+                    writeln!(out, "    (last change: {author})")?;
+                }
                 hunks::print_versions(&mut out, before, after)?;
             }
         }
@@ -95,7 +99,7 @@ async fn execute(args: DiffArgs) -> Result<(), Failure> {
         }
         out.flush()?;
         request.start = page.next;
-        page = inspect.diff(request.clone()).await?;
+        page = inspect.current_diff(request.clone()).await?;
     }
     if is_json {
         let tail = json!({"added": added, "deleted": deleted, "changed": changed, "is_restricted": page.is_restricted});

@@ -1,22 +1,25 @@
 //! `history`: prints every version of a key that compaction has not discarded, or the changes of a prefix.
 
+mod backed;
+mod lines;
+
 use std::ffi::OsString;
-use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
-use kvorum_cli::moment::{self, Moment, Resolver, format_time};
+use kvorum_cli::moment::{self, Moment, Resolver};
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
 use kvorum_client::proto::v1::ChangesRequest;
-use kvorum_client::{Client, Error, ErrorKind, WatchItem, WatchOptions};
+use kvorum_client::{Client, Code as GrpcCode, Error, ErrorKind, WatchItem, WatchOptions};
 
-use crate::commands::watch::to_json;
-use crate::inspect::changes::{self, Span, Times};
+use self::lines::Columns;
+use crate::commands::backup::KeyArgs;
+use crate::inspect::changes::{self, Span, Versions};
 use crate::range::{folder_hint, folder_of, prefix_words};
 use crate::record::revision;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
@@ -26,23 +29,35 @@ const PROGRESS_PAUSE: Duration = Duration::from_millis(200);
 
 /// Print all stored versions of a key, or the changes of a prefix
 #[derive(Args)]
-#[command(before_help = example(&["kvorum history greeting", "kvorum history --prefix app/ --since 15m"]))]
+#[command(before_help = example(&[
+    "kvorum history greeting",
+    "kvorum history --prefix app/ --since 15m",
+    "kvorum history --prefix app/ --since 7d --from s3://backups/kvorum",
+]))]
 #[command(after_help = moment::HELP)]
 pub struct HistoryArgs {
     /// Key
     key: OsString,
-    /// Print the changes of all keys that start with KEY, with their times
+    /// Print the changes of all keys that start with KEY, with their times and authors
     #[arg(long)]
     prefix: bool,
     /// Print the time of each version, too
     #[arg(long)]
     times: bool,
+    /// Print the author of each version in a pipe, too. A terminal and JSON always show it
+    #[arg(long)]
+    authors: bool,
     /// Only changes after this time or revision
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     since: Option<Moment>,
     /// Only changes up to this time or revision
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     until: Option<Moment>,
+    /// Read the backup in this directory or s3://BUCKET/PREFIX instead of the cluster. Needs temporary space for the store
+    #[arg(long, value_name = "LOCATION")]
+    from: Option<String>,
+    #[command(flatten)]
+    backup_key: KeyArgs,
     /// Print all keys of a revision on a terminal too, not only the first five
     #[arg(long, requires = "prefix")]
     all: bool,
@@ -58,6 +73,10 @@ pub fn run(args: HistoryArgs) -> Result<(), Failure> {
 }
 
 pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
+    if let Some(location) = &args.from {
+        return backed::print(&args, location);
+    }
+
     let client = args.client.client(TIMEOUT)?;
     let shown = args.key.to_string_lossy().into_owned();
     let argument = args.syntax.read(args.key)?;
@@ -81,22 +100,30 @@ pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
     };
     let now = revision(client.range(read.clone()).await?.header.as_ref());
     let now = span.until.unwrap_or(now);
-    let times = match args.times {
-        true => Some(Times::of(&inspect, read.key.clone(), now).await?),
-        false => None,
-    };
     let mut out = Output::start();
+
+    let needs_versions = args.times || args.authors;
+    let mut versions = Versions::default();
+    if needs_versions || args.client.json() || out.is_terminal() {
+        match Versions::of(&inspect, read.key.clone(), span.after, now).await {
+            // etcd has neither times nor authors, but its history can be printed without them.
+            Err(Error::Rejected {
+                code: GrpcCode::Unimplemented,
+                ..
+            }) if !needs_versions => {}
+            found => versions = found?,
+        }
+    }
+    let columns = Columns {
+        is_json: args.client.json(),
+        has_time: args.times,
+        has_author: args.authors || (out.is_terminal() && versions.has_authors()),
+    };
+
     let mut printed = Printed(span.after);
     let mut print = |events: &[Event]| {
         for event in events.iter().filter(|event| printed.is_next(event)) {
-            let time_ms = times.as_ref().map(|times| times.at(revision_of(event)));
-            match args.client.json() {
-                true => out.json(&Line {
-                    event: to_json(event)?,
-                    time_ms,
-                })?,
-                false => print_line(&mut out, event, time_ms)?,
-            }
+            columns.print(&mut out, event, versions.at(revision_of(event)))?;
         }
         Ok::<_, Failure>(())
     };
@@ -139,14 +166,6 @@ pub(super) async fn changed_folder(client: &Client, key: &[u8]) -> Option<Vec<u8
     let has_keys =
         changes.is_ok_and(|page| !page.changes.is_empty()) || folder_hint(client, &read).await.is_some();
     has_keys.then_some(folder)
-}
-
-#[derive(serde::Serialize)]
-struct Line<E> {
-    #[serde(flatten)]
-    event: E,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    time_ms: Option<u64>,
 }
 
 fn revision_of(event: &Event) -> i64 {
@@ -231,19 +250,6 @@ fn as_event(record: Option<kvorum_client::proto::mvcc::KeyValue>) -> Vec<Event> 
         prev_kv: None,
     };
     record.map(event).into_iter().collect()
-}
-
-/// Prints the revision, the time if it is given, the type of the event, and the value.
-fn print_line(out: &mut Output, event: &Event, time_ms: Option<u64>) -> Result<(), Failure> {
-    let kv = event.kv.clone().unwrap_or_default();
-    write!(out, "{}\t", kv.mod_revision)?;
-    if let Some(ms) = time_ms {
-        write!(out, "{}\t", format_time(ms))?;
-    }
-    match event.r#type() {
-        EventType::Put => out.pair(b"PUT", &kv.value),
-        EventType::Delete => out.line(b"DELETE"),
-    }
 }
 
 #[cfg(test)]

@@ -16,7 +16,8 @@ use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, Resolver};
 use kvorum_cli::progress::Steps;
-use kvorum_client::proto::v1::{Difference, MomentResponse, UndoRequest, VersionsRequest};
+use kvorum_client::proto::current::Difference;
+use kvorum_client::proto::v1::{MomentResponse, UndoRequest, VersionsRequest};
 use kvorum_client::{Client, Inspect};
 use serde_json::json;
 
@@ -281,8 +282,8 @@ impl Undo<'_> {
         };
         loop {
             let page = match (&mut self.backed, pass) {
-                (None, Pass::Plan) => self.inspect.plan_undo(request.clone()).await?,
-                (None, Pass::Write) => self.inspect.undo(request.clone()).await?,
+                (None, Pass::Plan) => self.inspect.current_plan_undo(request.clone()).await?,
+                (None, Pass::Write) => self.inspect.current_undo(request.clone()).await?,
                 (Some(backed), Pass::Plan) => backed.plan(&request).await?,
                 (Some(backed), Pass::Write) => backed.undo(&request).await?,
             };

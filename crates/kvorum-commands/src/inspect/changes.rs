@@ -1,13 +1,15 @@
-//! `history --prefix`, and the times of `history --times`.
+//! `history --prefix`, and the times and authors for `history KEY`.
 
 use std::io::Write;
 
 use bytes::Bytes;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::format_time;
-use kvorum_client::Inspect;
-use kvorum_client::proto::v1::{ChangesRequest, Version, VersionsRequest};
+use kvorum_client::proto::current::Version;
+use kvorum_client::proto::v1::{ChangesRequest, VersionsRequest};
+use kvorum_client::{Error, Inspect};
 
+use super::authors;
 use super::json::{self, with_bytes};
 use super::words::{PREVIEW_BYTES, RESTRICTED, below, number, preview};
 use crate::Output;
@@ -24,35 +26,39 @@ pub struct Span {
     pub until: Option<i64>,
 }
 
-/// The revisions and times of a key's versions, the newest first.
-pub struct Times(Vec<(i64, u64)>);
+/// A key's versions without their values, the newest first. They have the times and authors that the events of a watch lack.
+#[derive(Default)]
+pub struct Versions(Vec<Version>);
 
-impl Times {
-    /// The times of the versions up to `revision`.
-    pub async fn of(inspect: &Inspect, key: Bytes, mut revision: i64) -> Result<Times, Failure> {
-        let mut times = Vec::new();
-        while revision > 0 {
+impl Versions {
+    /// At least the versions after `after`, up to `revision`.
+    pub async fn of(inspect: &Inspect, key: Bytes, after: i64, mut revision: i64) -> Result<Versions, Error> {
+        let mut versions = Vec::new();
+        while revision > after {
             let request = VersionsRequest {
                 key: key.clone(),
                 revision,
                 limit: PAGE_VERSIONS,
                 value_bytes_max: 0,
             };
-            let page = inspect.versions(request).await?;
-            times.extend(
-                page.versions
-                    .iter()
-                    .map(|version| (version.revision, version.time_ms)),
-            );
+            let page = inspect.current_versions(request).await?;
+            // The key would keep the buffer of its response in memory.
+            versions.extend(page.versions.into_iter().map(|version| Version {
+                key: Bytes::new(),
+                ..version
+            }));
             revision = page.next_revision;
         }
-        Ok(Times(times))
+        Ok(Versions(versions))
     }
 
-    /// 0 if the time is unknown.
-    pub fn at(&self, revision: i64) -> u64 {
-        let found = self.0.binary_search_by(|(other, _)| revision.cmp(other));
-        found.map_or(0, |at| self.0[at].1)
+    pub fn at(&self, revision: i64) -> Option<&Version> {
+        let found = self.0.binary_search_by(|other| revision.cmp(&other.revision));
+        found.ok().map(|at| &self.0[at])
+    }
+
+    pub fn has_authors(&self) -> bool {
+        self.0.iter().any(|version| authors::text(version).is_some())
     }
 }
 
@@ -64,48 +70,83 @@ pub async fn print(
     all: bool,
     is_json: bool,
 ) -> Result<(), Failure> {
+    let mut printer = PrefixPrinter::start(all, is_json);
     let mut request = ChangesRequest {
         prefix,
         after: span.after,
         revision: span.until.unwrap_or(0),
         start: Bytes::new(),
         limit: PAGE_VERSIONS,
-        value_bytes_max: if is_json { u32::MAX } else { PREVIEW_BYTES as u32 },
+        value_bytes_max: printer.value_bytes_max(),
     };
-    let mut out = Output::start();
-    let shown_max = if out.is_terminal() && !all {
-        SHOWN_OF_A_REVISION
-    } else {
-        u64::MAX
-    };
-    let (mut group, mut is_empty) = (Group::default(), true);
     let is_restricted = loop {
-        let page = inspect.changes(request.clone()).await?;
-        is_empty &= page.changes.is_empty();
-        for change in &page.changes {
-            match is_json {
-                true => out.json(&to_json(change))?,
-                false => group.print(&mut out, change, shown_max)?,
-            }
-        }
+        let page = inspect.current_changes(request.clone()).await?;
+        printer.print(&page.changes)?;
         if page.next.is_empty() {
             break page.is_restricted;
         }
-        out.flush()?;
         (request.revision, request.start) = (page.revision, page.next);
     };
-    group.end(&mut out)?;
-    out.end()?;
-    if is_empty {
-        eprintln!(
-            "no changes {} in that part of the history",
-            below(&request.prefix)
-        );
-    }
+    printer.end(&request.prefix)?;
     if is_restricted {
         eprintln!("{RESTRICTED}");
     }
     Ok(())
+}
+
+/// Prints the changes below a prefix, page by page.
+pub struct PrefixPrinter {
+    out: Output,
+    is_json: bool,
+    shown_max: u64,
+    group: Group,
+    is_empty: bool,
+}
+
+impl PrefixPrinter {
+    pub fn start(all: bool, is_json: bool) -> PrefixPrinter {
+        let out = Output::start();
+        PrefixPrinter {
+            shown_max: if out.is_terminal() && !all {
+                SHOWN_OF_A_REVISION
+            } else {
+                u64::MAX
+            },
+            out,
+            is_json,
+            group: Group::default(),
+            is_empty: true,
+        }
+    }
+
+    /// How much of each value is printed.
+    pub fn value_bytes_max(&self) -> u32 {
+        if self.is_json {
+            u32::MAX
+        } else {
+            PREVIEW_BYTES as u32
+        }
+    }
+
+    pub fn print(&mut self, changes: &[Version]) -> Result<(), Failure> {
+        self.is_empty &= changes.is_empty();
+        for change in changes {
+            match self.is_json {
+                true => self.out.json(&to_json(change))?,
+                false => self.group.print(&mut self.out, change, self.shown_max)?,
+            }
+        }
+        self.out.flush()
+    }
+
+    pub fn end(mut self, prefix: &[u8]) -> Result<(), Failure> {
+        self.group.end(&mut self.out)?;
+        self.out.end()?;
+        if self.is_empty {
+            eprintln!("no changes {} in that part of the history", below(prefix));
+        }
+        Ok(())
+    }
 }
 
 fn to_json(change: &Version) -> serde_json::Value {
@@ -142,9 +183,10 @@ impl Group {
         }
         self.shown += 1;
         let key = out.escaped_key(&change.key);
+        let author = authors::column(Some(change));
         Ok(match change.deleted {
-            true => writeln!(out, "{}\tDELETE\t{key}", self.head),
-            false => writeln!(out, "{}\tPUT\t{key}\t{}", self.head, preview(change, 0)),
+            true => writeln!(out, "{}\tDELETE\t{key}{author}", self.head),
+            false => writeln!(out, "{}\tPUT\t{key}\t{}{author}", self.head, preview(change, 0)),
         }?)
     }
 

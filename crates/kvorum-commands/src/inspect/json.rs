@@ -5,9 +5,10 @@ use std::io::Write;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kvorum_cli::failure::Failure;
-use kvorum_client::proto::v1::{Difference, Version};
+use kvorum_client::proto::current::{Difference, Version};
 use serde_json::{Value, json};
 
+use super::authors::with_author;
 use super::words::existing;
 use crate::Output;
 
@@ -22,7 +23,8 @@ pub fn with_bytes(mut object: Value, name: &str, bytes: &[u8]) -> Value {
 
 /// A version without its key.
 pub fn version(version: &Version) -> Value {
-    let mut object = json!({"mod_revision": version.revision, "time_ms": version.time_ms});
+    let object = json!({"mod_revision": version.revision, "time_ms": version.time_ms});
+    let mut object = with_author(object, Some(version));
     if version.deleted {
         return object;
     }
@@ -39,10 +41,11 @@ pub fn version(version: &Version) -> Value {
     }
 }
 
-/// A key with `before` and `after`, which are null where it does not exist.
+/// A key with `before` and `after`, which are null where it does not exist, and with the author of its last change.
 pub fn difference(difference: &Difference) -> Value {
     let [before, after] = [&difference.before, &difference.after].map(|side| existing(side).map(version));
-    with_bytes(json!({"before": before, "after": after}), "key", &difference.key)
+    let object = with_bytes(json!({"before": before, "after": after}), "key", &difference.key);
+    with_author(object, difference.after.as_ref())
 }
 
 /// Writes objects that have a list of any length. Lists may be nested.

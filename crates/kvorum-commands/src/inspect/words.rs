@@ -3,7 +3,8 @@
 use kvorum_cli::escape;
 use kvorum_cli::moment::format_time;
 pub use kvorum_cli::permitted::RESTRICTED;
-use kvorum_client::proto::v1::{MomentResponse, Version};
+use kvorum_client::proto::current::Version;
+use kvorum_client::proto::v1::MomentResponse;
 pub use kvorum_metrics::rounded_size as size;
 
 /// The bytes of a value that a line shows.

@@ -182,6 +182,159 @@ pub mod history_witness {
         pub hash: u64,
     }
 }
+/// One version of a key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Version {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The first `value_bytes_max` bytes of the request.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    /// The size of the whole value.
+    #[prost(uint64, tag = "3")]
+    pub value_bytes: u64,
+    /// The revision that wrote it, and its time.
+    #[prost(int64, tag = "4")]
+    pub revision: i64,
+    #[prost(uint64, tag = "5")]
+    pub time_ms: u64,
+    #[prost(int64, tag = "6")]
+    pub create_revision: i64,
+    #[prost(int64, tag = "7")]
+    pub version: i64,
+    #[prost(int64, tag = "8")]
+    pub lease: i64,
+    /// The version is a deletion. Only key, revision, time and the fields below are set.
+    #[prost(bool, tag = "9")]
+    pub deleted: bool,
+    /// The user who wrote the revision. Like `lease_expired`, it is recorded from feature level 8 on, while authentication is enabled.
+    #[prost(string, tag = "10")]
+    pub author: ::prost::alloc::string::String,
+    /// The key was deleted because its lease expired.
+    #[prost(bool, tag = "11")]
+    pub lease_expired: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VersionsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<Version>,
+    /// The `revision` of the next request; 0 if no older version is kept.
+    #[prost(int64, tag = "2")]
+    pub next_revision: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangesResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(message, repeated, tag = "2")]
+    pub changes: ::prost::alloc::vec::Vec<Version>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "4")]
+    pub is_restricted: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DiffResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// In key order.
+    #[prost(message, repeated, tag = "2")]
+    pub differences: ::prost::alloc::vec::Vec<Difference>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "4")]
+    pub is_restricted: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Difference {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Missing if the key did not exist. `before` and `after` have an empty key.
+    #[prost(message, optional, tag = "2")]
+    pub before: ::core::option::Option<Version>,
+    /// Missing or `deleted` if the key does not exist.
+    #[prost(message, optional, tag = "3")]
+    pub after: ::core::option::Option<Version>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UndoResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// In key order. Keys that have the wanted value and lease already are left out.
+    #[prost(message, repeated, tag = "2")]
+    pub steps: ::prost::alloc::vec::Vec<UndoStep>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "4")]
+    pub is_restricted: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndoStep {
+    /// From revision `to` to the revision of the plan.
+    #[prost(message, optional, tag = "1")]
+    pub difference: ::core::option::Option<Difference>,
+    #[prost(enumeration = "undo_step::Verdict", tag = "2")]
+    pub verdict: i32,
+}
+/// Nested message and enum types in `UndoStep`.
+pub mod undo_step {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Verdict {
+        Unspecified = 0,
+        /// The key gets, or got, the state `before`: it is created, overwritten or deleted.
+        Revert = 1,
+        /// Conflicts, which `force` turns into REVERT.
+        ChangedMoreThanOnce = 2,
+        ChangedAfterUntil = 3,
+        /// The key changed after the revision of the plan.
+        ChangedMeanwhile = 4,
+        /// The lease of the version `before` has ended.
+        LeaseEnded = 5,
+        /// The caller may not write the key.
+        NotPermitted = 6,
+    }
+    impl Verdict {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "VERDICT_UNSPECIFIED",
+                Self::Revert => "REVERT",
+                Self::ChangedMoreThanOnce => "CHANGED_MORE_THAN_ONCE",
+                Self::ChangedAfterUntil => "CHANGED_AFTER_UNTIL",
+                Self::ChangedMeanwhile => "CHANGED_MEANWHILE",
+                Self::LeaseEnded => "LEASE_ENDED",
+                Self::NotPermitted => "NOT_PERMITTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "VERDICT_UNSPECIFIED" => Some(Self::Unspecified),
+                "REVERT" => Some(Self::Revert),
+                "CHANGED_MORE_THAN_ONCE" => Some(Self::ChangedMoreThanOnce),
+                "CHANGED_AFTER_UNTIL" => Some(Self::ChangedAfterUntil),
+                "CHANGED_MEANWHILE" => Some(Self::ChangedMeanwhile),
+                "LEASE_ENDED" => Some(Self::LeaseEnded),
+                "NOT_PERMITTED" => Some(Self::NotPermitted),
+                _ => None,
+            }
+        }
+    }
+}
 /// The tables are in descending order of calls. Under heavy load they count a sample.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopResponse {

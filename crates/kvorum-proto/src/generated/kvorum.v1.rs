@@ -4109,7 +4109,7 @@ pub struct Version {
     pub version: i64,
     #[prost(int64, tag = "8")]
     pub lease: i64,
-    /// The version is a deletion. Only key, revision and time are set.
+    /// The version is a deletion. Only key, revision, time and the fields below are set.
     #[prost(bool, tag = "9")]
     pub deleted: bool,
 }

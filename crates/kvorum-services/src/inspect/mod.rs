@@ -10,9 +10,10 @@ use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::rpc;
+use kvorum_api::versions::version_message;
 use kvorum_model::{Access, Error, ROOT_ROLE};
-use kvorum_mvcc::inspect::{Difference, Part, Query, Scope, Size, Span, Version};
-use kvorum_proto::kvorum::v1 as pb;
+use kvorum_mvcc::inspect::{Difference, Part, Query, Scope, Size, Span};
+use kvorum_proto::current as pb;
 use kvorum_proto::status_of;
 use tonic::Status;
 
@@ -182,7 +183,7 @@ async fn versions(
         Ok(pb::VersionsResponse {
             versions: versions
                 .into_iter()
-                .map(|found| version(request.key.clone(), found))
+                .map(|found| version_message(request.key.clone(), found))
                 .collect(),
             next_revision: next.unwrap_or(0),
         })
@@ -211,7 +212,7 @@ async fn changes(
             changes: found
                 .items
                 .into_iter()
-                .map(|(key, found)| version(key, found))
+                .map(|(key, found)| version_message(key, found))
                 .collect(),
             next: found.next.unwrap_or_default(),
             is_restricted: seen.scope.is_restricted(),
@@ -293,25 +294,12 @@ fn one_key(key: Bytes) -> Result<Scope, Status> {
     }
 }
 
-fn version(key: Bytes, version: Version) -> pb::Version {
-    let metadata = version.metadata.unwrap_or_default();
-    pb::Version {
-        key,
-        value: version.value,
-        value_bytes: metadata.value_bytes as u64,
-        revision: version.revision,
-        time_ms: version.time_ms.unwrap_or(0),
-        create_revision: metadata.create_revision,
-        version: metadata.version,
-        lease: metadata.lease,
-        deleted: version.metadata.is_none(),
-    }
-}
-
 fn difference(difference: Difference) -> pb::Difference {
     pb::Difference {
         key: difference.key,
-        before: difference.before.map(|before| version(Bytes::new(), before)),
-        after: Some(version(Bytes::new(), difference.after)),
+        before: difference
+            .before
+            .map(|before| version_message(Bytes::new(), before)),
+        after: Some(version_message(Bytes::new(), difference.after)),
     }
 }

@@ -1,5 +1,6 @@
 //! The continuous backup of real members, and what is made from it.
 
+mod authors;
 mod copies;
 mod restoring;
 

@@ -1,9 +1,9 @@
 //! The commands that look into a cluster and undo mistakes. The checks of a test share one member, each with its own prefix.
 
 mod access;
-mod folders;
 mod editing;
 mod exec;
+mod folders;
 mod grammar;
 mod input;
 mod looking;

@@ -8,22 +8,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use kvorum_api::versions::with_author;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::progress;
+use kvorum_client::proto::current::undo_step::Verdict;
+use kvorum_client::proto::current::{Difference, UndoResponse, UndoStep, Version};
 use kvorum_client::proto::etcd::compare::{CompareTarget, TargetUnion};
 use kvorum_client::proto::etcd::request_op::Request;
 use kvorum_client::proto::etcd::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use kvorum_client::proto::mvcc::KeyValue;
-use kvorum_client::proto::v1::undo_step::Verdict;
-use kvorum_client::proto::v1::{Difference, UndoRequest, UndoResponse, UndoStep, Version};
+use kvorum_client::proto::v1::UndoRequest;
 use kvorum_client::{Client, Code, Error};
 use kvorum_model::KeyRange;
 use kvorum_runtime::restore::Past;
 
 use super::UndoArgs;
 use crate::commands::backup::{self, failure};
+use crate::inspect::words::existing;
 use crate::range::count;
 
 const PAGE_KEYS: usize = 256;
@@ -295,7 +298,8 @@ impl Backed {
                 _ if force => Verdict::Revert,
                 _ => self.verdict(&key, now.as_ref())?,
             };
-            let (before, after) = (before.map(version), now.map(version));
+            let before = before.map(version);
+            let after = self.present_version(&key, now)?;
             steps.push(UndoStep {
                 difference: Some(Difference { key, before, after }),
                 verdict: verdict.into(),
@@ -307,6 +311,24 @@ impl Backed {
             is_restricted: self.is_restricted,
             ..UndoResponse::default()
         })
+    }
+
+    /// A key's state in the cluster, with its author if the backup has the change that led to it.
+    fn present_version(&self, key: &[u8], now: Option<KeyValue>) -> Result<Option<Version>, Failure> {
+        let Some(author) = self.past.last_author(key) else {
+            return Ok(now.map(version));
+        };
+        let (fate, seen) = self.past.fate(key).map_err(failure)?;
+        let known = match now {
+            Some(now) if now.mod_revision == fate.last => version(now),
+            None if seen.is_none() && self.is_caught_up() => Version {
+                revision: fate.last,
+                deleted: true,
+                ..Version::default()
+            },
+            later => return Ok(later.map(version)),
+        };
+        Ok(Some(with_author(known, Some(author))))
     }
 
     fn verdict(&self, key: &[u8], now: Option<&KeyValue>) -> Result<Verdict, Failure> {
@@ -363,7 +385,9 @@ impl Backed {
         let unchanged = Compare {
             key: key.clone(),
             target: CompareTarget::Mod.into(),
-            target_union: Some(TargetUnion::ModRevision(after.map_or(0, |after| after.revision))),
+            target_union: Some(TargetUnion::ModRevision(
+                existing(&after).map_or(0, |after| after.revision),
+            )),
             ..Compare::default()
         };
         let txn = TxnRequest {

@@ -5,15 +5,16 @@ use std::io::Write;
 
 use kvorum_cli::failure::Failure;
 use kvorum_client::Client;
+use kvorum_client::proto::current::undo_step::Verdict;
+use kvorum_client::proto::current::{Difference, UndoStep};
 use kvorum_client::proto::etcd::RangeRequest;
-use kvorum_client::proto::v1::undo_step::Verdict;
-use kvorum_client::proto::v1::{Difference, UndoRequest, UndoStep};
+use kvorum_client::proto::v1::UndoRequest;
 use serde_json::{Value, json};
 
 use crate::Output;
-use crate::inspect::hunks;
 use crate::inspect::json::difference;
 use crate::inspect::words::{change, count, existing, is_whole, number};
+use crate::inspect::{authors, hunks};
 
 /// The keys of each kind that are named.
 const NAMED_MAX: usize = 10;
@@ -194,13 +195,14 @@ impl Group {
     fn print(&self, out: &mut Output, with_values: bool) -> Result<(), Failure> {
         for step in &self.first {
             let key = out.escaped_key(&step.key);
+            let author = authors::column(step.after.as_ref());
             match with_values {
                 true => writeln!(
                     out,
-                    "  {key}\t{}",
+                    "  {key}\t{}{author}",
                     change(existing(&step.after), existing(&step.before))
                 )?,
-                false => writeln!(out, "  {key}")?,
+                false => writeln!(out, "  {key}{author}")?,
             }
             if with_values {
                 hunks::print_versions(out, existing(&step.after), existing(&step.before))?;

@@ -102,7 +102,7 @@ fn authors_begin_at_level_8_and_change_neither_events_nor_the_hash() {
     assert_eq!(authors(&new), expected);
 
     let answers = |machine: &Machine| {
-        let view = copy_of(machine).reader().view();
+        let view = machine.reader().view();
         let events = view.history(1, 100, usize::MAX, |_, _, _| Wanted::WithPrevious);
         (events.unwrap(), view.hash_kv(0).unwrap())
     };

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use kvorum_api::activity::now_ms;
-use kvorum_backup::{Archive, BaseReader, Key, Location, Plan, Point};
+use kvorum_backup::{Archive, BaseReader, Key, Location, Plan, Point, Stop};
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
 use tempfile::TempDir;
@@ -95,6 +95,31 @@ impl Backup {
             .flat_map(|span| span.plans())
             .map(source)
             .collect())
+    }
+
+    /// The moment of the base from which this one is restored.
+    pub(super) fn base(&self) -> Backup {
+        self.at_base_of(self.plan.clone())
+    }
+
+    /// The oldest moment from which the changes lead to this one without a gap.
+    pub(super) fn oldest(&self) -> Backup {
+        let mut plan = self.plan.clone();
+        while let Some(earlier) = plan.clone().detour() {
+            plan = earlier;
+        }
+        self.at_base_of(plan)
+    }
+
+    fn at_base_of(&self, mut plan: Plan) -> Backup {
+        plan.stop = Stop::Index(plan.start().index);
+        Backup {
+            archive: self.archive.clone(),
+            plan,
+            substitutes: Vec::new(),
+            newest: self.newest,
+            hole_after: None,
+        }
     }
 
     /// What the user should know about this moment, one line each.

@@ -6,6 +6,7 @@
 //! snapshot's index and term. On its first start, the member resets the log to that position.
 
 mod backup;
+mod change_log;
 mod cutoff;
 pub(crate) mod error;
 mod past;
@@ -29,6 +30,7 @@ use kvorum_raft::Configuration;
 use sha2::{Digest, Sha256};
 
 pub use self::backup::{Backup, open_backup, open_backup_reporting};
+pub use self::change_log::{ChangeLog, ChangeQuery};
 pub use self::error::{Error, ErrorKind};
 pub use self::past::{Fate, Past};
 pub use self::replay::Reached;

@@ -6,7 +6,8 @@ use std::path::Path;
 use bytes::Bytes;
 use kvorum_backup::{Point, Stop};
 use kvorum_model::{KeyRange, KeyValue, Revision};
-use kvorum_mvcc::{LsmStore, Page, ReadView, Wanted};
+use kvorum_mvcc::inspect::Inspector;
+use kvorum_mvcc::{Author, LsmStore, Page, ReadView, Wanted};
 use kvorum_options::MemberOptions;
 use tempfile::TempDir;
 
@@ -40,6 +41,8 @@ pub struct Past {
     after: ReadView<LsmStore>,
     /// Only the keys that have changed.
     fates: BTreeMap<Bytes, Fate>,
+    /// The author of each key's last change. `after` may have compacted a deletion, and its author with it.
+    authors: BTreeMap<Bytes, Author>,
     _replay: Replay,
     _work: TempDir,
 }
@@ -59,6 +62,7 @@ impl Backup {
     ) -> Result<Past, Error> {
         let (mut replay, work) = self.replayed(&MemberOptions::default(), scratch, progress)?;
         let (reader, mut fates) = (replay.machine().reader(), BTreeMap::<Bytes, Fate>::new());
+        let mut authors = BTreeMap::new();
         replay.revision_max = last;
         let before = reader.view();
         let start = replay.reached(self.plan.stop)?;
@@ -72,14 +76,25 @@ impl Backup {
                     seen = cross_jump(&view, seen)?;
                     continue;
                 }
+                let mut last_changes = BTreeMap::new();
                 let changed = view.history(seen + 1, usize::MAX, usize::MAX, |key, _, revision| {
                     if range.contains(key) {
-                        let fate = fates.entry(Bytes::copy_from_slice(key)).or_default();
+                        let key = Bytes::copy_from_slice(key);
+                        last_changes.insert(key.clone(), revision);
+                        let fate = fates.entry(key).or_default();
                         (fate.changes, fate.last) = (fate.changes.saturating_add(1), revision);
                     }
                     Wanted::No
                 });
                 seen = changed.map_err(|error| ErrorKind::Target.because(error))?.through;
+
+                let inspector = Inspector::new(view);
+                for (key, revision) in last_changes {
+                    match inspector.author_of(&key, revision)? {
+                        Some(author) => authors.insert(key, author),
+                        None => authors.remove(&key),
+                    };
+                }
             }
             let reached = replay.reached(stop)?;
             warnings.extend(reached.warning);
@@ -94,6 +109,7 @@ impl Backup {
             before,
             after: reader.view(),
             fates,
+            authors,
             _replay: replay,
             _work: work,
         })
@@ -101,7 +117,7 @@ impl Backup {
 }
 
 /// Passes an entry of a site that has dropped the history after `seen`. Returns the revision to go on from.
-fn cross_jump(view: &ReadView<LsmStore>, seen: Revision) -> Result<Revision, Error> {
+pub(super) fn cross_jump(view: &ReadView<LsmStore>, seen: Revision) -> Result<Revision, Error> {
     match view.following().is_some_and(|following| following.is_active()) {
         // A forced switch changes no key.
         false => Ok(view.revision()),
@@ -122,6 +138,11 @@ impl Past {
         self.before
             .page(range, 0, records_max, PAGE_BYTES)
             .map_err(|error| ErrorKind::Target.because(error))
+    }
+
+    /// The author of the change that a key's [`Fate::last`] names, if it has one.
+    pub fn last_author(&self, key: &[u8]) -> Option<Author> {
+        self.authors.get(key).cloned()
     }
 
     /// What became of a key, and its record at [`Past::end`].
