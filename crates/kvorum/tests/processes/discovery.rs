@@ -80,12 +80,17 @@ async fn members_found_replace_themselves_leave_and_come_back() {
         assert_eq!(member.ended(PATIENCE).await.code(), Some(1));
     }
     operate(&["put", "alone", "v"]).await;
-    // A removed member knows it without being told again.
+    // A removed member waits for its cluster. It can say why only if its log got the removal before a peer reported it.
     cluster.members[0].kill().await;
     cluster.members[1].start();
-    cluster.members[1]
-        .wait_for_log("n1 was removed from a cluster that does not answer")
-        .await;
+    eventually("n1 waits", PATIENCE, async || {
+        let log = cluster.members[1].wait_for_log("this member was removed").await;
+        let (_, since_removal) = log.rsplit_once("this member was removed")?;
+        (since_removal.contains("n1 was removed from a cluster that does not answer")
+            || since_removal.contains("no leader for"))
+        .then_some(())
+    })
+    .await;
     cluster.members[0].start();
     // If the log of n2 lacks its removal, only a running n0 keeps it from starting, and from being told once more.
     cluster.members[0].wait_for_status().await;
