@@ -13,8 +13,7 @@ pub fn conceal(mut error: Error, args: &[OsString]) -> Error {
     let part = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let argument = part(ContextKind::InvalidArg);
     // In `kvorum --user NAME PASSWORD get`, the password has the place of the command.
-    let may_be_password =
-        args.iter().any(|arg| arg == "--user") && part(ContextKind::SuggestedSubcommand).is_empty();
+    let may_be_password = args.iter().any(|arg| arg == "--user");
 
     let (secret, advice) = match error.kind() {
         ErrorKind::UnknownArgument if !looks_like_flag(&argument) => (ContextKind::InvalidArg, Some(QUOTING)),

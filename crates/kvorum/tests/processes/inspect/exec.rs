@@ -62,6 +62,8 @@ async fn only_valid_changes_restart_the_program(shell: &mut Shell) {
     shell.fill(["live/a", "live/b"], "1").await;
     let mut command = shell.command(&format!("kvorum exec --prefix live/ --watch -- sh -c '{SERVER}'"));
     command
+        .env_remove("A")
+        .env_remove("B")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
