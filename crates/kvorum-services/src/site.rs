@@ -207,6 +207,12 @@ fn objection(site: &Site, own: SiteId, card: &Card) -> Option<String> {
         Role::Sealed { .. } => {
             is_related.then(|| format!("{name} answers with a leader, and will end its switch"))
         }
+        Role::Fenced { .. } => card.role.is_source().then(|| {
+            format!(
+                "{name} answers with a leader, and this site is fenced; save its changes with \
+                 `kvorum standby changes --export FILE`, run `kvorum standby rejoin`, and then promote it"
+            )
+        }),
         _ => card
             .role
             .is_source()

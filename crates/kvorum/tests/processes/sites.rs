@@ -211,6 +211,9 @@ async fn forced_switch_fences_the_old_site_which_lists_its_changes_and_rejoins()
     .await;
     at(&old, "put key 3").await.failed(1, &["fenced", &new.client]);
     at(&old, "get key").await.failed(1, &["fenced"]);
+    at(&old, "promote --force --yes")
+        .await
+        .failed(1, &["is fenced", "kvorum standby rejoin"]);
     finds(&old, "site-fenced").await;
     let file = dir.path().join("lost");
     let listed = done(&old, &format!("standby changes --export {}", file.display())).await;
