@@ -204,7 +204,7 @@ impl Resolver {
             Ok(backup) => shell_word(&backup.location),
             Err(_) => "LOCATION".to_owned(),
         };
-        format!("`kvorum undo` takes older keys from a backup with --from {from}")
+        format!("`kvorum history` and `kvorum undo` read older keys from a backup with --from {from}")
     }
 }
 

@@ -62,7 +62,9 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         Some(value) => bytes(value),
         None => {
             kvorum_cli::password::check_before_data(&client).await?;
-            stdin_value()?
+            let value = stdin_value()?;
+            kvorum_cli::password::warn_if_no_value_follows(&value);
+            value
         }
     };
     let granted = match args.ttl {

@@ -77,12 +77,17 @@ fn print_key(args: &HistoryArgs, location: &str, key: Bytes) -> Result<(), Failu
 
 fn open(args: &HistoryArgs, location: &str, query: ChangeQuery) -> Result<ChangeLog, Failure> {
     let archive = args.backup_key.open(location)?;
+    // This comes first, so that an unreadable backup gets no advice about --since.
+    let until = backup::find(&archive, args.until)?;
     let since = args
         .since
         .map(|since| backup::find(&archive, Some(since)))
         .transpose();
-    let since = since.map_err(|failure| failure.context("--since"))?;
-    let until = backup::find(&archive, args.until)?;
+    let since = since.map_err(|failure| {
+        failure
+            .context("--since")
+            .advise("leave out --since to read as far back as the backup reaches")
+    })?;
 
     let scratch = std::env::temp_dir();
     progress::shown(|progress| ChangeLog::open(query, since.as_ref(), &until, &scratch, progress))

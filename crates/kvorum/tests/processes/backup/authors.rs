@@ -77,6 +77,13 @@ async fn authors_are_shown_to_readers_and_outlast_a_compaction_in_the_backup() {
         "{one}"
     );
 
+    try_run(&words("history app/key --since 7d --from", &[]))
+        .await
+        .failed(1, &["leave out --since"]);
+    try_run(&words("history --prefix app/ --since 7d", &["--user", root]))
+        .await
+        .failed(1, &["`kvorum history", "--from"]);
+
     let undone = as_user(root, "undo app/ --since 3 --yes --from").await;
     assert!(
         undone.contains("by alice") && undone.contains("Reverted 1 key"),

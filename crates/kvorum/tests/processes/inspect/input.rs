@@ -82,6 +82,9 @@ async fn data_is_not_taken_as_a_password(shell: &Shell, code: i32) {
 }
 
 async fn valid_password_may_precede_the_data(shell: &Shell) {
+    let ran = with_input(shell, "put piped --user root", "secret\n").await;
+    assert!(ran.stderr.contains("the value is empty"), "{ran:?}");
+
     let input = "secret\na: 1\n";
     with_input(shell, "put piped --user root", input).await;
     assert_eq!(
