@@ -3,6 +3,7 @@
 //! The service can change its directory meanwhile, and must not gain any other file of root that way. So each entry is
 //! opened relative to its open parent, symbolic links are not followed, and files with a second name are skipped.
 
+// Owners exist only on a real disk, so this module opens files itself.
 #![allow(clippy::disallowed_methods)]
 
 use std::ffi::OsStr;
