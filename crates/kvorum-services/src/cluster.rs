@@ -45,7 +45,19 @@ impl ClusterService {
             let record = cluster.members.get(&id).unwrap_or(&unknown);
             self.member(id, record, configuration.learners.contains(&id))
         };
-        configuration.members().into_iter().map(member).collect()
+
+        // A removed voter loses its record before the joint configuration ends. kubeadm crashes at a member without a peer URL.
+        let remains = |id: &u64| {
+            cluster.members.contains_key(id)
+                || configuration.voters.contains(id)
+                || configuration.learners.contains(id)
+        };
+        configuration
+            .members()
+            .into_iter()
+            .filter(remains)
+            .map(member)
+            .collect()
     }
 
     fn member(&self, id: u64, record: &MemberRecord, is_learner: bool) -> pb::Member {
@@ -148,9 +160,11 @@ impl ClusterService {
 
     async fn remove(&self, id: u64, context: &Context) -> Result<pb::MemberRemoveResponse, Status> {
         self.change(context, AdminRequest::Remove(id)).await?;
-        let members = self
+        let mut members = self
             .members_once(|configuration, _| !configuration.contains(id))
             .await;
+        // A member that has removed itself may never apply that change.
+        members.retain(|member| member.id != id);
         Ok(pb::MemberRemoveResponse {
             header: Some(self.0.header(0)),
             members,

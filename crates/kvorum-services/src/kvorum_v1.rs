@@ -325,9 +325,12 @@ impl KvorumService {
             .await?;
         let id = self.selected(&context, request.into_inner().member).await?;
         self.administer(&context, AdminRequest::Remove(id)).await?;
-        Ok(self
+        let mut members = self
             .members_once(|status| !status.configuration.contains(id))
-            .await)
+            .await;
+        // A member that has removed itself may never apply that change.
+        members.retain(|member| member.id != id);
+        Ok(members)
     }
 
     async fn transfer(&self, request: Request<pb::TransferLeadershipRequest>) -> Result<u64, Status> {

@@ -56,6 +56,23 @@ async fn members_are_added_promoted_and_removed() {
 }
 
 #[tokio::test]
+async fn removed_member_is_not_listed_while_its_removal_is_incomplete_here() {
+    let server = Server::start();
+    let mut client = ClusterClient::new(server.channel().await);
+    server.publish(|status| status.configuration.outgoing = [MEMBER, 77].into());
+
+    let listed = client.member_list(etcd::MemberListRequest::default()).await;
+    let ids: Vec<u64> = listed
+        .unwrap()
+        .get_ref()
+        .members
+        .iter()
+        .map(|member| member.id)
+        .collect();
+    assert!(ids.contains(&MEMBER) && !ids.contains(&77), "{ids:?}");
+}
+
+#[tokio::test]
 async fn refusals_have_etcds_codes_and_words() {
     let server = Server::start();
     let mut client = ClusterClient::new(server.channel().await);
