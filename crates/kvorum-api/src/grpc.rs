@@ -3,7 +3,7 @@
 pub mod answering;
 mod aside;
 pub mod context;
-mod handover;
+mod go_retry;
 pub mod patience;
 pub mod received;
 pub mod resuming;

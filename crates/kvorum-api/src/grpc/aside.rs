@@ -6,6 +6,7 @@
 //!
 //! A member cannot tell whether the others have a leader. If they have none, an early refusal fails a call that would have
 //! outlasted the outage. So a call is refused so late that its two attempts together wait as long as it would in etcd.
+//! etcd's Go client can retry more often than gRPC does, so its calls with a later deadline get [an error](go_retry) instead.
 //!
 //! A call that its client would not repeat is passed on: one of an unknown client, a large one, and a repetition.
 
@@ -28,6 +29,7 @@ use tonic::body::Body;
 use self::refusals::{Call, REFUSAL_DELAY, Refusals};
 use crate::core::Core;
 use crate::grpc::context::{requires_leader, timeout_of};
+use crate::grpc::go_retry;
 use crate::grpc::received::Received;
 use crate::grpc::unary;
 use crate::methods::leader_need::LeaderNeed;
@@ -103,6 +105,9 @@ impl StepAside {
             .await
         {
             self.metrics.stepped_aside.add_one();
+            if !self.refuses_at_once && go_retry::is_patient(&head.headers, &self.replica) {
+                return Screened::Answered(go_retry::never_sent());
+            }
             // Only the audit log sees this status.
             let mut response = Status::from(WriteError::NoLeader).into_http();
             response.extensions_mut().insert(RefusedStream);
@@ -143,7 +148,7 @@ impl StepAside {
         let wait = if self.refuses_at_once || requires_leader(headers) {
             Some(Duration::ZERO)
         } else {
-            wait_before_refusal(timeout_of(headers), self.replica.deadline(None) - now)
+            wait_before_refusal(timeout_of(headers), self.replica.request_timeout())
         };
         let Some(wait) = wait else {
             return false;

@@ -28,7 +28,7 @@ use crate::grpc::answering::normalize_error;
 pub use crate::grpc::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::grpc::aside::{Candidate, Screened, StepAside};
 use crate::grpc::context::{accepts_status_token, header, requires_leader, timeout_of};
-use crate::grpc::handover;
+use crate::grpc::go_retry;
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;
 use crate::grpc::service::{Service, Table};
@@ -595,7 +595,7 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
         let trace = client.and_then(|client| self.trace(client, &request, row));
         let is_go_client = *self
             .is_go_client
-            .get_or_init(|| handover::is_from_go_client(request.headers()));
+            .get_or_init(|| go_retry::is_from_go_client(request.headers()));
         let replica = self
             .listener
             .grpc
@@ -604,13 +604,18 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
             .as_ref()
             .filter(|_| is_go_client)
             .cloned();
+        let awaits_leader = replica.as_ref().is_some_and(|replica| {
+            replica.leader() == 0
+                && row.is_some_and(|row| row.is_write && row.shape == Shape::Unary)
+                && go_retry::is_patient(request.headers(), replica)
+        });
         let (memory, routed) = (memory.clone(), self.audited(request, is_grpc, found));
         let answering = async move {
             let Ok(response) = routed.await;
             let response = memory.send_admitted(trace::answered(response), admitted);
-            match replica.is_some_and(|replica| replica.is_handing_over()) {
+            match awaits_leader || replica.is_some_and(|replica| replica.is_handing_over()) {
                 // Boxed, so that the future of a put stays small.
-                true => Box::pin(handover::inviting_retry(response)).await,
+                true => Box::pin(go_retry::inviting_retry(response)).await,
                 false => response,
             }
         };

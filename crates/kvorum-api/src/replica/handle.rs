@@ -475,6 +475,11 @@ impl ReplicaHandle {
         Instant::now() + wanted.map_or(limit, |wanted| wanted.min(limit))
     }
 
+    /// The longest time that an ordinary request waits.
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.0.options.request_timeout
+    }
+
     /// Proposes a write, and waits until this member has applied it. `caller` is `None` for an internal write. Dropping
     /// the future cancels the write, but one that is already forwarded or in the log may still take effect.
     ///

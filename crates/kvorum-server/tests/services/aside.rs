@@ -100,3 +100,37 @@ async fn only_calls_that_need_a_leader_and_will_be_repeated_are_refused() {
     });
     answer.unwrap();
 }
+
+/// gRPC retries a refused stream only once, which a long outage would use up.
+#[tokio::test]
+async fn a_patient_call_of_etcds_go_client_gets_the_error_that_it_retries() {
+    let server = Server::with(Setting {
+        request_timeout: Duration::from_secs(3),
+        ..Setting::default()
+    });
+    let mut kv = KvClient::new(as_go(&server).await);
+    server.publish(|status| status.leader = 0);
+    let patient_put = |key| {
+        let mut request = Request::new(put(key, "1"));
+        request.set_timeout(Duration::from_secs(40));
+        request
+            .metadata_mut()
+            .insert("client-api-version", "3.6".parse().unwrap());
+        request
+    };
+
+    let status = kv.put(patient_put("a")).await.unwrap_err();
+    assert_eq!(
+        (status.code(), status.message()),
+        (tonic::Code::Unavailable, "there is no connection available")
+    );
+
+    let mut requires_leader = patient_put("b");
+    requires_leader
+        .metadata_mut()
+        .insert("hasleader", "true".parse().unwrap());
+    assert!(kv.put(requires_leader).await.is_err_and(is_refused));
+
+    server.publish(|_| {});
+    assert_eq!(kv.range(get("a")).await.unwrap().get_ref().count, 0);
+}

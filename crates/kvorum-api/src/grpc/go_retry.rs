@@ -1,5 +1,8 @@
-//! Makes etcd's Go client retry the calls that a site refuses between its seal and the
-//! [end of its connections](crate::replica::demotion). Otherwise a switchover would fail `Mutex.Lock` and `Mutex.Unlock`.
+//! Makes etcd's Go client retry calls that can succeed later:
+//!
+//! - Calls that a site refuses between its seal and the [end of its connections](crate::replica::demotion). Otherwise a
+//!   switchover would fail `Mutex.Lock` and `Mutex.Unlock`.
+//! - Calls that have waited in vain for a leader, but still have time. The client retries those at etcd too.
 //!
 //! That client retries a write only after `Unavailable` with one of two texts, which mean that the call was never sent
 //! (`isSafeRetryMutableRPC` in `client/v3/retry.go`). Invariant: only a call that was not applied gets such a text.
@@ -7,11 +10,13 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Response};
+use kvorum_port::RefusedStream;
 use kvorum_proto::{Outcome, Reason};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::grpc::context::header;
+use crate::grpc::context::{header, requires_leader, timeout_of};
+use crate::replica::handle::ReplicaHandle;
 
 const NEVER_SENT: &str = "there is no connection available";
 /// The client makes 100 attempts, 25 ms apart. With this delay of each, they outlast a slow switchover.
@@ -22,9 +27,27 @@ pub(super) fn is_from_go_client(headers: &HeaderMap) -> bool {
     header(headers, "client-api-version").is_some()
 }
 
+/// Whether a call of the Go client is willing to wait for a leader for longer than one attempt can.
+#[cold]
+pub(super) fn is_patient(headers: &HeaderMap, replica: &ReplicaHandle) -> bool {
+    is_from_go_client(headers)
+        && !requires_leader(headers)
+        && timeout_of(headers).is_none_or(|timeout| timeout > replica.request_timeout())
+}
+
+/// The refusal of a call that has not reached its service. The Go client retries it on its next connection.
+pub(super) fn never_sent() -> Response<Body> {
+    Outcome::NotApplied
+        .mark(Status::unavailable(NEVER_SENT))
+        .into_http()
+}
+
 /// Changes a refusal into one that the Go client retries, if that is safe. Other responses pass unchanged.
 pub(super) async fn inviting_retry(mut response: Response<Body>) -> Response<Body> {
-    if !Status::from_header_map(response.headers()).is_some_and(|status| may_be_retried(&status)) {
+    // gRPC itself retries a refused stream.
+    if response.extensions().get::<RefusedStream>().is_some()
+        || !Status::from_header_map(response.headers()).is_some_and(|status| may_be_retried(&status))
+    {
         return response;
     }
     let headers = response.headers_mut();
