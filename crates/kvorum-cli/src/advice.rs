@@ -40,11 +40,24 @@ pub fn command_at(line: &str, endpoints: &[String]) -> String {
             if let Some(at) = words.iter().position(|word| word == "--endpoints") {
                 words.drain(at..at + 2);
             }
-            words.extend(["--endpoints".to_owned(), shell_word(&endpoints.join(","))]);
+            words.extend(["--endpoints".to_owned(), shell_word(&endpoint_list(endpoints))]);
             format!("{line} {}", words.join(" "))
         }
         _ => line.to_owned(),
     }
+}
+
+/// The value of `--endpoints` in advice. It lacks the `USER:PASSWORD@` of a URL, which the client does not use.
+pub(crate) fn endpoint_list(endpoints: &[String]) -> String {
+    let without_password = |endpoint: &String| match endpoint.rsplit_once('@') {
+        Some((start, host)) if !start.starts_with("unix:") => {
+            let scheme_end = start.find("://").map_or(0, |at| at + "://".len());
+            format!("{}{host}", &start[..scheme_end])
+        }
+        _ => endpoint.clone(),
+    };
+    let endpoints: Vec<String> = endpoints.iter().map(without_password).collect();
+    endpoints.join(",")
 }
 
 /// A text whose commands in backquotes are for the caller's cluster.
@@ -107,6 +120,12 @@ mod tests {
     use clap::{Arg, Command};
 
     use super::*;
+
+    #[test]
+    fn endpoints_lose_their_passwords() {
+        let endpoints = ["https://root:se@cret@a:1", "root:secret@b:2", "c:3"].map(str::to_owned);
+        assert_eq!(endpoint_list(&endpoints), "https://a:1,b:2,c:3");
+    }
 
     #[test]
     fn only_commands_for_the_callers_cluster_get_its_options() {

@@ -198,7 +198,11 @@ impl ClientArgs {
         let options = [
             // Also for the current context, which may change before the command runs.
             ("--context", context.map(|context| context.name.clone()), None),
-            ("--endpoints", Some(self.endpoints.join(",")), endpoints),
+            (
+                "--endpoints",
+                Some(crate::advice::endpoint_list(&self.endpoints)),
+                endpoints,
+            ),
             ("--user", name(&self.user), name(&user)),
             ("--cacert", path(&self.tls.cacert), variable("KVORUM_CACERT")),
             ("--cert", path(&self.tls.cert), variable("KVORUM_CERT")),
