@@ -93,11 +93,45 @@ fn read(file: &Path) -> Result<Option<Gitignore>, Failure> {
     let mut builder = GitignoreBuilder::new(".");
     for (index, line) in text::decode(bytes).map_err(invalid)?.lines().enumerate() {
         builder
-            .add_line(None, line)
+            .add_line(None, &escape_braces(line))
             .map_err(|error| invalid(format!("line {}: {error}", index + 1)))?;
     }
     builder
         .build()
         .map(Some)
         .map_err(|error| invalid(error.to_string()))
+}
+
+/// Braces are ordinary characters for git, but the library reads `{a,b}` as a choice.
+fn escape_braces(rule: &str) -> String {
+    let mut escaped = String::new();
+    let mut follows_backslash = false;
+    for character in rule.chars() {
+        if matches!(character, '{' | '}') && !follows_backslash {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+        follows_backslash = character == '\\' && !follows_backslash;
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn braces_match_only_themselves() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join(".gitignore"), "*.{a,b}\n{{name}}\n\\{open\n").unwrap();
+        let rules = IgnoreRules::of_folder(folder.path()).unwrap();
+        for (path, is_ignored) in [
+            ("x.a", false),
+            ("x.{a,b}", true),
+            ("{{name}}", true),
+            ("{open", true),
+        ] {
+            assert_eq!(rules.ignores(path.as_bytes(), false), is_ignored, "{path}");
+        }
+    }
 }
