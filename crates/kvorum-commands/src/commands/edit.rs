@@ -101,7 +101,7 @@ async fn edit(client: &Client, original: &KeyValue) -> Result<Option<i64>, Failu
         Ok(()) => save(client, original, &file).await,
         Err(failure) => Err(failure),
     };
-    if outcome.is_err() && !fs::read(&file).is_ok_and(|text| text == original.value) {
+    if outcome.is_err() && file.exists() && !fs::read(&file).is_ok_and(|text| text == original.value) {
         eprintln!("your text is kept in {}", directory.keep().join(name).display());
     }
     outcome
