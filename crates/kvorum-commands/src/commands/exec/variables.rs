@@ -8,6 +8,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
+use kvorum_cli::child::CREDENTIALS_VARIABLE;
 use kvorum_cli::escape;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_client::KeyValue;
@@ -101,6 +102,11 @@ impl Mapping {
         if self.allowed.iter().any(|allowed| allowed == name) {
             return None;
         }
+        if name == CREDENTIALS_VARIABLE {
+            return Some(format!(
+                "{name} selects kvorum's user; to set it, add --allow {name}"
+            ));
+        }
         if is_protected(name) {
             return Some(format!(
                 "{name} controls the loader or the shell; to set it, add --allow {name}"
@@ -173,7 +179,7 @@ mod tests {
 
     #[test]
     fn inherited_and_protected_variables_need_their_flags() {
-        let keys = ["ld/preload", "ldap", "path", "port"];
+        let keys = ["kvorum/user", "ld/preload", "ldap", "path", "port"];
         let mut mapping = mapping();
         assert_eq!(outcome(&mapping, &keys, "v"), "LDAP");
         mapping.may_overwrite = true;
