@@ -172,7 +172,7 @@ def test_demo_buttons_disturb_members_and_load_data(blank):
         blank.go("raft")
         blank.is_healthy()
         name = next(name for name, role in roles(blank).items() if role == "follower")
-        blank.click(f"Cut off {name}")
+        blank.click(f"Partition {name}")
         blank.sees(f"committed without {name}", ".logs")
         blank.sees("saw a pause of", f"[data-member={name}]")
         blank.audit("demo")

@@ -38,7 +38,7 @@ def has_roles(page, *roles):
 
 def test_standby_offers_no_writes_until_it_is_promoted(blank, writer, standby):
     blank.open(standby.url())
-    has_roles(blank, "standby", "writer")
+    has_roles(blank, "standby", "primary")
     assert "behind" in blank.column("Sites", 3)[0]
     blank.audit("standby")
 
@@ -62,11 +62,11 @@ def test_overview_shows_trouble_rivals_and_the_fence(blank, writer, standby, tmp
 
         promote(standby, "--force", "--yes")
         promote(second, "--force", "--yes")
-        blank.wait("a rival", lambda: sorted(blank.column("Sites", 1)) == ["not fenced yet", "rival", "writer"])
+        blank.wait("a rival", lambda: sorted(blank.column("Sites", 1)) == ["not fenced yet", "primary", "split brain"])
         blank.audit("rival")
 
     writer.start(0)
     writer.wait_until_ready()
     blank.open(writer.url())
     blank.sees("This cluster is fenced, and takes no writes.")
-    blank.sees("The writer lacks its changes after revision 2.")
+    blank.sees("The primary lacks its changes after revision 2.")

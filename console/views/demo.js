@@ -8,7 +8,7 @@ import { Component, html } from "../ui/html.js";
 
 /** @type {Record<string, Record<string, string>>} The actions in each state of a member, with their labels. */
 const ACTIONS = {
-  running: { kill: "Kill", pause: "Pause", "cut-off": "Cut off", restart: "Restart" },
+  running: { kill: "Kill", pause: "Pause", "cut-off": "Partition", restart: "Restart" },
   killed: { restart: "Restart" },
   paused: { resume: "Resume", kill: "Kill" },
   "cut-off": { reconnect: "Reconnect", kill: "Kill" },

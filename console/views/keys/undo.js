@@ -131,7 +131,7 @@ class Plan extends Component {
     const { plan } = this.props;
     const { force, progress, result } = this.state;
     if (result) return outcome(plan, result);
-    if (!totalOf(plan)) return empty("good", "Nothing to undo", "The keys have the values of that moment.");
+    if (!totalOf(plan)) return empty("good", "Nothing to undo", "The keys have the values of that point in time.");
     const conflicts = wantedOf(plan.counts, true) - wantedOf(plan.counts);
     const wanted = wantedOf(plan.counts, force);
     const parts = byAction((action) => wantedOf(plan.actions[action], force), "will be ");
@@ -216,8 +216,8 @@ export class Undo extends Component {
                 onChange=${changed(({ checked }) => this.setState({ includeLeased: checked }))} />
                   Include keys with a live lease, such as held locks</label>`}
             <${Attempts} job=${job} plan=${plan} />`)
-        : empty("clock", "Go back to an earlier moment",
-          html`The preview compares that moment with now, and writes nothing.
-            ${" "}<a href=${link("keys", { path, tab: "changes" })}>Changes</a> helps to find the moment.`)}`;
+        : empty("clock", "Roll back to an earlier point in time",
+          html`The preview compares that point in time with now, and writes nothing.
+            ${" "}<a href=${link("keys", { path, tab: "changes" })}>Changes</a> helps to find the time.`)}`;
   }
 }

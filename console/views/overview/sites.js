@@ -15,17 +15,17 @@ const LAG_MAX_MS = 10000;
 
 /** @type {Record<string, Label>} */
 const LABELS = {
-  SITE_ROLE_WRITER: ["good", "writer"],
+  SITE_ROLE_WRITER: ["good", "primary"],
   SITE_ROLE_STANDBY: ["info", "standby"],
   SITE_ROLE_SEALED: ["warn", "sealed"],
   SITE_ROLE_FENCED: ["bad", "fenced"],
   SITE_RELATION_UNKNOWN: ["", "unknown"],
   SITE_RELATION_REPLACED: ["warn", "not fenced yet"],
-  SITE_RELATION_RIVAL: ["bad", "rival"],
+  SITE_RELATION_RIVAL: ["bad", "split brain"],
 };
 /** @type {Record<string, string>} */
 const MEANINGS = {
-  SITE_RELATION_UNKNOWN: "It has not answered since the switch.",
+  SITE_RELATION_UNKNOWN: "It has not answered since the promotion.",
   SITE_RELATION_REPLACED: "It may still take writes.",
   SITE_RELATION_RIVAL: "It takes writes, too.",
 };
@@ -39,8 +39,8 @@ const label = (roleOrRelation) => badge(...(LABELS[roleOrRelation] ?? ["", "take
 /** @param {Site} site */
 function ownState({ role, lag_ms, trouble, is_stopped, awaits_snapshot, branch }) {
   if (role === "SITE_ROLE_WRITER") return "It takes the writes.";
-  if (role === "SITE_ROLE_SEALED") return "It has stopped its writes for a switch.";
-  if (role === "SITE_ROLE_FENCED") return `The writer lacks its changes after revision ${count(branch)}.`;
+  if (role === "SITE_ROLE_SEALED") return "It has stopped its writes for a switchover.";
+  if (role === "SITE_ROLE_FENCED") return `The primary lacks its changes after revision ${count(branch)}.`;
   const lag = lag_ms > LAG_MAX_MS ? badge("warn", duration(lag_ms)) : latency(lag_ms * 1000);
   const cause = trouble && sentence(`${is_stopped ? "It has stopped copying" : "It cannot copy"}: ${trouble}`);
   return html`${lag} behind. ${withCode(cause || (awaits_snapshot ? "It copies a new snapshot." : ""))}`;
@@ -66,7 +66,7 @@ export function writerNotice() {
   const { site } = state;
   if (!site || !writesGoElsewhere()) return null;
   const urls = site.others.find(({ id }) => id === site.writer)?.urls.slice(0, 3) ?? [];
-  const [tone, role] = LABELS[site.role] ?? ["info", "no writer"];
+  const [tone, role] = LABELS[site.role] ?? ["info", "not the primary"];
   return notice(tone || "info", html`
     <strong>This cluster is ${role === "standby" ? "a standby" : role}, and takes no writes.</strong>
     ${" "}They go to site ${siteName(site.writer)}${urls.length ? ` at ${urls.join(", ")}` : ""}.`);

@@ -277,7 +277,7 @@ impl Archive {
         let why = match sealed {
             Some(sealed) => match seal::open(self.key.as_ref(), &name, sealed) {
                 Some(content) => return Ok(content),
-                None => "is cut off or altered",
+                None => "is truncated or altered",
             },
             None => "is missing",
         };

@@ -48,7 +48,7 @@ pub enum Error {
     #[error("{0}")]
     Unavailable(String),
     /// An object is missing, cut off or altered.
-    #[error("the object {name} {why}; restore an earlier moment, or one after the next base")]
+    #[error("the object {name} {why}; restore an earlier point in time, or one after the next full backup")]
     Damaged {
         /// Its name in the location.
         name: String,

@@ -108,7 +108,7 @@ impl Catalog {
             head.is_whole() && (head.point.index > last.index || self.hole_after().is_some())
         }) {
             return Err(Error::Refused(format!(
-                "the backup went up to {newest}, but an object after {last} is missing; restore that moment with --at {}",
+                "the backup went up to {newest}, but an object after {last} is missing; restore that point in time with --at {}",
                 last.revision
             )));
         }
@@ -133,7 +133,7 @@ impl Catalog {
         });
         if first.revision == revision {
             plan.notes.push(format!(
-                "nothing is kept right before the base at {first}, so users, roles and leases are those of that base; they may \
+                "nothing is kept right before the full backup at {first}, so users, roles and leases are those of that full backup; they may \
                  have changed after the revision was written"
             ));
         }
@@ -233,7 +233,7 @@ impl Catalog {
         let spans: Vec<String> = self.spans().iter().map(Span::to_string).collect();
         Error::Refused(match spans.is_empty() {
             true => format!(
-                "{what}: the backup has no complete base; its upload has not ended, or a part is missing"
+                "{what}: the location has no complete full backup; its upload has not ended, or a part is missing"
             ),
             false => format!("{what}; the backup has {}", spans.join(", and ")),
         })

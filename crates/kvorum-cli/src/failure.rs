@@ -160,10 +160,7 @@ pub const READ_BACK: &str = "check whether the write was applied before you repe
 fn advice_on(words: &str) -> Option<&'static str> {
     const OF_HANDSHAKES: [(&str, &str); 3] = [
         (SPEAKS_TLS, "give the CA certificate of the server with --cacert"),
-        (
-            UNKNOWN_AUTHORITY,
-            "give the certificate of that authority with --cacert",
-        ),
+        (UNKNOWN_AUTHORITY, "give the certificate of that CA with --cacert"),
         (CERTIFICATE_REQUIRED, "give one with --cert and --key"),
     ];
     const OF_ETCD: [(EtcdError, &str); 11] = [

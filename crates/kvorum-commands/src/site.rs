@@ -40,18 +40,18 @@ pub(crate) fn describe(site: &SiteStatus) -> String {
         SiteRole::Writer => {
             let warnings = site.others.iter().filter_map(|other| match other.relation() {
                 SiteRelation::Replaced => Some(format!(
-                    "\nThe former writer, {}, is not fenced yet.",
+                    "\nThe former primary, {}, is not fenced yet.",
                     name(other)
                 )),
                 SiteRelation::Rival => Some(format!(
-                    "\nITS RIVAL, {}, takes writes too; run `kvorum doctor`.",
+                    "\nSPLIT BRAIN: {} takes writes too; run `kvorum doctor`.",
                     name(other)
                 )),
                 _ => None,
             });
             format!("{own} takes the writes.{}", warnings.collect::<String>())
         }
-        SiteRole::Sealed => format!("{own} has stopped its writes for a switch to {writer}."),
+        SiteRole::Sealed => format!("{own} has stopped its writes for a switchover to {writer}."),
         SiteRole::Fenced => format!(
             "{own} is FENCED: {writer} has replaced it.\n`kvorum standby changes` lists what that site lacks.",
         ),

@@ -405,7 +405,7 @@ fn any_page_size_is_read_even_without_the_first_meta_page() {
 fn a_file_that_is_cut_or_has_a_cycle_is_refused() {
     let bytes = exported(&random_state(&mut Random::new(4), 300));
     let refusal = |bytes: &[u8]| converted(bytes).err().unwrap().to_string();
-    assert!(refusal(&bytes[..bytes.len() - 1]).starts_with("it is cut off after"));
+    assert!(refusal(&bytes[..bytes.len() - 1]).starts_with("it is truncated after"));
     assert_eq!(refusal(&bytes[..50]), "it has no valid meta page");
     let (branch, ..) = nodes(&bytes)
         .into_iter()

@@ -236,7 +236,7 @@ impl Leader<'_> {
         let writer = site_name(site.writer, site.writer_urls());
         match site.role {
             Role::Writer => tracing::info!("this cluster takes the writes, as {writer}"),
-            Role::Sealed { .. } => tracing::info!("stopped the writes for a switch to {writer}"),
+            Role::Sealed { .. } => tracing::info!("stopped the writes for a switchover to {writer}"),
             Role::Standby if !site.has_data() => {
                 tracing::info!("this cluster is a standby, and waits for its first copy")
             }
@@ -333,7 +333,7 @@ impl Leader<'_> {
         let refusal = refusals.into_iter().flatten().next();
         let must_fence = pending.iter().any(|other| other.relation == Relation::Replaced);
         if let Some(why) = refusal.as_ref().filter(|_| must_fence) {
-            told.tell(format!("cannot fence the former writer: {why}"));
+            told.tell(format!("cannot fence the former primary: {why}"));
         }
         sleep(if must_fence && refusal.is_none() {
             PAUSE
@@ -414,9 +414,9 @@ impl Session<'_> {
             sleep(PULL_INTERVAL.saturating_sub(started.elapsed())).await;
         }
         self.refuse_duplicate().await?;
-        tracing::info!("switching: stopping the source's writes");
+        tracing::info!("switchover: stopping the primary's writes");
         let switched = tokio::time::timeout(SWITCH_TIMEOUT, copier.switch()).await;
-        switched.map_err(|_| Failure::Trouble(format!("the switch took more than {SWITCH_TIMEOUT:?}")))?
+        switched.map_err(|_| Failure::Trouble(format!("the switchover took more than {SWITCH_TIMEOUT:?}")))?
     }
 
     /// Seals and fences name sites by their IDs, so with a duplicate they could stop the wrong cluster.
@@ -451,7 +451,7 @@ impl Session<'_> {
 }
 
 async fn copy_snapshot(copier: &Copier<'_, Session<'_>, Member>) -> Result<(), Failure> {
-    tracing::info!("copying a snapshot of the source");
+    tracing::info!("copying a snapshot of the primary");
     let started = Instant::now();
     let failures = &copier.own.leader.failed_snapshots;
     match copier.copy_snapshot().await {
@@ -460,7 +460,7 @@ async fn copy_snapshot(copier: &Copier<'_, Session<'_>, Member>) -> Result<(), F
             let revision = copier.own.feed().card().revision;
             tracing::info!(
                 revision,
-                "installed the source's snapshot after {:.1?}",
+                "installed the primary's snapshot after {:.1?}",
                 started.elapsed()
             );
             Ok(())
@@ -513,7 +513,7 @@ impl Own for Session<'_> {
             .filter(|disk| disk.f_blocks > 0);
         match disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) {
             Some(free) if free < bytes => Err(Failure::Trouble(
-                "the disk has no room for a snapshot of the source; it needs twice the source's size beside the present data"
+                "the disk has no room for a snapshot of the primary; it needs twice the primary's size beside the present data"
                     .to_owned(),
             )),
             _ => Ok(()),

@@ -180,7 +180,7 @@ impl Backed {
             let is_broken = status.is_refused || status.damage.is_some();
             page.gauge(
                 "kvorum_backup_age_seconds",
-                "Age of the newest moment that can be restored; the time since the start while none is known.",
+                "Age of the latest point in time that can be restored; the time since the start while none is known.",
             )
             .sample_float(&[], status.age.as_millis() as f64 / 1000.0);
             page.gauge("kvorum_backup_verified_timestamp_seconds", "When the backup was last verified; 0 for never.")

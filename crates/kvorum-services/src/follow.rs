@@ -111,15 +111,15 @@ impl FollowService {
                 "this cluster is no standby at the moment; see `kvorum status`".to_owned()
             }
             _ if !state.trouble.is_empty() && role().is_some() => {
-                format!("{}; if the source is lost, use `kvorum promote --force`", state.trouble)
+                format!("{}; if the primary is lost, use `kvorum promote --force`", state.trouble)
             }
             _ if !state.trouble.is_empty() => state.trouble,
             _ if !is_compared() => {
-                "the leader has not checked the source's history yet; try again when `kvorum status` shows a new lag"
+                "the leader has not checked the primary's history yet; try again when `kvorum status` shows a new lag"
                     .to_owned()
             }
             _ if state.lag_ms.max(state.contact_age_ms) > BEHIND_MS_MAX => {
-                "this cluster is behind its source; try again when `kvorum status` shows no lag".to_owned()
+                "this cluster is behind its primary; try again when `kvorum status` shows no lag".to_owned()
             }
             _ if self.0.lacks_space() => NO_SPACE.to_owned(),
             _ => return Ok(Some(Step::Begin(state.promotions + 1))),

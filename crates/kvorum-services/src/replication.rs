@@ -103,7 +103,7 @@ async fn rehearse(core: &Core, caller: &Card) -> Result<(), Status> {
     // The advice in `why` is for a standby, and would mislead the operator here.
     let cause = why.split("; ").next().unwrap_or_default();
     Err(Status::failed_precondition(format!(
-        "kvorum: the source could not become the standby afterwards: {cause}; give its members the --standby-… flags for this site"
+        "kvorum: the primary could not become the standby afterwards: {cause}; give its members the --standby-… flags for this site"
     )))
 }
 

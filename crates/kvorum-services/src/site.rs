@@ -156,7 +156,7 @@ async fn force(
         return Ok(None);
     }
     if following.phase == Phase::Promoting || following.attempts != request.promotions {
-        return Err("another switch has begun; see `kvorum status`".to_owned());
+        return Err("another promotion has begun; see `kvorum status`".to_owned());
     }
     if !site.has_data() {
         return Err("this standby has not received its first copy".to_owned());
@@ -171,7 +171,7 @@ async fn force(
             .find_map(|card| objection(site, own_id(core), card))
         {
             return Err(format!(
-                "cannot force a switch: {why}; for an independent copy, use `kvorum promote --detach`"
+                "cannot force a failover: {why}; for an independent copy, use `kvorum promote --detach`"
             ));
         }
         let rejection = answers
@@ -180,7 +180,7 @@ async fn force(
             .find(|failure| matches!(failure.kind, Silence::Untrusted | Silence::Refusing));
         if let Some(rejection) = rejection.filter(|_| !ignores_rejection) {
             return Err(format!(
-                "cannot force a switch: a certificate or login was rejected, so the primary may still take writes: {}; repair that, \
+                "cannot force a failover: a certificate or login was rejected, so the primary may still take writes: {}; repair that, \
                  or stop the primary and add --ignore-rejection",
                 rejection.why
             ));
@@ -205,7 +205,7 @@ fn objection(site: &Site, own: SiteId, card: &Card) -> Option<String> {
     let is_related = site.lineage.kinship(&card.lineage) != Kinship::Unrelated;
     match site.role {
         Role::Sealed { .. } => {
-            is_related.then(|| format!("{name} answers with a leader, and will end its switch"))
+            is_related.then(|| format!("{name} answers with a leader, and will end its switchover"))
         }
         Role::Fenced { .. } => card.role.is_source().then(|| {
             format!(
@@ -216,7 +216,7 @@ fn objection(site: &Site, own: SiteId, card: &Card) -> Option<String> {
         _ => card
             .role
             .is_source()
-            .then(|| format!("{name} answers with a leader, so switch without --force")),
+            .then(|| format!("{name} answers with a leader, so switch over without --force")),
     }
 }
 
@@ -231,7 +231,7 @@ async fn yield_to_rival(core: &Core, site: &Site, chosen: SiteId) -> Result<Opti
     let rivals: Vec<_> = rivals.filter(|_| site.role == Role::Writer).collect();
     if rivals.is_empty() {
         return Err(
-            "this site has no rival; to hand over to a standby, run `kvorum promote --endpoints STANDBY`"
+            "this site is not in a split brain; to hand over to a standby, run `kvorum promote --endpoints STANDBY`"
                 .to_owned(),
         );
     }

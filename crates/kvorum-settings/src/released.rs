@@ -97,7 +97,7 @@ impl From<Configuration> for Config {
         if options.standby.is_on() {
             config
                 .warnings
-                .push("standby-of has no effect in this program".to_owned());
+                .push("standby-of has no effect in this binary".to_owned());
         }
         let more = MoreSettings {
             formation: options.formation.clone(),

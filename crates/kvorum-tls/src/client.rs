@@ -114,7 +114,7 @@ impl ClientOptions {
             None if self.insecure_skip_verify => Ok(None),
             None => match Trust::new(rustls_native_certs::load_native_certs().certs, Vec::new()) {
                 trust if trust.is_empty() => Err(format!(
-                    "this system has no certificates of authorities; set {setting} to a file with them"
+                    "this system has no CA certificates; set {setting} to a file with them"
                 )),
                 trust => Ok(Some(trust)),
             },
@@ -215,7 +215,7 @@ fn words(error: &Error) -> String {
         }
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => UNKNOWN_AUTHORITY.to_owned(),
         Error::InvalidCertificate(CertificateError::BadSignature) => {
-            "the certificate is signed by another authority of the same name".to_owned()
+            "the certificate is signed by another CA of the same name".to_owned()
         }
         Error::InvalidCertificate(CertificateError::Revoked) => "the certificate was revoked".to_owned(),
         Error::InvalidCertificate(CertificateError::Other(why)) => {
@@ -242,11 +242,10 @@ fn words(error: &Error) -> String {
             Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate,
         ) => "the other side refused the certificate".to_owned(),
         Error::AlertReceived(Alert::UnknownCA) => {
-            "the other side refused the certificate: it does not know the authority that signed it".to_owned()
+            "the other side refused the certificate: it does not trust the CA that signed it".to_owned()
         }
         Error::AlertReceived(Alert::DecryptError) => {
-            "the other side refused the certificate: it is signed by another authority of the same name"
-                .to_owned()
+            "the other side refused the certificate: it is signed by another CA of the same name".to_owned()
         }
         Error::AlertReceived(Alert::CertificateExpired) => {
             "the other side refused the certificate: it has expired, or is not valid yet".to_owned()

@@ -101,8 +101,8 @@ impl File<'_> {
         let bytes = self.read()?;
         if is_der(&bytes) {
             let elements = der::split(&bytes).or_else(|| der::split(bytes.trim_ascii_end()));
-            let elements =
-                elements.ok_or_else(|| self.complaint("is damaged or cut off: it is neither DER nor PEM"))?;
+            let elements = elements
+                .ok_or_else(|| self.complaint("is damaged or truncated: it is neither DER nor PEM"))?;
             return Ok(elements
                 .iter()
                 .map(|element| from_der(element.raw.to_vec()))
@@ -113,7 +113,7 @@ impl File<'_> {
             .collect::<Result<_, _>>()
             .map_err(|error| {
                 self.complaint(match error {
-                    pem::Error::MissingSectionEnd { .. } => "is cut off: its last part has no end",
+                    pem::Error::MissingSectionEnd { .. } => "is truncated: its last part has no end",
                     pem::Error::IllegalSectionStart { .. } => {
                         "is damaged: a line that begins with `-----` is not complete"
                     }

@@ -171,7 +171,7 @@ impl Port {
             revocations.map(|path| file(self.names.revocations, path)),
         )?;
         if !trust.has_authority() {
-            let complaint = authorities.complaint("has no certificate of an authority");
+            let complaint = authorities.complaint("has no CA certificate");
             tracing::warn!("{complaint}: only the certificates in it are accepted");
         }
         let mut demands = self.demands.clone();

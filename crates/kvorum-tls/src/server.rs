@@ -112,7 +112,7 @@ impl ServerOptions {
             (Some(_), None) => "cert-file needs key-file, the private key of the certificate",
             (None, Some(_)) => "key-file needs cert-file, the certificate of the key",
             _ if self.client_cert_auth && self.trusted_ca_file.is_none() => {
-                "client-cert-auth needs trusted-ca-file, the authority that signs the certificates of clients; \
+                "client-cert-auth needs trusted-ca-file, the CA that signs the certificates of clients; \
                  if they have none, as with auto-tls, remove client-cert-auth"
             }
             (None, None) if self.trusted_ca_file.is_some() && !self.auto => {

@@ -231,10 +231,7 @@ impl Trust {
         chain.push(&anchor);
         for (at, authority) in chain.iter().enumerate().skip(1) {
             if let Some(trouble) = trouble_of_authority(authority, &chain[..at], purpose, now) {
-                return Err(refused(format!(
-                    "its authority {} {trouble}",
-                    shown_name(authority)
-                )));
+                return Err(refused(format!("its CA {} {trouble}", shown_name(authority))));
             }
         }
         // The list of a root may have the root's own serial number: it then means another certificate.
@@ -303,7 +300,7 @@ fn trouble_of_authority(
     let trouble = if !is_authority(authority) {
         "may not sign certificates: that needs CA:TRUE and, if it has a key usage, keyCertSign"
     } else if intermediates_max.is_some_and(|max| below.len() - 1 > max as usize) {
-        "allows fewer intermediate authorities (pathlen)"
+        "allows fewer intermediate CAs (pathlen)"
     } else if !purpose.is_allowed_by(authority) {
         &format!("is not for {purpose} (extendedKeyUsage)")
     } else if !below
@@ -383,12 +380,10 @@ fn translate(error: webpki::Error, purpose: Purpose) -> Error {
             refused("its chain has a certificate that may not sign others: that needs CA:TRUE")
         }
         PathLenConstraintViolated => {
-            refused("its chain has more intermediate authorities than one of them allows (pathlen)")
+            refused("its chain has more intermediate CAs than one of them allows (pathlen)")
         }
-        MaximumPathDepthExceeded => refused("its chain has more than 6 intermediate authorities"),
-        NameConstraintViolation => {
-            refused("an authority may not sign for one of its names (nameConstraints)")
-        }
+        MaximumPathDepthExceeded => refused("its chain has more than 6 intermediate CAs"),
+        NameConstraintViolation => refused("a CA may not sign for one of its names (nameConstraints)"),
         UnsupportedCriticalExtension => {
             refused("it or its chain has a critical extension that is not supported")
         }

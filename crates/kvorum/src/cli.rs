@@ -180,6 +180,17 @@ mod tests {
     }
 
     #[test]
+    fn short_help_of_serve_fits_on_two_screens() {
+        let command = definition().mut_subcommand("serve", |serve| serve.term_width(100));
+        let shown = command
+            .try_get_matches_from(["kvorum", "serve", "-h"])
+            .unwrap_err();
+        let help = shown.render().to_string();
+        assert!(help.lines().count() <= 80, "{help}");
+        assert!(help.contains("`kvorum serve --help`"), "{help}");
+    }
+
+    #[test]
     fn examples_are_accepted() {
         for command in definition().get_subcommands() {
             let Some(example) = command.get_before_help() else {

@@ -372,7 +372,7 @@ impl Demo {
             }
             (Change::CutOff, Some(pid)) => {
                 let cut = self.network.cut_off(port, pid);
-                cut.map(|()| format!("{name} cut off from its peers; connect it with `reconnect {n}`"))
+                cut.map(|()| format!("{name} partitioned from its peers; connect it with `reconnect {n}`"))
             }
             (Change::Reconnect, _) => {
                 self.network.reconnect(port);

@@ -25,6 +25,7 @@ use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
 #[command(before_help = example(&[
     "kvorum serve --name a --data-dir /var/lib/kvorum --listen-client 127.0.0.1:2379",
 ]))]
+#[command(after_help = "`kvorum serve -h` shows the common settings, and `kvorum serve --help` shows all.")]
 pub struct ServeArgs {
     /// Stop when standard input closes: so `demo` stops its members, even if it is killed
     #[arg(long, hide = true)]

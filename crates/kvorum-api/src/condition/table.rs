@@ -46,7 +46,7 @@ fn warning(name: &'static str) -> Row {
         scope: Scope::Member,
         code: name,
         severity: Severity::Warning,
-        problem: "{member} is not well.",
+        problem: "{member} is degraded.",
         cause: "It reports: {report}.",
         advice: "Read its log.",
         command: "kvorum status",
@@ -75,7 +75,7 @@ conditions! {
         fails: &[TrialRead, Supervisor, Status],
         refusing: Some("cut-off"),
         alert: Some("KvorumMemberNotReady"),
-        problem: "{member} reaches no majority, and serves only local reads.",
+        problem: "{member} cannot reach a quorum, and serves only local reads.",
         advice: "Check the network between it and the other members, in both directions.",
         ..critical("cut-off")
     },
@@ -84,8 +84,8 @@ conditions! {
         fails: &[Status],
         refusing: Some("other-history"),
         alert: Some("KvorumMemberRefusing"),
-        problem: "{member} has met a member that has committed other writes.",
-        cause: "A member was started on an old copy of its data, or the cluster was forced while others went on. Each side may have writes that the other lacks.",
+        problem: "The logs of {member} and another member have diverged.",
+        cause: "A member was started on an old copy of its data, or with --force-new-cluster while other members kept running. Each side may have writes that the other lacks.",
         advice: "Choose one side. {member} reports: {report}.",
         ..critical("other-history")
     },
@@ -155,7 +155,7 @@ conditions! {
     DigestDiffers => Row {
         fails: &[Corruption, Status],
         problem: "The data of {member} differs from that of another member.",
-        advice: "A member that a majority contradicts stops by itself. Keep its directory, check its disk and memory, and run `kvorum member replace NAME` for it.",
+        advice: "A member whose data differs from the majority's stops by itself. Keep its directory, check its disk and memory, and run `kvorum member replace NAME` for it.",
         ..critical("digest-differs")
     },
     /// It knows no leader.
@@ -188,15 +188,15 @@ conditions! {
         refusing: Some("standby-stopped"),
         alert: Some("KvorumMemberRefusing"),
         scope: Scope::Cluster,
-        problem: "This standby no longer copies its source, and refuses linearizable reads.",
-        advice: "Save a snapshot: it may have writes that the source has lost. Then begin a new standby.",
+        problem: "This standby no longer copies its primary, and refuses linearizable reads.",
+        advice: "Save a snapshot: it may have writes that the primary has lost. Then create a new standby.",
         ..critical("standby-stopped")
     },
     /// Its cluster is a standby of another site, and can no longer copy it. It stays ready, because the commands that repair it must reach it.
     SiteStopped => Row {
         name: "site-stopped",
         fails: &[Health, Status],
-        advice: "Save a snapshot: it may have writes that the source has lost. Then run `kvorum standby rejoin`.",
+        advice: "Save a snapshot: it may have writes that the primary has lost. Then run `kvorum standby rejoin`.",
         ..Condition::StandbyStopped.row()
     },
     /// Another site has replaced its cluster. Its supervisor still sees it start, because the commands that repair it need it running.
@@ -217,7 +217,7 @@ conditions! {
         code: "backup-broken",
         problem: "The backup may not restore the newest writes.",
         cause: "{member} reports: {report}.",
-        advice: "Find what damages the objects, ask for a new base, and verify it. The members store one by themselves at most once an hour.",
+        advice: "Find what damages the objects, request a new full backup, and verify it. The members store one by themselves at most once an hour.",
         command: "kvorum backup base {backup}",
         ..critical("backup-damaged")
     },
@@ -318,7 +318,7 @@ conditions! {
         alert: None,
         problem: "A client of {member} may have a leak.",
         cause: "It reports: {details}.",
-        advice: "Make that program close the watches and streams that it no longer needs, and reuse its token.",
+        advice: "Make that client close the watches and streams that it no longer needs, and reuse its token.",
         command: "kvorum top",
         ..warning("client-leak")
     },

@@ -59,7 +59,7 @@ fn elsewhere(site: &Site) -> String {
     let writer = site_name(site.writer, site.writer_urls());
     match site.role {
         Role::Writer => {
-            "this cluster took no writes for a moment, because of a switch that was cancelled; try again"
+            "this cluster took no writes for a moment, because of a switchover that was cancelled; try again"
                 .to_owned()
         }
         Role::Sealed { .. } => {
@@ -143,7 +143,7 @@ impl Core {
         let reached = reached.unwrap_or_else(|_| {
             Err(match state.following() {
                 Some(following) if !following.contact.trouble.is_empty() => following.contact.trouble.clone(),
-                _ => "its source did not answer, is too far ahead, or is being compared".to_owned(),
+                _ => "its primary did not answer, is too far ahead, or is being compared".to_owned(),
             })
         });
         reached.map_err(|why| {

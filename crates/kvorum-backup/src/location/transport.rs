@@ -31,8 +31,7 @@ const BUFFERED_BYTES_MAX: usize = 8 << 20;
 const BUFFERED_BYTES_PER_SECOND: usize = 32 << 10;
 /// No object of a backup is larger.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
-const TRUST_ADVICE: &str =
-    "set AWS_CA_BUNDLE to a file with the certificate of the server or of its authority";
+const TRUST_ADVICE: &str = "set AWS_CA_BUNDLE to a file with the certificate of the server or of its CA";
 
 /// Makes one transport for the bucket, and one for the source of credentials.
 #[derive(Debug)]
@@ -117,7 +116,7 @@ impl Transport {
         }
         if is_listing && is_dead_end(&String::from_utf8_lossy(&body)) {
             return Err(FailureKind::Permanent
-                .because("the listing is cut off; the server must support ListObjectsV2"));
+                .because("the listing is truncated; the server must support ListObjectsV2"));
         }
         let mut whole = HttpResponse::new(body.into());
         *whole.status_mut() = status;

@@ -95,7 +95,7 @@ fn damage_causes_one_base_an_hour_also_after_a_restart_unless_an_operator_asks()
         world.expect_green();
         world.start_all();
         damage(&mut world, "bases/");
-        (1..=3).for_each(|id| world.expect_red(id, "is cut off"));
+        (1..=3).for_each(|id| world.expect_red(id, "is truncated"));
         assert_eq!(world.bases(), 2);
         world.archive().ask_for_base().unwrap();
         world.pass(30, 0);

@@ -107,7 +107,7 @@ fn a_lost_object_is_named_and_followed_by_a_new_base() {
                     .plan_newest()
                     .unwrap_err()
                     .to_string()
-                    .contains("no complete base")
+                    .contains("no complete full backup")
             ),
             _ => world.check([world.newest()]),
         }

@@ -99,7 +99,7 @@ impl Audit {
             return Ok(());
         }
         let Some(span) = span else {
-            self.note_damage("it has no complete base".to_owned());
+            self.note_damage("it has no complete full backup".to_owned());
             return Ok(());
         };
         let next = catalog.changes.keys().find(|changes| changes.first > span.reach);

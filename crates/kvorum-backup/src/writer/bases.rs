@@ -235,7 +235,7 @@ impl Bases {
         }
         let parts = names.len() as u64;
         archive.put(&base.name(Piece::End { parts }), &[])?;
-        tracing::info!(revision = point.revision, "stored a base of the backup");
+        tracing::info!(revision = point.revision, "stored a full backup");
         let stored = StoredBase { base, parts };
         self.shared.change_tip(|tip| {
             if tip.ledger.is_repair_due(duty.standing.cluster_ms) {

@@ -250,7 +250,9 @@ impl Shipper {
             Some(tip) => tip,
             None => {
                 if self.shared.was_begun(&tick.standing) {
-                    tracing::warn!("the earlier moments of the backup are lost; it begins again at {own}");
+                    tracing::warn!(
+                        "the earlier restore points of the backup are lost; it begins again at {own}"
+                    );
                 }
                 Head {
                     point: own,
@@ -317,7 +319,7 @@ impl Shipper {
                 // This member has got its turn without them, so no other one will store them.
                 Err(why) if first < tick.standing.first_index && self.shared.state().last_point.is_none() => {
                     tracing::warn!(
-                        "the backup lacks the changes after {} up to its next base, at {point} or later: the log no longer has \
+                        "the backup lacks the changes after {} up to its next full backup, at {point} or later: the log no longer has \
                          them ({why})",
                         tip.point
                     );

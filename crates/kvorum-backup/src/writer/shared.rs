@@ -89,7 +89,7 @@ impl State {
         let failure = self.notice.failure(tip);
         let failure = failure.map(|failure| format!("a verification has failed: {}", failure.why));
         let has_gap = tip.base.is_some() && !tip.is_whole();
-        let gap = has_gap.then(|| "the newest changes have no base yet".to_owned());
+        let gap = has_gap.then(|| "the newest changes have no full backup yet".to_owned());
         tip.ledger.damage.clone().or(failure).or(gap)
     }
 }
@@ -210,7 +210,7 @@ impl Shared {
 
     /// Ends all writing, until the location is empty or the member restarts.
     pub(super) fn refuse_history(&self) -> Error {
-        let why = "it holds another history of this cluster: the cluster was forced anew, runs on old disks, or a copy of it \
+        let why = "it holds another history of this cluster: the cluster was started with --force-new-cluster, runs on old disks, or a copy of it \
                    runs; set --backup-to to a new, empty location";
         self.state().foreign = Some(why.to_owned());
         Error::Refused(why.to_owned())

@@ -37,17 +37,17 @@ pub struct BackupArgs {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Show which moments can be restored
+    /// Show which points in time can be restored
     List(SourceArgs),
-    /// Restore the newest moment into a temporary directory, and compare its digest with the cluster's
+    /// Restore the latest point in time into a temporary directory, and compare its digest with the cluster's
     #[command(after_help = moment::HELP)]
     Verify(VerifyArgs),
     /// The former spelling of `kvorum restore LOCATION` and `kvorum snapshot save --from LOCATION`
     #[command(hide = true, after_help = moment::HELP)]
     Restore(RestoreArgs),
-    /// Ask the members to store a new base
+    /// Ask the members to store a new full backup
     Base(BaseArgs),
-    /// Remove the notice that another history has taken over the location, so that the stored history can be restored
+    /// Remove the notice that a diverged cluster has taken over the location, so that the stored backup can be restored
     ClearNotice(SourceArgs),
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct KeyArgs {
 
 #[derive(Args)]
 pub(crate) struct TakeoverArgs {
-    /// Use the backup although a cluster has left a notice that another history took over its location
+    /// Use the backup despite a notice that a diverged cluster took over its location
     #[arg(long)]
     accept_stored_history: bool,
 }
@@ -93,10 +93,10 @@ struct VerifyArgs {
     source: SourceArgs,
     #[command(flatten)]
     takeover: TakeoverArgs,
-    /// Verify this moment instead of the newest
+    /// Verify this point in time instead of the latest
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     at: Option<Moment>,
-    /// Verify all bases and all changes
+    /// Verify all full and incremental backups
     #[arg(long, conflicts_with = "at")]
     all: bool,
     /// Directory with space for the store [default: the system's temporary directory]
@@ -123,7 +123,7 @@ struct RestoreArgs {
     /// Add this to the revision, and drop the history, so that watchers start over [default: above the backup, and for one member above earlier restores]
     #[arg(long, value_name = "N", conflicts_with = "file", value_parser = clap::value_parser!(u64).range(1..))]
     bump_revision: Option<u64>,
-    /// Go on with the revision of the moment, and keep the history. Restart all clients then
+    /// Continue at the restored revision, and keep the history. Restart all clients afterwards
     #[arg(long, conflicts_with = "bump_revision")]
     keep_revisions: bool,
     /// Write a snapshot to this file instead, or for `-` to standard output
@@ -235,7 +235,10 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
     let (mut lines, mut spans, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
     for span in catalog.spans() {
         let bases: Vec<Value> = span.bases().map(|base| point_json(&base)).collect();
-        lines.push(format!("kept     {span}, {}", count(bases.len() as u64, "base")));
+        lines.push(format!(
+            "kept     {span}, {}",
+            count(bases.len() as u64, "full backup")
+        ));
         spans.push(
             json!({"first": point_json(&span.first()), "last": point_json(&span.last()), "bases": bases}),
         );
@@ -245,7 +248,7 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
         }
     }
     if spans.is_empty() {
-        lines.push("No moment can be restored: there is no complete base.".to_owned());
+        lines.push("Nothing can be restored: there is no complete full backup.".to_owned());
     }
     let takeover = archive.takeover().map_err(failure)?;
     lines.extend(takeover.iter().map(|histories| format!("NOTICE   {histories}")));
@@ -271,7 +274,7 @@ fn ask_for_base(args: &BaseArgs) -> Result<(), Failure> {
     };
     asked.map_err(failure)?;
     let mut out = Output::start();
-    out.line(b"asked for a base; running members begin it within 20 s, and `kvorum backup list` shows it when it is stored")?;
+    out.line(b"requested a full backup; running members begin it within 20 s, and `kvorum backup list` shows it when it is stored")?;
     out.end()
 }
 
@@ -360,7 +363,7 @@ fn verify_moments(args: &VerifyArgs, archive: &Archive, options: &MemberOptions)
         args.source.print(&value, &[line])?;
     }
     for (after, before) in archive.catalog_to_restore().map_err(failure)?.gaps() {
-        eprintln!("warning: the moments after {after} up to {before} are missing");
+        eprintln!("warning: the restore points after {after} up to {before} are missing");
     }
     Ok(())
 }

@@ -35,7 +35,7 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 #[derive(Args)]
 #[command(before_help = example(&["kvorum cert member a --host 10.0.0.1", "kvorum cert client alice"]))]
 #[command(
-    after_help = "The first run also creates a certificate authority: ca.crt, which all members and clients need, \
+    after_help = "The first run also creates a certificate authority (CA): ca.crt, which all members and clients need, \
                         and ca.key, which signs certificates. Keep ca.key on one safe machine."
 )]
 pub struct CertArgs {
@@ -172,7 +172,7 @@ fn create_and_compare(
     }
     if files.replace && !has_authority {
         eprintln!(
-            "warning: {} had no authority, so a new one signed this certificate; to renew a certificate of an existing \
+            "warning: {} had no CA, so a new one signed this certificate; to renew a certificate of an existing \
              cluster, set --dir to the directory of its ca.crt and ca.key",
             files.dir.display()
         );
@@ -273,7 +273,7 @@ fn authority(dir: &Path, made: &mut Vec<PathBuf>) -> Result<Issuer<'static, KeyP
     match is_pair {
         true => Ok(issuer),
         false => Err(Failure::error(format!(
-            "{} is not the key of {}; both files must be from the same authority",
+            "{} is not the key of {}; both files must be from the same CA",
             key.display(),
             certificate.display()
         ))),

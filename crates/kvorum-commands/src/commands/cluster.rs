@@ -14,7 +14,7 @@ use crate::{ClientArgs, Output, TIMEOUT, block_on};
 /// A permission to found ends after five seconds, so no attempt to renew it may take longer.
 const FOUND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Found or resize a cluster that looks after itself
+/// Bootstrap or resize a cluster with automatic membership
 #[derive(Args)]
 pub struct ClusterArgs {
     #[command(subcommand)]
@@ -23,7 +23,7 @@ pub struct ClusterArgs {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Let empty members found their cluster; changes nothing if it exists
+    /// Bootstrap a cluster from empty members; changes nothing if it exists
     Found {
         #[command(flatten)]
         patience: Patience,

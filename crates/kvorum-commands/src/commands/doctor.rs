@@ -25,7 +25,7 @@ use crate::{ClientArgs, Output, block_on};
 /// Time limit for the status of an endpoint.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-const CHECKED: &str = "Checked: leader and majority, disks, slow members, round trips, clocks, certificates, quota and \
+const CHECKED: &str = "Checked: leader and quorum, disks, slow members, round trips, clocks, certificates, quota and \
                        growth,\ncompaction, slow watchers, the upgrade, learners, the number of voters,";
 
 /// Check the cluster for problems, and say what to do

@@ -22,24 +22,25 @@ const CONFIRMATION: Duration = Duration::from_secs(3);
 /// The default time limit of `--check`, which waits for a hash on both sides.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Let a standby take over from its source
+/// Promote a standby to primary (switchover or failover)
 #[derive(Args)]
 #[command(before_help = example(&["kvorum promote --endpoints 10.0.0.4:2379", "kvorum promote --force"]))]
 #[command(
-    after_help = "Stops the source's writes, copies the last changes, and compares the two. If that fails, the source takes writes \
-                  again. A source of kvorum then becomes the standby. The promotion goes on if this command is interrupted."
+    after_help = "A switchover stops the primary's writes, copies the last changes, and compares the two clusters. \
+                  If that fails, the primary takes writes again. A kvorum primary then becomes the standby. \
+                  The promotion continues if this command is interrupted."
 )]
 pub struct PromoteArgs {
     /// Only check what a promotion needs. A member of etcd applies no write while it computes HashKV for that
     #[arg(long, group = "way")]
     check: bool,
-    /// Take over from a kvorum that is lost, without its last writes
+    /// Fail over from a lost kvorum primary; writes that were not yet replicated are lost
     #[arg(long, group = "way")]
     force: bool,
-    /// With --force: go on although a certificate or login was rejected. Stop the primary first
+    /// With --force: continue although a certificate or login was rejected. Stop the primary first
     #[arg(long, requires = "force")]
     ignore_rejection: bool,
-    /// Become an independent copy of a kvorum, as for a drill. The source goes on
+    /// Become an independent copy of a kvorum primary, as for a disaster recovery drill. The primary keeps running
     #[arg(long, group = "way")]
     detach: bool,
     /// Do not ask
@@ -78,7 +79,7 @@ pub fn run(args: PromoteArgs) -> Result<(), Failure> {
 async fn switch(client: &Client) -> Result<FollowResponse, Failure> {
     let unknown = |why: &dyn std::fmt::Display| {
         let text = format!(
-            "{why}; the source may refuse writes until this cluster works again; `kvorum status` then shows the result"
+            "{why}; the primary may refuse writes until this cluster works again; `kvorum status` then shows the result"
         );
         Failure::new(Code::Unknown, text)
     };
@@ -109,7 +110,7 @@ async fn switch(client: &Client) -> Result<FollowResponse, Failure> {
     match state.phase() {
         FollowPhase::Promoted => Ok(state),
         _ => Err(Failure::error(format!(
-            "the promotion was cancelled: {}; if it had stopped the source's writes, this cluster lets them go on as soon as it reaches it",
+            "the promotion was cancelled: {}; if it had stopped the primary's writes, this cluster resumes them as soon as it reaches the primary",
             state.why
         ))),
     }
@@ -142,7 +143,7 @@ async fn force(args: &PromoteArgs) -> Result<(), Failure> {
     let question = if args.detach {
         "Detach this cluster?"
     } else {
-        "Force the switch?"
+        "Force a failover?"
     };
     site::confirm(&cost(&before, args.detach), question, args.yes).await?;
     request.dry_run = false;

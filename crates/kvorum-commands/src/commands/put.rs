@@ -32,7 +32,7 @@ pub struct PutArgs {
     /// Lease to attach the key to, as printed by `lease grant`. The key is deleted when the lease ends
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     lease: Option<i64>,
-    /// Delete the key after this time, by a lease of its own. A later put of the key without --ttl keeps it
+    /// Delete the key after this time, by a lease of its own. Writing the key again without --ttl removes the expiry
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl, conflicts_with = "lease")]
     ttl: Option<i64>,
     /// Write only if the key does not exist; otherwise exit with 1

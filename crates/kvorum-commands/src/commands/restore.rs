@@ -21,8 +21,8 @@ use crate::inspect::words::count;
 use crate::{Format, Output, is_dash};
 
 const AFTER_HELP: &str = "\
-Clients may have seen later revisions than the restored one. After the restore of a backup, the cluster therefore goes on above \
-them, without the history, so that watchers start over. A snapshot or a data directory keeps its revisions and its history.";
+Clients may have seen later revisions than the restored one. After the restore of a backup, the cluster therefore continues at a \
+higher revision, without the history, so that watchers start over. A snapshot or a data directory keeps its revisions and its history.";
 
 /// Create the data directory of a new cluster from a backup, a snapshot or an old data directory
 #[derive(Args)]
@@ -33,12 +33,12 @@ them, without the history, so that watchers start over. A snapshot or a data dir
 #[command(after_help = format!("{AFTER_HELP}\n{}", moment::HELP))]
 pub struct RestoreArgs {
     /// Location of a backup (a directory or s3://BUCKET/PREFIX), snapshot of kvorum or etcd (`-` for standard input), or data
-    /// directory of a member of a cluster that lost its majority
+    /// directory of a member of a cluster that lost its quorum
     source: PathBuf,
     /// Data directory to create; it must be empty or not exist
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Time or revision in the backup [default: the newest]
+    /// Time or revision to restore from the backup (point-in-time recovery) [default: the newest]
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     at: Option<Moment>,
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub struct RestoreArgs {
     /// etcdutl's flag; --bump-revision implies it
     #[arg(long = "mark-compacted", hide = true, requires = "bump_revision")]
     _mark_compacted: bool,
-    /// Keep the revisions and the history of a backup, too. Restart all clients then
+    /// Keep the revisions and the history of a backup, too. Restart all clients afterwards
     #[arg(long, conflicts_with = "bump_revision")]
     keep_revisions: bool,
     /// Accept a snapshot of etcd whose checksum is missing or wrong, such as a copy of member/snap/db
@@ -143,7 +143,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
             of_backup(open, args.at, &options, &how, is_json)
         }
         None if args.at.is_some() => Err(Failure::usage(format!(
-            "{} is not the location of a backup, and only a backup has several moments; check it, or remove --at",
+            "{} is not the location of a backup, and only a backup allows point-in-time recovery; check it, or remove --at",
             args.source.display()
         ))),
         None => of_one_state(&args.source, &options, &how, is_json),
@@ -204,7 +204,7 @@ pub(crate) fn of_backup(
 ) -> Result<(), Failure> {
     if options.initial_cluster.len() > 1 && !matches!(at, Some(Moment::Revision(_) | Moment::Time(_))) {
         return Err(Failure::usage(
-            "all members must be restored from the same moment; give --at with a time or a revision from `kvorum backup list`",
+            "all members must be restored from the same point in time; give --at with a time or a revision from `kvorum backup list`",
         ));
     }
     let source = backup::find(&open()?, at)?;

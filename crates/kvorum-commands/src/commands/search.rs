@@ -52,7 +52,7 @@ pub struct SearchArgs {
     /// Time or revision to read at
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     at: Option<Moment>,
-    /// Position to go on from, as printed by a search that stopped
+    /// Position to resume from, as printed by a search that stopped
     #[arg(long, value_name = "POSITION", value_parser = position)]
     start: Option<Bytes>,
     #[command(flatten)]

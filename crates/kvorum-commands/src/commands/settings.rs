@@ -51,7 +51,7 @@ struct SetArgs {
     /// Shorten the history without asking
     #[arg(short, long)]
     yes: bool,
-    /// Succeed without a change if another site takes the writes
+    /// Succeed without a change if another site is the primary
     #[arg(long)]
     if_writable: bool,
     #[command(flatten)]
@@ -254,7 +254,7 @@ fn notes(response: &SettingsResponse) -> Vec<String> {
     }
     if response.is_standby {
         notes.push(
-            "The cluster is a standby. Until it is promoted, it compacts when its source does.".to_owned(),
+            "The cluster is a standby. Until it is promoted, it compacts when its primary does.".to_owned(),
         );
     }
     if response.is_upgrading {

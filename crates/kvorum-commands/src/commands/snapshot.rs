@@ -28,7 +28,7 @@ pub struct SnapshotArgs {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Save the state of a member, or a moment of a backup, to a file
+    /// Save the state of a member, or a point in time from a backup, to a file
     #[command(after_help = moment::HELP)]
     Save(Box<SaveArgs>),
     /// Check a saved file, and show its revision and size

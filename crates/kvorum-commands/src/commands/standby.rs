@@ -13,7 +13,7 @@ use self::changes::ChangesArgs;
 use crate::table::aligned_left_from;
 use crate::{ClientArgs, LONG_TIMEOUT, Output, TIMEOUT, run_client, site};
 
-/// Show the sites, and repair them after a forced switch
+/// Show the sites, and repair them after a failover
 #[derive(Args)]
 #[command(before_help = example(&["kvorum standby changes --export lost.jsonl", "kvorum standby rejoin"]))]
 pub struct StandbyArgs {
@@ -28,11 +28,11 @@ enum Action {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// List the keys that a fenced site has changed and the new writer lacks
+    /// List the keys that a fenced site has changed and the new primary lacks
     Changes(ChangesArgs),
-    /// Drop this site's data, and become a standby of the site that takes the writes
+    /// Drop this site's data, and become a standby of the primary
     Rejoin(Asked),
-    /// Fence this site in favour of a rival that takes writes, too
+    /// Resolve a split brain: fence this site in favour of the other primary
     Yield(Asked),
     /// Forget a site that is gone for good, or was detached
     Forget {
@@ -82,18 +82,18 @@ async fn list(args: ClientArgs) -> Result<(), Failure> {
     let own = site::to_json(&status)["role"]
         .as_str()
         .unwrap_or_default()
-        .to_owned();
+        .replace("writer", "primary");
     let mut rows = vec![
         ["SITE", "STATE", "URLS"].map(str::to_owned).to_vec(),
         vec![format!("{:08x}", status.id), own, "(this cluster)".to_owned()],
     ];
     for other in &status.others {
         let state = match other.relation() {
-            _ if other.id == status.writer => "writer",
+            _ if other.id == status.writer => "primary",
             SiteRelation::Settled => "standby, when last seen",
             SiteRelation::Unknown => "unknown",
             SiteRelation::Replaced => "not fenced yet",
-            SiteRelation::Rival => "rival",
+            SiteRelation::Rival => "also primary (split brain)",
         };
         rows.push(vec![
             format!("{:08x}", other.id),

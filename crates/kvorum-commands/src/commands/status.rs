@@ -40,7 +40,7 @@ type Commits = BTreeMap<bytes::Bytes, u64>;
 #[derive(Args)]
 #[command(before_help = example(&["kvorum status --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379"]))]
 #[command(
-    after_help = "Exit code 5 if a member does not answer, is cut off from the majority, has met another history, reports a differing digest, is a standby that has stopped, or is fenced, and if two sites claim to be the primary."
+    after_help = "Exit code 5 if a member does not answer, is partitioned from the quorum, has a diverged log, reports a differing digest, is a standby that has stopped, or is fenced, and if two sites claim to be the primary (split brain)."
 )]
 pub struct StatusArgs {
     /// Show the given endpoints only, not all members
@@ -356,7 +356,7 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
             format!("{} ({endpoint}) {AWAITS_MEMBERS}: start them", status.name)
         }
         false => format!(
-            "{} ({endpoint}) is cut off from the majority of the members: start those that are down, or point \
+            "{} ({endpoint}) is partitioned from the majority of the members: start those that are down, or point \
              --endpoints at members that can reach the majority",
             status.name
         ),
@@ -406,11 +406,11 @@ pub fn notes(status: &StatusResponse) -> Vec<String> {
     if awaits_initial_members(status) {
         notes.push(format!("{AWAITS_MEMBERS}: start them"));
     } else if !status.majority_contact {
-        notes.push("CUT OFF from the majority: no writes, no linearizable reads".to_owned());
+        notes.push("PARTITIONED from the majority: no writes, no linearizable reads".to_owned());
     } else if status.leader_id == 0 {
         notes.push("no leader known".to_owned());
     }
-    // Skip the server's "cut off" error if `notes` already has the "CUT OFF" note.
+    // Skip the server's "cut off" error if `notes` already has the "PARTITIONED" note.
     let cut_off = Condition::CutOff
         .reported_in(status)
         .map(|present| present.to_string());
@@ -634,7 +634,7 @@ NAME    ENDPOINT  ROLE         TERM  COMMIT  APPLIED  LAG  REVISION  KEYS  SIZE 
 node-1  h:7401    leader          3     120      120    0        17     4  19.1MiB  1m1s  0.3.0        4
 node-2  h:7402    candidate       3     100       99   21        17     4  19.1MiB  1m1s  0.3.0        4
 node-3  h:7403    unavailable
-node-2: CUT OFF from the majority: no writes, no linearizable reads
+node-2: PARTITIONED from the majority: no writes, no linearizable reads
 node-2: the disk is full
 node-3: cannot connect to h:7403: connection refused
 the upgrade to feature level 5 is not finished; see `kvorum upgrade status`
@@ -642,7 +642,7 @@ the upgrade to feature level 5 is not finished; see `kvorum upgrade status`
         assert_eq!(table(&answers), expected);
         assert_eq!(diagnosis(&answers), None, "node-1 leads");
         let cut_off = diagnosis(&answers[1..]).unwrap();
-        assert!(cut_off.starts_with("node-2 (h:7402) is cut off"), "{cut_off}");
+        assert!(cut_off.starts_with("node-2 (h:7402) is partitioned"), "{cut_off}");
         assert_eq!(diagnosis(&answers[2..]), None, "nobody knows");
     }
 

@@ -10,7 +10,7 @@ use kvorum_runtime::{SwapError, Unswap};
 use crate::block_on;
 use crate::inspect::guard;
 
-/// Give a data directory back to etcd, as it was before kvorum took it over
+/// Roll back an in-place migration: return a data directory to etcd
 #[derive(Args, Debug)]
 #[command(before_help = example(&["kvorum unswap --data-dir /var/lib/etcd"]))]
 pub struct UnswapArgs {
@@ -36,7 +36,7 @@ pub fn run(args: UnswapArgs) -> Result<(), Failure> {
         return Ok(());
     };
     println!(
-        "etcd's files are complete; its database is at revision {}. etcd will lack every write since the swap.",
+        "etcd's files are complete; its database is at revision {}. etcd will lack every write since the migration.",
         unswap.revision()
     );
     if !args.yes {
@@ -58,7 +58,9 @@ pub fn run(args: UnswapArgs) -> Result<(), Failure> {
 async fn confirm() -> Result<(), Failure> {
     match guard::can_ask() && guard::ask("Give the directory back to etcd?").await? {
         true => Ok(()),
-        false => Err(Failure::error("nothing was changed; add --yes to undo the swap")),
+        false => Err(Failure::error(
+            "nothing was changed; add --yes to roll back the migration",
+        )),
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{ClientArgs, Output, TIMEOUT, run_client};
 #[derive(Args)]
 #[command(before_help = example(&["kvorum upgrade status", "kvorum upgrade finish"]))]
 #[command(
-    after_help = "Members can go back to the last release until the upgrade is finished. Unless it is held, it \
+    after_help = "Members can roll back to the last release until the upgrade is finished. Unless it is held, it \
                   finishes by itself when all members have run the new version for 24 hours."
 )]
 pub struct UpgradeArgs {
@@ -32,7 +32,7 @@ enum Action {
     Status(ClientArgs),
     /// Keep the current or next upgrade from finishing by itself
     Hold(ClientArgs),
-    /// Finish the upgrade now, also if it is held; afterwards no member can go back
+    /// Finish the upgrade now, also if it is held; afterwards no member can roll back
     Finish(ClientArgs),
 }
 
@@ -162,6 +162,6 @@ fn describe(upgrade: &UpgradeResponse) -> String {
     };
     format!(
         "{table}The cluster runs at feature level {level}. The upgrade to level {target} is not finished, so members \
-         can go back.\n{waits}{next}"
+         can roll back.\n{waits}{next}"
     )
 }

@@ -59,7 +59,9 @@ impl Reader {
         let meta = meta.ok_or_else(|| damaged("it has no valid meta page"))?;
         let (length, needed) = (file.metadata()?.len(), meta.pages.saturating_mul(meta.page_bytes));
         if length < needed {
-            return Err(damaged(format!("it is cut off after {length} of {needed} bytes")));
+            return Err(damaged(format!(
+                "it is truncated after {length} of {needed} bytes"
+            )));
         }
         Ok(Reader { file, meta })
     }

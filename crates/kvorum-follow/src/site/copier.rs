@@ -69,7 +69,7 @@ pub(crate) fn check_source(site: &Site, own: SiteId, card: &Card) -> Result<(), 
         Kinship::Same | Kinship::Later { .. } => return Ok(()),
         Kinship::Earlier => format!("{name} has been replaced, and does not know it yet"),
         Kinship::Sibling { .. } => {
-            format!("{name} is a rival of the site that this one has copied; {WAYS_OUT}")
+            format!("{name} is in a split brain with the site that this one has copied; {WAYS_OUT}")
         }
         Kinship::Unrelated => {
             format!("{name} has another store, or was restored; correct --standby-of, or {WAYS_OUT}")
@@ -81,7 +81,7 @@ pub(crate) fn check_source(site: &Site, own: SiteId, card: &Card) -> Result<(), 
 pub(crate) fn not_the_writer(card: &Card) -> String {
     let name = site_name(card.id, &card.urls);
     match card.writer {
-        0 => format!("{name} is a standby itself; name its source in --standby-of"),
+        0 => format!("{name} is a standby itself; name its primary in --standby-of"),
         writer => format!(
             "{name} takes no writes; they go to {}",
             site_name(writer, card.writer_urls())
@@ -141,7 +141,7 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
             Progress::Gap => return Ok(Copied::Nothing),
             Progress::None => {
                 return Err(Failure::Lost(format!(
-                    "the source may have lost writes up to revision {}, as after --force-new-cluster or a start on an old disk",
+                    "the primary may have lost writes up to revision {}, as after --force-new-cluster or a start on an old disk",
                     wish.revision
                 )));
             }
@@ -280,7 +280,7 @@ impl<O: Own, R: Remote> Source for Copier<'_, O, R> {
         self.check(&card)?;
         match is_up && card.role != (Role::Sealed { successor }) {
             true => Err(Failure::Trouble(
-                "the source has not stopped its writes; try again".to_owned(),
+                "the primary has not stopped its writes; try again".to_owned(),
             )),
             false => Ok(()),
         }

@@ -193,7 +193,7 @@ impl Dialer {
         }
         self.forget_found();
         Err(failures.into_values().next().unwrap_or_else(|| Unanswered {
-            why: "no address of the source is known; start this cluster's members with --standby-of"
+            why: "no address of the primary is known; start this cluster's members with --standby-of"
                 .to_owned(),
             kind: Silence::Absent,
         }))
@@ -361,7 +361,7 @@ impl Remote for Member {
 }
 
 fn unreadable() -> Error {
-    Error::Protocol("this version cannot read it; upgrade the standby before its source".to_owned())
+    Error::Protocol("this version cannot read it; upgrade the standby before its primary".to_owned())
 }
 
 #[cfg(test)]

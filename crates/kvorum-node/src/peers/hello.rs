@@ -160,7 +160,7 @@ impl fmt::Display for Rejection {
             ),
             Rejection::OtherFounders => write!(
                 f,
-                "{OTHER_CLUSTER}: its token or founders differ; check --cluster-token and --initial-cluster"
+                "{OTHER_CLUSTER}: its token or initial members differ; check --cluster-token and --initial-cluster"
             ),
             Rejection::NotSought { own, name, sought } => write!(
                 f,

@@ -43,7 +43,7 @@ pub struct ImportArgs {
     /// File to read, or `-` for standard input: JSON objects, one after the other or in an array, with `key` and `value` (`key_b64` and
     /// `value_b64` for base64), or the output of `kvorum get -o json` or `etcdctl get -w json`. It may be compressed with gzip
     file: OsString,
-    /// Find what the import would refuse, and write no key. Without a cluster, the default limits count
+    /// Find what the import would refuse, and write no key. Without a cluster, the default limits apply
     #[arg(long)]
     dry_run: bool,
     /// Also import keys that had a lease, such as locks. They become permanent

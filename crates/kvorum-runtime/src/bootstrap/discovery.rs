@@ -55,7 +55,7 @@ impl Discovery {
         };
         if options.etcd.identity.is_some() {
             return Err(StartError::other(
-                "discover does not work with etcd's flags; set it after the move",
+                "discover does not work with etcd's flags; set it after the migration",
             ));
         }
         if roster.size % 2 == 0 {
@@ -124,7 +124,7 @@ impl Discovery {
                     objection
                 }
                 (Step::Found, None) => {
-                    lobby.wait_for("this member founds the cluster", report);
+                    lobby.wait_for("this member bootstraps the cluster", report);
                     break volume.found()?;
                 }
                 (Step::Join(leader, uuid), _) => {

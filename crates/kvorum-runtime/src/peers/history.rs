@@ -422,7 +422,7 @@ impl Side<'_> {
 
 fn describe_namesake(name: &str) -> String {
     format!(
-        "{name}: this cluster was founded twice, as by a first member on an empty, restored or old disk; stop \
+        "{name}: this cluster was bootstrapped twice, as by a first member on an empty, restored or old disk; stop \
          the side with the wrong data, move its directories aside, and add its members again with `kvorum member replace NAME`"
     )
 }

@@ -36,7 +36,7 @@ impl UpgradeLog {
             _ if before == Some((feature_level, step)) => {}
             _ if before.is_some_and(|(level, _)| level < feature_level) => tracing::info!(
                 feature_level,
-                "finished the upgrade and raised the feature level; members can no longer go back to an older version"
+                "finished the upgrade and raised the feature level; members can no longer roll back to an older version"
             ),
             Step::None => tracing::info!(feature_level, "no upgrade is in progress"),
             Step::Mixed => tracing::info!(
@@ -48,7 +48,7 @@ impl UpgradeLog {
                 feature_level,
                 target_level,
                 minutes_left = upgrade.finishes_in_ms(status.time_ms).unwrap_or(0) / 60_000,
-                "all members run the new version; the upgrade finishes by itself, and then no member can go back \
+                "all members run the new version; the upgrade finishes by itself, and then no member can roll back \
                  (`kvorum upgrade hold` prevents that)"
             ),
             Step::Held => tracing::info!(feature_level, "upgrades are held until `kvorum upgrade finish`"),

@@ -200,7 +200,7 @@ impl Cluster<'_> {
                 ),
                 match self.wanted {
                     Some(_) => {
-                        "Start the missing members, or repair the network. Those that run say what they wait for."
+                        "Start the missing members, or repair the network. Running members log what they are waiting for."
                     }
                     None => {
                         "Start the missing members, or repair the network. If they are lost for good, see `kvorum restore --help`."
@@ -230,7 +230,7 @@ impl Cluster<'_> {
         let (state, advice) = match self.wanted {
             Some(_) => (
                 "is stopped, hangs or waits for its cluster",
-                "If it runs, it says what it waits for. If its data is lost, start it with an empty directory.",
+                "If it runs, its log says what it is waiting for. If its data is lost, start it with an empty directory.",
             ),
             None => (
                 "is stopped or hangs",
@@ -286,7 +286,7 @@ impl Cluster<'_> {
         let texts = [
             &format!("A round trip from {own} to {} takes {ms} ms.", name(report)),
             &*format!(
-                "Writes wait for such trips, and with an election timeout of {timeout_ms} ms they can cost the leader its place."
+                "Writes wait for these round trips, and with an election timeout of {timeout_ms} ms they can cause leader elections."
             ),
             "Check the network and the load of both hosts. Members that are far apart need an election timeout of ten round trips.",
             "kvorum status",
@@ -372,12 +372,12 @@ impl Cluster<'_> {
             ],
             true => [
                 "It is held.",
-                "Finish it once you need no way back.",
+                "Finish it once you no longer need to roll back.",
                 "kvorum upgrade finish",
             ],
             false => [
                 "It finishes by itself 24 hours after the last member was upgraded.",
-                "Finish it now if you need no way back.",
+                "Finish it now if you no longer need to roll back.",
                 "kvorum upgrade finish",
             ],
         };
@@ -392,7 +392,7 @@ impl Cluster<'_> {
         }
         let texts = [
             &format!("The learner {} has caught up, but does not vote.", name(report)),
-            "A learner stays one until it is promoted, and does not help to keep a majority.",
+            "A learner stays one until it is promoted, and does not count towards the quorum.",
             "Promote it, unless it is meant to serve only local reads.",
             &format!("kvorum member promote {}", word(name(report))),
         ];

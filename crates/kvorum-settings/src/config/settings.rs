@@ -311,7 +311,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "A cluster that looks after itself",
+        "Automatic membership",
         &[
             "discover",
             "cluster-size",
@@ -535,7 +535,7 @@ pub(super) static TABLE: &[Setting] = &[
         "discover",
         "DOMAIN:PORT|NAME=HOST:PORT,...",
         List,
-        "Find out whether to found, join or return: from the peers in this list, or below this domain, where the member STEM-N is \
+        "Bootstrap, join or rejoin the cluster automatically. The peers are in this list, or in this domain, where the member STEM-N is \
          at STEM-N.DOMAIN:PORT",
         serve.formation.discover,
         |discover: &Option<Discover>| discover.as_ref().map_or(String::new(), ToString::to_string),
@@ -543,26 +543,26 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     number!(
         "cluster-size",
-        "Number of members at the founding; `kvorum cluster resize` changes it later [default: all in the list, or 3]",
+        "Number of members at bootstrap; `kvorum cluster resize` changes it later [default: all in the list, or 3]",
         serve.formation.size
     ),
     optional_path!(
         "founded-file",
         "FILE",
-        "File outside data-dir in which this member remembers its cluster. Without it, founding needs `kvorum cluster found`",
+        "File outside data-dir in which this member remembers its cluster. Without it, bootstrapping needs `kvorum cluster found`",
         serve.formation.founded_file
     ),
     optional_path!(
         "initial-snapshot",
         "FILE",
-        "Snapshot or data directory of kvorum or etcd from which the first member founds the cluster",
+        "Snapshot or data directory of kvorum or etcd from which the first member bootstraps the cluster",
         serve.formation.initial_snapshot
     ),
     setting!(
         "initial-backup",
         "DIR|s3://BUCKET/PREFIX",
         Text,
-        "Backup from which the first member founds the cluster; read with backup-key-file",
+        "Backup from which the first member bootstraps the cluster; read with backup-key-file",
         serve.formation.initial_backup,
         String::to_owned,
         parse_location
@@ -571,7 +571,7 @@ pub(super) static TABLE: &[Setting] = &[
         "initial-backup-at",
         "REVISION|TIME",
         Text,
-        "Moment in initial-backup, such as 41 or 2026-03-01T14:05:30Z [default: the newest]",
+        "Point in time to restore from initial-backup, such as 41 or 2026-03-01T14:05:30Z [default: the newest]",
         serve.formation.initial_backup_at,
         show_moment,
         fixed_moment
@@ -600,13 +600,13 @@ pub(super) static TABLE: &[Setting] = &[
     duration!(
         h,
         "backup-keep",
-        "How far back moments can be restored; 0: for ever",
+        "Retention period for point-in-time recovery; 0: forever",
         serve.backup.keep
     ),
     duration!(
         h,
         "backup-base-interval",
-        "Longest time between two snapshots in the backup",
+        "Longest time between two full backups",
         serve.backup.base_interval
     ),
     duration!(
@@ -827,7 +827,7 @@ pub(super) static TABLE: &[Setting] = &[
     optional_path!(
         "trusted-ca-file",
         "FILE",
-        "CA certificates that verify client certificates; makes a client certificate mandatory",
+        "CA certificates that verify client certificates; makes a client certificate mandatory (mTLS)",
         serve.tls.trusted_ca_file
     ),
     switch!(
@@ -868,7 +868,7 @@ pub(super) static TABLE: &[Setting] = &[
     optional_path!(
         "peer-trusted-ca-file",
         "FILE",
-        "CA certificates that verify member certificates; makes a member certificate mandatory on listen-peer",
+        "CA certificates that verify member certificates; makes a member certificate mandatory (mTLS) on listen-peer",
         serve.peer_tls.trusted_ca_file
     ),
     optional_path!(
@@ -988,7 +988,7 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     switch!(
         "step-aside",
-        "After two election timeouts without a leader, refuse calls so that gRPC clients repeat them on another member",
+        "After two election timeouts without a leader, refuse calls so that gRPC clients retry them on another member",
         serve.step_aside
     ),
     switch!(
@@ -999,7 +999,7 @@ pub(super) static TABLE: &[Setting] = &[
     duration!(
         h,
         "history",
-        "How long automatic compaction keeps old revisions (0: forever). Counts when the cluster is founded or \
+        "How long automatic compaction keeps old revisions (0: forever). Applies when the cluster is bootstrapped or \
          restored; `kvorum settings` changes it later",
         serve.history
     ),
@@ -1115,7 +1115,7 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     size!(
         "key-bytes-max",
-        "Maximum length of a key, at most 32000 bytes. Counts when the cluster is founded or restored; `kvorum settings` \
+        "Maximum length of a key, at most 32000 bytes. Applies when the cluster is bootstrapped or restored; `kvorum settings` \
          raises it later",
         serve.key_bytes_max
     ),
@@ -1131,7 +1131,7 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     size!(
         "write-bytes-max",
-        "Maximum total size of writes waiting to be appended to the Raft log, and of large writes waiting for their answer; further writes are refused",
+        "Maximum total size of writes waiting to be appended to the Raft log, and of large writes waiting for their response; further writes are refused",
         serve.write_bytes_max
     ),
     number!(
@@ -1221,19 +1221,19 @@ pub(super) static TABLE: &[Setting] = &[
     list!(
         "standby-of",
         "URLS",
-        "Copy the kvorum or etcd with these client URLs, and serve only reads and watches until `kvorum promote`",
+        "Replicate the primary (kvorum or etcd) with these client URLs, and serve only reads and watches until `kvorum promote`",
         serve.standby.endpoints
     ),
     optional_path!(
         "standby-cacert",
         "FILE",
-        "CA certificates that verify the source",
+        "CA certificates that verify the primary",
         serve.standby.tls.ca_file
     ),
     optional_path!(
         "standby-cert",
         "FILE",
-        "Client certificate for the source",
+        "Client certificate for the primary",
         serve.standby.tls.cert_file
     ),
     optional_path!(
@@ -1246,7 +1246,7 @@ pub(super) static TABLE: &[Setting] = &[
         "standby-user",
         "NAME[:PASSWORD]",
         Secret,
-        "A user of the source with the role root, or in kvorum with kvorum:copy or kvorum:fence; `kvorum config` does not print it. \
+        "A user of the primary with the role root, or in kvorum with kvorum:copy or kvorum:fence; `kvorum config` does not print it. \
          Other users of this machine can see a password in a flag, but not in KVORUM_STANDBY_USER",
         serve.standby.user,
         |_| String::new(),

@@ -237,7 +237,7 @@ pub static FLAGS: &[Flag] = &[
     flag("log-outputs", Logging, Texts, "default", Effect, "Comma-separated log outputs: 'stdout', 'stderr' (the default), or file paths."),
     flag("log-level", Logging, Text, "info", Effect, "Configures log level. Only supports debug, info, warn, error, panic, or fatal."),
     flag("log-format", Logging, Text, "json", Effect, "Configures log format. Only supports json, console."),
-    flag("log-package-levels", Logging, Text, "", Ignored("--log-level applies to the whole program"), "Per-package log levels (etcd 3.4)."),
+    flag("log-package-levels", Logging, Text, "", Ignored("--log-level applies to the whole process"), "Per-package log levels (etcd 3.4)."),
     flag("debug", Logging, Bool, "false", Ignored("write --log-level=debug"), "Enable debug-level logging (etcd 3.4)."),
     flag("enable-log-rotation", Logging, Bool, "false", Ignored("rotate the file with logrotate and its option copytruncate"), "Rotate the log file. --log-outputs must name exactly one file."),
     flag("log-rotation-config-json", Logging, Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", Ignored("used only with --enable-log-rotation"), "Settings of the log rotation, as JSON."),

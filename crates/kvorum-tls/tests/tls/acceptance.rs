@@ -18,7 +18,7 @@ use x509_parser::asn1_rs::{Any, FromDer};
 
 use crate::handshakes::{DAY, Place, refused, shake, shake_by};
 
-const OTHER_AUTHORITY: &str = "another authority of the same name";
+const OTHER_AUTHORITY: &str = "another CA of the same name";
 
 /// The elements inside a DER element.
 fn children(der: &[u8]) -> Vec<Vec<u8>> {

@@ -237,7 +237,7 @@ fn clients_prove_who_they_are_where_it_is_asked_for() {
         ca_file: place.path("ca.crt"),
         ..elsewhere.named_client("c")
     };
-    refused(&server, &stranger, "h", "another authority of the same name");
+    refused(&server, &stranger, "h", "another CA of the same name");
 
     let listed = |hosts: &[&str]| {
         ServerTls::open(ServerOptions {
@@ -377,7 +377,7 @@ fn only_the_authority_of_members_opens_a_peer_port_and_only_over_tls_1_3() {
     };
     let foreign = PeerTls::open(&foreign, &ServerOptions::default(), false).unwrap();
     let why = shake_by(member.port(), foreign.calls(), "n1").unwrap_err();
-    assert!(why.contains("another authority of the same name"), "{why}");
+    assert!(why.contains("another CA of the same name"), "{why}");
 
     let only_12 = ServerOptions {
         max_version: Version::Tls12,
@@ -484,7 +484,7 @@ fn files_are_read_as_people_save_them() {
         ("", "s.crt: is empty"),
         ("hello", "s.crt: has no certificate"),
         (&key, "s.crt: has no certificate"),
-        ("-----BEGIN CERTIFICATE-----\n", "s.crt: is cut off"),
+        ("-----BEGIN CERTIFICATE-----\n", "s.crt: is truncated"),
     ] {
         place.write("s.crt", bytes);
         assert!(complaint().contains(words), "{}", complaint());

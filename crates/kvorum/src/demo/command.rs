@@ -8,7 +8,7 @@ kill N       kill member N (SIGKILL)
 restart N    restart member N
 pause N      freeze member N (SIGSTOP)
 resume N     let a paused member continue
-cut-off N    cut member N off from its peers; clients still reach it
+cut-off N    partition member N from its peers; clients still reach it
 reconnect N  connect member N to its peers again
 sample       load sample data, and keep reading and writing a little
 quit         stop all members and exit";

@@ -99,7 +99,7 @@ impl Member {
             .append(true)
             .open(&self.log)
             .map_err(|error| cannot("write the log", &error))?;
-        let program = std::env::current_exe().map_err(|error| cannot("find this program", &error))?;
+        let program = std::env::current_exe().map_err(|error| cannot("find this binary", &error))?;
         let mut command = Command::new(program);
         command
             .args(&self.arguments)

@@ -73,7 +73,7 @@ impl Network {
     /// Cuts off the member with this peer port and process ID. From now on, no byte passes to or from it.
     pub fn cut_off(&self, port: u16, pid: u32) -> Result<(), String> {
         if !IS_FORWARDED {
-            return Err("members can be cut off only on Linux; pause the member instead".to_owned());
+            return Err("members can be partitioned only on Linux; pause the member instead".to_owned());
         }
         let descriptors = format!("/proc/{pid}/fd");
         let readable = fs::read_dir(&descriptors).and(fs::File::open(SOCKETS));

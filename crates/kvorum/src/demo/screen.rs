@@ -34,7 +34,7 @@ impl Line {
         let (colour, word, applied) = match status {
             // A member detects the loss of the majority a little later than the demo.
             Some(status) if state == State::CutOff || !majority || !status.majority_contact => {
-                (RED, "cut off", Some(status.applied_index))
+                (RED, "partitioned", Some(status.applied_index))
             }
             Some(status) => {
                 let role = role(status);
@@ -244,24 +244,24 @@ mod tests {
         status.majority_contact = false;
         line.member("node-3", State::Running, true, Some(&status));
         line.cluster(2, 40, 12.4);
-        let full = "node-1 leader 7  node-2 down  node-3 cut off 7  term 2  revision 40  12/s";
+        let full = "node-1 leader 7  node-2 down  node-3 partitioned 7  term 2  revision 40  12/s";
         assert_eq!(line.render(200, false), full);
         assert_eq!(line.render(30, false), "node-1 leader 7  node-2 down");
         assert!(
             line.render(200, true)
                 .starts_with("\x1b[1;32mnode-1 leader 7\x1b[0m")
         );
-        assert_eq!(line.shape, "node-1=leader node-2=down node-3=cut off 2");
+        assert_eq!(line.shape, "node-1=leader node-2=down node-3=partitioned 2");
 
         // A leader does not notice at once that its followers were killed.
         status.majority_contact = true;
         let mut line = Line::default();
         line.member("node-1", State::Running, false, Some(&status));
-        assert_eq!(line.render(200, false), "node-1 cut off 7");
+        assert_eq!(line.render(200, false), "node-1 partitioned 7");
 
         let mut line = Line::default();
         line.member("node-1", State::CutOff, true, Some(&status));
         line.member("node-2", State::Paused, true, None);
-        assert_eq!(line.render(200, false), "node-1 cut off 7  node-2 paused");
+        assert_eq!(line.render(200, false), "node-1 partitioned 7  node-2 paused");
     }
 }

@@ -384,7 +384,7 @@ async fn a_restore_gets_around_a_damaged_base_and_overwrites_no_file() {
 
     try_run(&["backup", "verify", text(&to)])
         .await
-        .failed(1, &["is cut off or altered"]);
+        .failed(1, &["is truncated or altered"]);
     let (data_dir, file) = (dir.path().join("restored"), dir.path().join("file"));
     let ran = try_run(&["backup", "restore", text(&to), "--data-dir", text(&data_dir)]).await;
     assert!(
@@ -434,7 +434,7 @@ async fn a_revision_is_restored_from_its_own_base_if_the_way_there_is_damaged() 
             .contains(&format!("restored 1 key of revision {revision}")),
         "{ran:?}"
     );
-    assert!(ran.stderr.contains("are those of that base"), "{ran:?}");
+    assert!(ran.stderr.contains("are those of that full backup"), "{ran:?}");
 }
 
 #[tokio::test]
@@ -499,7 +499,7 @@ async fn a_broken_backup_shows_until_it_has_a_new_base_and_a_stop_stores_the_res
     fs::rename(&bases, dir.path().join("away")).unwrap();
     try_run(&["backup", "verify", text(&to)])
         .await
-        .failed(1, &["no complete base"]);
+        .failed(1, &["no complete full backup"]);
     fs::rename(dir.path().join("away"), &bases).unwrap();
     member.start();
     member

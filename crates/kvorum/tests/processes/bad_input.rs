@@ -144,7 +144,7 @@ async fn a_member_that_is_cut_off_says_so() {
     for arguments in [&["get", "k"][..], &["put", "k", "v"]] {
         let more = ["--endpoints", alone, "--timeout", "5s"];
         let ran = try_run(&[arguments, &more].concat()).await;
-        let words = format!("n1 ({alone}) is cut off from the majority of the members");
+        let words = format!("n1 ({alone}) is partitioned from the majority of the members");
         ran.failed(UNAVAILABLE, &[&words, "start those that are down"]);
     }
     let log = fs::read_to_string(&cluster.members[0].log).unwrap();

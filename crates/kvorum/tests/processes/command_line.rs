@@ -99,7 +99,7 @@ async fn status_is_true_with_users_with_a_member_that_never_started_and_without_
 
     cluster.members[1].kill().await;
     let ran = eventually("n1 is cut off", PATIENCE, async || {
-        Some(ask("status").await).filter(|ran| ran.stdout.contains("n1: CUT OFF"))
+        Some(ask("status").await).filter(|ran| ran.stdout.contains("n1: PARTITIONED"))
     })
     .await;
     assert_eq!(ran.code, Some(5), "{ran:?}");
@@ -119,7 +119,7 @@ async fn a_new_cluster_says_that_it_waits_for_its_members() {
     let words = "waits for a majority of the initial members";
     let ran = try_run(&["status", "--endpoints", &member.client]).await;
     assert!(
-        ran.stdout.contains(words) && !ran.stdout.contains("CUT OFF"),
+        ran.stdout.contains(words) && !ran.stdout.contains("PARTITIONED"),
         "{ran:?}"
     );
     eventually("a failed read names the cause", PATIENCE, async || {

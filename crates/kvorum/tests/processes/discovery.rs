@@ -121,7 +121,7 @@ async fn members_found_replace_themselves_leave_and_come_back() {
         .wait_for_log("the cluster has no leader; its data is on n0 (revision 3, ")
         .await;
     cluster.members[0]
-        .wait_for_log("no majority is left, because these members have no data: n1, n2")
+        .wait_for_log("the quorum is lost, because these members have no data: n1, n2")
         .await;
 }
 

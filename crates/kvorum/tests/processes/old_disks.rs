@@ -305,11 +305,11 @@ async fn first_member_that_founds_again_on_an_empty_disk_is_reported_on_both_sid
     std::fs::remove_dir_all(&first.data_dir).unwrap();
     first.start();
     for member in [first, &mut second] {
-        member.wait_for_log("founded twice").await;
+        member.wait_for_log("bootstrapped twice").await;
         for command in ["status", "doctor"] {
             let ran = try_run(&[command, "--endpoints", &member.client]).await;
             assert!(
-                ran.code != Some(0) && ran.stdout.contains("founded twice"),
+                ran.code != Some(0) && ran.stdout.contains("bootstrapped twice"),
                 "{ran:?}"
             );
         }

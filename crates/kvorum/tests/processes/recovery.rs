@@ -158,7 +158,7 @@ async fn restore_names_what_is_wrong_with_a_file_of_etcd_and_what_clients_will_s
     let mut altered = whole.clone();
     altered[whole.windows(3).position(|part| part == b"old").unwrap()] = b'c';
     for (content, cause) in [
-        (&whole[..whole.len() / 2], "cut off"),
+        (&whole[..whole.len() / 2], "truncated"),
         (&altered, "checksum does not match"),
         (b"\x28\xb5\x2f\xfd and so on", "packed with zstd"),
         (&whole[..whole.len() - 32], "--skip-hash-check"),

@@ -611,7 +611,9 @@ async fn rivals_go_on_until_one_yields_and_a_drill_fences_nobody() {
             .all(|other| other.relation() != SiteRelation::Rival)
     };
     until(&one, "the rival is gone", has_no_rival).await;
-    at(&one, "standby yield --yes").await.failed(1, &["no rival"]);
+    at(&one, "standby yield --yes")
+        .await
+        .failed(1, &["not in a split brain"]);
     done(&drill, "put key 4").await;
 }
 

@@ -295,7 +295,7 @@ async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     for at in 0..3 {
         upgrade.replace(at, Version::New, 0).await;
     }
-    upgrade.shows("can go back.\nIt is held").await;
+    upgrade.shows("can roll back.\nIt is held").await;
     assert_eq!(upgrade.levels().await, (old_level, new_level));
     assert_eq!(upgrade.cluster.members.iter().any(has_value_files), !is_0_2);
     assert!(

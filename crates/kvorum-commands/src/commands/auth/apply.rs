@@ -34,7 +34,7 @@ pub(crate) struct ApplyArgs {
     /// Show the changes, and write nothing
     #[arg(long)]
     dry_run: bool,
-    /// Succeed without a change if another site takes the writes
+    /// Succeed without a change if another site is the primary
     #[arg(long)]
     if_writable: bool,
     #[command(flatten)]

@@ -81,7 +81,7 @@ pub(super) async fn run(args: ChangesArgs) -> Result<(), Failure> {
     );
     if site.branch == UNKNOWN_BRANCH {
         eprintln!(
-            "warning: the sites cannot tell where their histories part, so all keys are listed; compare them with the writer's"
+            "warning: the sites cannot tell where their logs diverged, so all keys are listed; compare them with the primary's"
         );
     }
     if leased > 0 && args.export.is_some() {

@@ -6,8 +6,8 @@ use kvorum_options::MemberOptions;
 
 use super::survey::Round;
 
-pub(super) const AFTER_PARTIAL_UNSWAP: &str = "to go back to etcd's data, run `kvorum unswap` on the other members too; to keep \
-    the writes since the swap, replace this member with `kvorum member replace`, or if kvorum has no majority, stop all members and \
+pub(super) const AFTER_PARTIAL_UNSWAP: &str = "to roll back to etcd's data, run `kvorum unswap` on the other members too; to keep \
+    the writes since the migration, replace this member with `kvorum member replace`, or if kvorum has no quorum, stop all members and \
     run `kvorum restore` with the newest of their data directories and set-aside-swap-* directories";
 
 /// What callers are told, among them a new member that wants to join.

@@ -63,7 +63,7 @@ impl<'a> Adopter<'a> {
         if let Some(aside) = unswap::later_data(&files.data, rank) {
             own.is_unswapped = true;
             tracing::warn!(
-                "etcd's data lacks the writes since an earlier swap; `kvorum unswap` has moved them to {}",
+                "etcd's data lacks the writes since an earlier in-place migration; `kvorum unswap` has moved them to {}",
                 aside.display()
             );
         }

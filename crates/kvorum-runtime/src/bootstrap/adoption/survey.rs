@@ -152,8 +152,8 @@ impl Survey {
         };
         Err(format!(
             "it holds data of etcd, but the cluster runs as kvorum on {}, and {why}; etcd's files are unchanged; add this \
-             member again with another, empty directory; without a majority, stop all members and run `kvorum restore` with the \
-             directory of that member; or run `kvorum unswap` on each, which drops the writes since the swap",
+             member again with another, empty directory; without a quorum, stop all members and run `kvorum restore` with the \
+             directory of that member; or run `kvorum unswap` on each, which drops the writes since the migration",
             answer.name
         ))
     }

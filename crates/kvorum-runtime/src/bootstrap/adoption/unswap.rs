@@ -83,7 +83,7 @@ impl Unswap {
         let found = Rank::new(etcd.last().term, etcd.last().index, etcd.member_id());
         if let Some(swapped) = swapped.filter(|swapped| found < *swapped) {
             return Err(SwapError::NoEtcdData(format!(
-                "the log ends at entry {}, but had {} at the swap",
+                "the log ends at entry {}, but had {} at the migration",
                 found.index, swapped.index
             )));
         }

@@ -11,7 +11,7 @@ use super::survey::Survey;
 use super::volume::Volume;
 use crate::directory::aside;
 
-const RESTORE: &str = "found a new cluster with a new cluster-token and new data directories, from a backup or the directory with \
+const RESTORE: &str = "bootstrap a new cluster with a new cluster-token and new data directories, from a backup or the directory with \
                        the newest data (initial-snapshot); keep the old directories until the new cluster has the data";
 const SET_ASIDE: &str =
     "stop this member, and move the files of its data directory into a subdirectory set-aside-NAME";
@@ -60,7 +60,7 @@ pub(super) fn advice(
             choose()
         ),
         Obstacle::SnapshotElsewhere(ordinal) => format!(
-            "{} has initial-snapshot, but only {} can found the cluster with it; set it there",
+            "{} has initial-snapshot, but only {} can bootstrap the cluster with it; set it there",
             name(ordinal),
             name(&0)
         ),
@@ -119,7 +119,7 @@ pub(super) fn advice(
         ),
         Obstacle::AllLost => format!(
             "a cluster existed, but no member has its data{}; mount the data directories again, or give all members a new \
-             cluster-token, and `kvorum cluster found` founds a cluster {}",
+             cluster-token, and `kvorum cluster found` bootstraps a cluster {}",
             aside::list(volume.dir())
                 .iter()
                 .map(|place| format!("; earlier data is in {}", place.display()))
@@ -128,11 +128,11 @@ pub(super) fn advice(
         ),
         Obstacle::NoPermission => format!(
             "all members are empty; if they have lost their data, mount it again, or give them a new cluster-token; `kvorum \
-             cluster found` founds a cluster {}",
+             cluster found` bootstraps a cluster {}",
             content()
         ),
         Obstacle::Founder => format!(
-            "{0} is to found the cluster; if it does not, the log of {0} says why",
+            "{0} should bootstrap the cluster; if it does not, the log of {0} says why",
             name(&0)
         ),
         other => format!("{other:?}"),
@@ -165,7 +165,7 @@ pub(super) fn lost_majority(roster: &Roster, answers: &[Option<Standing>]) -> Op
         .map(|ordinal| roster.members[*ordinal].name.as_str())
         .collect();
     Some(format!(
-        "{}; no majority is left, because these members have no data: {}; mount their data again, or {RESTORE}",
+        "{}; the quorum is lost, because these members have no data: {}; mount their data again, or {RESTORE}",
         candidates(roster, answers),
         lost.join(", ")
     ))
@@ -184,7 +184,7 @@ fn without_leader(roster: &Roster, answers: &[Option<Standing>]) -> String {
         .all(|answer| answer.as_ref().is_some_and(|peer| !has_data(peer)))
     {
         true if may_be_founding => format!(
-            "wait if it was founded just now; otherwise {candidates}; mount the data directories again, or {RESTORE}"
+            "wait if it was bootstrapped just now; otherwise {candidates}; mount the data directories again, or {RESTORE}"
         ),
         true => format!("{candidates}; mount the data directories again, or {RESTORE}"),
         false => format!(

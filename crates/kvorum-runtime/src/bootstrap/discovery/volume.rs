@@ -278,7 +278,7 @@ impl<'a> Volume<'a> {
         let dir = &self.options.data_dir;
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
         if !self.options.formation.has_initial_data() {
-            tracing::info!("founding a new, empty cluster");
+            tracing::info!("bootstrapping a new, empty cluster");
             return self.store(initial::identity(self.options)?);
         }
         // A restore needs an empty directory.
@@ -305,7 +305,7 @@ impl<'a> Volume<'a> {
             );
         }
         let (revision, keys) = (report.restored.revision, report.restored.keys);
-        tracing::info!(revision, keys, "founding a cluster from {source}");
+        tracing::info!(revision, keys, "bootstrapping a cluster from {source}");
         self.claim = directory::prepare(self.options)?;
         self.identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
         Ok(())

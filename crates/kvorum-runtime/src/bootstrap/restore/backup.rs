@@ -197,11 +197,13 @@ impl Backup {
             };
             if let Some(earlier) = plan.detour().filter(|_| base.is_damaged()) {
                 plan = earlier;
-                notes.push(format!("the base at {start} is damaged; an earlier one was used"));
+                notes.push(format!(
+                    "the full backup at {start} is damaged; an earlier one was used"
+                ));
             } else {
                 plan = substitutes.next().ok_or(error)?.clone();
                 *notes = vec![format!(
-                    "the backup is damaged before the base at {}, so users, roles and leases are those of that base; they may \
+                    "the backup is damaged before the full backup at {}, so users, roles and leases are those of that full backup; they may \
                      have changed after the revision was written",
                     plan.start()
                 )];
@@ -274,7 +276,7 @@ impl Backup {
     ) -> Result<(Reached, u64, u32), Error> {
         if let Some(last) = self.hole_after {
             return Err(ErrorKind::Damaged.because(format!(
-                "the backup went up to {}, but an object after {last} is missing; verify that moment with --at {}",
+                "the backup went up to {}, but an object after {last} is missing; verify that point in time with --at {}",
                 self.newest, last.revision
             )));
         }

@@ -14,10 +14,10 @@ const IN_SYNC_MS: u64 = 5000;
 
 const SOURCE_WITHOUT_TIMES: &str = "this cluster was a standby of a source that sends no times, so the time is that at which it \
     copied the writes; check the revision";
-const CLOCK_AHEAD: &str = "the primary's clock was ahead of this standby's, so the moment has writes that the primary dates later; \
+const CLOCK_AHEAD: &str = "the primary's clock was ahead of this standby's, so the restored data has writes that the primary dates later; \
     check the revision";
-const UNTIMED_CHANGES: &str = "this standby was behind its primary at that time, so users, roles and leases may be of another \
-    moment; the keys follow the primary's times, which are coarser for old revisions";
+const UNTIMED_CHANGES: &str = "this standby was behind its primary at that time, so users, roles and leases may be from another \
+    point in time; the keys follow the primary's times, which are coarser for old revisions";
 
 /// The search for one time.
 #[derive(Default)]
@@ -87,7 +87,7 @@ impl Cutoff {
         match self.revision {
             Some(revision) if revision != reached => Some(format!(
                 "the primary had revision {revision} at that time, but this standby's backup gives revision {reached}; use the \
-                 primary's backup for the exact moment"
+                 primary's backup for the exact point in time"
             )),
             None if site.complete_ms < wanted_ms => Some(format!(
                 "this backup is a standby's, and does not show whether the primary had writes after revision {reached} by that \

@@ -123,7 +123,7 @@ pub(super) fn cross_jump(view: &ReadView<LsmStore>, seen: Revision) -> Result<Re
         false => Ok(view.revision()),
         true => Err(ErrorKind::Invalid.because(format!(
             "this cluster has replaced its data by a snapshot of another site after revision {seen}, so its backup lacks the \
-             changes up to revision {}; choose a later moment, or restore this one beside the cluster",
+             changes up to revision {}; choose a later point in time, or restore this one beside the cluster",
             view.revision()
         ))),
     }

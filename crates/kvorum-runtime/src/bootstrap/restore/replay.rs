@@ -77,7 +77,7 @@ impl Replay {
         let (mut sink, mut bytes) = (SnapshotSink::new(store)?, 0);
         read_frames(&mut BufReader::new(base), &mut |frame| {
             bytes += frame.len() as u64;
-            progress("restoring the base", bytes, 0);
+            progress("restoring the full backup", bytes, 0);
             sink.push(frame)?;
             Ok(sink.is_complete())
         })?;
@@ -119,7 +119,7 @@ impl Replay {
         let (index, revision) = (self.driver.applied().index, self.machine().revision());
         match stop {
             Stop::Revision(wanted) if revision > wanted => Err(ErrorKind::Invalid.because(format!(
-                "revision {wanted} was copied from the source together with others; restore revision {revision}"
+                "revision {wanted} was copied from the primary together with others; restore revision {revision}"
             ))),
             Stop::Revision(wanted) if revision < wanted => {
                 Err(ErrorKind::Damaged.because(format!("the changes end at revision {revision}")))
@@ -246,7 +246,7 @@ impl Replay {
         match self.end.take_if(|_| self.pending.is_empty()) {
             Some(end) if (end.index, end.revision, end.digest) != found => Err(ErrorKind::Damaged.because(format!(
                 "the restored state differs from the cluster's at {end}: two histories were written to this location, or the \
-                 cluster skipped an entry (see --skip-entry); restore an earlier moment"
+                 cluster skipped an entry (see --skip-entry); restore an earlier point in time"
             ))),
             _ => Ok(()),
         }

@@ -62,7 +62,7 @@ pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
     let (_, backup) = freshest(reports)
         .filter(|(report, backup)| backup.age_ms > AGE_MAX_MS && !has(report, Condition::BackupDamaged))?;
     let problem = match backup.revision {
-        0 => "No moment of the backup is known that can be restored.".to_owned(),
+        0 => "The backup has no known restore point.".to_owned(),
         revision => format!(
             "The backup is {} old, and ends at revision {revision}.",
             span(backup.age_ms)
@@ -70,12 +70,12 @@ pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
     };
     let (cause, advice) = match backup.error.is_empty() {
         true => (
-            "A base is being stored, the location is slow, or there is no leader.",
+            "A full backup is being stored, the location is slow, or there is no leader.",
             "Read the members' logs.",
         ),
         false => (
             "The members cannot use its location.",
-            "Repair the location. The backup then goes on by itself.",
+            "Repair the location. The backup then resumes by itself.",
         ),
     };
     finding(
@@ -97,8 +97,7 @@ pub(super) fn unverified(reports: &[MemberReport]) -> Option<Finding> {
         Some(..=UNVERIFIED_MAX_MS) => return None,
         Some(age_ms) => format!("The backup was last verified {} ago.", span(age_ms)),
     };
-    let cause =
-        "Only a restore shows that its objects and its key are good. The members notice one within 20 s.";
+    let cause = "Only a restore shows that its objects and its key are usable. The members notice a verification within 20 s.";
     let advice = "Verify it at least once a week, on a machine with space for the store.";
     finding(
         "backup-unverified",

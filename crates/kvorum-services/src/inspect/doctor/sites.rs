@@ -21,7 +21,9 @@ pub(super) fn findings(site: &SiteStatus) -> Vec<Option<Finding>> {
             Critical,
             [
                 "This cluster takes no writes.",
-                &format!("It has stopped them for a switch to {writer}, and has not heard how that ended."),
+                &format!(
+                    "It stopped accepting writes for a switchover to {writer}, and has not received the result."
+                ),
                 "Bring that site back, or repair the link. If it is lost for good, run `kvorum promote --force` here.",
                 "kvorum status",
             ],
@@ -51,7 +53,7 @@ fn lag(site: &SiteStatus, writer: &str) -> Option<Finding> {
                 last_contact(site.complete_ms)
             ),
             &cause,
-            "A failover would lose the writes of that time. The standby catches up by itself when it can.",
+            "A failover would lose the writes that are not yet replicated. The standby catches up by itself when it can.",
             "kvorum status",
         ],
     )
@@ -64,7 +66,7 @@ fn of_other(other: &OtherSite) -> Option<Finding> {
             "old-site-unfenced",
             Warning,
             [
-                &format!("The former writer, {name}, may still take writes."),
+                &format!("The former primary, {name}, may still take writes."),
                 "It has not confirmed its fence: it does not answer, was restored, or this cluster's user lacks the role kvorum:fence there.",
                 &format!(
                     "Keep clients away from it. It is fenced when it answers. If it is gone for good, run `kvorum standby forget {:08x}`.",

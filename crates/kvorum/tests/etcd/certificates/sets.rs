@@ -115,12 +115,12 @@ pub const CLIENTS: &[Set] = &[
     ("path too long for the root", "sign ca ca $CA,pathlen:0; sign mid ca $CA; both mid ''; chain mid", Refused("pathlen")),
     ("path too long for an intermediate", "sign a ca $CA,pathlen:0; sign b a $CA; both b $CA; chain b a", Refused("pathlen")),
     ("two authorities of one name", "SUBJECT=/CN=ca root old; root ca; trust old ca", Served),
-    ("other authority of the same name", "SUBJECT=/CN=ca root other; sign client other $CLIENT", Refused("another authority of the same name")),
+    ("other authority of the same name", "SUBJECT=/CN=ca root other; sign client other $CLIENT", Refused("another CA of the same name")),
 
     // Dates and serial numbers.
     ("expired server", "dated server ca $SERVER 20200101000000Z 20210101000000Z", Refused("the certificate expired on 2021")),
     ("client that is not valid yet", "dated client ca $CLIENT 20980101000000Z 20990101000000Z", Refused("the certificate is not valid before 2098")),
-    ("expired root", "dated ca ca $CA 20200101000000Z 20210101000000Z", Refused("its authority `ca` expired on 2021")),
+    ("expired root", "dated ca ca $CA 20200101000000Z 20210101000000Z", Refused("its CA `ca` expired on 2021")),
     ("expired root beside its renewal", "dated ca ca $CA 20200101000000Z 20210101000000Z; mv ca.pem old.pem; root ca; trust old ca", Served),
     ("valid from 1960 to 9999", "dated client ca $CLIENT 19600101000000Z 99991231235959Z", Served),
     ("serial number 0", "sign client ca $CLIENT -set_serial 0", Served),
@@ -133,7 +133,7 @@ pub const CLIENTS: &[Set] = &[
     ("key usage without signatures", "both ca keyUsage=critical,keyEncipherment", Served),
     ("client with a server's usage", "sign client ca $SERVER", Refused("is not for clients")),
     ("server with a client's usage", r#"sign server ca "$HOST;$CLIENT""#, Refused("is not for servers")),
-    ("root for servers only", "root ca extendedKeyUsage=serverAuth", Refused("its authority `ca` is not for clients")),
+    ("root for servers only", "root ca extendedKeyUsage=serverAuth", Refused("its CA `ca` is not for clients")),
     ("critical policies", "both ca certificatePolicies=critical,1.2.3.4", Served),
     ("critical policy extensions of an intermediate", r#"p='policyMappings=critical,1.2.3.4:1.2.3.5;inhibitAnyPolicy=critical,0'
         sign mid ca "$CA;$p;policyConstraints=critical,inhibitPolicyMapping:0"; both mid ''; chain mid"#, Served),

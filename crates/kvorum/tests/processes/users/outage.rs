@@ -33,7 +33,7 @@ async fn call(member: &str, token: &str, route: &str, body: &str) -> (u16, Strin
 async fn check_status_and_doctor(member: &str) {
     eventually("status shows the member", PATIENCE, async || {
         let ran = as_user(member, ROOT, &["status"]).await;
-        (ran.code == Some(5) && ran.stdout.contains("CUT OFF")).then_some(())
+        (ran.code == Some(5) && ran.stdout.contains("PARTITIONED")).then_some(())
     })
     .await;
     let ran = as_user(member, ROOT, &["doctor"]).await;
