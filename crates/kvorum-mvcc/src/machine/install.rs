@@ -77,6 +77,7 @@ impl<S: Store> StateMachine<S> {
             Err(Failure::Store(error)) => return Err(error.into()),
             Err(Failure::Refused(why)) => {
                 self.core.drop_staged(&mut site);
+                // This text is replicated state, so a new wording needs a feature level.
                 following.contact.trouble = format!("cannot install the source's snapshot: {why}");
                 following.site = Some(site);
                 self.core.writes.push(Following::record(Some(&following)));
