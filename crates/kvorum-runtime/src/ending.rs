@@ -37,8 +37,8 @@ pub enum StartError {
         /// The number of bytes that must be free.
         bytes: u64,
     },
-    /// The peers refuse this member.
-    #[error("the cluster refuses this member: {0}")]
+    /// The peers refuse this member, or none of them answers.
+    #[error("cannot join the cluster: {0}")]
     Refused(String),
     /// No member accepted the join request in time.
     #[error(

@@ -275,7 +275,7 @@ async fn a_token_adds_one_member_to_a_cluster_with_users() {
         let refused = stranger
             .refused(&[&join[..], &["--join-token", &token]].concat())
             .await;
-        refused.failed(1, &["the cluster refuses this member", words]);
+        refused.failed(1, &["cannot join the cluster", words]);
     }
 
     let file = dir.join("token");
