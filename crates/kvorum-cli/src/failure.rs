@@ -189,7 +189,7 @@ fn advice_on(words: &str) -> Option<&'static str> {
         (EtcdError::AuthenticationFailed, "check the name and the password"),
         (
             EtcdError::PermissionDenied,
-            "`kvorum user get` and `kvorum role get` show a user's permissions; the role root has all permissions",
+            "`kvorum user get NAME` and `kvorum role get ROLE` show a user's permissions; the role root has all permissions",
         ),
         (
             EtcdError::InvalidAuthManagement,
