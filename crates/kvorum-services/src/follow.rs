@@ -119,7 +119,10 @@ impl FollowService {
                     .to_owned()
             }
             _ if state.lag_ms.max(state.contact_age_ms) > BEHIND_MS_MAX => {
-                "this cluster is behind its primary; try again when `kvorum status` shows no lag".to_owned()
+                format!(
+                    "this cluster is behind its primary; try again when `kvorum status` shows a lag below {} s",
+                    BEHIND_MS_MAX / 1000
+                )
             }
             _ if self.0.lacks_space() => NO_SPACE.to_owned(),
             _ => return Ok(Some(Step::Begin(state.promotions + 1))),
