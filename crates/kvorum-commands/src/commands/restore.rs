@@ -247,7 +247,11 @@ fn note_dropped_history(revision: i64) {
 
 fn starting(options: &MemberOptions) -> String {
     let data_dir = shell_word(&options.data_dir.to_string_lossy());
-    format!("kvorum serve --name {} --data-dir {data_dir}", options.name)
+    let mut line = format!("kvorum serve --name {} --data-dir {data_dir}", options.name);
+    if options.cluster_token != MemberOptions::default().cluster_token {
+        line += &format!(" --cluster-token {}", shell_word(&options.cluster_token));
+    }
+    line
 }
 
 /// Runs `work` on a file, or on standard input for `-`, and shows its progress.
@@ -261,4 +265,17 @@ pub(crate) fn from<T>(
         false => Source::Path(path),
     };
     progress::shown(|progress| work(source, progress)).map_err(|error| failure(path, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suggested_start_has_the_token_of_the_restored_cluster() {
+        let mut options = MemberOptions::default();
+        assert!(!starting(&options).contains("--cluster-token"));
+        options.cluster_token = "staging".to_owned();
+        assert!(starting(&options).ends_with(" --cluster-token staging"));
+    }
 }

@@ -59,7 +59,9 @@ impl DryRun {
                 "{place}: permission denied: you may not write {}",
                 escape::key(key)
             ));
-            return Err(failure.advise("`kvorum user get NAME` and `kvorum role get ROLE` show a user's permissions"));
+            return Err(
+                failure.advise("`kvorum user get NAME` and `kvorum role get ROLE` show a user's permissions")
+            );
         }
         let sample = || {
             Some(Sample {
