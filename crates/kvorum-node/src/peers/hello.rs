@@ -188,7 +188,7 @@ impl fmt::Display for Rejection {
             ),
             Rejection::Removed(member) => write!(
                 f,
-                "member {member:016x} was removed from the cluster; start it anew with another, empty directory as a new member"
+                "member {member:016x} was removed from the cluster; start it with --join and another, empty directory as a new member"
             ),
             Rejection::OtherHistory(own) => write!(
                 f,
