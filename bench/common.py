@@ -15,6 +15,7 @@ from typing import Any
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "tools", "cluster"))
 from gateway import get, metrics
 from members import Cluster, Kvorum, ended_by_signals, fail, free_ports
+from plots import with_plot
 
 __all__ = ["Cluster", "Kvorum", "ended_by_signals", "fail", "free_ports", "get", "metrics"]
 
@@ -164,7 +165,7 @@ def machine(kind: str) -> str:
 
 
 def write_part(document: str, part: str, text: str) -> None:
-    """Replaces what stands between the markers of `part`."""
+    """Replaces the report between the markers of `part`, and redraws its plot."""
     begin, end = f"<!-- {part}: begin -->", f"<!-- {part}: end -->"
     with open(document) as file:
         old = file.read()
@@ -177,14 +178,15 @@ def write_part(document: str, part: str, text: str) -> None:
         else:
             fail(f"{document} has no lines `{begin}` and `{end}`")
         return
-    new = pattern.sub(lambda _: f"{begin}\n{text.strip()}\n{end}", old)
+    report = with_plot(document, part, text.strip())
+    new = pattern.sub(lambda _: f"{begin}\n{report}\n{end}", old)
     with open(document + ".new", "w") as file:
         file.write(new)
     os.replace(document + ".new", document)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--kvorum", metavar="PATH", help="the program [default: target/release/kvorum]")
+    parser.add_argument("--kvorum", metavar="PATH", help="the binary [default: target/release/kvorum]")
     parser.add_argument(
         "--data-dir",
         metavar="DIR",

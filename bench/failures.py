@@ -146,7 +146,7 @@ def cut_off(cluster: Hosts, trial: Trial) -> Result:
             cluster.reconnect(follower)
     result = Result()
     for name, count in counted.items():
-        result.add_failures(f"follower cut off: failed puts, {name}", count)
+        result.add_failures(f"follower partitioned: failed puts, {name}", count)
     return result
 
 

@@ -46,17 +46,17 @@ SUITES = [
         "calls",
         members=3,
         rows=[
-            Row("a lone put, to the leader", "put", "put", by_latency=True, in_flight=1),
+            Row("a single put, to the leader", "put", "put", by_latency=True, in_flight=1),
             Row("puts", "put", "put"),
             Row("puts, 1,000 in flight", "put", "put", in_flight=1000),
             Row("linearizable gets", "get", "get", warmup_min=10),
             Row("serializable gets", "get --serializable", "get"),
-            Row("mixed, half of each", "mixed --reads 50", "put"),
+            Row("mixed, half gets and half puts", "mixed --reads 50", "put"),
             Row("puts with `prev_kv`", "swap", "put"),
             Row("puts in transactions of 10", "txn --txn-puts 10", "txn"),
             Row("keys in linearizable ranges of 100", "range --range-keys 100", "range"),
             Row("leases: grants", "lease --reads 0", "lease_grant"),
-            Row("leases: nine keep-alives to a grant", "lease --reads 90", "lease_keep_alive"),
+            Row("leases: nine keep-alives per grant", "lease --reads 90", "lease_keep_alive"),
             Row(
                 "10,000 watchers of one key, 2 puts/s",
                 "watch --watchers 10000 --connections 10 --rate 2",
@@ -80,7 +80,7 @@ SUITES = [
         rows=[
             Row("linearizable gets", "get", "get"),
             Row("gets beside a tenth of puts", "mixed --reads 90", "get", by_latency=True),
-            Row("a lone put, to the leader", "put", "put", by_latency=True, in_flight=1),
+            Row("a single put, to the leader", "put", "put", by_latency=True, in_flight=1),
             Row("puts, 4,000 in flight", "put", "put", in_flight=4000),
         ],
     ),
@@ -144,7 +144,7 @@ SUITES = [
         against="empty",
         rows=[
             Row("puts of new keys", "put", "put", has_new_keys=True),
-            Row("a lone put right after them", "put", "put", by_latency=True, in_flight=1),
+            Row("a single put right after them", "put", "put", by_latency=True, in_flight=1),
             Row("puts of existing keys", "put", "put"),
         ],
     ),
