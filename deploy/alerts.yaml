@@ -1,84 +1,95 @@
-# Alert rules for Prometheus. deploy/prometheus.yaml carries the same text for Kubernetes; deploy/check/run compares
-# the two, and alerts.test.yaml has a case for each alert. All rules look at the scrape job raft-kv-store.
+# Alert rules for Prometheus. Give each cluster its own scrape job, under any name.
+#
+# Rules on metrics that etcd or other software also exports apply only to the jobs that export kvorum_voters.
+# Every selector has a matcher for the job, which the Helm chart replaces with the job of its release.
+#
+# deploy/prometheus.yaml has the same rules for Kubernetes. deploy/check/run compares the two files and tests each alert.
 groups:
   - name: kvorum
     rules:
       - alert: KvorumQuorumLost
         expr: |
-          (sum by (job) (up{job="raft-kv-store"}) or 0 * max by (job) (last_over_time(kvorum_voters{job="raft-kv-store"}[1d])))
-            <= max by (job) (last_over_time(kvorum_voters{job="raft-kv-store"}[1d])) / 2
+          (sum by (job) (up{job=~".+"}) or 0 * max by (job) (last_over_time(kvorum_voters{job=~".+"}[1d])))
+            <= max by (job) (last_over_time(kvorum_voters{job=~".+"}[1d])) / 2
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: Half or more of the members do not answer; writes and linearizable reads fail.
-          action: Start the members again. Those that lost their disk are replaced once a majority is back.
+          summary: Half or more of the members are down (quorum loss); writes and linearizable reads fail.
+          action: Restart the members. When the quorum is back, replace any member that has lost its disk.
 
       - alert: KvorumNoLeader
-        expr: etcd_server_has_leader{job="raft-kv-store"} == 0
+        # A member that waits in discovery exports only etcd_server_has_leader.
+        expr: |
+          (etcd_server_has_leader{job=~".+"} == 0 and on (job) last_over_time(kvorum_voters{job=~".+"}[1d]))
+            or etcd_server_has_leader{job="raft-kv-store"} == 0
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} knows no leader; it serves local reads only."
-          action: If others have a leader, look at this member's network; otherwise at the majority.
+          summary: "{{ $labels.instance }} has no leader; it serves only serializable reads."
+          action: If the other members have a leader, check this member's network. Otherwise check that a majority is running.
 
       - alert: KvorumMemberDown
-        expr: up{job="raft-kv-store"} == 0
+        # A cluster that has never started exports no metric, so only the name of its job can identify it.
+        expr: |
+          (up{job=~".+"} == 0 and on (job) last_over_time(kvorum_voters{job=~".+"}[1d]))
+            or up{job="raft-kv-store"} == 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not answer."
-          action: Start it again; if its log says that it lost its data, use kvorum member replace.
+          summary: "{{ $labels.instance }} does not respond."
+          action: Restart the member. If its log reports that it has lost its data, run kvorum member replace.
 
       - alert: KvorumPeerUnreachable
-        expr: kvorum_peer_active{job="raft-kv-store"} == 0
+        expr: kvorum_peer_active{job=~".+"} == 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "The leader {{ $labels.instance }} does not hear member {{ $labels.To }}."
-          action: kvorum status and kvorum member list show who that is; look at the network between the two.
+          summary: "The leader {{ $labels.instance }} receives no responses from member {{ $labels.To }}."
+          action: Look up the member ID with kvorum member list, and check the network between the two members.
 
       - alert: KvorumFrequentElections
-        expr: max by (job) (increase(raft_leader_elections_total{job="raft-kv-store"}[15m])) > 3
+        expr: max by (job) (increase(raft_leader_elections_total{job=~".+"}[15m])) > 3 and on (job) kvorum_voters{job=~".+"}
         labels:
           severity: warning
         annotations:
           summary: The leader changed more than three times in 15 minutes.
-          action: Look for slow disks (fsync latency), starved processors and lost packets; or raise the election timeout.
+          action: Check for slow disks (fsync latency), CPU starvation and packet loss, or raise the election timeout.
 
       - alert: KvorumApplyLag
         expr: |
-          scalar(max(etcd_server_proposals_committed_total{job="raft-kv-store"}))
-            - etcd_server_proposals_applied_total{job="raft-kv-store"} > 10000
+          max by (job) (etcd_server_proposals_committed_total{job=~".+"})
+            - on (job) group_right () etcd_server_proposals_applied_total{job=~".+"} > 10000
+            and on (job) kvorum_voters{job=~".+"}
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value }} entries behind what is committed."
-          action: Compare its processor and disk with the others'.
+          summary: "{{ $labels.instance }} is {{ $value }} entries behind the commit index."
+          action: Compare its CPU and disk load with that of the other members.
 
       - alert: KvorumProposalsFailing
-        expr: rate(etcd_server_proposals_failed_total{job="raft-kv-store"}[5m]) > 0.1
+        expr: rate(etcd_server_proposals_failed_total{job=~".+"}[5m]) > 0.1 and on (job) kvorum_voters{job=~".+"}
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "Writes sent to {{ $labels.instance }} fail."
-          action: Their errors say why; most often no leader was known, or callers' deadlines are too short.
+          action: Read the errors that the clients receive. Usually the member has no leader, or the clients' timeouts are too short.
 
       - alert: KvorumDiskFull
-        expr: kvorum_space_exhausted{job="raft-kv-store"} == 1
+        expr: kvorum_space_exhausted{job=~".+"} == 1
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} finds no space on its disk; writes that need space are refused."
-          action: Free or add space; writing resumes by itself.
+          summary: "{{ $labels.instance }} has a full disk; writes that need space are refused."
+          action: Free or add disk space. Writes resume automatically.
 
       - alert: KvorumMemberRefusing
-        expr: kvorum_refusing{job="raft-kv-store", state=~"other-history|majority-full|quota|alarm|audit-failing|standby-stopped"} == 1
+        expr: kvorum_refusing{job=~".+", state=~"other-history|majority-full|quota|alarm|audit-failing|standby-stopped"} == 1
         for: 30s
         labels:
           severity: critical
@@ -87,7 +98,7 @@ groups:
           action: kvorum doctor names the cause and the next step.
 
       - alert: KvorumMemberNotReady
-        expr: kvorum_refusing{job="raft-kv-store", state=~"cut-off|catching-up"} == 1
+        expr: kvorum_refusing{job=~".+", state=~"cut-off|catching-up"} == 1
         for: 5m
         labels:
           severity: warning
@@ -96,16 +107,16 @@ groups:
           action: kvorum doctor names the cause and the next step.
 
       - alert: KvorumMemberCondition
-        expr: kvorum_condition{job="raft-kv-store", alert="KvorumMemberCondition"} == 1
+        expr: kvorum_condition{job=~".+", alert="KvorumMemberCondition"} == 1
         for: 5m
         labels:
           severity: "{{ $labels.severity }}"
         annotations:
-          summary: "{{ $labels.instance }} is not well ({{ $labels.condition }})."
+          summary: "{{ $labels.instance }} is degraded ({{ $labels.condition }})."
           action: kvorum doctor names the cause and the next step.
 
       - alert: KvorumDiskLow
-        expr: kvorum_disk_low{job="raft-kv-store"} == 1
+        expr: kvorum_disk_low{job=~".+"} == 1
         for: 5m
         labels:
           severity: warning
@@ -114,17 +125,17 @@ groups:
           action: Delete keys and compact, or enlarge the disk. kvorum doctor names the directory.
 
       - alert: KvorumStoreDamaged
-        expr: kvorum_store_damaged{job="raft-kv-store"} == 1
+        expr: kvorum_store_damaged{job=~".+"} == 1
         labels:
           severity: critical
         annotations:
           summary: "The store of {{ $labels.instance }} is damaged; the member serves no requests."
-          action: It rebuilds the store from a healthy peer by itself. If this lasts, kvorum status says why.
+          action: The member rebuilds its store from a healthy peer automatically. If the alert persists, kvorum status shows the cause.
 
       - alert: KvorumStoreRebuilt
         expr: |
-          kvorum_store_rebuilds_total{job="raft-kv-store"} > 0
-            unless kvorum_store_rebuilds_total{job="raft-kv-store"} == kvorum_store_rebuilds_total{job="raft-kv-store"} offset 1h
+          kvorum_store_rebuilds_total{job=~".+"} > 0
+            unless kvorum_store_rebuilds_total{job=~".+"} == kvorum_store_rebuilds_total{job=~".+"} offset 1h
         labels:
           severity: warning
         annotations:
@@ -132,42 +143,42 @@ groups:
           action: Check its disk and memory, then delete the damaged files that its log names.
 
       - alert: KvorumLogDamaged
-        expr: kvorum_log_damaged{job="raft-kv-store"} == 1
+        expr: kvorum_log_damaged{job=~".+"} == 1
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "The log of {{ $labels.instance }} is damaged; the member could not restart now."
-          action: It replaces the file by itself once no peer and no backup needs it. Otherwise use kvorum member replace.
+          summary: "The log of {{ $labels.instance }} is damaged; a restart of the member would fail."
+          action: The member replaces the file once no peer and no backup needs it. If the alert persists, run kvorum member replace.
 
       - alert: KvorumBackupBroken
-        expr: max by (job) (kvorum_backup_broken{job="raft-kv-store"}) == 1
+        expr: max by (job) (kvorum_backup_broken{job=~".+"}) == 1
         labels:
           severity: critical
         annotations:
           summary: The backup may not restore the newest writes.
-          action: kvorum doctor names the cause. After damage, kvorum backup base asks for a new base.
+          action: kvorum doctor names the cause. If the backup is corrupt, request a new full backup with kvorum backup base.
 
       - alert: KvorumBackupFailing
-        expr: kvorum_backup_failing{job="raft-kv-store"} == 1 unless on (job) kvorum_backup_broken{job="raft-kv-store"} == 1
+        expr: kvorum_backup_failing{job=~".+"} == 1 unless on (job) kvorum_backup_broken{job=~".+"} == 1
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot read or write the backup, so it could not take over as its writer."
+          summary: "{{ $labels.instance }} cannot read or write the backup, so it cannot take over the backup from another member."
           action: kvorum doctor names the cause.
 
       - alert: KvorumBackupStale
-        expr: min by (job) (kvorum_backup_age_seconds{job="raft-kv-store"}) > 60
+        expr: min by (job) (kvorum_backup_age_seconds{job=~".+"}) > 60
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "The newest moment in the backup is {{ $value | humanizeDuration }} old."
-          action: kvorum doctor names the cause. The backup goes on by itself once its location works.
+          summary: "The latest restore point in the backup is {{ $value | humanizeDuration }} old."
+          action: kvorum doctor names the cause. The backup resumes automatically once its location is available.
 
       - alert: KvorumBackupUnverified
-        expr: time() - max by (job) (kvorum_backup_verified_timestamp_seconds{job="raft-kv-store"}) > 8 * 86400
+        expr: time() - max by (job) (kvorum_backup_verified_timestamp_seconds{job=~".+"}) > 8 * 86400
         for: 1h
         labels:
           severity: warning
@@ -176,16 +187,16 @@ groups:
           action: Run kvorum backup verify, and schedule it.
 
       - alert: KvorumStandbyLag
-        expr: max by (job) (kvorum_standby_lag_seconds{job="raft-kv-store"}) > 10
+        expr: max by (job) (kvorum_standby_lag_seconds{job=~".+"}) > 10
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "The standby is {{ $value | humanizeDuration }} behind; a forced switch would lose the writes of that time."
+          summary: "The standby is {{ $value | humanizeDuration }} behind; a failover would lose the writes that are not yet replicated."
           action: kvorum doctor names the cause.
 
       - alert: KvorumStandbyUnavailable
-        expr: max by (job) (kvorum_standby_silence_seconds{job="raft-kv-store"} and on (job, instance) kvorum_condition{job="raft-kv-store", condition="standby-unavailable"} == 1)
+        expr: max by (job) (kvorum_standby_silence_seconds{job=~".+"} and on (job, instance) kvorum_condition{job=~".+", condition="standby-unavailable"} == 1)
         for: 1m
         labels:
           severity: warning
@@ -194,82 +205,85 @@ groups:
           action: kvorum doctor names the standby and the cause.
 
       - alert: KvorumSiteSealed
-        expr: max by (job) (kvorum_site_role{job="raft-kv-store", role="sealed"}) == 1
+        expr: max by (job) (kvorum_site_role{job=~".+", role="sealed"}) == 1
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: This site has stopped its writes for a switch that has not ended.
-          action: Repair the other site or the link. If that site is lost for good, run kvorum promote --force here.
+          summary: This site refuses writes because a switchover has not finished.
+          action: Repair the other site or the link. If that site is permanently lost, run kvorum promote --force here.
 
       - alert: KvorumSiteFenced
-        expr: max by (job) (kvorum_site_role{job="raft-kv-store", role="fenced"}) == 1
+        expr: max by (job) (kvorum_site_role{job=~".+", role="fenced"}) == 1
         labels:
           severity: critical
         annotations:
-          summary: Another site has replaced this one, and may lack some of its writes.
-          action: Move the clients, export with kvorum standby changes, and run kvorum standby rejoin.
+          summary: This site is fenced after a failover. The new primary may lack some of its writes.
+          action: Point the clients to the new primary, export the missing writes with kvorum standby changes, and run kvorum standby rejoin.
 
       - alert: KvorumRivalSite
-        expr: max by (job) (kvorum_site_others{job="raft-kv-store", relation="rival"}) > 0
+        expr: max by (job) (kvorum_site_others{job=~".+", relation="rival"}) > 0
         labels:
           severity: critical
         annotations:
-          summary: Another site takes writes beside this one.
-          action: Move all clients to one of them, and run kvorum standby yield at the other.
+          summary: This site and another site both accept writes (split brain).
+          action: Point all clients to one of the sites, and run kvorum standby yield at the other.
 
       - alert: KvorumOldSiteUnfenced
-        expr: max by (job) (kvorum_site_others{job="raft-kv-store", relation="replaced"}) > 0
+        expr: max by (job) (kvorum_site_others{job=~".+", relation="replaced"}) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: The former writer is not fenced, and may still take writes.
-          action: Keep clients away from it. If it is gone for good, run kvorum standby forget.
+          summary: The former primary is not fenced, and may still accept writes.
+          action: Keep clients away from the former primary. If it is permanently lost, run kvorum standby forget.
 
       - alert: KvorumMemberCannotCatchUp
-        expr: increase(kvorum_catch_up_failures_total{job="raft-kv-store"}[30m]) > 0
+        expr: increase(kvorum_catch_up_failures_total{job=~".+"}[30m]) > 0
         labels:
           severity: warning
         annotations:
-          summary: "The leader {{ $labels.instance }} could not keep the log for a member that gets a snapshot."
+          summary: "The leader {{ $labels.instance }} could not retain the log entries that a member needs after its snapshot."
           action: kvorum status names the member and the cause.
 
       - alert: KvorumMemberShedding
-        expr: rate(kvorum_requests_shed_total{job="raft-kv-store"}[5m]) > 0
+        expr: rate(kvorum_requests_shed_total{job=~".+"}[5m]) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is far behind and refuses requests."
-          action: Compare its disk, processor and network with the others'.
+          action: Compare its disk, CPU and network load with that of the other members.
 
       - alert: KvorumSlowDisk
         expr: |
           histogram_quantile(0.99, sum by (job, instance, le) (
-            rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="raft-kv-store"}[5m]))) > 0.1
+            rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".+"}[5m]))) > 0.1
+            and on (job) kvorum_voters{job=~".+"}
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "One fsync in a hundred takes {{ $labels.instance }} more than {{ $value | humanizeDuration }}."
-          action: Move the data to a faster disk, or away from neighbours that write.
+          summary: "The p99 fsync latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          action: Move the data to a faster disk, or away from noisy neighbours.
 
       - alert: KvorumSlowWrites
         expr: |
           histogram_quantile(0.99, sum by (job, instance, le) (
             rate(grpc_server_handling_seconds_bucket{
-              job="raft-kv-store", grpc_method=~"Put|DeleteRange|Txn|Delete|Set|Del"}[5m]))) > 0.5
+              job=~".+", grpc_method=~"Put|DeleteRange|Txn|Delete|Set|Del"}[5m]))) > 0.5
+            and on (job) kvorum_voters{job=~".+"}
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "One write in a hundred takes {{ $labels.instance }} more than {{ $value | humanizeDuration }}."
-          action: Look at fsync latency and at the leader's processor.
+          summary: "The p99 write latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          action: Check the fsync latency and the leader's CPU load.
 
       - alert: KvorumFileDescriptors
         expr: |
-          process_open_fds{job="raft-kv-store"} / process_max_fds{job="raft-kv-store"} > 0.8
+          process_open_fds{job=~".+"} / process_max_fds{job=~".+"} > 0.8
+            and on (job) kvorum_voters{job=~".+"}
         for: 5m
         labels:
           severity: warning
@@ -278,7 +292,7 @@ groups:
           action: Raise the limit of open files, or lower connections-max.
 
       - alert: KvorumCertificateExpiresSoon
-        expr: kvorum_certificate_expiry_timestamp_seconds{job="raft-kv-store"} - time() < 14 * 86400
+        expr: kvorum_certificate_expiry_timestamp_seconds{job=~".+"} - time() < 14 * 86400
         labels:
           severity: warning
         annotations:
@@ -286,7 +300,7 @@ groups:
           action: Renew the certificate and replace its files. The member needs no restart.
 
       - alert: KvorumCertificateExpiresNow
-        expr: kvorum_certificate_expiry_timestamp_seconds{job="raft-kv-store"} - time() < 2 * 86400
+        expr: kvorum_certificate_expiry_timestamp_seconds{job=~".+"} - time() < 2 * 86400
         labels:
           severity: critical
         annotations:

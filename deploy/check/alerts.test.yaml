@@ -1,5 +1,5 @@
-# For `promtool test rules`: each alert fires when what it tells of happens. The members are a, b and c; in the first
-# case all is well and nothing fires.
+# Cases for `promtool test rules`: each alert fires on the fault that it describes, and none fires on a healthy cluster.
+# The members are a, b and c. deploy/check/run repeats these cases under another name of the scrape job.
 rule_files: [../alerts.yaml]
 evaluation_interval: 10s
 tests:
@@ -45,31 +45,31 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: c, severity: warning}
             exp_annotations:
-              summary: c does not answer.
-              action: Start it again; if its log says that it lost its data, use kvorum member replace.
+              summary: c does not respond.
+              action: Restart the member. If its log reports that it has lost its data, run kvorum member replace.
       - alertname: KvorumPeerUnreachable
         eval_time: 290s
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, To: 3, severity: warning}
             exp_annotations:
-              summary: The leader a does not hear member 3.
-              action: kvorum status and kvorum member list show who that is; look at the network between the two.
+              summary: The leader a receives no responses from member 3.
+              action: Look up the member ID with kvorum member list, and check the network between the two members.
       - {alertname: KvorumQuorumLost, eval_time: 290s}
       - alertname: KvorumQuorumLost
         eval_time: 400s
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
-              summary: Half or more of the members do not answer; writes and linearizable reads fail.
-              action: Start the members again. Those that lost their disk are replaced once a majority is back.
+              summary: Half or more of the members are down (quorum loss); writes and linearizable reads fail.
+              action: Restart the members. When the quorum is back, replace any member that has lost its disk.
       - {alertname: KvorumNoLeader, eval_time: 290s}
       - alertname: KvorumNoLeader
         eval_time: 400s
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, severity: critical}
             exp_annotations:
-              summary: a knows no leader; it serves local reads only.
-              action: If others have a leader, look at this member's network; otherwise at the majority.
+              summary: a has no leader; it serves only serializable reads.
+              action: If the other members have a leader, check this member's network. Otherwise check that a majority is running.
 
   - name: two pods cannot be scheduled, and so are no targets any more
     interval: 10s
@@ -84,12 +84,13 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
-              summary: Half or more of the members do not answer; writes and linearizable reads fail.
-              action: Start the members again. Those that lost their disk are replaced once a majority is back.
+              summary: Half or more of the members are down (quorum loss); writes and linearizable reads fail.
+              action: Restart the members. When the quorum is back, replace any member that has lost its disk.
 
   - name: leaders come and go
     interval: 10s
     input_series:
+      - {series: 'kvorum_voters{job="raft-kv-store", instance="a"}', values: 3x180}
       - {series: 'raft_leader_elections_total{job="raft-kv-store", instance="a"}', values: 1+1x90}
     alert_rule_test:
       - alertname: KvorumFrequentElections
@@ -98,11 +99,12 @@ tests:
           - exp_labels: {job: raft-kv-store, severity: warning}
             exp_annotations:
               summary: The leader changed more than three times in 15 minutes.
-              action: Look for slow disks (fsync latency), starved processors and lost packets; or raise the election timeout.
+              action: Check for slow disks (fsync latency), CPU starvation and packet loss, or raise the election timeout.
 
   - name: one member does not keep up
     interval: 10s
     input_series:
+      - {series: 'kvorum_voters{job="raft-kv-store", instance="a"}', values: 3x180}
       - {series: 'etcd_server_proposals_committed_total{job="raft-kv-store", instance="a"}', values: 50000x90}
       - {series: 'etcd_server_proposals_applied_total{job="raft-kv-store", instance="a"}', values: 50000x90}
       - {series: 'etcd_server_proposals_committed_total{job="raft-kv-store", instance="b"}', values: 50000x90}
@@ -113,8 +115,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: b, severity: warning}
             exp_annotations:
-              summary: b is 20000 entries behind what is committed.
-              action: Compare its processor and disk with the others'.
+              summary: b is 20000 entries behind the commit index.
+              action: Compare its CPU and disk load with that of the other members.
 
   - name: a refuses requests (quota)
     interval: 1m
@@ -130,7 +132,7 @@ tests:
               summary: a refuses requests (quota).
               action: kvorum doctor names the cause and the next step.
 
-  - name: a is not well (digest-differs)
+  - name: a is degraded (digest-differs)
     interval: 1m
     input_series:
       - series: 'kvorum_condition{job="raft-kv-store", instance="a", alert="KvorumMemberCondition", condition="digest-differs", severity="critical"}'
@@ -142,7 +144,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, alert: KvorumMemberCondition, condition: digest-differs, severity: critical}
             exp_annotations:
-              summary: a is not well (digest-differs).
+              summary: a is degraded (digest-differs).
               action: kvorum doctor names the cause and the next step.
 
   - name: a is not ready for requests (cut-off)
@@ -176,6 +178,7 @@ tests:
   - name: a full disk, failing writes, no files left
     interval: 10s
     input_series:
+      - {series: 'kvorum_voters{job="raft-kv-store", instance="a"}', values: 3x180}
       - {series: 'kvorum_space_exhausted{job="raft-kv-store", instance="a"}', values: 0x30 1x60}
       - {series: 'etcd_server_proposals_failed_total{job="raft-kv-store", instance="a"}', values: 0+5x90}
       - {series: 'process_open_fds{job="raft-kv-store", instance="a"}', values: 900x90}
@@ -187,15 +190,15 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, severity: critical}
             exp_annotations:
-              summary: a finds no space on its disk; writes that need space are refused.
-              action: Free or add space; writing resumes by itself.
+              summary: a has a full disk; writes that need space are refused.
+              action: Free or add disk space. Writes resume automatically.
       - alertname: KvorumProposalsFailing
         eval_time: 12m
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, severity: warning}
             exp_annotations:
               summary: Writes sent to a fail.
-              action: Their errors say why; most often no leader was known, or callers' deadlines are too short.
+              action: Read the errors that the clients receive. Usually the member has no leader, or the clients' timeouts are too short.
       - alertname: KvorumFileDescriptors
         eval_time: 10m
         exp_alerts:
@@ -204,7 +207,7 @@ tests:
               summary: a uses 90% of its file descriptors.
               action: Raise the limit of open files, or lower connections-max.
 
-  - name: sick members
+  - name: degraded members
     interval: 1m
     input_series:
       - {series: 'kvorum_store_damaged{job="raft-kv-store", instance="a"}', values: 0x5 1x4 0x80}
@@ -223,7 +226,7 @@ tests:
           - exp_labels: {job: raft-kv-store, instance: a, severity: critical}
             exp_annotations:
               summary: The store of a is damaged; the member serves no requests.
-              action: It rebuilds the store from a healthy peer by itself. If this lasts, kvorum status says why.
+              action: The member rebuilds its store from a healthy peer automatically. If the alert persists, kvorum status shows the cause.
       - alertname: KvorumStoreRebuilt
         eval_time: 20m
         exp_alerts:
@@ -236,7 +239,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: b, severity: warning}
             exp_annotations:
-              summary: The leader b could not keep the log for a member that gets a snapshot.
+              summary: The leader b could not retain the log entries that a member needs after its snapshot.
               action: kvorum status names the member and the cause.
       - alertname: KvorumMemberShedding
         eval_time: 20m
@@ -244,11 +247,12 @@ tests:
           - exp_labels: {job: raft-kv-store, instance: c, severity: warning}
             exp_annotations:
               summary: c is far behind and refuses requests.
-              action: Compare its disk, processor and network with the others'.
+              action: Compare its disk, CPU and network load with that of the other members.
 
   - name: a slow disk, and slow writes
     interval: 10s
     input_series:
+      - {series: 'kvorum_voters{job="raft-kv-store", instance="a"}', values: 3x180}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="raft-kv-store", instance="a", le="0.16384"}', values: 0x180}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="raft-kv-store", instance="a", le="0.32768"}', values: 0+10x180}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="raft-kv-store", instance="a", le="+Inf"}', values: 0+10x180}
@@ -263,15 +267,15 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, severity: warning}
             exp_annotations:
-              summary: One fsync in a hundred takes a more than 326ms.
-              action: Move the data to a faster disk, or away from neighbours that write.
+              summary: The p99 fsync latency of a is 326ms.
+              action: Move the data to a faster disk, or away from noisy neighbours.
       - alertname: KvorumSlowWrites
         eval_time: 25m
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, severity: warning}
             exp_annotations:
-              summary: One write in a hundred takes a more than 1.304s.
-              action: Look at fsync latency and at the leader's processor.
+              summary: The p99 write latency of a is 1.304s.
+              action: Check the fsync latency and the leader's CPU load.
 
   - name: a certificate that expires in 14 days and 10 minutes, and one that is renewed after it has expired
     interval: 10s
@@ -308,8 +312,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, severity: critical}
             exp_annotations:
-              summary: The log of a is damaged; the member could not restart now.
-              action: It replaces the file by itself once no peer and no backup needs it. Otherwise use kvorum member replace.
+              summary: The log of a is damaged; a restart of the member would fail.
+              action: The member replaces the file once no peer and no backup needs it. If the alert persists, run kvorum member replace.
       - {alertname: KvorumLogDamaged, eval_time: 11m}
       - {alertname: KvorumBackupStale, eval_time: 10m}
       - alertname: KvorumBackupStale
@@ -317,8 +321,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
-              summary: The newest moment in the backup is 10m 0s old.
-              action: kvorum doctor names the cause. The backup goes on by itself once its location works.
+              summary: The latest restore point in the backup is 10m 0s old.
+              action: kvorum doctor names the cause. The backup resumes automatically once its location is available.
 
   - name: a backup that one member finds broken
     interval: 10s
@@ -333,7 +337,7 @@ tests:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
               summary: The backup may not restore the newest writes.
-              action: kvorum doctor names the cause. After damage, kvorum backup base asks for a new base.
+              action: kvorum doctor names the cause. If the backup is corrupt, request a new full backup with kvorum backup base.
 
   - name: one member cannot reach the backup, and later the backup breaks
     interval: 1m
@@ -347,7 +351,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, severity: warning}
             exp_annotations:
-              summary: a cannot read or write the backup, so it could not take over as its writer.
+              summary: a cannot read or write the backup, so it cannot take over the backup from another member.
               action: kvorum doctor names the cause.
       - {alertname: KvorumBackupFailing, eval_time: 25m}
 
@@ -378,10 +382,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: warning}
             exp_annotations:
-              summary: The standby is 45s behind; a forced switch would lose the writes of that time.
+              summary: The standby is 45s behind; a failover would lose the writes that are not yet replicated.
               action: kvorum doctor names the cause.
 
-  - name: a planned switch, and later one that does not end
+  - name: a switchover, and later one that does not end
     interval: 10s
     input_series:
       - {series: 'kvorum_site_role{job="raft-kv-store", instance="a", role="sealed"}', values: 0 1 0x9 1x12}
@@ -394,10 +398,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
-              summary: This site has stopped its writes for a switch that has not ended.
-              action: Repair the other site or the link. If that site is lost for good, run kvorum promote --force here.
+              summary: This site refuses writes because a switchover has not finished.
+              action: Repair the other site or the link. If that site is permanently lost, run kvorum promote --force here.
 
-  - name: a writer that is fenced
+  - name: a primary that is fenced
     interval: 10s
     input_series:
       - {series: 'kvorum_site_role{job="raft-kv-store", instance="a", role="writer"}', values: 1x8 0x6}
@@ -409,10 +413,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
-              summary: Another site has replaced this one, and may lack some of its writes.
-              action: Move the clients, export with kvorum standby changes, and run kvorum standby rejoin.
+              summary: This site is fenced after a failover. The new primary may lack some of its writes.
+              action: Point the clients to the new primary, export the missing writes with kvorum standby changes, and run kvorum standby rejoin.
 
-  - name: a forced switch that later meets a rival
+  - name: a failover that ends in split brain
     interval: 10s
     input_series:
       - {series: 'kvorum_site_others{job="raft-kv-store", instance="a", relation="replaced"}', values: 1x15}
@@ -424,10 +428,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
-              summary: Another site takes writes beside this one.
-              action: Move all clients to one of them, and run kvorum standby yield at the other.
+              summary: This site and another site both accept writes (split brain).
+              action: Point all clients to one of the sites, and run kvorum standby yield at the other.
 
-  - name: a standby that stops answering
+  - name: a standby that stops responding
     interval: 10s
     input_series:
       - {series: 'kvorum_standby_silence_seconds{job="raft-kv-store", instance="a"}', values: 0+10x12}
@@ -442,7 +446,7 @@ tests:
               summary: A standby is missing or cannot take over; the last contact was 2m 0s ago.
               action: kvorum doctor names the standby and the cause.
 
-  - name: a former writer that confirms a switch, and later one that does not
+  - name: a former primary that confirms a switchover, and later one that does not
     interval: 10s
     input_series:
       - {series: 'kvorum_site_others{job="raft-kv-store", instance="a", relation="replaced"}', values: 0 1 0x9 1x12}
@@ -454,5 +458,5 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: warning}
             exp_annotations:
-              summary: The former writer is not fenced, and may still take writes.
-              action: Keep clients away from it. If it is gone for good, run kvorum standby forget.
+              summary: The former primary is not fenced, and may still accept writes.
+              action: Keep clients away from the former primary. If it is permanently lost, run kvorum standby forget.

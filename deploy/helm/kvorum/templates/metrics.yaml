@@ -27,7 +27,9 @@ kind: PrometheusRule
 metadata:
   {{- include "kvorum.metadata" (list $ "" .labels) | nindent 2 }}
 spec:
-  {{- $rules := $.Files.Get "files/alerts.yaml" | replace "job=\"raft-kv-store\"" (printf "job=%q" $job) | fromYaml }}
+  {{- /* The rules select only this release, so that two releases do not report each other's faults. */}}
+  {{- $own := printf "job=%q" $job }}
+  {{- $rules := $.Files.Get "files/alerts.yaml" | replace `job=~".+"` $own | replace `job="raft-kv-store"` $own | fromYaml }}
   groups:
     {{- required "files/alerts.yaml is no link to deploy/alerts.yaml: check out with symbolic links" $rules.groups | toYaml | nindent 4 }}
 {{- end }}
