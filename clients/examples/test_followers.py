@@ -1,6 +1,7 @@
 """Runs the examples that clients/examples/run has extracted: `test_followers.py KVORUM`.
 
-It needs a network of its own, in which it gives three members the addresses of the page.
+It needs a network of its own, in which it gives three members the addresses of the page. Their users come from
+docs/operations/production.md, because the page says that its examples connect to that cluster.
 """
 
 import os
@@ -13,19 +14,13 @@ import time
 import unittest
 from pathlib import Path
 
-TARGET = Path(__file__).resolve().parents[2] / "target"
+CHECKOUT = Path(__file__).resolve().parents[2]
+TARGET = CHECKOUT / "target"
 KVORUM = sys.argv.pop(1)
 HOSTS = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
 PATIENCE_S = 60
-USERS = """
-[users.root]
-password-env = "APP_PASSWORD"
-[users.app]
-password-env = "APP_PASSWORD"
-roles = ["app"]
-[roles.app]
-permissions = [{ access = "readwrite", prefix = "app/" }]
-"""
+PRODUCTION = (CHECKOUT / "docs/operations/production.md").read_text()
+[USERS] = re.findall(r"^cat > users.toml <<END\n(.*?)^END$", PRODUCTION, re.MULTILINE | re.DOTALL)
 
 
 def programs(variant):
@@ -48,7 +43,7 @@ class Examples(unittest.TestCase):
             "PATH": os.environ["PATH"],
             "HOME": str(self.work),
             "NODE_PATH": str(TARGET / "clients/node/node_modules"),
-            "APP_PASSWORD": "secret",
+            "SHOP_PASSWORD": "secret",
         }
         self.connection = ""
 
@@ -77,12 +72,12 @@ class Examples(unittest.TestCase):
             time.sleep(0.1)
 
     def start_examples(self, variant):
-        self.kvorum("put app/config/first value-first --timeout 60s")
+        self.kvorum("put shop/config/first value-first --timeout 60s")
         running = {}
         for name, command in programs(variant).items():
             # The owner of the last program would make the next transaction fail.
-            self.kvorum("put app/owner nobody")
-            self.kvorum("del app/owner")
+            self.kvorum("put shop/owner nobody")
+            self.kvorum("del shop/owner")
             running[name] = self.start(name, command)
             self.await_config(name, "first")
             for text in ["get: hello", "txn: true", "lease: 60", "lock: held"]:
@@ -92,7 +87,7 @@ class Examples(unittest.TestCase):
     def start_member(self, name):
         peers = ",".join(f"{peer}={host}:2380" for peer, host in HOSTS.items())
         flags = f"""serve --name {name} --data-dir {name} --initial-cluster {peers} --bcrypt-cost 4
-            --listen-client {HOSTS[name]}:2379 --listen-peer {HOSTS[name]}:2380 --peer-auto-tls
+            --listen-client {HOSTS[name]}:2379 --listen-peer {HOSTS[name]}:2380 --peer-auto-tls --client-cert-auth
             --cert-file certs/{name}.crt --key-file certs/{name}.key --trusted-ca-file certs/ca.crt"""
         return self.start(name, [KVORUM, *flags.split()])
 
@@ -100,20 +95,21 @@ class Examples(unittest.TestCase):
         for name, host in HOSTS.items():
             subprocess.run(["ip", "address", "replace", f"{host}/32", "dev", "lo"], check=True)
             self.kvorum(f"cert member {name} --host {host}")
-        self.kvorum("cert client app")
+        for user in re.findall(r"^kvorum cert client (\w+)$", PRODUCTION, re.MULTILINE):
+            self.kvorum(f"cert client {user}")
+            (self.work / f"{user}.password").write_text("secret\n")
         members = [self.start_member(name) for name in HOSTS]
         endpoints = ",".join(f"{host}:2379" for host in HOSTS.values())
-        self.connection = f"--endpoints {endpoints} --cacert certs/ca.crt --cert certs/app.crt --key certs/app.key"
+        self.connection = f"--endpoints {endpoints} --cacert certs/ca.crt --cert certs/root.crt --key certs/root.key"
         (self.work / "users.toml").write_text(USERS)
         self.kvorum("auth apply users.toml")
-        self.connection += " --user root:secret"
         return members
 
     def test_copies_follow_puts_and_deletions_in_plaintext(self):
         self.start("member", [KVORUM, "serve", "--data-dir", "data"])
         running = self.start_examples("plain")
-        self.kvorum("put app/config/second value-second")
-        self.kvorum("del app/config/first")
+        self.kvorum("put shop/config/second value-second")
+        self.kvorum("del shop/config/first")
         for name in running:
             self.await_config(name, "second")
 
@@ -129,9 +125,9 @@ class Examples(unittest.TestCase):
             member.wait()
         self.start_member("b")
         self.start_member("c")
-        self.kvorum("del app/config/first --timeout 60s")
-        self.kvorum("put app/config/second value-second")
-        revision = self.kvorum("history app/config/second").split()[0]
+        self.kvorum("del shop/config/first --timeout 60s")
+        self.kvorum("put shop/config/second value-second")
+        revision = self.kvorum("history shop/config/second").split()[0]
         self.kvorum(f"compact {revision}")
         for process in running.values():
             process.send_signal(signal.SIGCONT)
@@ -139,7 +135,7 @@ class Examples(unittest.TestCase):
         for name in running:
             with self.subTest(name):
                 self.await_config(name, "second")
-        self.kvorum("put app/config/third value-third")
+        self.kvorum("put shop/config/third value-third")
         for name in running:
             with self.subTest(name):
                 self.await_config(name, "second", "third")

@@ -76,11 +76,18 @@ class Production(unittest.TestCase):
         for block in blocks(CHECKOUT / "docs/operations/production.md"):
             terminal.follow(block)
 
+        # A busy machine may need a second `doctor`, but no attempt may come before the members read the verification.
+        self.assertNotIn("backup-unverified", "".join(terminal.outputs))
+
         # What the page says beside its commands.
         terminal.expect("kvorum auth status", "authentication is on…")
         without_certificate = "kvorum get shop/drill --endpoints 10.0.0.1:2379 --cacert certs/ca.crt"
         terminal.expect(without_certificate, "error: …certificate…")
-        terminal.expect("kvorum get shop/drill --user root < root.password", "hello")
+        terminal.expect(f"{without_certificate} --user root < root.password", "error: …certificate…")
+        as_shop = "--cert certs/shop.crt --key certs/shop.key"
+        terminal.expect(f"kvorum user list {as_shop}", "error: …permission denied…")
+        terminal.expect(f"kvorum user list {as_shop} --user root < root.password", "root\nshop")
+        terminal.expect(f"kvorum get shop/drill {as_shop} --user shop < shop.password", "hello")
         terminal.expect("kvorum settings set history 24h", "…")
         for address in MACHINES:
             terminal.expect(f"curl --silent --fail {address}:2381/metrics", "…\nkvorum_backup_failing 0\n…")

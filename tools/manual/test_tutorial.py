@@ -1,13 +1,16 @@
 """Follows docs/tutorial.md. tools/manual/run starts this in a network of its own, with `kvorum` in PATH."""
 
 import os
+import re
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
 
 from pages import CHECKOUT
-from transcript import Terminal, blocks
+from transcript import Block, Terminal, blocks
+
+REVISION_COLUMN = re.compile(r"^\d+\t", re.MULTILINE)
 
 
 class Demo:
@@ -36,10 +39,23 @@ class Demo:
 
 class Tutorial(unittest.TestCase):
     def test_commands_print_what_the_page_shows(self):
+        start, *steps = blocks(CHECKOUT / "docs/tutorial.md")
+        self.follow(start, steps)
+
+    def test_commands_work_after_those_of_the_readme(self):
+        [readme] = [block for block in blocks(CHECKOUT / "README.md") if "kvorum put" in block.text]
+        start, *steps = blocks(CHECKOUT / "docs/tutorial.md")
+        # The page says that earlier writes raise the revisions in its output.
+        steps = [Block(step.language, REVISION_COLUMN.sub("…\t", step.text)) for step in steps]
+        self.follow(start, [readme, *steps])
+
+    def follow(self, start, steps):
         home = Path(self.enterContext(tempfile.TemporaryDirectory()))
         environment = {"PATH": os.environ["PATH"], "HOME": str(home), "TMPDIR": str(home)}
-        start, *steps = blocks(CHECKOUT / "docs/tutorial.md")
         demo = Demo(start.text, environment)
+        # After a failure, the next test needs the ports.
+        self.addCleanup(demo.process.wait)
+        self.addCleanup(demo.process.terminate)
         terminal = Terminal(home, environment)
         self.addCleanup(terminal.close)
 

@@ -61,6 +61,8 @@ class Terminal:
     END = "end of command, exit code "
 
     def __init__(self, directory: Path, environment: dict[str, str]) -> None:
+        self.outputs: list[str] = []
+        """The output of each command so far, including the attempts that `expect` has retried."""
         self.shell = subprocess.Popen(
             ["bash"],
             cwd=directory,
@@ -86,6 +88,7 @@ class Terminal:
         for line in self.shell.stdout:
             if line.startswith(self.END):
                 print(output.strip(), flush=True)
+                self.outputs.append(output)
                 return Result(output, int(line.removeprefix(self.END)))
             output += line
         raise Mismatch(f"the shell has ended at:\n{commands}\n{output}")
