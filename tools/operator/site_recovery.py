@@ -1,4 +1,4 @@
-"""Steps that recover one of two sites: "Recover a primary or a standby" in docs/operations/backup.md."""
+"""Steps that recover one of two sites: "Recover a primary or a standby" in docs/reference/backup.md."""
 
 from functools import partial
 
