@@ -40,7 +40,7 @@ type Commits = BTreeMap<bytes::Bytes, u64>;
 #[derive(Args)]
 #[command(before_help = example(&["kvorum status --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379"]))]
 #[command(
-    after_help = "Exit code 5 if a member does not answer, is partitioned from the quorum, has a diverged log, reports a differing digest, is a standby that has stopped, or is fenced, and if two sites claim to be the primary (split brain)."
+    after_help = "Exit code 5 if a member does not answer, is partitioned from the quorum, has detected diverged logs, reports a differing digest, is a standby that has stopped, or is fenced, and if two sites claim to be the primary (split brain)."
 )]
 pub struct StatusArgs {
     /// Show the given endpoints only, not all members

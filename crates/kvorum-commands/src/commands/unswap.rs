@@ -10,7 +10,7 @@ use kvorum_runtime::{SwapError, Unswap};
 use crate::block_on;
 use crate::inspect::guard;
 
-/// Roll back an in-place migration: return a data directory to etcd
+/// Roll back an in-place migration: restore etcd's files, without later writes
 #[derive(Args, Debug)]
 #[command(before_help = example(&["kvorum unswap --data-dir /var/lib/etcd"]))]
 pub struct UnswapArgs {
