@@ -113,7 +113,7 @@ impl FollowService {
             _ if !state.trouble.is_empty() && role().is_some() => {
                 format!("{}; if the primary is lost, use `kvorum promote --force`", state.trouble)
             }
-            _ if !state.trouble.is_empty() => state.trouble,
+            _ if !state.trouble.is_empty() => format!("{}; try again when `kvorum status` no longer shows that", state.trouble),
             _ if !is_compared() => {
                 "the leader has not checked the primary's history yet; try again when `kvorum status` shows a new lag"
                     .to_owned()
