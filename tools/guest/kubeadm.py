@@ -1,0 +1,149 @@
+"""Kubernetes on kvorum, with the manual's commands: a new cluster, and the migration of another from etcd and back."""
+
+import re
+
+import kubernetes
+import manual
+import node_images
+from gateway import Json
+from kubernetes import IMAGES, STEP_TIMEOUT_S, STORE_TAG, Node
+from part import Part, require
+from vm import SPARE_DISK
+
+PAGE = "docs/kubernetes.md"
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+STORE_BINARY = 'basename "$(readlink "/proc/$(pidof etcd)/exe")"'
+
+
+def test(part: Part) -> None:
+    etcd_tag = node_images.write_etcd(part.payload / "etcd.tar")
+    node = Node(part)
+    node.boot()
+    # The store often has a disk of its own. Its data directory is then a mount point, which cannot be renamed.
+    node.guest.run(f"mkfs.xfs -qK {SPARE_DISK}; mount --mkdir=0700 -t xfs {SPARE_DISK} /var/lib/etcd")
+
+    init_on_kvorum(node)
+    renew_certificates(node)
+    reset(node)
+
+    init_on_etcd(node, etcd_tag)
+    on_etcd = create_object(node, "on-etcd")
+    migrate(node, etcd_tag, on_etcd)
+    roll_back(node, etcd_tag, on_etcd)
+
+
+def init_on_kvorum(node: Node) -> None:
+    node.part.report("kubeadm init on kvorum")
+    node.guest.run("systemctl start docker; docker load --input /payload/kvorum.tar")
+    node.init(STORE_TAG, manual.block(PAGE, "kubeadm init --config"))
+    node.guest.run("systemctl stop docker.socket docker")
+
+    node.guest.expect(STORE_BINARY, "kvorum")
+    deploy(node, "first")
+    require(node.pods("component=etcd")[0].restarts == 0, "the store has exited or failed a probe")
+
+
+def renew_certificates(node: Node) -> None:
+    node.part.report("renew the certificates")
+    guest = node.guest
+    pki = "/etc/kubernetes/pki/etcd"
+    serial = "openssl x509 -noout -serial"
+    process = guest.run("pidof etcd")
+    old = guest.run(f"{serial} -in {pki}/server.crt")
+
+    guest.run("kubeadm certs renew all")
+    new = guest.run(f"{serial} -in {pki}/server.crt")
+    require(new != old, "kubeadm has not renewed the store's certificate")
+
+    connect = f"openssl s_client -cert {pki}/healthcheck-client.crt -key {pki}/healthcheck-client.key 127.0.0.1:2379"
+    guest.wait("the store serves the new certificate", f'[ "$({connect} | {serial})" = {new} ]')
+    guest.expect("pidof etcd", process)
+    create_object(node, "renewed")
+
+
+def reset(node: Node) -> None:
+    node.part.report("kubeadm reset")
+    node.reset()
+    node.guest.run("! pidof etcd")
+    node.guest.expect("ls --almost-all /var/lib/etcd", "")
+
+
+def init_on_etcd(node: Node, etcd_tag: str) -> None:
+    node.part.report(f"kubeadm init on etcd {etcd_tag}")
+    node.guest.run(f"{IMAGES} import /payload/etcd.tar")
+    node.init(etcd_tag)
+    node.guest.expect(STORE_BINARY, "etcd")
+
+
+def migrate(node: Node, etcd_tag: str, on_etcd: Json) -> None:
+    node.part.report("migrate to kvorum")
+    api_server = node.guest.run("pidof kube-apiserver")
+    edit_stored_tag(node, etcd_tag, STORE_TAG)
+    follow(node, manual.block("docs/moving.md", "sed -i.before-kvorum"), stopping=["etcd"])
+    node.wait_for_store(STORE_TAG)
+    node.guest.expect(STORE_BINARY, "kvorum")
+
+    expect_objects(node, [on_etcd, create_object(node, "on-kvorum")])
+    deploy(node, "migrated")
+    require(
+        node.guest.run("pidof kube-apiserver") == api_server, "the API server has restarted instead of reconnecting"
+    )
+
+
+def roll_back(node: Node, etcd_tag: str, on_etcd: Json) -> None:
+    node.part.report("roll back to etcd")
+    guest = node.guest
+    guest.run(f"cd /etc/kubernetes; mv manifests/etcd.yaml .; {until_stopped(['etcd'])}")
+    guest.run(manual.block(PAGE, "kvorum unswap").strip() + " --yes")
+    guest.run("cd /etc/kubernetes; mv etcd.yaml.before-kvorum manifests/etcd.yaml")
+    guest.wait("etcd runs again", "curl --silent --fail --max-time 5 127.0.0.1:2381/health")
+    guest.expect(STORE_BINARY, "etcd")
+
+    node.part.report("restart Kubernetes")
+    follow(node, manual.block(PAGE, "mv manifests/kube-"), stopping=node_images.CONTROL_PLANE)
+    guest.run("systemctl restart kubelet")
+    guest.wait("the API server is ready", "curl --silent --fail --max-time 5 127.0.0.1:8001/readyz", STEP_TIMEOUT_S)
+    edit_stored_tag(node, STORE_TAG, etcd_tag)
+
+    # Everything that was written on kvorum is gone, also from the caches.
+    expect_objects(node, [on_etcd, create_object(node, "rolled-back")])
+    require(not node.pods("app=migrated"), "the API server lists a pod that etcd does not have")
+    deploy(node, "rolled-back")
+    node.wait_for_store(etcd_tag)
+
+
+def follow(node: Node, block: str, stopping: list[str]) -> None:
+    """Runs a block of the manual, and waits for processes to stop where its comment tells the reader to."""
+    script, count = re.subn(r"# [Ww]ait .*", f"\n{until_stopped(stopping)}", block)
+    require(count == 1, f"expected one comment that says to wait in:\n{block}")
+    node.guest.run(script, STEP_TIMEOUT_S)
+
+
+def until_stopped(processes: list[str]) -> str:
+    return f"timeout 300 sh -c 'while pidof -q {' '.join(processes)}; do sleep 2; done'"
+
+
+def edit_stored_tag(node: Node, old: str, new: str) -> None:
+    edit = manual.block(PAGE, "edit configmap kubeadm-config").strip()
+    # Validation would download the API's whole schema, which is slow under emulation.
+    node.guest.expect(f"KUBE_EDITOR='sed -i s/{old}/{new}/' {edit} --validate=false", "configmap/kubeadm-config edited")
+
+
+def deploy(node: Node, name: str) -> None:
+    """A Deployment gets a ready pod only if the watches of the controllers, the scheduler and the kubelet all work."""
+    node.guest.run(f"kubectl create deployment {name} --image {node_images.PAUSE}")
+    node.wait_for_pods(f"app={name}", 1)
+
+
+def create_object(node: Node, name: str) -> Json:
+    """Returns a new ConfigMap as the API server has stored it, with its UID and revision."""
+    # The API server has a connection to the store for each resource, and this one may still be reconnecting.
+    kubernetes.wait("the API server reads from the store", lambda: node.api(f"{CONFIG_MAPS}/kube-root-ca.crt"))
+    return node.api(CONFIG_MAPS, {"metadata": {"name": name, "labels": {"test": "true"}}, "data": {"name": name}})
+
+
+def expect_objects(node: Node, expected: list[Json]) -> None:
+    """The list comes from the API server's cache, and each object from the store."""
+    listed = kubernetes.wait("the API server lists objects", lambda: node.api(f"{CONFIG_MAPS}?labelSelector=test"))
+    found = [node.api(f"{CONFIG_MAPS}/{item['metadata']['name']}") for item in listed["items"]]
+    require(found == expected, f"expected the objects {expected}, but found {found}")
