@@ -17,7 +17,6 @@ class Binaries:
 
     given_kvorum: Path | None
     given_previous: Path | None
-    given_etcd: Path | None
 
     @cached_property
     def kvorum(self) -> Path:
@@ -27,13 +26,6 @@ class Binaries:
     def previous(self) -> Path:
         """The last release of kvorum."""
         return self.given_previous or Path(build("tools/release/build"))
-
-    @cached_property
-    def etcd(self) -> Path:
-        if self.given_etcd:
-            return self.given_etcd
-        build("tools/etcd-ref/build")
-        return ROOT / "target/tools/bin/etcd-ref"
 
 
 def build(script: str, *arguments: str) -> str:

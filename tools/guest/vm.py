@@ -30,7 +30,7 @@ KERNEL_FLAGS = [
     "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1",
     # These save time under emulation. With fixed addresses, QEMU translates each library only once.
     "mitigations=off norandmaps nowatchdog tsc=reliable no_timer_check init_on_alloc=0 cryptomgr.notests",
-    "audit=0 apparmor=0",
+    "audit=0 apparmor=0 selinux=0",
 ]
 # The kernel has only the NVMe driver built in. It numbers such disks at random, so the others use virtio.
 DISKS = {
