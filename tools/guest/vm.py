@@ -11,7 +11,7 @@ from pathlib import Path
 
 import host
 import root_image
-from agent import Port
+from agent import Disconnected, Port
 from processes import Outcome, append
 from waiting import NotYet, Violation, eventually, until
 
@@ -104,9 +104,13 @@ class Guest:
         """Runs a script that may fail. Its output goes to `on_line`, or else to the log. Threads may share a guest."""
         script = textwrap.dedent(script).strip()
         append(self._log, f"$ {script}")
+
+        if not self._idle_ports:
+            raise Disconnected(f"the guest has no idle port for this script:\n{script}")
         port = self._idle_ports.pop()
         outcome = port.run(script, timeout_s, on_line or (lambda line: append(self._log, line)))
         self._idle_ports.append(port)
+
         append(self._log, f"[{'ok' if outcome.succeeded else 'failed'}] {outcome.stderr}")
         return outcome
 
