@@ -79,7 +79,7 @@ def migrate(node: Node, etcd_tag: str, on_etcd: Json) -> None:
     node.part.report("migrate to kvorum")
     api_server = node.guest.run("pidof kube-apiserver")
     edit_stored_tag(node, etcd_tag, STORE_TAG)
-    follow(node, manual.block("docs/moving.md", "sed -i.before-kvorum"), stopping=["etcd"])
+    follow(node, manual.block("docs/moving.md", "sed -i.before-kvorum"), until_stopped(["etcd"]))
     node.wait_for_store(STORE_TAG)
     node.guest.expect(STORE_BINARY, "kvorum")
 
@@ -96,11 +96,11 @@ def roll_back(node: Node, etcd_tag: str, on_etcd: Json) -> None:
     guest.run(f"cd /etc/kubernetes; mv manifests/etcd.yaml .; {until_stopped(['etcd'])}")
     guest.run(manual.block(PAGE, "kvorum unswap").strip() + " --yes")
     guest.run("cd /etc/kubernetes; mv etcd.yaml.before-kvorum manifests/etcd.yaml")
-    guest.wait("etcd runs again", "curl --silent --fail --max-time 5 127.0.0.1:2381/health")
-    guest.expect(STORE_BINARY, "etcd")
 
     node.part.report("restart Kubernetes")
-    follow(node, manual.block(PAGE, "mv manifests/kube-"), stopping=node_images.CONTROL_PLANE)
+    wait = f"{until_stopped(node_images.CONTROL_PLANE)}; {until('curl --silent --fail 127.0.0.1:2381/health')}"
+    follow(node, manual.block(PAGE, "mv manifests/kube-"), wait)
+    guest.expect(STORE_BINARY, "etcd")
     guest.run("systemctl restart kubelet")
     guest.wait("the API server is ready", "curl --silent --fail --max-time 5 127.0.0.1:8001/readyz", STEP_TIMEOUT_S)
     edit_stored_tag(node, STORE_TAG, etcd_tag)
@@ -112,15 +112,20 @@ def roll_back(node: Node, etcd_tag: str, on_etcd: Json) -> None:
     node.wait_for_store(etcd_tag)
 
 
-def follow(node: Node, block: str, stopping: list[str]) -> None:
-    """Runs a block of the manual, and waits for processes to stop where its comment tells the reader to."""
-    script, count = re.subn(r"# [Ww]ait .*", f"\n{until_stopped(stopping)}", block)
+def follow(node: Node, block: str, wait: str) -> None:
+    """Runs a block of the manual, with the script `wait` in place of the comment that tells the reader to wait."""
+    script, count = re.subn(r"# [Ww]ait .*", f"\n{wait}", block)
     require(count == 1, f"expected one comment that says to wait in:\n{block}")
     node.guest.run(script, STEP_TIMEOUT_S)
 
 
 def until_stopped(processes: list[str]) -> str:
-    return f"timeout 300 sh -c 'while pidof -q {' '.join(processes)}; do sleep 2; done'"
+    return until(f"! pidof -q {' '.join(processes)}")
+
+
+def until(condition: str) -> str:
+    """Returns a script that waits for a command to succeed."""
+    return f"timeout 300 sh -c 'until {condition}; do sleep 2; done'"
 
 
 def edit_stored_tag(node: Node, old: str, new: str) -> None:

@@ -24,6 +24,7 @@ nodeRegistration:
   taints: []
   imagePullPolicy: Never
   ignorePreflightErrors: [NumCPU, SystemVerification]
+patches: {directory: /payload/node/patches}
 timeouts: {kubernetesAPICall: 5m}
 ---
 apiVersion: kubelet.config.k8s.io/v1beta1
