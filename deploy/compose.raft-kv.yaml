@@ -103,6 +103,8 @@ services:
     <<: *image
     container_name: raft-kv-ui
     profiles: [ui]
+    # The image declares a volume here. Without this line, each `down` would leave an anonymous volume behind.
+    tmpfs: [/data]
     entrypoint: [/usr/local/bin/kvorum, ui]
     command:
       # Inside the container; who reaches it is up to `ports` below.
