@@ -1,17 +1,12 @@
 """The commands and files that the manual prints."""
 
-import re
-import textwrap
-
 from part import require
 from runner import ROOT
-
-# A block in a numbered step is indented.
-BLOCK = re.compile(r"^ *```\w*\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+from transcript import blocks
 
 
 def block(page: str, text: str) -> str:
     """Returns the first code block of the page that contains the text."""
-    found = [content for content in BLOCK.findall((ROOT / page).read_text()) if text in content]
+    found = [each.text for each in blocks(ROOT / page) if text in each.text]
     require(found, f"{page} has no code block with `{text}`")
-    return textwrap.dedent(found[0])
+    return found[0]

@@ -6,13 +6,15 @@ prints. There `…` stands for any text, and on a line of its own for any number
 
 import re
 import subprocess
+import textwrap
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
 PATIENCE_S = 90
 
-BLOCK = re.compile(r"^```(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
+# A block in a numbered step is indented.
+BLOCK = re.compile(r"^ *```(?P<language>\w*)\n(?P<text>.*?)^ *```$", re.MULTILINE | re.DOTALL)
 # These show a state that the cluster reaches by itself, so a reader on a slow machine runs them again.
 REPEATABLE = re.compile(r"(tail|kvorum (status|doctor|backup verify|undo .* --from))\b")
 REPORTS_FAILURE = re.compile(r"^(error:|CRITICAL|WARNING)", re.MULTILINE)
@@ -35,7 +37,7 @@ class Result:
 
 
 def blocks(page: Path) -> list[Block]:
-    return [Block(match["language"], match["text"]) for match in BLOCK.finditer(page.read_text())]
+    return [Block(match["language"], textwrap.dedent(match["text"])) for match in BLOCK.finditer(page.read_text())]
 
 
 def comparable(text: str) -> str:
