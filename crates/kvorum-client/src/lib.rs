@@ -27,14 +27,8 @@
 //! }
 //! ```
 //!
-//! The program needs these dependencies, where `URL` is the address of kvorum's Git repository. The build needs a C
+//! Besides this crate, the program needs `tokio` with the features `macros` and `rt-multi-thread`. The build needs a C
 //! compiler, but no `protoc`.
-//!
-//! ```toml
-//! [dependencies]
-//! kvorum-client = { git = "URL" }
-//! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
-//! ```
 //!
 //! | to | use |
 //! |---|---|
