@@ -1,9 +1,11 @@
-# Runs the gate, .ci/run, on each push.
+# Runs the gate, .ci/run, on each push to a branch. For a tag, the release workflow calls it.
 name: gate
 
 on:
   push:
+    branches: ["**"]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -21,7 +23,8 @@ jobs:
     container:
       image: rust:1.95-bookworm
       # The tests create namespaces and mount file systems. Without an init, a process that has ended stays a zombie.
-      options: --privileged --init
+      # The store's crash tests keep their files in /dev/shm.
+      options: --privileged --init --shm-size=1g
     steps:
       - uses: actions/checkout@v4
         with:

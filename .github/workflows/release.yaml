@@ -19,6 +19,23 @@ defaults:
     shell: bash
 
 jobs:
+  gate:
+    uses: ./.github/workflows/gate.yaml
+
+  # A missing setting or a wrong password stops the release before anything is public.
+  settings:
+    runs-on: ubuntu-24.04
+    environment: release
+    steps:
+      - env:
+          IMAGE_PREFIX: ${{ vars.IMAGE_PREFIX }}
+          REGISTRY_USER: ${{ vars.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
+        run: |
+          : "${IMAGE_PREFIX:?}" "${REGISTRY_USER:?}" "${REGISTRY_PASSWORD:?}" "${CARGO_REGISTRY_TOKEN:?}"
+          buildah login --username "$REGISTRY_USER" --password-stdin "${IMAGE_PREFIX%%/*}" <<<"$REGISTRY_PASSWORD"
+
   packages:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
@@ -46,7 +63,7 @@ jobs:
           overwrite: true
 
   files:
-    needs: packages
+    needs: [gate, settings, packages]
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -81,12 +98,12 @@ jobs:
           cd target/packages
           sha256sum --check --quiet SHA256SUMS
       - env:
-          PREFIX: ${{ vars.IMAGE_PREFIX }}
+          IMAGE_PREFIX: ${{ vars.IMAGE_PREFIX }}
           REGISTRY_USER: ${{ vars.REGISTRY_USER }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
         run: |
-          buildah login --username "$REGISTRY_USER" --password-stdin "${PREFIX%%/*}" <<<"$REGISTRY_PASSWORD"
-          tools/package/push-images "$PREFIX"
+          buildah login --username "$REGISTRY_USER" --password-stdin "${IMAGE_PREFIX%%/*}" <<<"$REGISTRY_PASSWORD"
+          tools/package/push-images "$IMAGE_PREFIX"
 
   # Last, because a published crate cannot be replaced.
   crates:

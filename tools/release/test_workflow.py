@@ -1,4 +1,4 @@
-"""Runs the commands of the release workflow's jobs `files` and `images` as an ordinary user, as GitHub's runner does.
+"""Runs the release workflow's jobs `settings`, `files` and `images` as an ordinary user, as GitHub's runner does.
 
 buildah is real; `gh` and the registry are stand-ins. Needs buildah and uidmap. Root runs the commands as `nobody`.
 """
@@ -117,7 +117,7 @@ class Release(unittest.TestCase):
         self.environment = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(self.home)) | {
             "PATH": f"{self.home}:{os.environ['PATH']}",
             "GITHUB_REF_NAME": "v1.0.0",
-            "PREFIX": f"{address}/team",
+            "IMAGE_PREFIX": f"{address}/team",
             "REGISTRY_USER": "user",
             "REGISTRY_PASSWORD": "password",
         }
@@ -137,6 +137,12 @@ class Release(unittest.TestCase):
             self.step("mkdir target; cp -r ~/artifact target/packages")
         for block, line in re.findall(r" run: (?:\|\n((?: {10}.*\n)+)|(.+))", text):
             self.step(line or textwrap.dedent(block))
+
+    def test_a_missing_setting_is_named(self):
+        with self.assertRaisesRegex(AssertionError, "CARGO_REGISTRY_TOKEN: parameter null or not set"):
+            self.job("settings")
+        self.environment["CARGO_REGISTRY_TOKEN"] = "token"
+        self.job("settings")
 
     def test_images_have_the_published_binary_after_a_rerun(self):
         for build in ("first", "second"):
