@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kvorum_node::WriteFailure;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient};
 use kvorum_proto::grpc_health::v1::{HealthCheckRequest, health_client::HealthClient};
@@ -11,7 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use crate::etcd_kv::{get, put};
-use crate::replica::{Server, Setting};
+use crate::replica::{Server, Setting, Trouble};
 
 /// tonic sends `te` before `content-type`, as nginx does.
 async fn as_go_behind_nginx(server: &Server) -> Channel {
@@ -101,6 +102,16 @@ async fn only_calls_that_need_a_leader_and_will_be_repeated_are_refused() {
     answer.unwrap();
 }
 
+/// A put of etcd's Go client, whose timeout is longer than the member's.
+fn patient_put(key: &'static str) -> Request<pb::PutRequest> {
+    let mut request = Request::new(put(key, "1"));
+    request.set_timeout(Duration::from_secs(40));
+    request
+        .metadata_mut()
+        .insert("client-api-version", "3.6".parse().unwrap());
+    request
+}
+
 /// gRPC retries a refused stream only once, which a long outage would use up.
 #[tokio::test]
 async fn a_patient_call_of_etcds_go_client_gets_the_error_that_it_retries() {
@@ -110,14 +121,6 @@ async fn a_patient_call_of_etcds_go_client_gets_the_error_that_it_retries() {
     });
     let mut kv = KvClient::new(as_go(&server).await);
     server.publish(|status| status.leader = 0);
-    let patient_put = |key| {
-        let mut request = Request::new(put(key, "1"));
-        request.set_timeout(Duration::from_secs(40));
-        request
-            .metadata_mut()
-            .insert("client-api-version", "3.6".parse().unwrap());
-        request
-    };
 
     let status = kv.put(patient_put("a")).await.unwrap_err();
     assert_eq!(
@@ -133,4 +136,22 @@ async fn a_patient_call_of_etcds_go_client_gets_the_error_that_it_retries() {
 
     server.publish(|_| {});
     assert_eq!(kv.range(get("a")).await.unwrap().get_ref().count, 0);
+}
+
+/// The member does not step aside for a proxied call, so the write fails in the replica.
+#[tokio::test]
+async fn a_patient_write_that_reaches_the_replica_is_retried_only_if_it_was_not_applied() {
+    let server = Server::start();
+    let mut kv = KvClient::new(as_go_behind_nginx(&server).await);
+    server.publish(|status| status.leader = 0);
+
+    for (failure, is_retried) in [(WriteFailure::NoLeader, true), (WriteFailure::LeaderLost, false)] {
+        server.set(|behaviour| behaviour.writes = Some(Trouble::Failure(failure)));
+        let status = kv.put(patient_put("a")).await.unwrap_err();
+        assert_eq!(
+            status.message() == "there is no connection available",
+            is_retried,
+            "{status:?}"
+        );
+    }
 }
