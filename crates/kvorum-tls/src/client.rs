@@ -240,7 +240,7 @@ fn words(error: &Error) -> String {
         }
         Error::AlertReceived(
             Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate,
-        ) => "the other side refused the certificate".to_owned(),
+        ) => "the other side refused the certificate; its log has the reason".to_owned(),
         Error::AlertReceived(Alert::UnknownCA) => {
             "the other side refused the certificate: it does not trust the CA that signed it".to_owned()
         }

@@ -55,6 +55,9 @@ pub(crate) struct Calls {
     /// TLS options for connections to the client ports of other members. `None`: the same options as for peer ports.
     to_client_ports: Option<ClientOptions>,
     allow_plaintext: bool,
+    allow_plaintext_clients: bool,
+    /// Whether this member's own client port has TLS.
+    has_client_tls: bool,
     plaintext_peers: Arc<PlaintextPeers>,
     /// Whether this member was started with etcd's flags.
     pub(crate) is_etcd: bool,
@@ -82,6 +85,8 @@ impl Calls {
             tls,
             to_client_ports,
             allow_plaintext: options.allow_plaintext,
+            allow_plaintext_clients: options.allow_plaintext_clients,
+            has_client_tls: own.is_on(),
             plaintext_peers,
             is_etcd: options.etcd.identity.is_some(),
             timeouts: PeerTimeouts {
@@ -124,10 +129,12 @@ impl Calls {
     /// The address is invalid or unreachable, or the TLS handshake fails and plaintext is not allowed.
     async fn open(&self, endpoint: &Endpoint, address: &str) -> Result<Channel, DialError> {
         let tls = self.tls.as_ref().map(|tls| tls.calls());
-        self.open_by(tls, endpoint, address).await
+        let opened = self.open_by(tls, endpoint, address).await;
+        opened.map_err(|error| error.advising("KVORUM_ALLOW_PLAINTEXT"))
     }
 
-    /// Opens a connection to the client port of another member.
+    /// Opens a connection to the client port of another member. With allow-plaintext-clients, that port need not speak TLS
+    /// unless this member's own does.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -136,12 +143,18 @@ impl Calls {
         endpoint: &Endpoint,
         address: &str,
     ) -> Result<Channel, String> {
-        let Some(options) = &self.to_client_ports else {
-            return self.open(endpoint, address).await.map_err(|error| error.why);
+        let tls = match &self.to_client_ports {
+            Some(options) => Some(options.config(HTTP_2)?),
+            None => self.tls.as_ref().map(|tls| tls.calls()),
         };
-        self.open_by(Some(options.config(HTTP_2)?), endpoint, address)
-            .await
-            .map_err(|error| error.why)
+        let opened = match self.open_by(tls, endpoint, address).await {
+            Err(error) if self.has_client_tls => Err(error.advising("KVORUM_ALLOW_PLAINTEXT")),
+            Err(error) if error.has_no_tls && self.allow_plaintext_clients => {
+                self.open_by(None, endpoint, address).await
+            }
+            opened => opened.map_err(|error| error.advising("KVORUM_ALLOW_PLAINTEXT_CLIENTS")),
+        };
+        opened.map_err(|error| error.why)
     }
 
     async fn open_by(
@@ -166,7 +179,7 @@ impl Calls {
             }
             Err(error) => error,
         };
-        let mut failure = DialError::of(&error, address);
+        let failure = DialError::of(&error, address);
         let refused = causes(&error).find_map(refusal);
         let (has_no_tls, is_refused) = (refused.is_some_and(Refused::has_no_tls), refused.is_some());
         let falls_back = match is_refused {
@@ -175,11 +188,10 @@ impl Calls {
             false => self.plaintext_peers.includes_self(),
         };
         if !falls_back {
-            if has_no_tls {
-                failure.why +=
-                    "; enable TLS on that member, or set KVORUM_ALLOW_PLAINTEXT=true on this one until then";
-            }
-            return Err(failure);
+            return Err(DialError {
+                has_no_tls,
+                ..failure
+            });
         }
         let channel = open_plain(endpoint.clone())
             .await
@@ -222,9 +234,22 @@ struct DialError {
     why: String,
     /// Whether each address of the host refused the TCP connection.
     is_port_closed: bool,
+    /// Whether the other side answered a TLS handshake in plaintext.
+    has_no_tls: bool,
 }
 
 impl DialError {
+    /// Names the variable that would permit the connection, if it failed only for the lack of TLS.
+    fn advising(mut self, variable: &str) -> Self {
+        if self.has_no_tls {
+            self.why = format!(
+                "{}; enable TLS on that member, or set {variable}=true on this one until then",
+                self.why
+            );
+        }
+        self
+    }
+
     fn of(error: &(dyn Error + 'static), address: &str) -> Self {
         let kind = causes(error)
             .find_map(|cause| cause.downcast_ref::<io::Error>())
@@ -232,6 +257,7 @@ impl DialError {
         let of_dns = dns::unanswered(address).filter(|_| kind == Some(io::ErrorKind::TimedOut));
         DialError {
             why: of_dns.unwrap_or_else(|| cause(error)),
+            has_no_tls: false,
             is_port_closed: kind == Some(io::ErrorKind::ConnectionRefused),
         }
     }

@@ -189,3 +189,29 @@ async fn only_certificates_of_members_open_the_peer_port() {
     let refused = try_run(&["get", "a", "--insecure-skip-tls-verify", "--endpoints", &bare]).await;
     refused.failed(1, &["a client certificate is required"]);
 }
+
+#[tokio::test]
+async fn a_member_with_peer_tls_joins_through_a_plaintext_client_port_if_allowed() {
+    let _turn = turn().await;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let certificates = certificates(dir.path()).await;
+    let mut first = Member::new("n1", dir.path(), &["--open-join"]);
+    first.settings.extend(of_member(&certificates, "n1"));
+    first.start();
+    first.client().put("k", "v").await.unwrap();
+
+    let mut second = Member::new("n2", dir.path(), &["--join-through", &first.client]);
+    second.settings.extend(of_member(&certificates, "n2"));
+    second.start();
+    second
+        .wait_for_log("set KVORUM_ALLOW_PLAINTEXT_CLIENTS=true")
+        .await;
+    second.kill().await;
+
+    second.settings.push("--allow-plaintext-clients".to_owned());
+    second.start();
+    eventually("the new member has the key", PATIENCE, async || {
+        (second.status().await?.keys == 1).then_some(())
+    })
+    .await;
+}
