@@ -52,7 +52,10 @@ pub fn warn_of_reused_revisions(revision: i64, otherwise: &str) {
 /// The directory cannot be read, or the disk fails.
 pub fn give_to_owner(dir: &Path) -> Result<(), Failure> {
     let given = match (dir.parent(), dir.file_name()) {
-        (Some(parent), Some(name)) if !dir.is_symlink() => inherit_owner(&parent.join("."), Path::new(name)),
+        // With a trailing slash, `dir` itself would stand for the target of a link.
+        (Some(parent), Some(name)) if !parent.join(name).is_symlink() => {
+            inherit_owner(&parent.join("."), Path::new(name))
+        }
         _ => inherit_owner(dir, Path::new("")),
     };
     given.map_err(|error| {

@@ -61,10 +61,20 @@ impl Directory {
     /// Makes the directory, for its owner only, and checks that the member's own disk keeps enough space.
     fn prepare(&self) -> Result<(), Error> {
         let Directory { path, data_dir, .. } = self;
-        let cannot = |error: std::io::Error| Error::Unavailable(format!("cannot use the directory: {error}"));
+        let cannot = |error: std::io::Error| {
+            Error::Unavailable(format!(
+                "cannot use the directory: {error}; mount or create it, with the member's user as its owner"
+            ))
+        };
         match DirBuilder::new().mode(0o700).create(path) {
             Err(_) if path.is_dir() => {}
-            made => made.map_err(cannot)?,
+            Err(error) => return Err(cannot(error)),
+            // Root may run `backup base --anew` for a location that is gone.
+            Ok(()) => {
+                if let (None, Some(parent), Some(name)) = (data_dir, path.parent(), path.file_name()) {
+                    inherit_owner(parent, Path::new(name)).map_err(cannot)?;
+                }
+            }
         }
         let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
         let space = rustix::fs::statvfs(path).map_err(|error| cannot(error.into()))?;

@@ -176,13 +176,20 @@ async fn commands_of_root_leave_their_files_to_the_service() {
     run(&certify).await;
     // Data that a member has set aside has no lock file, so the restore creates one.
     std::fs::remove_file(member.data_dir.join("lock")).unwrap();
+    std::fs::create_dir(dir.path().join("volume")).unwrap();
+    std::os::unix::fs::symlink("volume", dir.path().join("link")).unwrap();
     for path in tree(dir.path()) {
         chown(path, Some(SERVICE), Some(SERVICE)).unwrap();
     }
 
     run(&verify).await;
     run(&certify).await;
-    for (source, target) in [(&backup, "from-backup"), (&member.data_dir, "from-directory")] {
+    run(&["backup", "base", "--anew", text(&dir.path().join("vanished"))]).await;
+    for (source, target) in [
+        (&backup, "from-backup"),
+        (&member.data_dir, "from-directory"),
+        (&backup, "link/"),
+    ] {
         run(&[
             "restore",
             text(source),
