@@ -41,7 +41,7 @@ use self::discovery::{Discovery, Lobby, Report};
 use self::origin::{Caller, Origin, Refusal, Step, Wish};
 use self::self_join::JoinEndpoint;
 use crate::directory::fence::fence;
-use crate::directory::placement::refuse_nested_cluster;
+use crate::directory::placement::{refuse_nested_cluster, refuse_unfinished_restore};
 use crate::directory::{Directory, incarnation, others, refuse_any_content};
 use crate::ending::{End, ServeError, StartError};
 use crate::listeners::ClientListener;
@@ -152,7 +152,8 @@ impl Bootstrap<'_> {
             })?,
             Origin::Admission(caller) => seek_admission(options, context, caller.clone())?,
             Origin::Initial => {
-                refuse_nested_cluster(&options.data_dir)
+                refuse_unfinished_restore(&options.data_dir)
+                    .and_then(|()| refuse_nested_cluster(&options.data_dir))
                     .map_err(|why| StartError::directory(options, why))?;
                 Directory::create(options, |_| initial::identity(options))?
             }

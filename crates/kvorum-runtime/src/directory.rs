@@ -138,8 +138,20 @@ impl Directory {
 
     /// The error for a missing `log` or `store`, which was expected in `dir`.
     fn gone(&self, part: &str, dir: &Path) -> StartError {
+        // A restore writes into the data directory, and `mv` nests a directory in one that exists.
+        let misplaced = [self.path.join(part), dir.join(part)]
+            .into_iter()
+            .find(|other| other != dir && other.is_dir());
+        let after_restore = match misplaced {
+            Some(other) if self.identity.is_restored() => format!(
+                "if this is the first start after a restore, move the files in {} there; ",
+                other.display()
+            ),
+            _ => String::new(),
+        };
         self.unusable(format!(
-            "its {part} is gone from {}; mount its disk, or correct --{part}-dir; otherwise this member lost its data: {}",
+            "its {part} is gone from {}; mount its disk, or correct --{part}-dir; {after_restore}otherwise this member lost \
+             its data: {}",
             dir.display(),
             replace_it(&self.identity.name)
         ))

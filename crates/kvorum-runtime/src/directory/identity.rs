@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use kvorum_api::admin::etcd_ids::{etcd_cluster_id, etcd_member_id, first_8};
@@ -128,6 +129,17 @@ impl Identity {
             Some(bytes) => Self::parse(&bytes).map(Some),
             None => Ok(None),
         }
+    }
+
+    /// Like [`Self::load`], but also works on a read-only file system.
+    pub(crate) fn load_read_only(dir: &Path) -> Result<Option<Identity>, IdentityError> {
+        let file = match File::open(dir.join(FILE)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        let mut bytes = Vec::new();
+        file.take(FILE_BYTES_MAX as u64).read_to_end(&mut bytes)?;
+        Self::parse(&bytes).map(Some)
     }
 
     /// Writes the identity to `dir` durably.

@@ -101,6 +101,31 @@ pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), String> {
     ))
 }
 
+/// The directory that a restore fills inside an existing data directory.
+pub(crate) fn restoring_inside(dir: &Path) -> PathBuf {
+    dir.join(".restoring")
+}
+
+/// The directory that a restore fills if the data directory does not exist yet.
+pub(crate) fn restoring_beside(dir: &Path) -> PathBuf {
+    let mut name = dir.file_name().unwrap_or_default().to_owned();
+    name.push(".restoring");
+    dir.with_file_name(name)
+}
+
+/// Refuses to start an empty cluster where the operator expects restored keys and users.
+pub(crate) fn refuse_unfinished_restore(dir: &Path) -> Result<(), String> {
+    let candidates = [restoring_inside(dir), restoring_beside(dir)];
+    match candidates.iter().find(|partial| partial.exists()) {
+        None => Ok(()),
+        Some(partial) => Err(format!(
+            "a restore into it has not finished, so a new and empty cluster is not started here; if that restore no longer \
+             runs, remove {} and restore again",
+            partial.display()
+        )),
+    }
+}
+
 /// Chooses between `options.data_dir` and its subdirectory `former`, in which an earlier installation kept the data.
 /// Nothing is moved, so the earlier installation still finds its data.
 ///

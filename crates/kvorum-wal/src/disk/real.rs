@@ -22,7 +22,7 @@ pub struct RealDisk;
 #[derive(Debug)]
 pub struct RealFile(File);
 
-/// An exclusive `flock`, released when this is dropped or the process ends in whatever way.
+/// A `flock`, released when this is dropped or the process ends in whatever way.
 #[derive(Debug)]
 pub struct RealLock(#[expect(dead_code, reason = "held open, not read")] File);
 
@@ -30,6 +30,42 @@ fn options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).mode(0o600);
     options
+}
+
+fn lock_error(file: File, error: TryLockError) -> LockError {
+    match error {
+        TryLockError::WouldBlock => {
+            let mut text = String::new();
+            // A holder that just started may not have written its pid yet: 0 then.
+            let _ = file.take(32).read_to_string(&mut text);
+            LockError::Held {
+                pid: text.trim().parse().unwrap_or(0),
+            }
+        }
+        TryLockError::Error(e) => LockError::Io(e),
+    }
+}
+
+impl RealDisk {
+    /// Like [`Disk::lock`], but also works on a read-only mount, whose files a process may write through another mount.
+    /// Returns `None` if such a mount has no lock file.
+    ///
+    /// # Errors
+    /// Another process holds the lock, or the file cannot be opened.
+    pub fn lock_for_reading(&self, path: &Path) -> Result<Option<RealLock>, LockError> {
+        match self.lock(path) {
+            Err(LockError::Io(error)) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {}
+            locked => return locked.map(Some),
+        }
+        let file = match File::open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(LockError::Io)?,
+        };
+        match file.try_lock_shared() {
+            Ok(()) => Ok(Some(RealLock(file))),
+            Err(error) => Err(lock_error(file, error)),
+        }
+    }
 }
 
 impl Disk for RealDisk {
@@ -96,15 +132,7 @@ impl Disk for RealDisk {
                     _ => Ok(RealLock(file)),
                 }
             }
-            Err(TryLockError::WouldBlock) => {
-                let mut text = String::new();
-                // A holder that just started may not have written its pid yet: 0 then.
-                let _ = file.take(32).read_to_string(&mut text);
-                Err(LockError::Held {
-                    pid: text.trim().parse().unwrap_or(0),
-                })
-            }
-            Err(TryLockError::Error(e)) => Err(LockError::Io(e)),
+            Err(error) => Err(lock_error(file, error)),
         }
     }
 

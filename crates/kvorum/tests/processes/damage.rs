@@ -11,7 +11,7 @@ use kvorum_client::{Client, Error, Options};
 use tokio::process::Command;
 
 use crate::cluster::{Cluster, Member, PATIENCE, turn};
-use crate::program::{Ran, eventually, run};
+use crate::program::{Ran, command, eventually, run};
 
 /// The files of a directory with their content.
 fn content(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
@@ -76,7 +76,12 @@ async fn a_rotten_log_record_stops_the_member_and_is_not_cut() {
 /// A program with its arguments in a mount namespace of its own, where `dir` is a small file system in memory: the
 /// mount goes with the process, and is reached from outside through `/proc/PID/root`.
 fn on_small_disk(dir: &Path, mebibytes: u32, program: &std::process::Command) -> Command {
-    let mount = format!("mount -t tmpfs -o size={mebibytes}m tmpfs \"$0\" && exec \"$@\"");
+    with_mount(&format!("-t tmpfs -o size={mebibytes}m tmpfs"), dir, program)
+}
+
+/// Runs the program after `mount ARGUMENTS DIR`, in a mount namespace of its own. `$0` stands for the directory.
+fn with_mount(arguments: &str, dir: &Path, program: &std::process::Command) -> Command {
+    let mount = format!("mount {arguments} \"$0\" && exec \"$@\"");
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private"]);
     if !rustix::process::geteuid().is_root() {
@@ -527,5 +532,30 @@ fn fill_up(path: &Path) {
             Ok(()) => {}
             Err(_) => size /= 2,
         }
+    }
+}
+
+/// After disk errors, the kernel often remounts a file system read-only.
+#[tokio::test]
+async fn a_read_only_directory_is_restored_unless_its_member_runs() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let old = &mut cluster.members[0];
+    old.client().put("k", "v").await.unwrap();
+    let source = old.data_dir.clone();
+    if !can_mount(&source).await {
+        return;
+    }
+    let restore = async |target: &str| {
+        let mut restore = command(["restore", "--data-dir"]);
+        restore.arg(source.with_file_name(target)).arg(&source);
+        Ran::of(with_mount("--bind -o ro \"$0\"", &source, restore.as_std())).await
+    };
+
+    restore("running").await.failed(1, &["stop that member first"]);
+    old.kill().await;
+    let stopped = restore("stopped").await;
+    fs::remove_file(source.join("lock")).unwrap();
+    for ran in [stopped, restore("without-lock").await] {
+        assert!(ran.stderr.contains("restored 1 key"), "{ran:?}");
     }
 }

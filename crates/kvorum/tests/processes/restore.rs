@@ -1,5 +1,7 @@
 //! A snapshot saved from a cluster becomes a new cluster of one, with the keys and history and without the members.
 
+use std::path::Path;
+
 use kvorum_client::proto::etcd;
 
 use crate::cluster::{Cluster, Member, PATIENCE, client};
@@ -141,4 +143,44 @@ async fn a_restored_member_serves_only_with_the_restored_store() {
     member.settings.push(format!("--store-dir={elsewhere}"));
     member.start();
     assert_eq!(member.wait_for_status().await.keys, 1);
+}
+
+#[tokio::test]
+async fn a_restored_member_names_the_files_that_belong_on_its_other_disks() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let old = &mut cluster.members[0];
+    old.client().put("k", "v").await.unwrap();
+    old.kill().await;
+    let mut member = Member::new("anew", cluster.dir.path(), &[]);
+    let (source, target) = (old.data_dir.to_str().unwrap(), member.data_dir.to_str().unwrap());
+    run(&["restore", source, "--name=anew", "--data-dir", target]).await;
+
+    let (log_disk, store_disk) = (format!("{target}-log"), format!("{target}-store"));
+    let (log, nested_store) = (format!("{target}/log"), format!("{store_disk}/store"));
+    std::fs::create_dir(&log_disk).unwrap();
+    std::fs::create_dir(&store_disk).unwrap();
+    std::fs::rename(format!("{target}/store"), &nested_store).unwrap();
+    member.settings.push(format!("--log-dir={log_disk}"));
+    member.settings.push(format!("--store-dir={store_disk}"));
+
+    for (misplaced, disk) in [(log, log_disk), (nested_store, store_disk)] {
+        let advice = format!("move the files in {misplaced} there");
+        member.refused(&[]).await.failed(1, &[&advice]);
+        for entry in std::fs::read_dir(misplaced).unwrap().flatten() {
+            std::fs::rename(entry.path(), Path::new(&disk).join(entry.file_name())).unwrap();
+        }
+    }
+    member.start();
+    assert_eq!(member.wait_for_status().await.keys, 1);
+}
+
+#[tokio::test]
+async fn no_empty_cluster_starts_after_an_interrupted_restore() {
+    let place = tempfile::tempdir().unwrap();
+    for (name, suffix) in [("inside", "/.restoring"), ("beside", ".restoring")] {
+        let member = Member::new(name, place.path(), &[]);
+        let partial = format!("{}{suffix}", member.data_dir.display());
+        std::fs::create_dir_all(&partial).unwrap();
+        member.refused(&[]).await.failed(1, &[&partial, "restore again"]);
+    }
 }

@@ -17,7 +17,7 @@ use crate::bootstrap::restore::{
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
 use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, REPLACES};
-use crate::directory::placement::{self, refuse_nested_cluster};
+use crate::directory::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
 use crate::directory::recovery::apply_log;
 use crate::directory::recovery::recover;
 use crate::directory::{self, Directory, aside, identity_error};
@@ -278,6 +278,7 @@ impl<'a> Volume<'a> {
         let dir = &self.options.data_dir;
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
         if !self.options.formation.has_initial_data() {
+            refuse_unfinished_restore(dir).map_err(|why| self.unusable(why))?;
             tracing::info!("bootstrapping a new, empty cluster");
             return self.store(initial::identity(self.options)?);
         }
@@ -426,7 +427,7 @@ pub(super) fn note_removal(dir: &Path, member: u64) -> io::Result<()> {
 pub(super) fn listing(options: &MemberOptions) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     let identity = options.data_dir.join("identity");
-    let restoring = options.data_dir.join(".restoring");
+    let restoring = placement::restoring_inside(&options.data_dir);
     let mut level = vec![
         identity,
         restoring,
@@ -467,6 +468,18 @@ fn unusable_file(path: &Path, error: &io::Error) -> StartError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_empty_cluster_starts_over_an_unfinished_restore() {
+        let temporary = tempfile::tempdir().unwrap();
+        let mut options = MemberOptions::default();
+        options.data_dir = temporary.path().join("member");
+        let mut volume = Volume::open(&options).unwrap();
+        std::fs::create_dir(placement::restoring_inside(&options.data_dir)).unwrap();
+
+        let error = volume.found().unwrap_err().to_string();
+        assert!(error.contains("restore again"), "{error}");
+    }
 
     #[test]
     fn member_does_not_start_while_its_note_of_removal_is_unreadable() {

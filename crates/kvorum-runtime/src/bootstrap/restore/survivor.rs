@@ -32,7 +32,7 @@ pub(super) struct Survivor {
     pub(super) machine: StateMachine<LsmStore>,
     /// Number of entries at the end of the log that were applied although they may be uncommitted.
     pub(super) in_doubt: u64,
-    _lock: RealLock,
+    _lock: Option<RealLock>,
 }
 
 impl Survivor {
@@ -45,8 +45,7 @@ impl Survivor {
     pub(super) fn open(from: &Path, work: &Path, skip: &[SkipEntry]) -> Result<Survivor, Error> {
         let invalid = |why: &str| ErrorKind::Invalid.in_directory(from, why);
         let damaged = |why: &dyn std::fmt::Display| ErrorKind::Damaged.in_directory(from, why);
-        let disk = RealDisk;
-        let identity = Identity::load(&disk, from).map_err(|error| damaged(&error))?;
+        let identity = Identity::load_read_only(from).map_err(|error| damaged(&error))?;
         let identity = identity.filter(|identity| identity.started).ok_or_else(|| {
             match crate::directory::placement::member_below(from).or_else(|| aside::list(from).pop()) {
                 Some(below) => invalid(&format!(
@@ -56,10 +55,12 @@ impl Survivor {
                 None => invalid("it contains no data of a member"),
             }
         })?;
-        let lock = disk.lock(&from.join("lock")).map_err(|error| match error {
-            LockError::Held { pid } => format!("process {pid} uses it; stop that member first"),
-            LockError::Io(error) => format!("it cannot be locked: {error}"),
-        });
+        let lock = RealDisk
+            .lock_for_reading(&from.join("lock"))
+            .map_err(|error| match error {
+                LockError::Held { pid } => format!("process {pid} uses it; stop that member first"),
+                LockError::Io(error) => format!("it cannot be locked: {error}"),
+            });
         let lock = lock.map_err(|why| ErrorKind::Unavailable.in_directory(from, why))?;
         // The lock file may be new, and the member does not start if root owns it.
         inherit_owner(from, Path::new("lock"))

@@ -74,12 +74,10 @@ pub(super) fn make<T>(
 
 /// The temporary directory for the data directory `place`.
 fn partial(place: &Path) -> PathBuf {
-    if place.exists() {
-        return place.join(".restoring");
+    match place.exists() {
+        true => placement::restoring_inside(place),
+        false => placement::restoring_beside(place),
     }
-    let mut name = place.file_name().unwrap_or_default().to_owned();
-    name.push(".restoring");
-    place.with_file_name(name)
 }
 
 /// Removes what an interrupted restore into `place` has left. If that fails, the next restore says so.
