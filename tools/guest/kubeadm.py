@@ -11,6 +11,7 @@ from part import Part, require
 from vm import SPARE_DISK
 
 PAGE = "docs/kubernetes.md"
+MIGRATION_PAGE = "docs/moving.md"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 STORE_BINARY = 'basename "$(readlink "/proc/$(pidof etcd)/exe")"'
 
@@ -27,9 +28,19 @@ def test(part: Part) -> None:
     reset(node)
 
     init_on_etcd(node, etcd_tag)
-    on_etcd = create_object(node, "on-etcd")
-    migrate(node, etcd_tag, on_etcd)
-    roll_back(node, etcd_tag, on_etcd)
+    objects = [create_object(node, "on-etcd")]
+    migrate(node, etcd_tag)
+    write_and_check(node, "migrated", objects)
+
+    # Everything that was written on kvorum is gone afterwards, also from the caches.
+    undo_migration(node, etcd_tag)
+    objects = write_and_check(node, "undone", objects)
+    require(not node.pods("app=migrated"), "the API server lists a pod that etcd does not have")
+
+    migrate(node, etcd_tag)
+    objects = write_and_check(node, "migrated-again", objects)
+    roll_back_with_snapshot(node, etcd_tag)
+    write_and_check(node, "rolled-back", objects)
 
 
 def init_on_kvorum(node: Node) -> None:
@@ -75,25 +86,22 @@ def init_on_etcd(node: Node, etcd_tag: str) -> None:
     node.guest.expect(STORE_BINARY, "etcd")
 
 
-def migrate(node: Node, etcd_tag: str, on_etcd: Json) -> None:
+def migrate(node: Node, etcd_tag: str) -> None:
     node.part.report("migrate to kvorum")
     api_server = node.guest.run("pidof kube-apiserver")
     edit_stored_tag(node, etcd_tag, STORE_TAG)
-    follow(node, manual.block("docs/moving.md", "sed -i.before-kvorum"), until_stopped(["etcd"]))
+    follow(node, manual.block(MIGRATION_PAGE, "sed -i.before-kvorum"), until_stopped(["etcd"]))
     node.wait_for_store(STORE_TAG)
     node.guest.expect(STORE_BINARY, "kvorum")
-
-    expect_objects(node, [on_etcd, create_object(node, "on-kvorum")])
-    deploy(node, "migrated")
     require(
         node.guest.run("pidof kube-apiserver") == api_server, "the API server has restarted instead of reconnecting"
     )
 
 
-def roll_back(node: Node, etcd_tag: str, on_etcd: Json) -> None:
-    node.part.report("roll back to etcd")
+def undo_migration(node: Node, etcd_tag: str) -> None:
+    node.part.report("undo the migration")
     guest = node.guest
-    guest.run(f"cd /etc/kubernetes; mv manifests/etcd.yaml .; {until_stopped(['etcd'])}")
+    stop_static_pod(node, "etcd")
     guest.run(manual.block(PAGE, "kvorum unswap").strip() + " --yes")
     guest.run("cd /etc/kubernetes; mv etcd.yaml.before-kvorum manifests/etcd.yaml")
 
@@ -104,12 +112,34 @@ def roll_back(node: Node, etcd_tag: str, on_etcd: Json) -> None:
     guest.run("systemctl restart kubelet")
     guest.wait("the API server is ready", "curl --silent --fail --max-time 5 127.0.0.1:8001/readyz", STEP_TIMEOUT_S)
     edit_stored_tag(node, STORE_TAG, etcd_tag)
-
-    # Everything that was written on kvorum is gone, also from the caches.
-    expect_objects(node, [on_etcd, create_object(node, "rolled-back")])
-    require(not node.pods("app=migrated"), "the API server lists a pod that etcd does not have")
-    deploy(node, "rolled-back")
     node.wait_for_store(etcd_tag)
+
+
+def roll_back_with_snapshot(node: Node, etcd_tag: str) -> None:
+    node.part.report("roll back with a snapshot")
+    guest = node.guest
+    edit_stored_tag(node, STORE_TAG, etcd_tag)
+    stop_static_pod(node, "kube-apiserver")
+    guest.run(manual.block(PAGE, "kvorum snapshot save"))
+    stop_static_pod(node, "etcd")
+
+    variables = f"IMAGE=localhost/etcd:{etcd_tag} NAME=$HOSTNAME PEER_URL=https://10.0.0.1:2380 CLUSTER=$NAME=$PEER_URL"
+    for text in ("mkdir set-aside-old", "etcd-restore", "image: $IMAGE"):
+        guest.run(f"{variables}\n{manual.block(MIGRATION_PAGE, text)}")
+    node.wait_for_store(etcd_tag)
+    guest.expect(STORE_BINARY, "etcd")
+
+
+def write_and_check(node: Node, name: str, objects: list[Json]) -> list[Json]:
+    """Checks that Kubernetes works, and has exactly these objects besides a new one. Returns all of them."""
+    objects = sorted([*objects, create_object(node, name)], key=lambda each: each["metadata"]["name"])
+    expect_objects(node, objects)
+    deploy(node, name)
+    return objects
+
+
+def stop_static_pod(node: Node, name: str) -> None:
+    node.guest.run(f"cd /etc/kubernetes; mv manifests/{name}.yaml .; {until_stopped([name])}", STEP_TIMEOUT_S)
 
 
 def follow(node: Node, block: str, wait: str) -> None:

@@ -30,18 +30,18 @@ def write_kubernetes(archive: Path, version: str) -> None:
 
 def write_etcd(archive: Path) -> str:
     """Writes an image of Debian's etcd, and returns its tag. tools/etcd-ref ignores the URLs in kubeadm's flags."""
+    packages = "--include=etcd-server,etcd-client"
 
     def extract(directory: Path) -> None:
-        packages = "--include=etcd-server"
         host.run("unshare", "--mount", "mmdebstrap", "--variant=extract", packages, root_image.SUITE, directory)
         for name in ("lib", "lib64"):
             if not (directory / name).exists():
                 (directory / name).symlink_to(f"usr/{name}")
 
-    tree = host.cached("etcd", [root_image.SUITE], extract)
+    tree = host.cached("etcd", [root_image.SUITE, packages], extract)
     version = host.run("chroot", tree, "/usr/bin/etcd", "--version").split()[2]
     tag = f"{version}-0"
-    _write(archive, [f"localhost/etcd:{tag}"], tree, ["usr/bin/etcd", *C_LIBRARY], ["etcd"])
+    _write(archive, [f"localhost/etcd:{tag}"], tree, ["usr/bin/etcd", "usr/bin/etcdutl", *C_LIBRARY], ["etcd"])
     return tag
 
 
