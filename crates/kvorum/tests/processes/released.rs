@@ -7,6 +7,7 @@
 //! From 0.3.0 on there is also a large value, and an encrypted continuous backup.
 //! From 0.4.0 on, later revisions spread versions and deletions over several tables and value files, `hashkv` is the hash of
 //! the whole history, and `standby` holds the directory of a standby that lacks the last write.
+//! From 0.5.0 on, revisions have authors, in tables and in the log, and old versions of `replaced/` are in history segments.
 //! `tools/release/fixtures` writes all of these.
 
 use std::path::{Path, PathBuf};
@@ -17,6 +18,25 @@ use crate::program::{Ran, command, run, try_run};
 
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 const ROOT: &str = "root:secret-r";
+/// The releases before 0.5.0, which have neither authors nor history segments.
+const WITHOUT_AUTHORS: [&str; 4] = ["12b72f6", "16700545", "454c1b4", "5153b51"];
+
+/// The history of `authors/key`. Only its last version is not in a table, and the user `bob` is deleted after it.
+const AUTHORS: &str = "\
+69\t-\tPUT\tanonymous
+70\tby root\tPUT\tfirst
+71\tby bob\tDELETE
+72\tby bob\tPUT\tleased
+73\tlease expired\tDELETE
+90\tby bob\tPUT\tlast
+";
+/// The history of `replaced/07`. The revisions 84 and 85 are each in a segment.
+const REPLACED: &str = "\
+83\tby root\tPUT\t1-7
+84\tby root\tPUT\t2-7
+85\tby root\tPUT\t3-7
+86\tby root\tPUT\t4-7
+";
 
 /// Every released version whose files are kept.
 fn versions() -> Vec<PathBuf> {
@@ -24,6 +44,10 @@ fn versions() -> Vec<PathBuf> {
     let versions: Vec<PathBuf> = versions.map(|entry| entry.unwrap().path()).collect();
     assert!(!versions.is_empty());
     versions
+}
+
+fn has_authors(version: &Path) -> bool {
+    !WITHOUT_AUTHORS.iter().any(|commit| version.ends_with(commit))
 }
 
 /// Makes the data directory as it was.
@@ -68,6 +92,11 @@ async fn check_whole(version: &Path, member: &Member) {
         let printed = ask(&["etcdctl", "endpoint", "hashkv"]).await;
         assert_eq!(printed.split_once(", ").unwrap().1, stored("hashkv"));
     }
+    if has_authors(version) {
+        assert_eq!(ask(&["history", "authors/key", "--authors"]).await, AUTHORS);
+        assert_eq!(ask(&["history", "replaced/07", "--authors"]).await, REPLACED);
+        assert_eq!(ask(&["get", "replaced/07", "--rev", "84"]).await, "2-7\n");
+    }
     assert_eq!(
         ask(&["get", "key/20", "--rev", "52"]).await.trim_end(),
         "value 3 of 20"
@@ -85,6 +114,24 @@ async fn check_whole(version: &Path, member: &Member) {
     assert_eq!(alice.stdout.trim_end(), "value 4 of 20", "{alice:?}");
     let alice = as_user(member, "alice:secret-a", &["get", "txn/a"]).await;
     assert!(alice.stderr.contains("permission denied"), "{alice:?}");
+}
+
+/// A compaction lets the released segments expire, and keeps each current version with its author.
+async fn check_compaction(version: &Path, member: &Member) {
+    let ask = async |args: &[&str]| {
+        let ran = as_user(member, ROOT, args).await;
+        assert_eq!(ran.code, Some(0), "{args:?}: {ran:?}");
+        ran.stdout
+    };
+    ask(&["compact", "92", "--physical"]).await;
+    ask(&["defrag"]).await;
+
+    let export = std::fs::read_to_string(version.join("export.jsonl")).unwrap();
+    assert_eq!(ask(&["export", "-"]).await, export);
+    for (key, history) in [("authors/key", AUTHORS), ("replaced/07", REPLACED)] {
+        let left = ask(&["history", key, "--authors"]).await;
+        assert_eq!(left.trim_end(), history.lines().next_back().unwrap());
+    }
 }
 
 #[tokio::test]
@@ -105,6 +152,9 @@ async fn released_data_directory_opens_whole() {
         cluster.members[0].start();
         wait_until_ready(&mut cluster.members[0]).await;
         check_whole(&version, &cluster.members[0]).await;
+        if has_authors(&version) {
+            check_compaction(&version, &cluster.members[0]).await;
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Members of a release are upgraded one at a time while clients write, go back, and are upgraded for good.
 //!
-//! `KVORUM_TEST_RELEASED` names the program of 0.4.0, 0.3.0 or 0.2.0; `tools/release/build` builds them.
+//! `KVORUM_TEST_RELEASED` names the program of 0.5.0, 0.4.0, 0.3.0 or 0.2.0; `tools/release/build` builds them.
 
 mod sites;
 
@@ -50,6 +50,7 @@ pub enum Release {
     /// Has no `settings` and no sites, and its `undo` ignores leases.
     V0_3,
     V0_4,
+    V0_5,
 }
 
 /// The release that `KVORUM_TEST_RELEASED` names.
@@ -60,6 +61,7 @@ pub async fn release() -> Release {
         Some("0.1.0") => Release::V0_2,
         Some("0.3.0") => Release::V0_3,
         Some("0.4.0") => Release::V0_4,
+        Some("0.5.0") => Release::V0_5,
         _ => panic!("unknown release: {printed}"),
     }
 }
@@ -322,7 +324,7 @@ async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     assert!(member.ended(PATIENCE).await.success());
     member.start_as(released(&member.command(&[])));
     assert!(!member.ended(PATIENCE).await.success());
-    // It stops at the store's format if the store has written a file since the finish, and otherwise at the feature level.
+    // It stops at the store's format if the store has written a file of a newer format, and otherwise at the feature level.
     let log = member.wait_for_log("this version").await;
     assert!(
         log.contains("use the newer version") || log.contains("upgrade this member"),
