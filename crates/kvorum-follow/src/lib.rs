@@ -31,6 +31,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use kvorum_api::core::site::AskSites;
 use kvorum_api::core::standby::AskSource;
 use kvorum_api::replica::handle::ReplicaHandle;
@@ -109,7 +110,12 @@ impl Standby {
     ///
     /// # Errors
     /// The cluster has data of its own, and has never been a standby or site.
-    pub async fn run(&self, scratch: &Path) -> Result<(), String> {
+    pub fn run<'a>(&'a self, scratch: &'a Path) -> LocalBoxFuture<'a, Result<(), String>> {
+        // The box keeps this code in this crate (docs/adr/0008).
+        Box::pin(self.take_part(scratch))
+    }
+
+    async fn take_part(&self, scratch: &Path) -> Result<(), String> {
         let handle = &self.handle;
         while handle.read_barrier(handle.deadline(None)).await.is_err() {
             tokio::time::sleep(PAUSE).await;

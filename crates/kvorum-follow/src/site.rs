@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use kvorum_api::activity::now_ms;
 use kvorum_api::core::site::{Silence, Unanswered, site_name};
 use kvorum_api::replica::handle::ReplicaHandle;
@@ -66,16 +66,18 @@ pub enum SourceKind {
 ///
 /// # Errors
 /// It does not answer, refuses the standby, or takes no writes.
-pub async fn source_kind(options: &StandbyOptions) -> Result<SourceKind, String> {
+pub fn source_kind(options: &StandbyOptions) -> BoxFuture<'_, Result<SourceKind, String>> {
     let is_writer = |card: &Card| match card.role {
         Role::Writer => Ok(()),
         _ => Err(Failure::Trouble(not_the_writer(card))),
     };
-    match Dialer::new(options).find(&[], is_writer).await {
-        Ok(_) => Ok(SourceKind::Site),
-        Err(failure) if failure.kind == Silence::NoSite => Ok(SourceKind::Etcd),
-        Err(failure) => Err(failure.why),
-    }
+    Box::pin(async move {
+        match Dialer::new(options).find(&[], is_writer).await {
+            Ok(_) => Ok(SourceKind::Site),
+            Err(failure) if failure.kind == Silence::NoSite => Ok(SourceKind::Etcd),
+            Err(failure) => Err(failure.why),
+        }
+    })
 }
 
 /// Makes a new, empty cluster a standby. Waits for a source that takes writes.

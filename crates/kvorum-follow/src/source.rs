@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_client::proto::EtcdError;
 use kvorum_client::proto::etcd::{self, AlarmMember, AlarmType};
@@ -35,16 +36,20 @@ pub fn validate(options: &StandbyOptions) -> Result<(), String> {
 }
 
 /// The source's cluster ID.
-pub async fn cluster_id(options: &StandbyOptions) -> Result<u64, String> {
-    let header = Etcd::new(options, &options.endpoints)?.header().await;
-    Ok(header.map_err(|error| describe(&error))?.cluster_id)
+pub fn cluster_id(options: &StandbyOptions) -> BoxFuture<'_, Result<u64, String>> {
+    Box::pin(async move {
+        let header = Etcd::new(options, &options.endpoints)?.header().await;
+        Ok(header.map_err(|error| describe(&error))?.cluster_id)
+    })
 }
 
 /// Fails if the source has an alarm CORRUPT: its data is then damaged, or older than that of a promoted standby.
-pub async fn check_unfenced(options: &StandbyOptions) -> Result<(), String> {
-    let fences = Etcd::new(options, &options.endpoints)?.corrupt().await;
-    let fences = fences.map_err(|error| describe(&error))?;
-    promotion::check_fences(0, 0, &fences).map_err(|failure| failure.to_string())
+pub fn check_unfenced(options: &StandbyOptions) -> BoxFuture<'_, Result<(), String>> {
+    Box::pin(async move {
+        let fences = Etcd::new(options, &options.endpoints)?.corrupt().await;
+        let fences = fences.map_err(|error| describe(&error))?;
+        promotion::check_fences(0, 0, &fences).map_err(|failure| failure.to_string())
+    })
 }
 
 /// Writes a snapshot of the source to `out`.
