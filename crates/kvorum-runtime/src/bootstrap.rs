@@ -168,7 +168,7 @@ impl Bootstrap<'_> {
             // Also if this start fails: the operator may try etcd next.
             fence(self.options);
         } else if !identity.initial_members.is_empty() {
-            initial::ask_peers(self.options, &context.calls, identity, context.runtime.handle())?;
+            initial::ask_peers(self.options, identity, context)?;
         }
         let peers = PeerSetup {
             calls: context.calls.clone(),

@@ -3,10 +3,10 @@
 use kvorum_node::peers::BootstrapRefusals;
 use kvorum_options::MemberOptions;
 
+use super::context::StartContext;
 use crate::directory::identity::{Identity, configured_member_id, configured_token_hash};
 use crate::directory::{incarnation, others};
 use crate::ending::StartError;
-use crate::peers::dial::Calls;
 use crate::peers::handshake::own_hello;
 use crate::peers::refusals::{Ground, forbids};
 
@@ -34,13 +34,20 @@ pub(super) fn identity(options: &MemberOptions) -> Result<Identity, StartError> 
 /// member has run before, and fails if so.
 pub(super) fn ask_peers(
     options: &MemberOptions,
-    calls: &Calls,
     identity: &Identity,
-    runtime: &tokio::runtime::Handle,
+    context: &mut StartContext<'_>,
 ) -> Result<(), StartError> {
+    let peers = others(options);
+    if peers.is_empty() {
+        return Ok(());
+    }
+    // Members that start at once ask each other. This one has no log yet, so it has no objection that they must wait for.
+    context.answer_peers("this member is new, and is asking its peers whether it has run before")?;
+
+    let runtime = context.runtime;
     let hello = own_hello(identity, 0, &kvorum_model::MemberRecord::default());
-    let asked = others(options).into_iter().map(|address| {
-        let (calls, hello) = (calls.clone(), hello.clone());
+    let asked = peers.into_iter().map(|address| {
+        let (calls, hello) = (context.calls.clone(), hello.clone());
         runtime.spawn(async move { (calls.ask(&address, hello).await, address) })
     });
     let mut beginning = BootstrapRefusals::new(identity.initial_members.len());

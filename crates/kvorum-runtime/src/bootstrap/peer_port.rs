@@ -6,9 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::grpc::routes::{Answering, Rest, RoutesBuilder};
 use kvorum_api::grpc::service::{Answer, Service};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
+use kvorum_port::plain;
+use kvorum_proto::Outcome;
 use kvorum_proto::current::{Adoption, Frame, Hello, IntroduceRequest, IntroduceResponse};
 use kvorum_raft::MEMBERS_MAX;
 use tokio::runtime::Handle;
@@ -128,9 +130,20 @@ impl PeerPort {
     /// Serves the peer port, with `more` services, until the server is dropped. The drop blocks.
     pub(crate) fn serve(&self, listeners: &Listeners, more: RoutesBuilder) -> Result<HttpServer, StartError> {
         let socket = listeners.peer_socket().map_err(StartError::other)?;
-        let routes = more.service(self.methods());
+        // Peers must find these services unimplemented, as in an older member. Only then do they go on to send the Hello that
+        // tells an emptied member of its cluster, and expect no part in the backup from it.
+        let for_peers = more
+            .service(self.methods())
+            .service(Service::new("kvorum.v1.PeerHistory", ()))
+            .service(Service::new("kvorum.v1.PeerBackup", ()));
+
+        // Clients may share this port, and would take "unimplemented" or 404 for a final answer.
+        let (for_grpc, for_rest) = (self.clone(), self.clone());
+        let routes = for_peers
+            .otherwise(move || Outcome::NotApplied.mark(Status::unavailable(for_grpc.why())))
+            .rest(|_| for_rest)
+            .build();
         let (phase, _) = watch::channel(Phase::Serving);
-        let routes = routes.build();
         let mut sockets = vec![(socket, routes.clone())];
         // Peers may know any of the addresses in `--listen-peer-urls`.
         for further in listeners.peers.iter().skip(1) {
@@ -152,10 +165,12 @@ impl PeerPort {
         self.not_yet()
     }
 
+    fn why(&self) -> &'static str {
+        *self.why.lock().expect("no panic while held")
+    }
+
     fn not_yet<T>(&self) -> Result<Response<T>, Status> {
-        Err(Status::unavailable(
-            *self.why.lock().expect("no panic while held"),
-        ))
+        Err(Status::unavailable(self.why()))
     }
 
     fn methods(&self) -> Service<PeerPort> {
@@ -188,6 +203,12 @@ impl PeerPort {
         let mut response = Response::new(self.introduction().clone());
         *response.metadata_mut() = older::adoption_headers(&response.get_ref().adoption_report);
         response
+    }
+}
+
+impl Rest for PeerPort {
+    fn call(&self, _: http::Request<hyper::body::Incoming>) -> Answering {
+        Box::pin(std::future::ready(plain(503, format!("{}\n", self.why()))))
     }
 }
 

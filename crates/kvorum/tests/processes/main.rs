@@ -60,6 +60,7 @@ mod rust_client;
 mod settings;
 mod sick;
 mod sites;
+mod starting;
 mod stop;
 mod strangers;
 mod surfaces;

@@ -1,0 +1,35 @@
+//! New members that ask their peers whether they have run before.
+
+use kvorum_proto::etcdserverpb::{RangeRequest, kv_client::KvClient};
+use tokio::net::TcpListener;
+use tokio::time::timeout;
+use tonic::Code;
+use tonic::transport::Endpoint;
+
+use crate::cluster::{Member, PATIENCE, turn};
+use crate::http::request;
+
+/// Members that start at once would otherwise wait for each other until a timeout. Peers and clients share the port here, as
+/// they do in the replaced stores.
+#[tokio::test]
+async fn new_member_says_that_it_is_not_ready_while_it_waits_for_a_peer() {
+    let _turn = turn().await;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut member = Member::new("a", dir.path(), &[]);
+    member.peer = member.client.clone();
+    let founders = format!("a={},b={}", member.peer, silent.local_addr().unwrap());
+    member.settings = vec![format!("--initial-cluster={founders}")];
+    member.start();
+
+    let _question = timeout(PATIENCE, silent.accept()).await.unwrap().unwrap();
+    let read = async {
+        let endpoint = Endpoint::from_shared(format!("http://{}", member.client)).unwrap();
+        let mut client = KvClient::new(endpoint.connect().await.unwrap());
+        client.range(RangeRequest::default()).await.unwrap_err()
+    };
+    let (by_grpc, by_rest) = tokio::join!(read, request("GET", &member.client, "/kv/key", b""));
+    let why = "this member is new, and is asking its peers whether it has run before";
+    assert_eq!((by_grpc.code(), by_grpc.message()), (Code::Unavailable, why));
+    assert_eq!(by_rest.unwrap(), (503, format!("{why}\n")));
+}
