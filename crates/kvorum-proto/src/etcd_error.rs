@@ -17,6 +17,9 @@ macro_rules! errors {
                 })
             }
         }
+
+        #[cfg(test)]
+        const WORDS: &[(EtcdError, &str)] = &[$((EtcdError::$error, $words),)*];
     };
 }
 
@@ -43,7 +46,7 @@ errors! {
     NoRootUser: "root user does not exist",
     NoSpace: "database space exceeded",
     NoUser: "user name is empty",
-    NotLeader: "not leader",
+    NotLeader: "etcdserver: not leader",
     OldAuthRevision: "revision of auth store is old",
     PermissionDenied: "etcdserver: permission denied",
     RequestTooLarge: "request is too large",
@@ -53,4 +56,17 @@ errors! {
     TooManyOperations: "too many operations",
     TooManyRequests: "too many requests",
     Unhealthy: "etcdserver: unhealthy cluster",
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_error_is_mistaken_for_another() {
+        for (error, words) in WORDS {
+            let found: Vec<_> = WORDS.iter().filter(|(other, _)| other.is_in(words)).collect();
+            assert_eq!(found, [&(*error, *words)]);
+        }
+    }
 }

@@ -140,7 +140,8 @@ async fn observers_see_the_leaders_through_the_loss_of_a_member() {
     candidate.proclaim(key.clone(), "after").await.unwrap();
     sees("after").await;
     candidate.resign(key.clone()).await.unwrap();
-    assert!(candidate.proclaim(key, "late").await.is_err());
+    let refusal = candidate.proclaim(key, "late").await.unwrap_err();
+    assert_eq!(refusal.kind(), kvorum_client::ErrorKind::LockLost, "{refusal}");
     candidate.campaign("e", lease, "again").await.unwrap();
     sees("again").await;
 
