@@ -174,6 +174,11 @@ impl PeerNet {
         wanted
     }
 
+    /// Completes when a peer that has started connects to this member, from this call on.
+    pub(super) fn next_peer_start(&self) -> impl Future<Output = ()> + '_ {
+        self.shared.incoming.next_start()
+    }
+
     pub(super) fn peer_metrics(&self, peer: u64) -> Arc<PeerMetrics> {
         self.shared.metrics.peers.of(peer)
     }

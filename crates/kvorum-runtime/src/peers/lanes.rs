@@ -90,6 +90,8 @@ pub(crate) async fn run_lane(
             (Lane::Control, limit) if !limit.is_zero() => limit,
             _ => 2 * CONNECT_TIMEOUT,
         };
+        // The peer may start while this attempt fails.
+        let peer_start = shared.incoming.next_start_of(id);
         let opening = tokio::time::timeout(limit, open(&shared, id, &address, lane));
         let Some(opened) = outbox.closed_until(opening).await else {
             return;
@@ -123,7 +125,7 @@ pub(crate) async fn run_lane(
                 }
             }
         }
-        let pause = tokio::time::sleep(Duration::from_micros(dialer.pause()));
+        let pause = tokio::time::timeout(Duration::from_micros(dialer.pause()), peer_start);
         if outbox.closed_until(pause).await.is_none() {
             return;
         }

@@ -180,7 +180,7 @@ impl PeerService {
             // Moves `answers` into this task, so that the response stream ends when the task does. The peer then treats
             // the connection as closed.
             let answers = answers;
-            let _open = net.shared.incoming.open(from);
+            let _open = net.shared.incoming.open(from, boot);
             let mut let_go = pin!(async {
                 match drain {
                     Some(drain) => drain.wait().await,

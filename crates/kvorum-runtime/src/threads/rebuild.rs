@@ -4,6 +4,7 @@
 //! way (`snapshots`). The replica decides when the snapshot is installed, and the applier installs it.
 
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_mvcc::{StoreError, lsm};
 use kvorum_node::Rebuild;
 use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use crate::peers::PeerNet;
@@ -148,8 +150,15 @@ impl Rebuilder {
             }
         };
         show("it rebuilds the store from a healthy peer by itself");
+        let mut peer_start = pin!(self.0.net.next_peer_start());
         loop {
-            tokio::time::sleep(pause).await;
+            // A peer that starts may be the healthy one, so it ends the backoff. The least pause lets it learn who leads.
+            if timeout(pause - PAUSE, &mut peer_start).await.is_ok() {
+                peer_start.set(self.0.net.next_peer_start());
+                pause = PAUSE;
+            }
+            sleep(PAUSE).await;
+
             let wanted = self.0.health.lock().expect("no panic while held").rebuild.clone();
             let Some(wanted) = wanted.filter(|wanted| !wanted.has_snapshot) else {
                 continue;
