@@ -2,6 +2,8 @@
 
 pub(crate) mod duplicates;
 
+use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use kvorum_api::activity::now_ms;
@@ -83,7 +85,15 @@ async fn preview(core: &Core, order: Order) -> SiteStatus {
         }
     ) && !third.is_empty()
     {
-        let answers = ask(core, third.iter().flat_map(|other| other.urls.clone()).collect()).await;
+        // The lost primary is asked as well, because `--standby-of` names it. Its silence is not worth a wait.
+        let urls = third.iter().flat_map(|other| other.urls.clone()).collect();
+        let awaited = Mutex::new(third.iter().map(|other| other.id).collect::<BTreeSet<_>>());
+        let is_last = move |card: &Card| {
+            let mut awaited = awaited.lock().expect("no panic while held");
+            awaited.remove(&card.id);
+            awaited.is_empty()
+        };
+        let answers = ask_until(core, urls, is_last).await;
         let following = core.handle.state().following().unwrap_or_default();
         let lineage = following
             .site
@@ -237,8 +247,8 @@ async fn yield_to_rival(core: &Core, site: &Site, chosen: SiteId) -> Result<Opti
     }
     // Otherwise both might yield.
     let urls = rivals.iter().flat_map(|rival| rival.urls.clone()).collect();
-    let is_meant =
-        |card: &Card| rivals.iter().any(|rival| rival.id == card.id) && [0, card.id].contains(&chosen);
+    let ids: Vec<SiteId> = rivals.iter().map(|rival| rival.id).collect();
+    let is_meant = move |card: &Card| ids.contains(&card.id) && [0, card.id].contains(&chosen);
     Ok(Some(Order::Yield {
         rival: find_writer(core, urls, is_meant).await?,
         unix_ms: now_ms(),
@@ -249,7 +259,7 @@ async fn rejoin(core: &Core, following: &Following, site: &Site, chosen: SiteId)
     if site.role.is_source() || following.phase == Phase::Promoting {
         return Err("only a fenced site or a standby can rejoin; see `kvorum status`".to_owned());
     }
-    let is_meant = |card: &Card| [0, card.id].contains(&chosen);
+    let is_meant = move |card: &Card| [0, card.id].contains(&chosen);
     let urls = core.handle.site_links().primary_urls(site).to_vec();
     let writer = find_writer(core, urls, is_meant).await?;
     let revision = core.handle.state().facts().revision;
@@ -285,14 +295,16 @@ fn forget(site: &Site, id: SiteId) -> Result<Option<Order>, String> {
     }
 }
 
+/// The first primary that answers and is meant. Members that are silent do not delay it.
 async fn find_writer(
     core: &Core,
     urls: Vec<String>,
-    is_meant: impl Fn(&Card) -> bool,
+    is_meant: impl Fn(&Card) -> bool + Clone + Send + Sync + 'static,
 ) -> Result<Card, String> {
-    let answers = ask(core, urls).await;
-    let is_writer = |card: &&Card| card.role == Role::Writer && card.id != own_id(core) && is_meant(card);
-    if let Some(card) = answers.iter().flatten().find(is_writer) {
+    let own = own_id(core);
+    let is_writer = move |card: &Card| card.role == Role::Writer && card.id != own && is_meant(card);
+    let answers = ask_until(core, urls, is_writer.clone()).await;
+    if let Some(card) = answers.iter().flatten().find(|card| is_writer(card)) {
         return Ok(card.clone());
     }
     let failures = answers.into_iter().filter_map(Result::err);
@@ -305,10 +317,19 @@ async fn find_writer(
 
 /// What the members at `urls` and in `--standby-of` say about their sites.
 async fn ask(core: &Core, urls: Vec<String>) -> Vec<Result<Card, Unanswered>> {
+    ask_until(core, urls, |_| false).await
+}
+
+/// Like [`ask`], but ends with the first answer that `is_enough`.
+async fn ask_until(
+    core: &Core,
+    urls: Vec<String>,
+    is_enough: impl Fn(&Card) -> bool + Send + Sync + 'static,
+) -> Vec<Result<Card, Unanswered>> {
     let question = Question {
         urls,
         patience: PATIENCE,
-        is_enough: Box::new(|_| false),
+        is_enough: Box::new(is_enough),
     };
     answers_to(core, question).await
 }
