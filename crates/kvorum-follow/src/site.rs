@@ -158,6 +158,16 @@ fn hides_second_primary(site: &Site, card: &Card) -> bool {
     site.lineage.kinship(&card.lineage) == Kinship::Unrelated && (is_unfenced || card.lineage.is_empty())
 }
 
+/// The order that records what another site has answered.
+fn order_for(site: &Site, card: Card) -> Order {
+    // This site may be fenced before the order is applied. A note would then make an unrelated primary its successor.
+    if card.role == Role::Writer && site.lineage.kinship(&card.lineage) == Kinship::Unrelated {
+        Order::Forget(card.id)
+    } else {
+        Order::Note(card)
+    }
+}
+
 /// A member's work for its site.
 pub(crate) struct Leader<'a> {
     pub handle: &'a ReplicaHandle,
@@ -256,7 +266,7 @@ impl Leader<'_> {
             return;
         }
         let own = self.feed().card();
-        let order = Order::Note(card);
+        let order = order_for(&site, card);
         if site.is_changed_by(&order, own.id, own.revision) {
             // If this is lost, the next answer says the same.
             let _ = self.handle.order(order, self.handle.deadline(None)).await;
@@ -534,6 +544,36 @@ mod tests {
         let pauses = [0, 1, 2, u32::MAX].map(|failures| snapshot_pause(Duration::ZERO, failures).as_millis());
         assert_eq!(pauses, [500, 1000, 2000, 60_000]);
         assert_eq!(snapshot_pause(Duration::MAX, 0), SNAPSHOT_PAUSE_MAX);
+    }
+
+    #[test]
+    fn detached_site_is_forgotten_and_never_becomes_the_successor() {
+        const OWN: SiteId = 1;
+        let mut drill = Card {
+            id: 7,
+            role: Role::Writer,
+            ..Card::default()
+        };
+        drill.lineage.push(Reign::default());
+        let mut primary = Site {
+            role: Role::Writer,
+            others: vec![Other {
+                id: drill.id,
+                urls: Vec::new(),
+                relation: Relation::Settled,
+            }],
+            ..Site::default()
+        };
+        let order = order_for(&primary, drill);
+
+        let fenced = Site {
+            role: Role::Fenced { branch: 5 },
+            writer: 2,
+            ..primary.clone()
+        };
+        assert!(!fenced.is_changed_by(&order, OWN, 9));
+        primary.obey(&order, OWN, 9);
+        assert!(primary.others.is_empty());
     }
 
     #[test]
