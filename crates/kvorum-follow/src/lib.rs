@@ -36,6 +36,7 @@ use kvorum_api::core::site::AskSites;
 use kvorum_api::core::standby::AskSource;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::follow::Phase;
+use kvorum_options::pace::Pace;
 use kvorum_options::standby::StandbyOptions;
 
 use self::log::Log;
@@ -81,6 +82,7 @@ impl fmt::Display for Failure {
 pub struct Standby {
     handle: ReplicaHandle,
     options: StandbyOptions,
+    pace: Pace,
     /// For linearizable reads; `None` without `--standby-of`.
     etcd: Option<Etcd>,
 }
@@ -90,7 +92,7 @@ impl Standby {
     ///
     /// # Errors
     /// The options are invalid.
-    pub fn new(handle: ReplicaHandle, options: StandbyOptions) -> Result<Standby, String> {
+    pub fn new(handle: ReplicaHandle, options: StandbyOptions, pace: Pace) -> Result<Standby, String> {
         let etcd = options
             .is_on()
             .then(|| Etcd::new(&options, &options.endpoints))
@@ -102,6 +104,7 @@ impl Standby {
         Ok(Standby {
             handle,
             options,
+            pace,
             etcd,
         })
     }
@@ -130,6 +133,7 @@ impl Standby {
             let leader = Leader {
                 handle,
                 dialer,
+                pace: self.pace,
                 scratch,
                 failed_snapshots: Cell::new(0),
             };

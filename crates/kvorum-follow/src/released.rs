@@ -7,6 +7,7 @@ use std::path::Path;
 
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_client::{Credentials, TlsOptions};
+use kvorum_options::pace::Pace;
 use kvorum_options::standby::{SourceUser, StandbyOptions};
 
 /// How to reach the source.
@@ -66,7 +67,7 @@ impl FollowOptions {
 /// See [`crate::Standby::run`].
 #[deprecated = "use `Standby`"]
 pub async fn run(handle: ReplicaHandle, options: &FollowOptions, scratch: &Path) -> Result<(), String> {
-    let standby = crate::Standby::new(handle.clone(), options.into())?;
+    let standby = crate::Standby::new(handle.clone(), options.into(), Pace::default())?;
     handle.set_source(standby.source());
     standby.run(scratch).await
 }

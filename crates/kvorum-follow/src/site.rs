@@ -22,6 +22,7 @@ use kvorum_model::Revision;
 use kvorum_mvcc::SITES;
 use kvorum_mvcc::follow::{Following, Phase, Step};
 use kvorum_mvcc::site::{Call, Card, Feed, Kinship, Order, Relation, Role, Site, SiteId};
+use kvorum_options::pace::Pace;
 use kvorum_options::standby::StandbyOptions;
 use tokio::time::sleep;
 
@@ -172,6 +173,8 @@ fn order_for(site: &Site, card: Card) -> Order {
 pub(crate) struct Leader<'a> {
     pub handle: &'a ReplicaHandle,
     pub dialer: Dialer,
+    /// Applies to the intervals at which this site asks the others.
+    pub pace: Pace,
     /// A directory on the disk of the store.
     pub scratch: &'a Path,
     /// The number of snapshots in a row that could not be installed.
@@ -290,7 +293,7 @@ impl Leader<'_> {
             let settled = others.filter(|other| other.relation == Relation::Settled);
             let advertised: Vec<String> = settled.flat_map(|other| other.urls).collect();
             join_all(self.dialer.urls(&advertised).iter().map(&ask)).await;
-            sleep(SURVEY_INTERVAL).await;
+            sleep(self.pace.of(SURVEY_INTERVAL)).await;
         }
     }
 
@@ -350,7 +353,7 @@ impl Leader<'_> {
         sleep(if must_fence && refusal.is_none() {
             PAUSE
         } else {
-            RIVAL_INTERVAL
+            self.pace.of(RIVAL_INTERVAL)
         })
         .await;
     }
@@ -401,7 +404,7 @@ impl Session<'_> {
         let (mut complete_at, mut last) = (Instant::now(), Copied::Changes);
         let mut enrolled = Instant::now();
         while self.state().phase != Phase::Promoting {
-            if enrolled.elapsed() >= ENROL_INTERVAL {
+            if enrolled.elapsed() >= self.leader.pace.of(ENROL_INTERVAL) {
                 copier.enrol().await?;
                 enrolled = Instant::now();
             }

@@ -22,6 +22,7 @@ pub mod etcd;
 pub mod formation;
 pub mod join_token;
 mod memory;
+pub mod pace;
 mod released;
 pub mod standby;
 pub mod wording;

@@ -171,7 +171,7 @@ impl Leader<'_> {
                 .site_links()
                 .set_standby_silence(silence.unwrap_or_default());
             self.handle.noted().set(Condition::StandbyUnavailable, problems);
-            sleep(INTERVAL).await;
+            sleep(self.pace.of(INTERVAL)).await;
         }
     }
 
@@ -179,7 +179,7 @@ impl Leader<'_> {
         let mut rehearse_at = Instant::now();
         let mut has_failed = false;
         loop {
-            sleep(INTERVAL).await;
+            sleep(self.pace.of(INTERVAL)).await;
             self.find_duplicate(PATIENCE).await;
 
             // The primary cannot call a standby before the first copy has opened its ports.

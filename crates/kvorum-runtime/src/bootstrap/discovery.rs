@@ -13,6 +13,7 @@ use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{Holding, Obstacle, Standing, Step, Wanted, is_formed, next};
 use kvorum_options::MemberOptions;
 use kvorum_options::formation::Roster;
+use kvorum_options::pace::Pace;
 use tokio::sync::watch;
 
 pub(super) use self::lobby::Lobby;
@@ -41,6 +42,7 @@ pub(super) type Report<'a> = &'a mut dyn FnMut(&Availability);
 pub(crate) struct Discovery {
     roster: Roster,
     token: String,
+    pace: Pace,
     /// The UUID in the identity with which the member has started.
     uuid: Cell<u128>,
     /// See [`Standing::replaces`].
@@ -71,6 +73,7 @@ impl Discovery {
         Ok(Some(Discovery {
             roster,
             token,
+            pace: options.pace(),
             uuid: Cell::new(0),
             replaces: Cell::new(0),
         }))
@@ -155,7 +158,7 @@ impl Discovery {
                 (step, _) => unreachable!("{step:?} is not carried out"),
             };
             lobby.wait_for(&why, report);
-            context.unless_stopped(async { tokio::time::sleep(PAUSE).await })?;
+            context.unless_stopped(async { tokio::time::sleep(self.pace.of(PAUSE)).await })?;
         }
         volume.note_other(false)?;
         volume.remember()?;
@@ -204,7 +207,7 @@ impl Discovery {
         let mut survey = Survey::new(&self.token, &self.roster, calls);
         let (wanted, mut is_told) = (self.wanted(), false);
         loop {
-            tokio::time::sleep(RUNNING_PAUSE).await;
+            tokio::time::sleep(self.pace.of(RUNNING_PAUSE)).await;
             let status = handle.status();
             if status.connected {
                 is_told = false;

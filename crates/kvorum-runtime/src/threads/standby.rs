@@ -16,7 +16,8 @@ use crate::ending::StartError;
 const READY_POLL: Duration = Duration::from_millis(100);
 
 pub(crate) fn open(options: &MemberOptions, handle: &ReplicaHandle) -> Result<Arc<Standby>, StartError> {
-    let standby = Standby::new(handle.clone(), options.standby.clone()).map_err(StartError::Other)?;
+    let standby =
+        Standby::new(handle.clone(), options.standby.clone(), options.pace()).map_err(StartError::Other)?;
     Ok(Arc::new(standby))
 }
 

@@ -34,6 +34,8 @@ const REMINDER: Duration = Duration::from_secs(60);
 /// Serves the client ports until it is dropped. The drop blocks.
 pub(crate) struct Lobby {
     desk: Desk,
+    /// [`LASTING`] at this member's pace.
+    lasting: Duration,
     _client_ports: HttpServer,
 }
 
@@ -76,7 +78,11 @@ impl Lobby {
             Ok((client.socket.once_more()?, routes))
         });
         let _client_ports = serve(sockets.collect())?;
-        Ok(Lobby { desk, _client_ports })
+        Ok(Lobby {
+            desk,
+            lasting: options.pace().of(LASTING),
+            _client_ports,
+        })
     }
 
     /// What the lobby answers on the peer port.
@@ -111,7 +117,7 @@ impl Lobby {
         why.clone_into(&mut state.waits_for);
         let has_lasted = state
             .unlogged_since
-            .is_some_and(|since| since.elapsed() > LASTING);
+            .is_some_and(|since| since.elapsed() > self.lasting);
         if has_lasted || state.logged_at.elapsed() > REMINDER {
             (state.unlogged_since, state.logged_at) = (None, Instant::now());
             tracing::warn!("waiting: {why}");
