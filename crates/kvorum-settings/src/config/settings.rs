@@ -645,8 +645,8 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     duration!(
         "listen-before-founding",
-        "Time to wait before starting a new cluster (0: no wait). If a peer from a running cluster connects during the \
-         wait, this member joins that cluster instead",
+        "Time to wait before starting a new cluster (0: no wait, but 3s for a standby). If a peer from a running cluster \
+         connects during the wait, this member joins that cluster instead",
         serve.listen_before_founding
     ),
     switch!(
