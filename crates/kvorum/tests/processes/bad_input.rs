@@ -5,7 +5,7 @@ use std::fs;
 
 use kvorum_client::{Code, Error};
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, SHORT_TIMERS};
 use crate::http::request;
 use crate::program::{Ran, command, free_port, run, try_run};
 
@@ -141,9 +141,17 @@ async fn a_member_that_is_cut_off_says_so() {
     cluster.wait_for_setup().await;
     cluster.members[1].kill().await;
     let alone = &cluster.members[0].client;
-    for arguments in [&["get", "k"][..], &["put", "k", "v"]] {
+    let ask = async |arguments: &[&str]| {
         let more = ["--endpoints", alone, "--timeout", "5s"];
-        let ran = try_run(&[arguments, &more].concat()).await;
+        try_run(&[arguments, &more].concat()).await
+    };
+    let put = async {
+        // A write that a leader has appended would end with an unknown outcome.
+        cluster.members[0].wait_for_log("no leader: writes").await;
+        ask(&["put", "k", "v"]).await
+    };
+    let (read, written) = tokio::join!(ask(&["get", "k"]), put);
+    for ran in [read, written] {
         let words = format!("n1 ({alone}) is partitioned from the majority of the members");
         ran.failed(UNAVAILABLE, &[&words, "start those that are down"]);
     }
@@ -153,7 +161,8 @@ async fn a_member_that_is_cut_off_says_so() {
     // Alone from its start, it listens, and does not say more.
     cluster.members[0].kill().await;
     fs::remove_file(&cluster.members[0].log).unwrap();
-    cluster.members[0].start();
+    let impatient = cluster.members[0].command(&SHORT_TIMERS);
+    cluster.members[0].start_as(impatient);
     cluster.members[0].wait_for_status().await;
     let log = cluster.members[0].wait_for_log("listening").await;
     assert!(!log.contains("ready to serve"), "{log}");

@@ -15,6 +15,7 @@ use tonic::{Code, Request, Status, Streaming};
 use crate::cluster::{Member, PATIENCE, turn};
 use crate::http::request;
 use crate::program::{eventually, try_run};
+use crate::sites::fail_over;
 
 async fn answers(member: &Member, path: &str, status: u16) {
     eventually(path, PATIENCE, async || {
@@ -37,7 +38,7 @@ async fn primary_and_standby(dir: &Path) -> (Member, Member) {
     primary.start();
     succeeds(&primary, "put key 1").await;
     let source = format!("--standby-of={}", primary.client);
-    let mut standby = Member::new("b", dir, &[&source, "--listen-before-founding=0s"]);
+    let mut standby = Member::new("b", dir, &[&source, "--listen-before-founding=1ms"]);
     standby.start();
     succeeds(&standby, "promote --check").await;
     (primary, standby)
@@ -113,7 +114,7 @@ async fn fenced_site_is_not_ready_and_serves_no_watches_until_it_rejoins() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (mut old, mut new) = primary_and_standby(dir.path()).await;
     old.kill().await;
-    succeeds(&new, "promote --force --yes").await;
+    fail_over(&new).await;
     new.kill().await;
 
     // Until it is fenced, the old site passes the check. That is why the balancer must keep it disabled.

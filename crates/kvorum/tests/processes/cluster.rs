@@ -17,10 +17,12 @@ use tokio::process::{Child, Command};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use crate::program::{Ran, command, eventually, free_port};
+pub use crate::program::PATIENCE;
+use crate::program::{Ran, command, eventually, free_port, show_if_failing};
 
-/// How long a cluster may take to get somewhere. Generous: the machine may be busy with other things.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// For tests that wait through several elections. A busy machine may cause further ones, so a test that counts on one
+/// leader, moves much data or is about the timers keeps the defaults.
+pub const SHORT_TIMERS: [&str; 2] = ["--election-timeout=300ms", "--heartbeat-interval=50ms"];
 
 /// Clusters that run at the same time. Tests mostly wait for elections and timeouts.
 static TURNS: Semaphore = Semaphore::const_new(6);
@@ -200,20 +202,19 @@ impl Member {
         }
         records
     }
+}
 
-    /// The end of its log, for failures.
-    fn log_tail(&self) -> String {
-        let log = std::fs::read_to_string(&self.log).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        lines[lines.len().saturating_sub(12)..].join("\n")
+impl Drop for Member {
+    fn drop(&mut self) {
+        show_if_failing(&self.log);
     }
 }
 
-/// A client with time for an election or two.
+/// A client that outlasts elections, also on a busy machine.
 pub fn client(endpoints: &[&str]) -> Client {
     Client::new(Options {
         endpoints: endpoints.iter().map(|text| (*text).to_owned()).collect(),
-        timeout: Duration::from_secs(30),
+        timeout: PATIENCE,
         ..Options::default()
     })
     .unwrap()
@@ -229,16 +230,6 @@ pub struct Cluster {
 impl Cluster {
     /// A running cluster of `count` members, `n1`, `n2`, ..., with a leader that all know.
     pub async fn start(count: usize, settings: &[&str]) -> Cluster {
-        Cluster::start_members(count, settings, false).await
-    }
-
-    /// Like [`Cluster::start`], but each member starts when the one before it answers. That is faster: new members that
-    /// start at once ask each other about the cluster, and wait for the answer until a timeout.
-    pub async fn start_in_turn(count: usize, settings: &[&str]) -> Cluster {
-        Cluster::start_members(count, settings, true).await
-    }
-
-    async fn start_members(count: usize, settings: &[&str], in_turn: bool) -> Cluster {
         let turn = turn().await;
         // Not /tmp, which may be in memory: the target directory is where there is room.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -256,9 +247,6 @@ impl Cluster {
                     .extend(["--initial-cluster".to_owned(), founders.join(",")]);
             }
             member.start();
-            if in_turn {
-                member.wait_for_status().await;
-            }
         }
         let mut cluster = Cluster {
             members,
@@ -270,6 +258,11 @@ impl Cluster {
         }
         cluster.leader().await;
         cluster
+    }
+
+    /// Like [`Cluster::start`], with [`SHORT_TIMERS`].
+    pub async fn start_with_short_timers(count: usize, settings: &[&str]) -> Cluster {
+        Cluster::start(count, &[settings, &SHORT_TIMERS].concat()).await
     }
 
     /// Members that run already, with their directory and this test's turn.
@@ -350,15 +343,5 @@ impl Cluster {
             assert_eq!(status.keys, first.keys, "keys of {name}");
         }
         statuses
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            for member in &self.members {
-                eprintln!("--- end of the log of {}\n{}", member.name, member.log_tail());
-            }
-        }
     }
 }

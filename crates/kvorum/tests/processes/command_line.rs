@@ -2,7 +2,7 @@
 
 use std::fs::File;
 
-use crate::cluster::{Cluster, Member, PATIENCE, turn};
+use crate::cluster::{Cluster, Member, PATIENCE, SHORT_TIMERS, turn};
 use crate::program::{Ran, command, eventually, run, try_run};
 
 #[tokio::test]
@@ -61,7 +61,7 @@ fn row<'a>(table: &'a str, name: &str) -> Vec<&'a str> {
 
 #[tokio::test]
 async fn status_is_true_with_users_with_a_member_that_never_started_and_without_a_majority() {
-    let mut cluster = Cluster::start_in_turn(3, &["--bcrypt-cost", "4"]).await;
+    let mut cluster = Cluster::start_with_short_timers(3, &["--bcrypt-cost", "4"]).await;
     cluster.wait_for_setup().await;
     let first = cluster.members[0].client.clone();
     let ask = async |words: &str| {
@@ -110,8 +110,10 @@ async fn status_is_true_with_users_with_a_member_that_never_started_and_without_
 async fn a_new_cluster_says_that_it_waits_for_its_members() {
     let _turn = turn().await;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let [mut member, absent] = ["a", "b"].map(|name| Member::new(name, dir.path(), &[]));
-    member.settings = vec![format!("--initial-cluster=a={},b={}", member.peer, absent.peer)];
+    let [mut member, absent] = ["a", "b"].map(|name| Member::new(name, dir.path(), &SHORT_TIMERS));
+    member
+        .settings
+        .push(format!("--initial-cluster=a={},b={}", member.peer, absent.peer));
     member.start();
     let log = member.wait_for_log("this new cluster waits").await;
     assert!(!log.contains("restore"), "{log}");

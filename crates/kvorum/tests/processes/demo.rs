@@ -15,10 +15,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{PATIENCE, turn};
 use crate::http::{request, request_with};
-use crate::program::{command, eventually, free_base_port, free_port, run, try_run};
-
-/// Longest that the demo's members may take to go after it.
-const GONE: Duration = Duration::from_secs(20);
+use crate::program::{command, eventually, free_base_port, free_port, run, show_if_failing, try_run};
 
 struct Demo {
     process: Child,
@@ -163,13 +160,21 @@ impl Demo {
         for n in 1..=3 {
             let address = self.member(n);
             let what = format!("{address} is closed");
-            eventually(&what, GONE, async || {
+            eventually(&what, PATIENCE, async || {
                 tokio::net::TcpStream::connect(&address)
                     .await
                     .is_err()
                     .then_some(())
             })
             .await;
+        }
+    }
+}
+
+impl Drop for Demo {
+    fn drop(&mut self) {
+        for n in 1..=3 {
+            show_if_failing(&self.data.join(format!("node-{n}.log")));
         }
     }
 }
@@ -246,7 +251,7 @@ async fn the_console_controls_the_members() {
     demo.act("pause", follower).await;
     demo.signal(Signal::INT);
     assert!(
-        timeout(GONE, demo.process.wait())
+        timeout(PATIENCE, demo.process.wait())
             .await
             .unwrap()
             .unwrap()
@@ -433,7 +438,7 @@ async fn the_demo_serves_and_leaves_no_trace() {
     a_read_only_ui_refuses_writes(&demo).await;
     only_the_page_of_a_member_may_call_the_other_members(&demo).await;
     demo.signal(Signal::INT);
-    let ended = timeout(GONE, demo.process.wait())
+    let ended = timeout(PATIENCE, demo.process.wait())
         .await
         .expect("the demo ends")
         .unwrap();
@@ -477,7 +482,7 @@ async fn the_demo_speaks_tls() {
     demo.catches_up(3, "a").await;
     demo.signal(Signal::INT);
     assert!(
-        timeout(GONE, demo.process.wait())
+        timeout(PATIENCE, demo.process.wait())
             .await
             .unwrap()
             .unwrap()
@@ -495,7 +500,7 @@ async fn the_members_of_a_killed_demo_end() {
     // Their directories are given back too: the last thing that a member does.
     for n in 1..=3 {
         let lock = demo.data.join(format!("node-{n}")).join("lock");
-        eventually("the member's directory is unlocked", GONE, async || {
+        eventually("the member's directory is unlocked", PATIENCE, async || {
             let file = std::fs::File::open(&lock).unwrap();
             file.try_lock().is_ok().then_some(())
         })

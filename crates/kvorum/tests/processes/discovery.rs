@@ -4,7 +4,7 @@ mod disks;
 
 use std::path::Path;
 
-use crate::cluster::{Cluster, Member, PATIENCE, client, turn};
+use crate::cluster::{Cluster, Member, PATIENCE, SHORT_TIMERS, client, turn};
 use crate::program::{eventually, run, try_run};
 
 /// Members `n0`, `n1`, ... that know each other, and are not started.
@@ -13,8 +13,9 @@ pub async fn roster(count: usize, settings: &[&str]) -> Cluster {
         turn().await,
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
     );
+    let settings = [settings, &SHORT_TIMERS].concat();
     let mut members: Vec<Member> = (0..count)
-        .map(|n| Member::new(&format!("n{n}"), dir.path(), settings))
+        .map(|n| Member::new(&format!("n{n}"), dir.path(), &settings))
         .collect();
     let list: Vec<String> = members
         .iter()

@@ -230,7 +230,7 @@ async fn read_members(cluster: &mut Cluster, workers: &mut Workers) {
 
 /// Runs one seed. Returns what the checkers object to.
 async fn run(seed: u64) -> Vec<String> {
-    let mut cluster = Cluster::start_in_turn(MEMBERS, &SETTINGS).await;
+    let mut cluster = Cluster::start(MEMBERS, &SETTINGS).await;
     let wire = Rc::new(Wire::new(&cluster));
     let mut workers = Workers {
         wire: wire.clone(),

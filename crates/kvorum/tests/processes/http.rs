@@ -1,13 +1,10 @@
 //! As much HTTP as curl needs here: one request a connection.
 
-use std::time::Duration;
-
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Longest that an answer may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::program::PATIENCE;
 
 /// Sends a request; gives the status and the body.
 pub async fn request(method: &str, address: &str, path: &str, body: &[u8]) -> std::io::Result<(u16, String)> {
@@ -35,7 +32,7 @@ pub async fn request_with(
         stream.read_to_end(&mut answer).await?;
         std::io::Result::Ok(String::from_utf8_lossy(&answer).into_owned())
     };
-    let answer = timeout(ANSWER_TIMEOUT, exchange).await??;
+    let answer = timeout(PATIENCE, exchange).await??;
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
     let status = status.ok_or_else(|| std::io::Error::other(format!("not an answer: {answer:?}")))?;

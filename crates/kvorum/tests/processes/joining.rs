@@ -319,6 +319,8 @@ async fn update_of_an_initial_member_that_never_started_says_so() {
         .join(",");
     for member in &mut members[..2] {
         member.start_as(member.command(&["--initial-cluster", &initial]));
+    }
+    for member in &mut members[..2] {
         member.wait_for_status().await;
     }
     members[0].client().put("key", "value").await.unwrap();

@@ -170,7 +170,7 @@ async fn old_disk_of_a_sole_voter_takes_no_write_beside_its_running_cluster() {
 
 #[tokio::test]
 async fn member_with_writes_that_a_majority_has_lost_stops() {
-    let mut cluster = Cluster::start_in_turn(3, &[]).await;
+    let mut cluster = Cluster::start_with_short_timers(3, &[]).await;
     cluster.wait_for_setup().await;
     let [first, second, third] = &mut cluster.members[..] else {
         unreachable!()

@@ -53,7 +53,7 @@ async fn roll(cluster: &mut Cluster, settings: impl Fn(&str, &[String]) -> Vec<S
 
 #[tokio::test]
 async fn a_running_cluster_moves_to_tls_and_no_write_fails() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start_with_short_timers(3, &[]).await;
     let certificates = certificates(cluster.dir.path()).await;
     let writer = client(&cluster.endpoints(0));
     let (stop, mut stopped) = tokio::sync::oneshot::channel();

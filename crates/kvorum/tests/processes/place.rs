@@ -31,6 +31,9 @@ pub fn program(dir: &Path) -> PathBuf {
 /// etcd's settings of a member: flag and value.
 pub type Settings = Vec<(String, String)>;
 
+/// [`crate::cluster::SHORT_TIMERS`] in etcd's flags.
+pub const SHORT_TIMERS: [(&str, &str); 2] = [("election-timeout", "300"), ("heartbeat-interval", "50")];
+
 /// What a member of this cluster is told; `founders` are names and peer ports.
 pub fn settings(member: &Member, founders: &[(String, String)], more: &[(&str, &str)]) -> Settings {
     let (client, peer) = (

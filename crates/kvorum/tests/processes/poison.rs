@@ -89,7 +89,7 @@ async fn stops_again(cluster: &mut Cluster, variable: Option<(&str, &str)>) -> S
 /// Once the message recommended a flag that did not exist.
 #[tokio::test]
 async fn an_entry_that_stops_every_member_is_skipped_as_the_message_says() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start_with_short_timers(3, &[]).await;
     cluster.members[0].client().put("before", "poison").await.unwrap();
     cluster.wait_for_setup().await;
     for member in &cluster.members {

@@ -1,7 +1,7 @@
 //! The program under test: how it is run, and how long one waits for what it does.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
@@ -9,10 +9,14 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Longest that a command which should end may take.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two looks at a condition.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// The limit of every wait for something that must happen. It is generous, because the machine may be busy.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The pause between two looks at a condition is a twentieth of the wait so far, within these bounds. A look may start
+/// a process, and would otherwise keep a core busy during a long wait.
+const LOOK_PAUSE_MIN: Duration = Duration::from_millis(20);
+const LOOK_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// How many lines of a log a failed test shows.
+const LOG_LINES_SHOWN: usize = 12;
 
 /// The program under test.
 pub fn binary() -> PathBuf {
@@ -53,7 +57,7 @@ pub struct Ran {
 impl Ran {
     /// The command, ended, whatever became of it.
     pub async fn of(mut command: Command) -> Ran {
-        let output = timeout(COMMAND_TIMEOUT, command.output())
+        let output = timeout(PATIENCE, command.output())
             .await
             .unwrap_or_else(|_| panic!("{command:?} does not end"))
             .unwrap();
@@ -104,13 +108,25 @@ pub async fn try_run(args: &[&str]) -> Ran {
 
 /// Looks until there is something to see, for `at_most`.
 pub async fn eventually<T>(what: &str, at_most: Duration, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + at_most;
+    let started = Instant::now();
     loop {
         if let Some(seen) = look().await {
             return seen;
         }
-        assert!(Instant::now() < deadline, "not within {at_most:?}: {what}");
-        sleep(LOOK_INTERVAL).await;
+        let waited = started.elapsed();
+        assert!(waited < at_most, "not within {at_most:?}: {what}");
+        sleep((waited / 20).clamp(LOOK_PAUSE_MIN, LOOK_PAUSE_MAX)).await;
+    }
+}
+
+/// Prints the end of a process's log if the test is failing.
+pub fn show_if_failing(log: &Path) {
+    if std::thread::panicking()
+        && let Ok(text) = std::fs::read_to_string(log)
+    {
+        let lines: Vec<&str> = text.lines().collect();
+        let end = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
+        eprintln!("--- end of {}\n{}", log.display(), end.join("\n"));
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use kvorum_client::proto::etcd::RangeRequest;
 
 use crate::cluster::{Cluster, Member, PATIENCE, client, turn};
-use crate::place::{Words, command, settings};
+use crate::place::{SHORT_TIMERS, Words, command, settings};
 use crate::program::{eventually, run, try_run};
 
 fn text(path: &Path) -> &str {
@@ -33,7 +33,8 @@ fn flags(cluster: &Cluster, at: usize, more: &[(&str, &str)]) -> Vec<(String, St
 }
 
 pub fn start(cluster: &mut Cluster, at: usize, more: &[(&str, &str)]) {
-    let command = command(cluster.dir.path(), Words::Variables, &flags(cluster, at, more));
+    let flags = flags(cluster, at, &[more, &SHORT_TIMERS].concat());
+    let command = command(cluster.dir.path(), Words::Variables, &flags);
     cluster.members[at].start_as(command);
 }
 

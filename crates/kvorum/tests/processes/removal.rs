@@ -31,7 +31,7 @@ async fn a_leader_that_is_removed_answers_and_ends() {
 #[tokio::test]
 async fn a_removed_member_that_is_started_again_ends_alone() {
     const STARTS: usize = 5;
-    let mut cluster = Cluster::start(5, &[]).await;
+    let mut cluster = Cluster::start_with_short_timers(5, &[]).await;
     for is_down in [false, true] {
         let leader = cluster.leader().await;
         let at = (leader + 1) % cluster.members.len();

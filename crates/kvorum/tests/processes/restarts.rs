@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, PATIENCE, client};
+use crate::cluster::{Cluster, PATIENCE, SHORT_TIMERS, client};
 use crate::http::request;
 use crate::program::{command, eventually, run};
 
@@ -237,7 +237,7 @@ async fn lone_survivor_says_why_it_refuses_and_what_to_do() {
     }
     let member = &mut cluster.members[survivor];
     let before = std::fs::read_to_string(&member.log).unwrap().len();
-    member.start();
+    member.start_as(member.command(&SHORT_TIMERS));
     let log = async || std::fs::read_to_string(&member.log).unwrap().split_off(before);
     let restore = format!("kvorum restore {} --data-dir", member.data_dir.display());
     let told = eventually("its log names the way out", PATIENCE, async || {
@@ -247,13 +247,8 @@ async fn lone_survivor_says_why_it_refuses_and_what_to_do() {
     assert!(!told.contains("published local member"), "{told}");
     let address = member.client.as_str();
     let why = ["no majority has confirmed the last", "`kvorum restore`"];
-    let status = crate::program::try_run(&["status", "--endpoints", address]).await;
-    assert_eq!(status.code, Some(5), "{status:?}");
-    assert!(
-        why.iter().all(|words| status.stdout.contains(words)),
-        "{status:?}"
-    );
-    crate::program::try_run(&[
+    let status = ["status", "--endpoints", address];
+    let get = [
         "get",
         "k1",
         "--serializable",
@@ -261,9 +256,14 @@ async fn lone_survivor_says_why_it_refuses_and_what_to_do() {
         "2s",
         "--endpoints",
         address,
-    ])
-    .await
-    .failed(5, &why);
+    ];
+    let (status, read) = tokio::join!(crate::program::try_run(&status), crate::program::try_run(&get));
+    assert_eq!(status.code, Some(5), "{status:?}");
+    assert!(
+        why.iter().all(|words| status.stdout.contains(words)),
+        "{status:?}"
+    );
+    read.failed(5, &why);
     let (code, text) = request("GET", address, "/readyz?verbose", b"").await.unwrap();
     assert_eq!(code, 503);
     assert!(
@@ -276,7 +276,7 @@ async fn lone_survivor_says_why_it_refuses_and_what_to_do() {
 /// An idle cluster's last write is marked as committed on each disk: a lone survivor serves it by itself.
 #[tokio::test]
 async fn lone_survivor_serves_what_was_written_before_the_others_were_lost() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start_with_short_timers(3, &[]).await;
     let all = client(&cluster.endpoints(0));
     all.put("k", "v").await.unwrap();
     // The first one that stops, and no leader: a successor's first entry would reach it too late to be known as committed.

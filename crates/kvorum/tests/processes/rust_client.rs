@@ -17,7 +17,7 @@ async fn client_keeps_its_promises() {
 
 #[tokio::test]
 async fn examples_continue_when_the_leader_is_killed() {
-    let mut cluster = Cluster::start_in_turn(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     // The leader comes first, so the examples also lose their connections.
     let endpoints = cluster.endpoints(leader).join(",");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kvorum_client::proto::v1::MemberSelector;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -389,7 +390,8 @@ async fn stores_that_do_not_open_stay_unchanged_until_a_healthy_peer_is_there() 
         before.push((store.join(file), files(&store)));
         member.start();
     }
-    for (member, (file, content)) in cluster.members.iter().zip(&before) {
+    let damaged = cluster.members.iter().zip(&before);
+    join_all(damaged.map(async |(member, (file, content))| {
         member.wait_for_log("its store is damaged, too").await;
         let named = format!("damaged in {}", file.display());
         for path in ["/readyz", "/health"] {
@@ -410,7 +412,8 @@ async fn stores_that_do_not_open_stay_unchanged_until_a_healthy_peer_is_there() 
             "{} changed its store",
             member.name
         );
-    }
+    }))
+    .await;
 
     // The healthy member needs the vote and the acknowledgements of a damaged one.
     cluster.members[2].start();
@@ -428,7 +431,7 @@ async fn stores_that_do_not_open_stay_unchanged_until_a_healthy_peer_is_there() 
 
 #[tokio::test]
 async fn a_moved_member_whose_store_does_not_open_finds_the_peers_in_its_options() {
-    let mut cluster = Cluster::start_in_turn(2, &[]).await;
+    let mut cluster = Cluster::start(2, &[]).await;
     let mut late = Member::new("late", cluster.dir.path(), &["--join"]);
     let at = ["--endpoints", &cluster.members[0].client];
     run(&[&["member", "add", "late", "--peer", &late.peer][..], &at].concat()).await;

@@ -2,13 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use kvorum_client::proto::v1::{SiteRelation, SiteRole, SiteStatus};
+use kvorum_client::proto::v1::{SiteAction, SiteChangeRequest, SiteRelation, SiteRole, SiteStatus};
 use kvorum_client::{Error, WatchItem, WatchOptions};
 
 use crate::cluster::{Cluster, Member, PATIENCE, turn};
 use crate::program::{Ran, eventually, try_run};
 
-const NO_WAIT: &str = "--listen-before-founding=0s";
+const NO_WAIT: &str = "--listen-before-founding=1ms";
+/// Sites ask each other at intervals that follow from the heartbeat. A site of one member has no elections to disturb.
+const FAST_PACE: &str = "--heartbeat-interval=20ms";
 
 pub fn scratch() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
@@ -33,7 +35,7 @@ async fn succeeds(member: &Member, words: &str) -> Ran {
 }
 
 async fn writer(dir: &Path, settings: &[&str]) -> Member {
-    let mut member = Member::new("a", dir, settings);
+    let mut member = Member::new("a", dir, &[settings, &[FAST_PACE]].concat());
     member.start();
     member.wait_for_status().await;
     done(&member, "put key 1").await;
@@ -49,7 +51,7 @@ pub fn new_standby(name: &str, dir: &Path, source: &Member, settings: &[&str]) -
 }
 
 async fn standby(name: &str, dir: &Path, source: &Member) -> Member {
-    let mut member = new_standby(name, dir, source, &[]);
+    let mut member = new_standby(name, dir, source, &[FAST_PACE]);
     member.start();
     caught_up(&member, source).await;
     member
@@ -68,6 +70,18 @@ pub async fn caught_up(standby: &Member, source: &Member) {
         site.equal_revision == revision && site.trouble.is_empty() && !site.awaits_snapshot
     };
     until(standby, "the standby has caught up", is_equal).await;
+}
+
+/// For tests of what follows a failover. `promote --force` would wait for the lost primary twice, because it begins with a dry run.
+pub async fn fail_over(standby: &Member) {
+    let client = standby.client();
+    let request = SiteChangeRequest {
+        action: SiteAction::Force.into(),
+        promotions: client.site_status().await.unwrap().promotions,
+        ..SiteChangeRequest::default()
+    };
+    let site = client.change_site(request).await.unwrap();
+    assert_eq!(site.role(), SiteRole::Writer);
 }
 
 async fn finds(member: &Member, code: &str) {
@@ -299,7 +313,7 @@ async fn client_of_both_sites_follows_the_primary_and_never_goes_back() {
 
     // After a failover, the old primary returns while the new one is down and cannot fence it.
     east.kill().await;
-    done(&west, "promote --force --yes").await;
+    fail_over(&west).await;
     client.get("key").await.unwrap();
     client.put("key", "3").await.unwrap();
     west.kill().await;
@@ -324,7 +338,7 @@ fn old_disk(member: &Member) -> PathBuf {
 
 /// A member at new addresses, on a copy of the disk of a stopped one.
 fn clone_of(member: &Member, dir: &Path) -> Member {
-    let mut clone = Member::new(&member.name, dir, &[]);
+    let mut clone = Member::new(&member.name, dir, &[FAST_PACE]);
     clone.data_dir = old_disk(member);
     clone
 }
@@ -386,7 +400,7 @@ async fn first_primary_at_a_new_address_finds_its_successor() {
     let mut old = writer(dir.path(), &[]).await;
     let new = standby("b", dir.path(), &old).await;
     old.kill().await;
-    done(&new, "promote --force --yes").await;
+    fail_over(&new).await;
     let mut moved = clone_of(&old, elsewhere.path());
     moved.settings = vec![format!("--standby-of={}", new.client)];
     moved.start();
@@ -450,7 +464,7 @@ async fn third_site_lists_the_writes_that_its_source_lost_before_a_switch() {
     new.start();
     caught_up(&new, &source).await;
     source.kill().await;
-    done(&new, "promote --force --yes").await;
+    fail_over(&new).await;
     third.settings = vec![format!("--standby-of={}", new.client)];
     third.start();
     until(&third, "the third site is fenced", |site| {
@@ -472,7 +486,7 @@ async fn fenced_site_lists_again_before_it_rejoins_a_writer_that_lacks_more() {
     done(&old, "put copied 1").await;
     caught_up(&new, &old).await;
     old.kill().await;
-    done(&new, "promote --force --yes").await;
+    fail_over(&new).await;
     old.settings = vec![format!("--standby-of={}", drill.client)];
     old.start();
     until(&old, "the old site is fenced", |site| {
@@ -509,7 +523,7 @@ async fn undo_from_the_backup_crosses_a_forced_switch() {
         caught_up(&new, &source).await;
     }
     source.kill().await;
-    done(&new, "promote --force --yes").await;
+    fail_over(&new).await;
     done(&new, "put other 1").await;
     done(
         &new,
@@ -588,7 +602,7 @@ async fn rivals_go_on_until_one_yields_and_a_drill_fences_nobody() {
     }
     tokio::join!(caught_up(&one, &source), caught_up(&other, &source));
     source.kill().await;
-    done(&one, "promote --force --yes").await;
+    fail_over(&one).await;
     let warning = done(&other, "promote --force --yes").await.stderr;
     assert!(
         warning.contains("ALREADY") && warning.contains(&one.client),
@@ -722,7 +736,12 @@ async fn copying_and_fencing_are_two_rights() {
         done(&source, words).await;
     }
     let root = |words: &str| format!("{words} --user root:secret");
-    let mut copy = new_standby("b", dir.path(), &source, &["--standby-user=site:secret"]);
+    let mut copy = new_standby(
+        "b",
+        dir.path(),
+        &source,
+        &["--standby-user=site:secret", FAST_PACE],
+    );
     copy.refused(&[])
         .await
         .failed(1, &["grant it the role kvorum:copy"]);

@@ -11,7 +11,7 @@ use crate::program::eventually;
 /// Somebody brings the directory of another installation back from a backup, say.
 #[tokio::test]
 async fn a_directory_of_another_cluster_ends_its_member_and_no_other() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start_with_short_timers(3, &[]).await;
     cluster.members[0].client().put("of", "the first").await.unwrap();
     cluster.converge().await;
     // All of them first: a founder that comes back empty is no founder to those of before.

@@ -120,14 +120,22 @@ async fn without_a_quorum(cluster: &Cluster, at: usize) {
     );
     assert_eq!(call(cluster, at, "GET", "/readyz", "").await.0, 503);
 
+    // Each of these waits for a leader until its time is over, so they go side by side.
     let body = r#"{"key":"late","value":"v"}"#;
+    let batch = r#"{"operations":[{"type":"delete","key":"key0"}]}"#;
+    let (key_write, key_read, kv_write, kv_read, batch_write) = tokio::join!(
+        call(cluster, at, "POST", "/key", body),
+        call(cluster, at, "GET", "/key/key0", ""),
+        call(cluster, at, "POST", "/kv", body),
+        call(cluster, at, "GET", "/kv/key0", ""),
+        call(cluster, at, "POST", "/batch", batch),
+    );
     let no_leader = (503, "Leader not ready yet!! please try later\n".to_owned());
-    assert_eq!(call(cluster, at, "POST", "/key", body).await, no_leader);
-    assert_eq!(call(cluster, at, "GET", "/key/key0", "").await, no_leader);
-    let (status, answer) = call(cluster, at, "POST", "/kv", body).await;
+    assert_eq!(key_write, no_leader);
+    assert_eq!(key_read, no_leader);
+    let (status, answer) = kv_write;
     let answer: Value = serde_json::from_str(&answer).unwrap();
     assert_eq!((status, &answer["code"]), (503, &14.into()), "{answer}");
-    assert_eq!(call(cluster, at, "GET", "/kv/key0", "").await.0, 503);
-    let body = r#"{"operations":[{"type":"delete","key":"key0"}]}"#;
-    assert_eq!(call(cluster, at, "POST", "/batch", body).await.0, 503);
+    assert_eq!(kv_read.0, 503);
+    assert_eq!(batch_write.0, 503);
 }

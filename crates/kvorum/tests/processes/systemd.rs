@@ -114,7 +114,7 @@ async fn states_until(supervisor: &UnixDatagram, wanted: &str) -> String {
 
 #[tokio::test]
 async fn a_member_is_ready_only_with_a_majority_and_asks_for_time_until_then() {
-    let mut cluster = Cluster::start_in_turn(2, &[]).await;
+    let mut cluster = Cluster::start_with_short_timers(2, &[]).await;
     cluster.wait_for_setup().await;
     let path = cluster.dir.path().join("notify");
     let supervisor = UnixDatagram::bind(&path).unwrap();

@@ -263,14 +263,14 @@ async fn waiting_for_a_lock_or_an_election_ends_after_the_timeout() {
     let mut holder = Running::start(&[&["lock", "l"], &to[..]].concat());
     let key = holder.line().await;
     let late = ["--timeout", "2s"];
-    let ran = try_run(&[&["lock", "l"], &to[..], &late, &["--", "echo", "ran"]].concat()).await;
-    ran.failed(6, &["lock `l` not acquired within 2s", &key]);
-    assert_eq!(ran.stdout, "");
     let mut leader = Running::start(&[&["elect", "e", "me"], &to[..]].concat());
     let leads = leader.line().await;
-    try_run(&[&["elect", "e", "you"], &to[..], &late].concat())
-        .await
-        .failed(6, &["election `e` not won within 2s"]);
+    let lock = [&["lock", "l"], &to[..], &late, &["--", "echo", "ran"]].concat();
+    let elect = [&["elect", "e", "you"], &to[..], &late].concat();
+    let (locked, elected) = tokio::join!(try_run(&lock), try_run(&elect));
+    locked.failed(6, &["lock `l` not acquired within 2s", &key]);
+    assert_eq!(locked.stdout, "");
+    elected.failed(6, &["election `e` not won within 2s"]);
 
     // So does a signal; others in the line do not wait for its lease.
     let waiting = Running::start(&[&["lock", "l", "--ttl", "600"], &to[..]].concat());

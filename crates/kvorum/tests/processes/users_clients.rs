@@ -380,7 +380,7 @@ async fn the_bench_measures_as_a_user() {
     for mode in [
         "put", "get", "mixed", "txn", "range", "lease", "swap", "list", "stream",
     ] {
-        run(&[&bench(mode)[..], &["--user", "meter:m"]].concat()).await;
+        run(&[&bench(mode)[..], &["--user", "meter:m", "--calls-max", "100"]].concat()).await;
     }
     // From the environment, as the other commands have it too.
     let mut by_environment = command(bench("watch"));

@@ -60,7 +60,7 @@ async fn time_in_a_standbys_backup_is_the_primarys_or_comes_with_a_warning() {
     let settings = [
         "--standby-of",
         &primary.client,
-        "--listen-before-founding=0s",
+        "--listen-before-founding=1ms",
         "--backup-to",
         text(&to),
     ];

@@ -123,7 +123,7 @@ async fn notes_about_earlier_data_retire_no_member() {
 
 #[tokio::test]
 async fn a_removed_member_keeps_the_writes_that_an_old_disk_of_its_cluster_lacks() {
-    for parts in [&[][..], &["log", "store"]] {
+    let check = async |parts: &[&str]| {
         let mut cluster = roster(2, &["--cluster-size=1"]).await;
         let place = cluster.dir.path().to_owned();
         let elsewhere = parts
@@ -160,7 +160,8 @@ async fn a_removed_member_keeps_the_writes_that_an_old_disk_of_its_cluster_lacks
         let aside = cluster.members[1].data_dir.join("set-aside-1");
         let restored = try_run(&["restore", text(&aside), "--data-dir", text(&place.join("anew"))]).await;
         assert!(restored.stderr.contains("restored 2 keys"), "{restored:?}");
-    }
+    };
+    tokio::join!(check(&[]), check(&["log", "store"]));
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use rcgen::{CertificateParams, Issuer, KeyPair};
 use super::{directory, three};
 use crate::cluster::{Cluster, Member, PATIENCE, turn};
 use crate::http::request;
-use crate::place::{Settings, Words, command, settings};
+use crate::place::{SHORT_TIMERS, Settings, Words, command, settings};
 use crate::program::{Ran, eventually, run};
 use crate::tls::certify;
 
@@ -119,7 +119,7 @@ async fn peers_move_to_https(flags: &[(&str, &str)]) {
     let (mut members, initial) = three(&path);
     let plain: Vec<Settings> = members
         .iter()
-        .map(|member| settings(member, &initial, flags))
+        .map(|member| settings(member, &initial, &[flags, &SHORT_TIMERS].concat()))
         .collect();
     for (member, start) in members.iter_mut().zip(&plain) {
         member.start_as(command(&path, Words::Variables, start));

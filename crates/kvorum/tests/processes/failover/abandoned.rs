@@ -34,7 +34,7 @@ async fn writes_that_wait_for_a_leader_end_with_their_clients() {
 async fn check(is_leaderless: bool) {
     // No write reaches its deadline during the test.
     let settings = ["--request-timeout", "120s", "--election-timeout", "1s"];
-    let mut cluster = Cluster::start_in_turn(3, &settings).await;
+    let mut cluster = Cluster::start(3, &settings).await;
     cluster.wait_for_setup().await;
     let old = cluster.leader().await;
     let address = cluster.members[old].client.clone();

@@ -1,16 +1,14 @@
 //! `exec`, with a shell as its program.
 
 use std::process::Stdio;
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader, Lines};
 use tokio::time::timeout;
 
 use super::Shell;
+use crate::cluster::PATIENCE;
 use crate::program::Ran;
-
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Reports its start and its signals. Its own child keeps the output open, and ends with the test's end of the input.
 const SERVER: &str = r#"
@@ -30,7 +28,7 @@ async fn programs_run_with_keys_as_variables() {
 }
 
 async fn next_line(lines: &mut Lines<BufReader<impl AsyncRead + Unpin>>) -> Option<String> {
-    timeout(DEADLINE, lines.next_line()).await.unwrap().unwrap()
+    timeout(PATIENCE, lines.next_line()).await.unwrap().unwrap()
 }
 
 async fn program_gets_keys_and_no_password(shell: &Shell) {

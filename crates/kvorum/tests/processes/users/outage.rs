@@ -48,7 +48,7 @@ async fn check_status_and_doctor(member: &str) {
 async fn member_without_a_leader_checks_a_login_for_status_and_doctor_only() {
     let logs = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let audit = logs.path().join("audit");
-    let mut cluster = Cluster::start(5, &["--bcrypt-cost", "4"]).await;
+    let mut cluster = Cluster::start_with_short_timers(5, &["--bcrypt-cost", "4"]).await;
     let [first, second] = [0, 1].map(|n| cluster.members[n].client.clone());
     for command in [
         "put secret 1",
