@@ -41,12 +41,12 @@ use crate::activity::{BackupReport, trace};
 use crate::admin::operations::Defragment;
 use crate::audit::Audit;
 use crate::auth::jwt::Jwt;
+use crate::errors::{ReadError, WriteError, not_by_learner};
 use crate::grpc::context::Context;
 use crate::memory::write_budget::WriteBudget;
 use crate::memory::write_queue::{BYPASS_BYTES_MAX, NoTurn, Turn};
 use crate::methods::rpc::Rpc;
 use crate::metrics::{Metrics, SLOW_READ_INDEX};
-use crate::replica::errors::{ReadError, WriteError, not_by_learner};
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::watching::WatchHandle;
 

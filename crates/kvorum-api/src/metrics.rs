@@ -13,8 +13,8 @@ mod process;
 mod store_work;
 mod watch_sends;
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use kvorum_metrics::Bounds;
@@ -177,7 +177,8 @@ impl Default for Detail {
 pub struct Metrics {
     detail: Detail,
     methods: PerMethod,
-    activity: Activity,
+    /// Each connection of a client shares this, and records its requests in it.
+    pub(crate) activity: Arc<Activity>,
     /// Put requests that this member has applied. Puts in transactions are not counted.
     pub puts: Counter,
     /// Range requests that this member has answered.

@@ -19,6 +19,7 @@ use kvorum_model::{Caller, Command, CommandLimits, Secret, SessionRef};
 use kvorum_mvcc::Applied;
 use tonic::Status;
 
+use crate::activity::{Activity, StoreSize};
 use crate::auth::passwords::Passwords;
 use crate::condition::Condition;
 use crate::core::access::reads::Reads;
@@ -46,6 +47,17 @@ pub type Facts = StateSummary;
 /// The former name of [`StoreMetrics`].
 #[deprecated = "use `StoreMetrics`"]
 pub type StoreFigures = StoreMetrics;
+
+impl Activity {
+    /// Like [`Self::end_sample`], but reads the size of the store from `handle`.
+    #[deprecated = "use `end_sample`"]
+    pub fn take_sample(&self, handle: &ReplicaHandle) {
+        self.end_sample(StoreSize {
+            disk_bytes: handle.store_metrics().disk_bytes,
+            keys: handle.state().facts().keys,
+        });
+    }
+}
 
 impl Passwords {
     /// The former name of [`Self::verify`].

@@ -2,7 +2,6 @@
 
 pub mod cancellation;
 pub mod demotion;
-pub mod errors;
 pub mod handle;
 pub mod local;
 pub mod mailbox;
@@ -10,3 +9,5 @@ pub mod pending;
 pub mod site_links;
 pub mod standby_checks;
 pub mod watching;
+
+pub use crate::errors;

@@ -1,6 +1,11 @@
-//! Formats times.
+//! Formats times, and defines how often a member samples its activity.
+
+use std::time::Duration;
 
 use time::UtcDateTime;
+
+/// The time that one sample covers.
+pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A Unix time in the format of RFC 3339, in UTC. A time after the year 9999 becomes the end of that year.
 pub fn rfc_3339(seconds: u64) -> String {

@@ -12,7 +12,7 @@ mod top;
 pub(crate) mod trace;
 
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_node::NodeStatus;
@@ -26,13 +26,11 @@ use self::top::Top;
 pub use self::top::merge_top;
 pub use self::trace::for_same_client;
 use crate::limits::ledger::Ledger;
+use crate::mutex::lock;
 use crate::released::slots::ActivitySlots;
 #[allow(deprecated)]
 pub use crate::released::slots::{AskPeer, Surroundings, answer_peer, status_of_member};
-use crate::replica::handle::ReplicaHandle;
-
-/// The time that one sample covers.
-pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+pub use crate::time::SAMPLE_INTERVAL;
 
 /// A member reports this many holders, so that their sums over all members are right for the largest.
 const HOLDERS_MAX: usize = 256;
@@ -47,6 +45,15 @@ pub fn now_ms() -> u64 {
 pub type Certificates = Arc<dyn Fn() -> Vec<pb::Certificate> + Send + Sync>;
 /// Tells how the backup stands; cheap.
 pub type BackupReport = Arc<dyn Fn() -> pb::BackupStatus + Send + Sync>;
+
+/// The size of the store at the end of a sample.
+#[derive(Clone, Copy, Debug)]
+pub struct StoreSize {
+    /// The size of its files, in bytes.
+    pub disk_bytes: u64,
+    /// The number of live keys.
+    pub keys: u64,
+}
 
 /// The recent activity of one member.
 pub struct Activity {
@@ -76,10 +83,6 @@ impl Default for Activity {
             disk_free_bytes: AtomicU64::new(0),
         }
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Activity {
@@ -138,7 +141,7 @@ impl Activity {
     }
 
     /// Ends a sample. Call it at each multiple of [`SAMPLE_INTERVAL`] on the wall clock.
-    pub fn take_sample(&self, handle: &ReplicaHandle) {
+    pub fn end_sample(&self, store: StoreSize) {
         let [reads, writes] = lock(&self.top).next_slot(Instant::now());
         let interval_ms = SAMPLE_INTERVAL.as_millis() as u64;
         let sample = pb::Sample {
@@ -150,8 +153,8 @@ impl Activity {
             write_p50_us: writes.quantile_us(0.5),
             write_p99_us: writes.quantile_us(0.99),
             fsync_p99_us: 0,
-            db_bytes: handle.store_metrics().disk_bytes,
-            keys: handle.state().facts().keys,
+            db_bytes: store.disk_bytes,
+            keys: store.keys,
         };
         lock(&self.journal).add_sample(sample);
     }

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::lock;
 use crate::limits::ledger::{Claim, Ledger, Resource};
+use crate::mutex::lock;
 
 /// What all streams of one connection hold together.
 #[derive(Debug, Default)]

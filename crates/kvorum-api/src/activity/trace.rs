@@ -23,10 +23,10 @@ use tonic::body::Body;
 use super::open_stream::{ConnectionTotals, OpenStream};
 use super::sampling::Recent;
 use super::top::{Counts, NAME_BYTES_MAX, Names};
-use super::{lock, now_ms, slow};
+use super::{Activity, now_ms, slow};
 use crate::limits::ledger::{Claim, Resource};
 use crate::methods::{HttpCall, Traced};
-use crate::metrics::Metrics;
+use crate::mutex::lock;
 
 /// More of a user agent is not kept, in bytes.
 const AGENT_BYTES_MAX: usize = 80;
@@ -40,7 +40,9 @@ tokio::task_local! {
 
 /// One connection of a client.
 pub(crate) struct Client {
-    metrics: Arc<Metrics>,
+    activity: Arc<Activity>,
+    /// Requests that take longer than this are logged; zero disables the logging.
+    slow_request: Duration,
     address: Arc<str>,
     /// The host and the user agent.
     name: Arc<str>,
@@ -52,7 +54,12 @@ pub(crate) struct Client {
 
 impl Client {
     /// The client of a connection's first request.
-    pub fn of<B>(request: &Request<B>, metrics: Arc<Metrics>, open: Arc<AtomicUsize>) -> Client {
+    pub fn of<B>(
+        request: &Request<B>,
+        activity: Arc<Activity>,
+        slow_request: Duration,
+        open: Arc<AtomicUsize>,
+    ) -> Client {
         let ClientAddress(address) = request.extensions().get().cloned().unwrap_or_default();
         let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
         let agent = request
@@ -62,7 +69,8 @@ impl Client {
         let agent = agent.map_or("", |agent| &agent[..agent.len().min(AGENT_BYTES_MAX)]);
         let name = format!("{host} {agent}").trim().into();
         Client {
-            metrics,
+            activity,
+            slow_request,
             address,
             name,
             totals: Arc::default(),
@@ -78,7 +86,7 @@ impl Client {
             user,
             key,
         };
-        let mut top = lock(&self.metrics.activity().top);
+        let mut top = lock(&self.activity.top);
         top.add(names, counts, weight);
         if let Some(took) = took {
             top.add_duration(counts.writes > 0, took, weight);
@@ -131,7 +139,7 @@ impl Trace {
 
     #[cold]
     fn note_slow(&self, now: Instant, limit: Duration) {
-        let (took, mut slow) = (now - self.started, lock(&self.client.metrics.activity().slow));
+        let (took, mut slow) = (now - self.started, lock(&self.client.activity.slow));
         let stage = match self.proposed {
             _ if 2 * self.barrier > took => slow.stall_during(self.started, now).unwrap_or("read index"),
             Some(at) if 2 * (now - at) > took => slow.stall_during(at, now).unwrap_or("replication"),
@@ -167,7 +175,7 @@ impl Trace {
 
 impl Drop for Trace {
     fn drop(&mut self) {
-        let (now, limit) = (Instant::now(), self.client.metrics.detail().slow_request);
+        let (now, limit) = (Instant::now(), self.client.slow_request);
         let took = now - self.started;
         if let weight @ 1.. = self.client.recent.weight(self.bytes, now) {
             let counts = Counts {
@@ -205,7 +213,7 @@ pub(crate) fn client() -> Arc<str> {
 pub(crate) fn stream() -> Arc<OpenStream> {
     let listed = with(|trace| {
         let client = &trace.client;
-        let ledger = &client.metrics.activity().ledger;
+        let ledger = &client.activity.ledger;
         let open = || Arc::new(OpenStream::new(client.totals.clone(), ledger, &client.name));
         let stream = trace.stream.get_or_insert_with(open).clone();
         if !trace.user.is_empty() {
@@ -219,7 +227,7 @@ pub(crate) fn stream() -> Arc<OpenStream> {
 /// Counts a token of `user` for the present request's client.
 pub(crate) fn claim_token(user: &str) -> Option<Claim> {
     with(|trace| {
-        let ledger = &trace.client.metrics.activity().ledger;
+        let ledger = &trace.client.activity.ledger;
         ledger.claim(Resource::Tokens, &trace.client.name, user, 1)
     })
 }

@@ -40,8 +40,8 @@ use crate::activity::trace;
 use crate::audit::{Proof, Subject};
 use crate::auth::jwt::Jwt;
 use crate::core::Core;
+use crate::errors::ReadError;
 use crate::grpc::context::Context;
-use crate::replica::errors::ReadError;
 use crate::replica::local::AtRevision;
 pub use crate::replica::watching::MayWatch;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kvorum_model::{Alarm, Command, Error};
 
 use super::Core;
-use crate::replica::errors::WriteError;
+use crate::errors::WriteError;
 
 /// A write waits at most this long for the store to find the garbage of a compaction.
 const SURVEY_PATIENCE: Duration = Duration::from_secs(3);

@@ -13,8 +13,8 @@ use crate::activity::now_ms;
 use crate::audit::Subject;
 use crate::condition::Condition;
 use crate::core::Core;
+use crate::errors::WriteError;
 use crate::grpc::context::Context;
-use crate::replica::errors::WriteError;
 use crate::replica::handle::ReplicaHandle;
 use crate::time::rfc_3339;
 

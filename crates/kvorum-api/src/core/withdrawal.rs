@@ -16,7 +16,7 @@ use kvorum_mvcc::Applied;
 
 use super::{Core, delegation};
 use crate::audit::RequestAudit;
-use crate::replica::errors::WriteError;
+use crate::errors::WriteError;
 
 /// The pause between two attempts doubles from the first value to the second.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);

@@ -65,7 +65,7 @@ fn may_be_retried(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::errors::WriteError;
+    use crate::errors::WriteError;
 
     #[tokio::test]
     async fn only_a_write_that_was_not_applied_and_can_succeed_is_retried() {

@@ -7,8 +7,8 @@ use kvorum_port::http::Phase;
 use tonic::{Request, Status};
 
 use crate::core::Core;
+use crate::errors::ReadError;
 use crate::grpc::context::timeout_of;
-use crate::replica::errors::ReadError;
 
 /// How long a caller is willing to wait.
 #[derive(Clone, Copy, Debug)]

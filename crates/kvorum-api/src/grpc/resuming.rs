@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use kvorum_node::Readiness;
 use tonic::{Code, Status};
 
+use crate::errors::{ReadError, WriteError};
 use crate::grpc::streamed::{LEADERLESS_ELECTION_TIMEOUTS, election_timeout_of};
-use crate::replica::errors::{ReadError, WriteError};
 use crate::replica::handle::ReplicaHandle;
 
 /// How long a call that requires a leader waits for the end of an election.

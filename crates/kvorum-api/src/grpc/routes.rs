@@ -24,6 +24,7 @@ use tonic::server::NamedService;
 use crate::activity::trace::{self, Client, Trace};
 use crate::audit::{self, Audit, RequestAudit};
 use crate::core::Core;
+use crate::errors::{ReadError, WriteError, not_by_learner};
 use crate::grpc::answering::normalize_error;
 pub use crate::grpc::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::grpc::aside::{Candidate, Screened, StepAside};
@@ -38,7 +39,6 @@ use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::metrics::Metrics;
 #[allow(deprecated)]
 pub use crate::released::Asked;
-use crate::replica::errors::{ReadError, WriteError, not_by_learner};
 use crate::replica::handle::ReplicaHandle;
 
 /// A gRPC service of any type.
@@ -575,8 +575,11 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
         let found = found.map(|entry| (entry, entry.service.describe(method)));
         let row = found.map(|(_, row)| row);
         let client = (self.listener.metrics.as_ref()).map(|metrics| {
-            self.client
-                .get_or_init(|| Arc::new(Client::of(&request, metrics.clone(), self.open.clone())))
+            self.client.get_or_init(|| {
+                let activity = metrics.activity.clone();
+                let slow_request = metrics.detail().slow_request;
+                Arc::new(Client::of(&request, activity, slow_request, self.open.clone()))
+            })
         });
         // Health checks and the calls of other members do not compete with clients for memory. Watches of the health do,
         // because a client can leak them.

@@ -12,9 +12,9 @@ use tonic::{Code, Response, Status};
 use crate::activity::open_stream::OpenStream;
 use crate::activity::trace;
 use crate::core::Core;
+use crate::errors::ReadError;
 use crate::methods::rpc::Rpc;
 use crate::metrics::{Call, Metrics};
-use crate::replica::errors::ReadError;
 use crate::replica::handle::ReplicaHandle;
 
 /// A stream that requires a leader ends after this many election timeouts without one (etcd's `maxNoLeaderCnt`).

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ledger::{ByClient, Resource};
-use crate::activity::SAMPLE_INTERVAL;
+use crate::time::SAMPLE_INTERVAL;
 
 /// A period lasts two minutes.
 const SAMPLES_PER_PERIOD: u64 = 12;

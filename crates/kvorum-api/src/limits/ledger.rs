@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use kvorum_proto::current as pb;
 
-use crate::activity::lock;
+use crate::mutex::lock;
 
 /// What a client can hold for a long time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -26,9 +26,9 @@ use tokio::time::Sleep;
 use tonic::Status;
 
 use crate::activity::trace;
+use crate::errors::WriteError;
 use crate::memory::budget::{Budget, Reserved};
 use crate::memory::write_queue::{NoTurn, Turn, WriteQueue};
-use crate::replica::errors::WriteError;
 use kvorum_metrics::{Counter, Exposition};
 
 /// Bytes added to each command's reservation, to cover queue entries and the caller's state.

@@ -12,7 +12,6 @@ use tonic::Status;
 use super::joining::ForwardJoin;
 use super::operations::{MemberIds, Operations};
 use super::slots::Surroundings;
-use crate::activity::lock;
 use crate::audit::Audit;
 use crate::core::Core as Current;
 use crate::core::access::reads::Reads;
@@ -20,6 +19,7 @@ use crate::core::peers::PeerCalls;
 use crate::core::standby::AskSource;
 use crate::memory::write_budget::WriteBudget;
 use crate::metrics::Metrics;
+use crate::mutex::lock;
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::watching::WatchHandle;
 

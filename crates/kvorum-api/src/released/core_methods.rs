@@ -24,10 +24,10 @@ use crate::core::access::answers::Answer;
 use crate::core::access::inspection::Inspection;
 use crate::core::access::list::List;
 use crate::core::access::reads::{self, Answered};
+use crate::errors::{ReadError, WriteError};
 use crate::grpc::context::Context;
 use crate::grpc::streamed::Streamed;
 use crate::metrics::Call;
-use crate::replica::errors::{ReadError, WriteError};
 use crate::replica::local::AtRevision;
 
 macro_rules! forward {

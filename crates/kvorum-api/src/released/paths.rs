@@ -17,7 +17,7 @@ pub use crate::core::access::{list, reads};
 pub use crate::core::{access, delegation};
 pub use crate::grpc::{answering, context, received, routes, service, unary};
 pub use crate::memory::{budget, write_budget};
-pub use crate::replica::{errors, handle, local, mailbox, pending, watching};
+pub use crate::replica::{handle, local, mailbox, pending, watching};
 
 /// The former path of [`crate::core`].
 pub mod shared {

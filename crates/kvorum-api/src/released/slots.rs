@@ -9,13 +9,14 @@ use kvorum_options::Quota;
 use kvorum_proto::kvorum::v1 as pb;
 use tonic::Status;
 
-use crate::activity::{Activity, BackupReport, Certificates, lock};
+use crate::activity::{Activity, BackupReport, Certificates};
 use crate::admin::operations::Answer;
 use crate::audit::Audit;
 use crate::core::conditions::Conditions;
 use crate::core::report::Reporter;
 use crate::core::standby::AskSource;
 use crate::metrics::Metrics;
+use crate::mutex::lock;
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::watching::WatchHandle;
 

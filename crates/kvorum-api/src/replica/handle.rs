@@ -20,11 +20,11 @@ use tonic::Status;
 use crate::auth::passwords::Passwords;
 use crate::auth::tokens::Tokens;
 use crate::condition::Noted;
+pub use crate::errors::{ReadError, WriteError};
 #[allow(deprecated)]
 pub use crate::released::StoreFigures;
 use crate::released::slots::HandleSlots;
 use crate::replica::demotion::Demotion;
-pub use crate::replica::errors::{ReadError, WriteError};
 use crate::replica::local::LocalState;
 use crate::replica::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
 use crate::replica::pending::{Answer, Kind, Pending};

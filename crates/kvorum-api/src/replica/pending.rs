@@ -22,8 +22,8 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
 use crate::activity::trace;
+use crate::errors::{ReadError, WriteError};
 use crate::replica::cancellation::{Cancellation, Cancellations};
-use crate::replica::errors::{ReadError, WriteError};
 
 /// How often deadlines are checked while callers wait.
 const TICK: Duration = Duration::from_millis(20);

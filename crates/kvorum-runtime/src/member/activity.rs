@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_api::activity::{SAMPLE_INTERVAL, now_ms};
+use kvorum_api::activity::{SAMPLE_INTERVAL, StoreSize, now_ms};
 use kvorum_api::condition::{self, Condition, Occasion};
 use kvorum_api::core::conditions::Detect;
 use kvorum_api::core::report::Reporter;
@@ -70,6 +70,9 @@ pub(super) async fn take_samples(metrics: Arc<Metrics>, handle: ReplicaHandle) {
         // A timer that is a little early must not take a sample twice.
         let left_ms = interval_ms - (now_ms() + 100) % interval_ms + 100;
         tokio::time::sleep(Duration::from_millis(left_ms)).await;
-        metrics.activity().take_sample(&handle);
+        metrics.activity().end_sample(StoreSize {
+            disk_bytes: handle.store_metrics().disk_bytes,
+            keys: handle.state().facts().keys,
+        });
     }
 }
