@@ -22,6 +22,7 @@ pub mod limits;
 pub mod memory;
 pub mod methods;
 pub mod metrics;
+mod metrics_page;
 mod mutex;
 pub mod names;
 pub mod released;

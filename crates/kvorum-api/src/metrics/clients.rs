@@ -36,7 +36,7 @@ impl ClientRequests {
             .map_or(&self.others, |(_, counts)| counts)
     }
 
-    pub(super) fn render(&self, page: &mut Exposition) {
+    pub(crate) fn render(&self, page: &mut Exposition) {
         let mut family = page.counter(
             "etcd_server_client_requests_total",
             "Requests to etcd's services, by client version.",

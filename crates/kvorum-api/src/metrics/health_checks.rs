@@ -7,7 +7,7 @@ use super::{Exposition, Metrics};
 
 /// By endpoint and name.
 #[derive(Debug, Default)]
-pub(super) struct HealthChecks(Mutex<BTreeMap<(&'static str, &'static str), CheckResults>>);
+pub(crate) struct HealthChecks(Mutex<BTreeMap<(&'static str, &'static str), CheckResults>>);
 
 #[derive(Debug, Default)]
 struct CheckResults {
@@ -28,7 +28,7 @@ impl Metrics {
 }
 
 impl HealthChecks {
-    pub(super) fn render(&self, page: &mut Exposition) {
+    pub(crate) fn render(&self, page: &mut Exposition) {
         let checks = self.0.lock().expect("no holder of the lock panics");
         let mut family = page.gauge("etcd_server_healthcheck", "Whether a check passed the last time.");
         for (&(endpoint, name), results) in checks.iter() {

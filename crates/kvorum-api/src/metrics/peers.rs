@@ -110,7 +110,7 @@ impl Peers {
     }
 
     /// Adds the metrics of all peers to the output of `/metrics`. `own` is this member's ID.
-    pub(super) fn render(&self, page: &mut Exposition, own: u64) {
+    pub(crate) fn render(&self, page: &mut Exposition, own: u64) {
         let all = self.0.lock().expect("no holder of the lock panics").clone();
         let (own, ids): (String, Vec<String>) = (
             format!("{own:x}"),

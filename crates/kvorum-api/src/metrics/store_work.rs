@@ -10,7 +10,7 @@ use kvorum_mvcc::lsm::Upkeep;
 use super::{Counter, Exposition, Histogram, Metrics};
 
 #[derive(Debug, Default)]
-pub(super) struct StoreWork {
+pub(crate) struct StoreWork {
     put_bytes: Counter,
     leases_expired: Counter,
     versions_removed: Counter,
@@ -48,7 +48,7 @@ impl Metrics {
 }
 
 impl StoreWork {
-    pub(super) fn render(&self, page: &mut Exposition) {
+    pub(crate) fn render(&self, page: &mut Exposition) {
         page.gauge(
             "etcd_debugging_mvcc_total_put_size_in_bytes",
             "Size of the keys and values put since the start.",
@@ -99,7 +99,7 @@ impl StoreWork {
     }
 }
 
-pub(super) fn render_upkeep(page: &mut Exposition, upkeep: Upkeep) {
+pub(crate) fn render_upkeep(page: &mut Exposition, upkeep: Upkeep) {
     page.gauge(
         "kvorum_store_garbage_bytes",
         "Deleted and compacted data that the store has found and not yet freed.",

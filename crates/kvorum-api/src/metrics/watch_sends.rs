@@ -62,7 +62,7 @@ impl WatchSends {
     }
 
     /// Adds the histograms, once a response was measured.
-    pub(super) fn render(&self, page: &mut Exposition) {
+    pub(crate) fn render(&self, page: &mut Exposition) {
         let all = [
             (
                 "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",

@@ -1,15 +1,15 @@
 //! Metrics with etcd's names and buckets, so that dashboards, alerts and scripts written for etcd keep working.
 
-use kvorum_metrics::Bounds;
+use kvorum_metrics::{Bounds, Counter, Exposition, Histogram};
 
-use super::{Exposition, Histogram, Metrics};
 use crate::methods::rpc::{Rpc, RpcLabels};
+use crate::metrics::Metrics;
 use crate::names::alarm_name;
 use crate::replica::handle::ReplicaHandle;
 use crate::rpc;
 
 impl Metrics {
-    /// Adds the etcd-compatible metrics that `metrics.rs` does not cover.
+    /// Adds the etcd-compatible metrics that `metrics_page.rs` does not cover.
     pub(super) fn render_etcd(&self, page: &mut Exposition, handle: &ReplicaHandle) {
         let own = handle.status().id;
         page.counter(
@@ -49,7 +49,7 @@ impl Metrics {
             "etcd_server_quota_backend_bytes",
             "Size of the store at which writes are refused; 0 for no limit.",
         )
-        .sample(&[], self.detail.quota_bytes);
+        .sample(&[], self.detail().quota_bytes);
         self.render_requests(page);
         self.render_upkeep(page);
         self.render_former_names(page, handle);
@@ -138,7 +138,7 @@ impl Metrics {
         let count = |method: Rpc| {
             let metrics = &self.methods.0[method.index()];
             let ok = metrics.handled[0].get();
-            let all: u64 = metrics.handled.iter().map(super::Counter::get).sum();
+            let all: u64 = metrics.handled.iter().map(Counter::get).sum();
             (metrics.started.get(), ok, all - ok)
         };
         let (_, promoted, not_promoted) = count(rpc!("Cluster/MemberPromote"));

@@ -1,4 +1,4 @@
-use kvorum_metrics::Bounds;
+use tonic::Status;
 
 use super::*;
 use crate::rpc;
