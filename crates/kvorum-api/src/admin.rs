@@ -1,7 +1,8 @@
-//! Requests of operators and of joining members, and how members are listed.
+//! Requests of operators and of joining members.
 
 pub mod etcd_ids;
 mod join_tokens;
 pub mod joining;
-pub mod member_list;
 pub mod operations;
+
+pub use crate::core::member_list;

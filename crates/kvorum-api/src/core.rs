@@ -5,6 +5,7 @@ pub mod conditions;
 pub mod delegation;
 mod entries;
 mod limits;
+pub mod member_list;
 pub mod peers;
 pub mod primary;
 mod quota;
@@ -17,6 +18,7 @@ pub mod standby;
 mod withdrawal;
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use kvorum_model::{Alarm, Command, CommandLimits, Error, Revision, SizedCommand};
@@ -38,11 +40,10 @@ use self::report::Reporter;
 use self::site::AskSites;
 use self::standby::AskSource;
 use crate::activity::{BackupReport, trace};
-use crate::admin::operations::Defragment;
 use crate::audit::Audit;
 use crate::auth::jwt::Jwt;
+use crate::context::Context;
 use crate::errors::{ReadError, WriteError, not_by_learner};
-use crate::grpc::context::Context;
 use crate::memory::write_budget::WriteBudget;
 use crate::memory::write_queue::{BYPASS_BYTES_MAX, NoTurn, Turn};
 use crate::methods::rpc::Rpc;
@@ -52,6 +53,9 @@ use crate::replica::watching::WatchHandle;
 
 /// Bytes that etcd's quota counts for each record in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 256;
+
+/// Removes compacted data and frees its space.
+pub type Defragment = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), Status>> + Send>> + Send + Sync>;
 
 /// The parts of a member that its services use. All of them exist before the first request. Cheap to clone.
 #[derive(Clone)]

@@ -1,8 +1,6 @@
 //! How a gRPC request reaches its service, and how the response leaves.
 
-pub mod answering;
 mod aside;
-pub mod context;
 mod go_retry;
 pub mod patience;
 pub mod received;
@@ -11,3 +9,5 @@ pub mod routes;
 pub mod service;
 pub mod streamed;
 pub mod unary;
+
+pub use crate::{answering, context};

@@ -10,10 +10,12 @@
 
 pub mod activity;
 pub mod admin;
+pub mod answering;
 pub mod audit;
 pub mod auth;
 mod blocking;
 pub mod condition;
+pub mod context;
 pub mod core;
 pub mod errors;
 pub mod fair;

@@ -1,11 +1,26 @@
-//! Names of members, Raft roles, versions and alarms.
+//! Names of members, sites, Raft roles, versions and alarms.
 
 use std::collections::BTreeMap;
 
 use kvorum_model::{Alarm, MemberRecord};
+use kvorum_mvcc::site::SiteId;
 use kvorum_node::NodeStatus;
 use kvorum_proto::etcdserverpb::AlarmType;
 use kvorum_raft::Role;
+
+/// So many URLs of a site are named in a message.
+const URLS_SHOWN: usize = 3;
+
+/// A site for people: its ID, and some of its URLs.
+pub fn site_name(id: SiteId, urls: &[String]) -> String {
+    match urls {
+        [] => format!("site {id:08x}"),
+        urls => format!(
+            "site {id:08x} at {}",
+            urls[..urls.len().min(URLS_SHOWN)].join(",")
+        ),
+    }
+}
 
 /// Converts `X.Y.Z` to `X.Y.0`, the form of etcd's storage version.
 pub fn storage_version(version: &str) -> String {

@@ -8,6 +8,7 @@ pub mod mailbox;
 pub mod pending;
 pub mod site_links;
 pub mod standby_checks;
+pub(crate) mod standby_refusal;
 pub mod watching;
 
 pub use crate::errors;

@@ -7,8 +7,8 @@ use kvorum_proto::{Outcome, refused};
 use tonic::Status;
 
 use crate::audit::Subject;
+use crate::context::Context;
 use crate::core::Core;
-use crate::grpc::context::Context;
 use kvorum_options::join_token::{JoinToken, hash_of};
 
 /// Callers must check [`Core::require_admin`] first.

@@ -17,10 +17,10 @@ use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse};
 use tonic::{Code, Status};
 
-use crate::admin::member_list::{joined, members};
 use crate::audit::Subject;
+use crate::context::Context;
 use crate::core::Core;
-use crate::grpc::context::Context;
+use crate::core::member_list::{joined, members};
 use crate::replica::handle::ReplicaHandle;
 use kvorum_options::join_token::JoinToken;
 use kvorum_options::{Address, check_name};

@@ -1,5 +1,4 @@
-//! Administrative operations that involve other components or members: membership changes, defragmentation and
-//! alarms.
+//! Changes of the membership.
 //!
 //! Only the leader changes the membership. Other members forward the request over the peer port, and retry only if the
 //! response confirms that nothing was changed.
@@ -10,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use kvorum_model::{Alarm, Command, MemberRecord};
+use kvorum_model::{Command, MemberRecord};
 use kvorum_mvcc::ClusterState;
 use kvorum_node::shell::word;
 use kvorum_node::{AdminError, AdminReply, AdminRequest, NodeStatus};
@@ -21,9 +20,9 @@ use kvorum_raft::Configuration;
 use tonic::{Code, Status};
 
 use crate::admin::etcd_ids::etcd_member_id;
-use crate::condition::{Check, Scope};
+use crate::context::Context;
 use crate::core::Core;
-use crate::grpc::context::Context;
+pub use crate::core::Defragment;
 use crate::names::member_name;
 use crate::replica::handle::ReplicaHandle;
 pub use kvorum_options::Quota;
@@ -37,8 +36,6 @@ const NOT_LEADER: &str = "etcdserver: not leader";
 
 /// The future that an async callback returns.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send>>;
-/// Removes compacted data and frees its space.
-pub type Defragment = Arc<dyn Fn() -> Answer<()> + Send + Sync>;
 
 /// The source of the ID of an added member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -122,21 +119,6 @@ impl Core {
         self.write(context, Command::MoveMember { id, peer_addresses })
             .await?;
         Ok(())
-    }
-
-    /// The active `(alarm, member ID)` pairs, sorted. Besides the replicated alarms, includes NOSPACE if this member
-    /// has a full disk or has reached the quota.
-    pub fn alarms(&self) -> Vec<(Alarm, u64)> {
-        let mut alarms = self.handle.state().cluster().alarms.clone();
-        let rows = self
-            .conditions()
-            .failing(Check::EtcdStatus)
-            .map(|present| present.condition.row());
-        let own = rows
-            .filter(|row| row.scope == Scope::Member)
-            .filter_map(|row| row.alarm);
-        alarms.extend(own.map(|alarm| (alarm, self.handle.identity().member_id)));
-        alarms.into_iter().collect()
     }
 }
 

@@ -1,9 +1,8 @@
 //! Classifies requests for the audit log. A gRPC method without a row in [`crate::methods`] counts as a change, so its
 //! requests are always recorded.
 
-use crate::grpc::answering::HttpCall;
 pub(super) use crate::methods::Audited as Kind;
-use crate::methods::{Shape, describe};
+use crate::methods::{HttpCall, Shape, describe};
 
 /// Maximum length of a method name, in bytes. No existing method has a longer name, so a request with one is not
 /// audited.

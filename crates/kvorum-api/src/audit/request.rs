@@ -26,8 +26,8 @@ use super::Log;
 use super::methods::{Kind, Method};
 use super::record::{self, Outcome, Proof, Record, Subject, Target};
 use super::writer::Written;
+use crate::answering::{Answering, Routed};
 use crate::errors::WriteError;
-use crate::grpc::answering::{Answering, Routed};
 
 /// Maximum time that a response waits for its audit line to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);

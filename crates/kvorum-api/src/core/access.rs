@@ -39,9 +39,9 @@ use self::reads::Answered;
 use crate::activity::trace;
 use crate::audit::{Proof, Subject};
 use crate::auth::jwt::Jwt;
+use crate::context::Context;
 use crate::core::Core;
 use crate::errors::ReadError;
-use crate::grpc::context::Context;
 use crate::replica::local::AtRevision;
 pub use crate::replica::watching::MayWatch;
 

@@ -8,7 +8,8 @@ use kvorum_options::Quota;
 use kvorum_proto::current::SiteRole;
 
 use crate::audit::Audit;
-use crate::condition::{Check, Condition, Occasion, Present};
+use crate::condition::{Check, Condition, Occasion, Present, Scope};
+use crate::core::Core;
 use crate::core::site::{last_contact, writer_name};
 use crate::names::{member_label, member_name};
 use crate::replica::handle::ReplicaHandle;
@@ -128,5 +129,22 @@ impl Conditions {
                 site.branch
             )
         })
+    }
+}
+
+impl Core {
+    /// The active `(alarm, member ID)` pairs, sorted. Besides the replicated alarms, includes NOSPACE if this member
+    /// has a full disk or has reached the quota.
+    pub fn alarms(&self) -> Vec<(Alarm, u64)> {
+        let mut alarms = self.handle.state().cluster().alarms.clone();
+        let rows = self
+            .conditions()
+            .failing(Check::EtcdStatus)
+            .map(|present| present.condition.row());
+        let own = rows
+            .filter(|row| row.scope == Scope::Member)
+            .filter_map(|row| row.alarm);
+        alarms.extend(own.map(|alarm| (alarm, self.handle.identity().member_id)));
+        alarms.into_iter().collect()
     }
 }

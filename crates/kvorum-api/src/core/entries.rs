@@ -5,8 +5,8 @@ use kvorum_mvcc::Applied;
 
 use super::{Core, delegation};
 use crate::audit::Subject;
+use crate::context::Context;
 use crate::errors::WriteError;
-use crate::grpc::context::Context;
 
 impl Core {
     /// Like [`Core::write`], for any kind of entry. One that is no command needs an administrator, and its feature level.

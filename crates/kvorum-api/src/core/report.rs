@@ -9,10 +9,10 @@ use kvorum_raft::Role;
 use tonic::Status;
 
 use crate::activity::{BackupReport, Certificates, now_ms};
-use crate::admin::member_list::{members, suffrage};
 use crate::blocking::blocking;
 use crate::condition::Occasion;
 use crate::core::conditions::Conditions;
+use crate::core::member_list::{members, suffrage};
 use crate::metrics::Metrics;
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::watching::WatchHandle;

@@ -7,8 +7,8 @@ use kvorum_model::Command;
 use kvorum_mvcc::Applied;
 
 use super::Core;
+use crate::context::Context;
 use crate::errors::WriteError;
-use crate::grpc::context::Context;
 
 impl Core {
     /// Revokes a lease, like [`Core::write`]. If it has many keys, the request first waits for the turn of its connection.

@@ -12,9 +12,10 @@ use kvorum_proto::kvorum::v1::{OtherSite, SiteRelation, SiteRole, SiteStatus};
 use crate::activity::now_ms;
 use crate::audit::Subject;
 use crate::condition::Condition;
+use crate::context::Context;
 use crate::core::Core;
 use crate::errors::WriteError;
-use crate::grpc::context::Context;
+pub use crate::names::site_name;
 use crate::replica::handle::ReplicaHandle;
 use crate::time::rfc_3339;
 
@@ -24,8 +25,6 @@ pub const LAG_MAX_MS: u64 = 10_000;
 const DUPLICATE_MEMORY: Duration = Duration::from_secs(20);
 /// A standby confirms about each second that its copy is complete. An older confirmation counts as lag.
 const CONFIRMATION_MS: u64 = 1500;
-/// So many URLs of a site are named in a message.
-const URLS_SHOWN: usize = 3;
 
 /// Why a site has not described itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,17 +62,6 @@ pub struct Question {
 pub type Cards = Pin<Box<dyn Future<Output = Vec<Result<Card, Unanswered>>> + Send>>;
 /// Asks members to describe their sites.
 pub type AskSites = dyn Fn(Question) -> Cards + Send + Sync;
-
-/// A site for people: its ID, and some of its URLs.
-pub fn site_name(id: SiteId, urls: &[String]) -> String {
-    match urls {
-        [] => format!("site {id:08x}"),
-        urls => format!(
-            "site {id:08x} at {}",
-            urls[..urls.len().min(URLS_SHOWN)].join(",")
-        ),
-    }
-}
 
 /// The site that takes the writes, for people.
 pub fn writer_name(site: &SiteStatus) -> String {

@@ -1,18 +1,17 @@
-//! What is different for requests while the cluster is a standby: writes are refused, and linearizable reads ask the source.
+//! What is different for requests while the cluster is a standby: linearizable reads ask the source.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use kvorum_model::{Alarm, Revision};
 use kvorum_mvcc::follow::{Following, Phase};
-use kvorum_mvcc::site::{Role, Site};
-use kvorum_proto::{Outcome, Reason};
+use kvorum_mvcc::site::Role;
+use kvorum_proto::Reason;
 use tonic::{Code, Status};
 
+use crate::context::Context;
 use crate::core::Core;
-use crate::core::site::site_name;
-use crate::grpc::context::Context;
-use crate::replica::handle::ReplicaHandle;
+use crate::replica::standby_refusal::elsewhere;
 
 /// How often a read looks whether the standby has reached the source's revision.
 const POLL: Duration = Duration::from_millis(1);
@@ -23,56 +22,6 @@ const MARGIN: Duration = Duration::from_millis(200);
 pub type SourceRevision = Pin<Box<dyn Future<Output = Result<Revision, String>> + Send>>;
 /// Reads the revision of a standby's source linearizably. It gets the standby's state and revision.
 pub type AskSource = Box<dyn Fn(&Following, Revision) -> SourceRevision + Send + Sync>;
-
-impl ReplicaHandle {
-    /// Fails if the cluster is a standby. It costs a read barrier, so hot paths first ask [`crate::replica::local::LocalState::is_following`].
-    pub async fn refuse_as_standby(&self, deadline: Instant) -> Result<(), Status> {
-        // The promotion may be committed, and not yet applied here.
-        match self.read_barrier(deadline).await {
-            Ok(()) if !self.state().is_following() => Ok(()),
-            Ok(()) => Err(self.standby_refusal()),
-            Err(error) => Err(Outcome::NotApplied.mark(error.into())),
-        }
-    }
-
-    /// The error for a write at a cluster that takes none. It says where writes go.
-    #[cold]
-    pub fn standby_refusal(&self) -> Status {
-        let following = self.state().following();
-        let refusal = match following.as_ref().and_then(|following| following.site.as_ref()) {
-            Some(site) if site.role == Role::Writer => {
-                Status::unavailable(format!("kvorum: {}", elsewhere(site)))
-            }
-            Some(site) => Reason::WritesElsewhere
-                .refusal(Code::FailedPrecondition, format!("kvorum: {}", elsewhere(site))),
-            None => Status::failed_precondition(
-                "kvorum: this cluster is a standby of etcd and serves only reads and watches; send the request to etcd, or \
-                 run `kvorum promote`",
-            ),
-        };
-        Outcome::NotApplied.mark(refusal)
-    }
-}
-
-/// What a site is instead of the writer, and where writes go.
-fn elsewhere(site: &Site) -> String {
-    let writer = site_name(site.writer, site.writer_urls());
-    match site.role {
-        Role::Writer => {
-            "this cluster took no writes for a moment, because of a switchover that was cancelled; try again"
-                .to_owned()
-        }
-        Role::Sealed { .. } => {
-            format!("this cluster is handing over, and takes no writes; they go to {writer}")
-        }
-        Role::Standby => {
-            format!("this cluster is a standby, and serves only reads and watches; writes go to {writer}")
-        }
-        Role::Fenced { .. } => {
-            format!("this cluster is fenced, because another one has replaced it; writes go to {writer}")
-        }
-    }
-}
 
 impl Core {
     /// Whether this member would refuse puts for lack of space. A standby copies its source regardless of the quota.

@@ -27,8 +27,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use self::refusals::{Call, REFUSAL_DELAY, Refusals};
+use crate::context::{requires_leader, timeout_of};
 use crate::core::Core;
-use crate::grpc::context::{requires_leader, timeout_of};
 use crate::grpc::go_retry;
 use crate::grpc::received::Received;
 use crate::grpc::unary;

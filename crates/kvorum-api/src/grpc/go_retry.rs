@@ -15,7 +15,7 @@ use kvorum_proto::{Outcome, Reason};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::grpc::context::{header, requires_leader, timeout_of};
+use crate::context::{header, requires_leader, timeout_of};
 use crate::replica::handle::ReplicaHandle;
 
 const NEVER_SENT: &str = "there is no connection available";

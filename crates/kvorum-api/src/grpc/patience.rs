@@ -6,9 +6,9 @@ use std::time::Instant;
 use kvorum_port::http::Phase;
 use tonic::{Request, Status};
 
+use crate::context::timeout_of;
 use crate::core::Core;
 use crate::errors::ReadError;
-use crate::grpc::context::timeout_of;
 
 /// How long a caller is willing to wait.
 #[derive(Clone, Copy, Debug)]

@@ -22,13 +22,13 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 
 use crate::activity::trace::{self, Client, Trace};
+use crate::answering::normalize_error;
+pub use crate::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::audit::{self, Audit, RequestAudit};
+use crate::context::{accepts_status_token, header, requires_leader, timeout_of};
 use crate::core::Core;
 use crate::errors::{ReadError, WriteError, not_by_learner};
-use crate::grpc::answering::normalize_error;
-pub use crate::grpc::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::grpc::aside::{Candidate, Screened, StepAside};
-use crate::grpc::context::{accepts_status_token, header, requires_leader, timeout_of};
 use crate::grpc::go_retry;
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;

@@ -16,7 +16,7 @@ use tonic::codec::Codec;
 use tonic::server::{ClientStreamingService, Grpc, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::grpc::answering::GrpcAnswering;
+use crate::answering::GrpcAnswering;
 use crate::grpc::received::Received;
 use crate::grpc::unary::{self, Encoded, EncodedStream};
 use crate::methods::{MethodInfo, describe};

@@ -19,7 +19,8 @@ use tonic::body::Body;
 use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
-use crate::grpc::context::header;
+use crate::answering::too_large;
+use crate::context::header;
 use crate::grpc::received::Received;
 use crate::memory::PIECE_BYTES;
 
@@ -102,13 +103,6 @@ fn is_whole_message(received: &[u8], bytes_max: usize) -> Result<bool, Status> {
     } else {
         Ok(message.len() == length)
     }
-}
-
-/// grpc-go's error for a message above the limit.
-pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Status {
-    Status::resource_exhausted(format!(
-        "grpc: received message larger than max ({bytes} vs. {bytes_max})"
-    ))
 }
 
 /// Converts the result of a method to an HTTP response.

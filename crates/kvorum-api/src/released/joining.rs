@@ -7,7 +7,7 @@ use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse};
 use tonic::Status;
 
 pub use crate::admin::joining::*;
-use crate::grpc::context::Context;
+use crate::context::Context;
 
 /// The future of the answer to a forwarded join request.
 pub type Forwarding = Pin<Box<dyn Future<Output = Result<JoinResponse, Status>> + Send>>;

@@ -11,11 +11,11 @@ pub use kvorum_options::{
 
 pub use super::core::Core;
 pub use super::{joining, operations};
-pub use crate::admin::{etcd_ids, member_list};
+pub use crate::admin::etcd_ids;
 pub use crate::auth::{jwt, passwords};
 pub use crate::core::access::{list, reads};
-pub use crate::core::{access, delegation};
-pub use crate::grpc::{answering, context, received, routes, service, unary};
+pub use crate::core::{access, delegation, member_list};
+pub use crate::grpc::{received, routes, service, unary};
 pub use crate::memory::{budget, write_budget};
 pub use crate::replica::{handle, local, mailbox, pending, watching};
 

@@ -13,8 +13,8 @@ use kvorum_proto::status_of;
 use tonic::Status;
 
 use crate::audit::{RequestAudit, Subject};
+use crate::context::Context;
 use crate::core::Core;
-use crate::grpc::context::Context;
 
 /// Interval at which an idle call checks its user. Notifying the calls instead would add work to every applied batch.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,8 +12,8 @@ use tonic::Status;
 use super::reads::state_status;
 use crate::activity::trace;
 use crate::audit::Subject;
+use crate::context::Context;
 use crate::core::Core;
-use crate::grpc::context::Context;
 use crate::time::rfc_3339;
 
 /// One state of the store, and the part of it that a caller may see.

@@ -22,9 +22,9 @@ use tonic::Status;
 
 use super::reads::{Answered, Reads, range_bytes, state_status};
 use crate::audit::{RequestAudit, Subject};
+use crate::context::Context;
 use crate::core::Core;
 use crate::fair::for_this_connection;
-use crate::grpc::context::Context;
 use crate::memory::budget::{Budget, Held};
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::local::{AtRevision, LocalState, StateError};

@@ -15,8 +15,8 @@ use tonic::Status;
 use crate::activity::now_ms;
 use crate::audit::{Proof, Subject};
 use crate::auth::status_tokens::{self, is_status_token};
+use crate::context::Context;
 use crate::core::Core;
-use crate::grpc::context::Context;
 
 /// A caller that may see the state of members.
 #[derive(Clone, Copy, Debug)]

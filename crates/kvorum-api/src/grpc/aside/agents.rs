@@ -3,7 +3,7 @@
 use http::HeaderMap;
 use http::header::{CONTENT_TYPE, TE};
 
-use crate::grpc::context::header;
+use crate::context::header;
 
 /// A gRPC library. It must state in `grpc-timeout` the exact time that is left for each attempt.
 struct Agent {

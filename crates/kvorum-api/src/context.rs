@@ -10,7 +10,8 @@ use kvorum_proto::Outcome;
 use tonic::{Request, Status};
 
 use crate::audit::{Proof, RequestAudit};
-use crate::replica::handle::{ReadError, ReplicaHandle, WriteError};
+use crate::errors::{ReadError, WriteError};
+use crate::replica::handle::ReplicaHandle;
 
 /// The first value of a header. `name` is in lower case. A request has few headers, and is asked for many that it lacks, so
 /// comparing their lengths is faster than hashing each name.

@@ -10,7 +10,6 @@ use kvorum_proto::{OUTCOME, Outcome};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::grpc::unary::too_large;
 use crate::memory::budget::hold;
 pub use crate::methods::HttpCall;
 
@@ -94,4 +93,11 @@ fn translated(status: &Status) -> Option<Status> {
         }
         _ => None,
     }
+}
+
+/// grpc-go's error for a message above the limit.
+pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({bytes} vs. {bytes_max})"
+    ))
 }
