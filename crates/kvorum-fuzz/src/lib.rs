@@ -46,7 +46,7 @@ mod older;
 #[allow(dead_code)]
 #[path = "../included/refusals.rs"]
 mod refusals;
-#[allow(dead_code, deprecated)]
+#[allow(dead_code)]
 #[path = "../included/replica.rs"]
 mod replica;
 

@@ -100,9 +100,9 @@ impl Member {
             workers: 1,
             request_timeout: PATIENCE / 2,
             audit: Audit::start(&audit, "fuzz").unwrap(),
+            jwt: Some(jwt.unwrap()),
             ..Setting::default()
         };
-        setting.use_jwt(jwt.unwrap());
         setting.surfaces.cors = vec!["http://page".to_owned()];
         setting.surfaces.open_join = true;
         let mut member = Member {

@@ -1,7 +1,9 @@
 //! A member with all of its services. This crate defines which services each socket offers. `kvorum-runtime` runs the
 //! member.
 
-mod offers;
+// The tests of the services and the fuzzer use this module. It is not a part of the released API.
+#[doc(hidden)]
+pub mod offers;
 mod released;
 pub mod runtime;
 

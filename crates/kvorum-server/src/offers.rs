@@ -9,7 +9,7 @@ use kvorum_options::etcd::Serves;
 use kvorum_services::table;
 
 /// Builds the routes of a client socket. `serves` selects which services are added to `builder`.
-pub(crate) fn routes_of(builder: RoutesBuilder, core: &Core, serves: Serves) -> Routes {
+pub fn routes_of(builder: RoutesBuilder, core: &Core, serves: Serves) -> Routes {
     let all = |builder| add_services(builder, core);
     match serves {
         Serves::All => all(builder).rest(guarded(core)),

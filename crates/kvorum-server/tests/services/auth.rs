@@ -1,7 +1,6 @@
 //! Users, roles, permissions and tokens over the wire.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::jwt::Jwt;
@@ -12,7 +11,6 @@ use kvorum_proto::etcdserverpb::auth_client::AuthClient;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient, lease_client::LeaseClient};
 use kvorum_proto::kvorum::v1::{JoinTokenCreateRequest, RegisterSessionRequest, kvorum_client::KvorumClient};
-use kvorum_server::operations::Operations;
 use kvorum_server::options::{AuthOptions, BCRYPT_COST_MIN, JwtOptions, SignMethod};
 use tonic::{Code, Request, Status};
 
@@ -688,10 +686,7 @@ pub fn with_jwt(key: &str) -> Setting {
         ..JwtOptions::new(SignMethod::Es256)
     };
     Setting {
-        operations: Operations {
-            jwt: Some(Arc::new(Jwt::open(&options).unwrap())),
-            ..Operations::default()
-        },
+        jwt: Some(Jwt::open(&options).unwrap()),
         ..Setting::default()
     }
 }

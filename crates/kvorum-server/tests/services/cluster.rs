@@ -8,7 +8,6 @@ use kvorum_proto::etcdserverpb::cluster_client::ClusterClient;
 use kvorum_proto::etcdserverpb::{self as etcd};
 use kvorum_proto::kvorum::v1::PeerChangeResponse;
 use kvorum_proto::kvorum::v1::peer_change_request::Change;
-use kvorum_server::operations::Operations;
 use tonic::{Code, Status};
 
 use crate::replica::{MEMBER, OTHER, Server, Setting, wait_until};
@@ -181,10 +180,7 @@ async fn another_leader_makes_the_change() {
         )
     };
     let server = Server::with(Setting {
-        operations: Operations {
-            forward_change,
-            ..Operations::default()
-        },
+        forward_change,
         ..Setting::default()
     });
     server.publish(|status| status.leader = OTHER);
@@ -202,10 +198,7 @@ async fn another_leader_makes_the_change() {
 #[tokio::test]
 async fn a_change_whose_answer_is_lost_is_never_reported_as_not_applied() {
     let server = Server::with(Setting {
-        operations: Operations {
-            forward_change: Arc::new(|_, _| Box::pin(async { Err(Status::unknown("transport error")) })),
-            ..Operations::default()
-        },
+        forward_change: Arc::new(|_, _| Box::pin(async { Err(Status::unknown("transport error")) })),
         ..Setting::default()
     });
     server.publish(|status| status.leader = OTHER);

@@ -1,7 +1,6 @@
 //! Each health check answers as the table of conditions says.
 
 use kvorum_api::condition::{Check, Condition};
-use kvorum_api::core::Core;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{AlarmRequest, AlarmType, StatusRequest, alarm_request::AlarmAction};
 use kvorum_proto::grpc_health::v1::HealthCheckRequest;
@@ -15,8 +14,10 @@ use crate::rest::get;
 async fn server_with(condition: Condition) -> Option<Server> {
     let mut setting = Setting::default();
     if matches!(condition, Condition::Quota | Condition::QuotaBeforeAlarm) {
-        setting.operations.quota.bytes = 1;
-        setting.operations.quota.alarm_stays = condition == Condition::QuotaBeforeAlarm;
+        setting.configure = Box::new(move |options| {
+            options.quota.bytes = 1;
+            options.quota.alarm_stays = condition == Condition::QuotaBeforeAlarm;
+        });
     }
 
     let server = Server::with(setting);
@@ -60,7 +61,7 @@ async fn each_check_fails_for_the_conditions_of_its_column() {
             continue;
         };
         assert_eq!(
-            Core::from(&server.core).conditions().cases(condition).len(),
+            server.core.conditions().cases(condition).len(),
             1,
             "{condition:?}"
         );

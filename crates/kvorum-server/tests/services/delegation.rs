@@ -7,7 +7,7 @@ use kvorum_model::{ClusterSize, Command, Content, LogEntry, Note, Origin, PutRes
 use kvorum_node::WriteFailure;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
-use kvorum_server::operations::{Answer, Operations};
+use kvorum_server::operations::Answer;
 use tonic::Status;
 
 use crate::etcd_kv::{client, put};
@@ -39,10 +39,7 @@ fn leader(id: u64, request: PeerWriteRequest) -> Answer<PeerWriteResponse> {
 #[tokio::test]
 async fn a_member_with_a_full_disk_has_the_leader_write() {
     let server = Server::with(Setting {
-        operations: Operations {
-            forward_write: Arc::new(leader),
-            ..Operations::default()
-        },
+        forward_write: Arc::new(leader),
         ..Setting::default()
     });
     server.set(|behaviour| behaviour.writes = Some(Trouble::Failure(WriteFailure::NoSpace)));

@@ -7,7 +7,6 @@ use base64::engine::general_purpose::STANDARD;
 use kvorum_node::WriteFailure;
 use kvorum_proto::etcdserverpb::{self as pb, lease_client::LeaseClient};
 use kvorum_server::CompatOptions;
-use kvorum_server::operations::Operations;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -505,10 +504,7 @@ async fn pages_need_leave_and_the_gateway_can_be_closed() {
     );
 
     let closed = Server::with(Setting {
-        operations: Operations {
-            gateway: false,
-            ..Operations::default()
-        },
+        configure: Box::new(|options| options.etcd.gateway = false),
         ..Setting::default()
     });
     assert_eq!(post(&closed, "kv/range", "{}").await.status, 404);

@@ -1,6 +1,5 @@
 //! Lists that are sent while they are read.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::jwt::Jwt;
@@ -9,7 +8,6 @@ use kvorum_proto::etcdserverpb::request_op::Request as Op;
 use kvorum_proto::etcdserverpb::response_op::Response as Done;
 use kvorum_proto::etcdserverpb::{self as pb};
 use kvorum_server::audit::{Audit, AuditOptions};
-use kvorum_server::operations::Operations;
 use kvorum_server::options::{JwtOptions, LogOutput, SignMethod};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -228,12 +226,8 @@ async fn a_stream_is_finished_after_its_token_has_expired() {
         })
         .unwrap()
     };
-    let operations = Operations {
-        jwt: Some(Arc::new(open(options.ttl))),
-        ..Operations::default()
-    };
     let (guarded, own) = own_keys(Setting {
-        operations,
+        jwt: Some(open(options.ttl)),
         ..small_budget()
     })
     .await;

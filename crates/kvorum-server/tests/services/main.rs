@@ -1,9 +1,5 @@
 //! The client port as its clients see it: real sockets, real tonic clients and raw HTTP, on a replica that is
 //! one thread which applies every command at once, or misbehaves as a test wants it to.
-#![allow(
-    deprecated,
-    reason = "a scripted replica gets its services as a program of release 0.3.0 does"
-)]
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod access;

@@ -6,7 +6,7 @@ use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{self as etcd, AlarmType};
 use kvorum_server::handle::StoreMetrics;
-use kvorum_server::operations::{Operations, Quota};
+use kvorum_server::operations::Quota;
 use sha2::{Digest, Sha256};
 use tonic::Code;
 
@@ -170,10 +170,7 @@ fn with_quota(alarm_stays: bool) -> Server {
         alarm_stays,
     };
     Server::with(Setting {
-        operations: Operations {
-            quota,
-            ..Operations::default()
-        },
+        configure: Box::new(move |options| options.quota = quota),
         ..Setting::default()
     })
 }

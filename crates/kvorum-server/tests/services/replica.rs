@@ -1,32 +1,49 @@
 //! The replica behind the tests, and a server before it.
+//!
+//! The server gets its [`Core`] from [`MemberOptions`] and its routes from [`routes_of`], as a member of the binary does.
+//! The replica and the other members are scripted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
+use kvorum_api::admin::operations::Answer;
+use kvorum_api::auth::jwt::Jwt;
+use kvorum_api::core::Core;
+use kvorum_api::core::conditions::Conditions;
+use kvorum_api::core::peers::PeerCalls;
+use kvorum_api::core::report::Reporter;
+use kvorum_api::core::site::{Cards, Question, Silence, Unanswered};
+use kvorum_api::core::standby::AskSource;
 use kvorum_model::{LogEntry, MemberRecord};
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{ApplyEntry, ClusterState, MemStore, Payload, StateMachine};
 use kvorum_node::{
     AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, ReadFailure, WriteFailure,
 };
+use kvorum_options::MemberOptions;
+use kvorum_options::etcd::Serves;
+use kvorum_proto::current::{
+    JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
+    PeerWriteRequest, PeerWriteResponse,
+};
 use kvorum_raft::{Configuration, LogId, Role};
-use kvorum_server::api::{Core, routes};
 use kvorum_server::audit::Audit;
 use kvorum_server::budget::Budget;
 use kvorum_server::handle::{
     HandleOptions, Identity, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
 };
 use kvorum_server::http::{HttpLimits, HttpServer, Phase, listen};
-use kvorum_server::joining::ForwardJoin;
 use kvorum_server::mailbox::{Batch, Mailbox};
 use kvorum_server::metrics::Metrics;
-use kvorum_server::operations::Operations;
+use kvorum_server::offers::routes_of;
 use kvorum_server::options::{Address, AuthOptions, BCRYPT_COST_MIN, CompatOptions};
 use kvorum_server::reads::Reads;
+use kvorum_server::routes::{Routes, RoutesBuilder};
 use kvorum_server::watching::{WatchHandle, watch_hub};
 use kvorum_server::write_budget::WriteBudget;
+use tonic::Status;
 use tonic::transport::Channel;
 
 pub const MEMBER: u64 = 7;
@@ -79,6 +96,9 @@ pub enum Trouble<F> {
     Failure(F),
 }
 
+/// Answers a request that the member forwards to the leader. The first argument is the ID of the leader.
+pub type Forward<Request, Response> = Arc<dyn Fn(u64, Request) -> Answer<Response> + Send + Sync>;
+
 /// Settings of a test's server.
 pub struct Setting {
     pub request_timeout: Duration,
@@ -91,9 +111,13 @@ pub struct Setting {
     pub progress_interval: Duration,
     pub workers: usize,
     pub surfaces: CompatOptions,
-    pub operations: Operations,
     pub auth: AuthOptions,
     pub audit: Audit,
+    pub jwt: Option<Jwt>,
+    /// Sets the options that have no field here.
+    pub configure: Box<dyn Fn(&mut MemberOptions) + Send>,
+    pub forward_change: Forward<PeerChangeRequest, PeerChangeResponse>,
+    pub forward_write: Forward<PeerWriteRequest, PeerWriteResponse>,
 }
 
 impl Default for Setting {
@@ -109,20 +133,37 @@ impl Default for Setting {
             progress_interval: Duration::from_secs(600),
             workers: 2,
             surfaces: CompatOptions::default(),
-            operations: Operations::default(),
             auth: AuthOptions {
                 bcrypt_cost: BCRYPT_COST_MIN,
                 ..AuthOptions::default()
             },
             audit: Audit::default(),
+            jwt: None,
+            configure: Box::new(|_| {}),
+            forward_change: Arc::new(|_, _| no_leader()),
+            forward_write: Arc::new(|_, _| no_leader()),
         }
     }
 }
 
+fn no_leader<T: 'static>() -> Answer<T> {
+    Box::pin(async { Err(Status::unavailable("etcdserver: no leader")) })
+}
+
 impl Setting {
-    #[allow(dead_code, reason = "for kvorum-fuzz, which includes this file")]
-    pub fn use_jwt(&mut self, jwt: kvorum_api::auth::jwt::Jwt) {
-        self.operations.jwt = Some(Arc::new(jwt));
+    fn options(&self) -> MemberOptions {
+        let mut options = MemberOptions::default();
+        options.name = "n7".to_owned();
+        options.request_timeout = self.request_timeout;
+        options.requests_max = self.requests_max;
+        options.request_bytes_max = self.request_bytes_max;
+        options.write_bytes_max = self.write_bytes_max;
+        options.range_bytes_max = self.range_bytes_max;
+        options.etcd.watch_progress = self.progress_interval;
+        options.surfaces = self.surfaces.clone();
+        options.auth = self.auth;
+        (self.configure)(&mut options);
+        options
     }
 }
 
@@ -202,23 +243,31 @@ impl Server {
     }
 
     pub fn with(setting: Setting) -> Server {
+        Server::with_routes(setting, |core| {
+            routes_of(RoutesBuilder::default(), core, Serves::All)
+        })
+    }
+
+    /// Starts a server with other routes than those of the binary's client port.
+    pub fn with_routes(setting: Setting, routes: impl FnOnce(&Core) -> Routes) -> Server {
+        let options = setting.options();
         let machine = StateMachine::open(MemStore::new(), kvorum_mvcc::Options::default()).unwrap();
-        let writes = WriteBudget::new(setting.write_bytes_max);
-        let mailbox = Arc::new(Mailbox::new(setting.requests_max, writes.clone()));
+        let writes = WriteBudget::new(options.write_bytes_max);
+        let mailbox = Arc::new(Mailbox::new(options.requests_max, writes.clone()));
         let identity = Identity {
             cluster_id: CLUSTER,
             member_id: MEMBER,
             boot: BOOT,
-            name: "n7".to_owned(),
+            name: options.name.clone(),
             founders: Default::default(),
         };
-        let options = HandleOptions {
+        let handle_options = HandleOptions {
             shards: setting.workers,
-            requests_max: setting.requests_max,
-            request_bytes_max: setting.request_bytes_max,
-            txn_ops_max: kvorum_model::limits::TXN_OPS_MAX,
-            request_timeout: setting.request_timeout,
-            auth: setting.auth,
+            requests_max: options.requests_max,
+            request_bytes_max: options.request_bytes_max,
+            txn_ops_max: options.etcd.txn_ops_max,
+            request_timeout: options.request_limit(),
+            auth: options.auth,
         };
         let figures = StoreMetrics {
             disk_bytes: 12_345,
@@ -227,32 +276,45 @@ impl Server {
         let reader = machine.reader();
         let (handle, port) = replica_handle(
             identity,
-            options,
+            handle_options,
             mailbox.clone(),
             status(),
             figures,
             Arc::new(reader.clone()),
         );
         let metrics = Arc::new(Metrics::default());
-        let (hub, driver) = watch_hub(reader, setting.hub, setting.progress_interval, metrics.clone());
+        let (hub, driver) = watch_hub(reader, setting.hub, options.etcd.watch_progress, metrics.clone());
         let behaviour = Arc::new(Mutex::new(Behaviour {
             time_ms: 1,
             ..Behaviour::default()
         }));
-        let budget = Budget::new(setting.range_bytes_max);
+        let budget = Budget::new(options.range_bytes_max);
         let (phase, phases) = tokio::sync::watch::channel(Phase::Serving);
+        let peers = ScriptedPeers {
+            behaviour: behaviour.clone(),
+            forward_change: setting.forward_change,
+            forward_write: setting.forward_write,
+        };
+        let reporter = reporter(&options, &handle, &hub, &setting.audit);
         let core = Core {
+            options: Arc::new(options),
             handle: handle.clone(),
             reads: Reads::new(handle.clone(), budget.clone()),
             writes: writes.clone(),
+            watch: hub.clone(),
+            peers: Arc::new(peers),
+            peers_speak_tls: false,
+            initial_members: Arc::default(),
+            wanted: None,
+            backup: None,
+            source: Some(Arc::new(absent_source())),
+            sites: Some(Arc::new(absent_sites)),
+            defragment: Arc::new(|| Box::pin(async { Ok(()) })),
+            jwt: setting.jwt.map(Arc::new),
+            reporter: Arc::new(reporter),
             metrics: metrics.clone(),
-            phase: phases,
-            etcd_version: "3.6.12",
-            started: Instant::now(),
-            surfaces: Arc::new(setting.surfaces),
-            forward_join: forwarder(behaviour.clone()),
-            operations: setting.operations,
             audit: setting.audit,
+            phase: phases,
         };
         let listener = listen("listen-client", &Address::new("127.0.0.1", 0)).unwrap();
         let pending = handle.pending().clone();
@@ -260,7 +322,7 @@ impl Server {
             let pending = pending.clone();
             async move { pending.dispatch(worker).await }
         };
-        let listeners = vec![(listener, routes(&core, hub.clone()))];
+        let listeners = vec![(listener, routes(&core))];
         let limits = HttpLimits {
             names_clients: core.audit.is_on(),
             ..setting.limits
@@ -328,19 +390,85 @@ impl Drop for Server {
     }
 }
 
-/// The leader, as another member hands announcements to it: it says who asked for what.
-fn forwarder(behaviour: Arc<Mutex<Behaviour>>) -> ForwardJoin {
-    Arc::new(move |leader, request| {
-        let mut behaviour = behaviour.lock().unwrap();
-        behaviour.asked.push(format!("to {leader}: {}", request.name));
-        let tries = behaviour.asked.len();
-        Box::pin(async move {
-            if tries == 1 {
-                return Err(tonic::Status::unavailable("not leader"));
-            }
-            Ok(kvorum_proto::kvorum::v1::JoinResponse::default())
+/// The reporter of a member that has no files, and therefore no backup and no certificates.
+fn reporter(options: &MemberOptions, handle: &ReplicaHandle, hub: &WatchHandle, audit: &Audit) -> Reporter {
+    Reporter {
+        started: Instant::now(),
+        handle: handle.clone(),
+        watch: hub.clone(),
+        conditions: Conditions {
+            handle: handle.clone(),
+            audit: audit.clone(),
+            quota: options.quota,
+            of_runtime: Arc::new(|_| Vec::new()),
+        },
+        backup: None,
+        certificates: None,
+        is_exposed: false,
+        compacts: None,
+    }
+}
+
+/// The source of a standby, which cannot be reached.
+fn absent_source() -> AskSource {
+    Box::new(|_, _| Box::pin(async { Err("the source does not answer".to_owned()) }))
+}
+
+/// Asks the other sites, none of which can be reached.
+fn absent_sites(question: Question) -> Cards {
+    let unanswered = |url| {
+        Err(Unanswered {
+            why: format!("{url} does not answer"),
+            kind: Silence::Absent,
         })
-    })
+    };
+    Box::pin(std::future::ready(
+        question.urls.into_iter().map(unanswered).collect::<Vec<_>>(),
+    ))
+}
+
+/// The other members, as the services reach them.
+struct ScriptedPeers {
+    behaviour: Arc<Mutex<Behaviour>>,
+    forward_change: Forward<PeerChangeRequest, PeerChangeResponse>,
+    forward_write: Forward<PeerWriteRequest, PeerWriteResponse>,
+}
+
+#[tonic::async_trait]
+impl PeerCalls for ScriptedPeers {
+    /// Records the request in [`Behaviour::asked`], and refuses it if it is the first one there.
+    async fn forward_join(&self, leader: u64, request: JoinRequest) -> Result<JoinResponse, Status> {
+        let mut behaviour = self.behaviour.lock().unwrap();
+        behaviour.asked.push(format!("to {leader}: {}", request.name));
+        if behaviour.asked.len() == 1 {
+            return Err(Status::unavailable("not leader"));
+        }
+        Ok(JoinResponse::default())
+    }
+
+    async fn forward_change(
+        &self,
+        leader: u64,
+        request: PeerChangeRequest,
+    ) -> Result<PeerChangeResponse, Status> {
+        (self.forward_change)(leader, request).await
+    }
+
+    async fn forward_write(
+        &self,
+        leader: u64,
+        request: PeerWriteRequest,
+    ) -> Result<PeerWriteResponse, Status> {
+        (self.forward_write)(leader, request).await
+    }
+
+    async fn report(&self, _peer: u64, _request: PeerReportRequest) -> Result<PeerReportResponse, Status> {
+        Err(Status::unavailable("kvorum: the member does not answer"))
+    }
+
+    fn describe(&self) -> String {
+        String::new()
+    }
 }
 
 /// A cluster of one, without a log: every command is applied at once.

@@ -125,7 +125,7 @@ async fn a_large_revocation_waits_for_the_one_before_it_and_a_small_one_does_not
     for n in 0..600 {
         attach(&guarded, &format!("own/{n}"), 1).await;
     }
-    let core = kvorum_api::core::Core::from(&guarded.server.core);
+    let core = &guarded.server.core;
     let revoke = async |id, timeout| {
         let mut request = guarded.request("user", ());
         request.set_timeout(timeout);
