@@ -141,9 +141,9 @@ fn assert_same(one: &Machine, other: &Machine) {
 
 #[test]
 fn random_states_survive_the_round_trip_and_go_on_alike() {
-    for seed in 0..40 {
+    for seed in 0..kvorum_testkit::scaled(40) {
         let mut random = Random::new(seed);
-        let mut machine = random_state(&mut random, seed * seed / 2);
+        let mut machine = random_state(&mut random, u64::pow(seed % 40, 2) / 2);
         let bytes = exported(&machine);
         let mut copy = converted(&bytes).unwrap().machine;
         assert_same(&machine, &copy);

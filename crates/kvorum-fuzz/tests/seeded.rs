@@ -112,7 +112,7 @@ fn run(target: &Target, percent: u64) -> Result<(), String> {
         .map(|example| check(example))
         .sum::<Result<u64, _>>()?;
     let mut random = Random::new(setting("KVORUM_FUZZ_SEED"));
-    let rounds = (target.rounds * setting("KVORUM_FUZZ_TIMES") * percent).div_ceil(100);
+    let rounds = (target.rounds * kvorum_testkit::count_from("KVORUM_FUZZ_TIMES", 1) * percent).div_ceil(100);
     let mut accepted = 0;
     for _ in 0..rounds {
         let mut input = random.pick(&examples).clone();

@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn summary_answers_as_the_full_log_does() {
         let mut counts = [0; 4];
-        for seed in 0..200 {
+        for seed in 0..kvorum_testkit::scaled(200) {
             let random = &mut Random::new(seed);
             let entries_max = if seed < 10 { 1_200 } else { 20 };
             let shared = continued(&[], entries_max, random);
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn summary_never_contradicts_its_own_history() {
-        for seed in 0..20 {
+        for seed in 0..kvorum_testkit::scaled(20) {
             let random = &mut Random::new(seed);
             let behind = continued(&[], 2_000, random);
             let ahead = continued(&behind, 2_000, random);

@@ -346,13 +346,13 @@ impl World {
 
 #[test]
 fn members_agree_on_one_founder_that_has_every_acknowledged_write() {
-    agree_in(std::env::var("KVORUM_SIM_ADOPTIONS").map_or(2_000, |text| text.parse().unwrap()));
+    agree_in(kvorum_testkit::count_from("KVORUM_SIM_ADOPTIONS", 2_000));
 }
 
 #[test]
 #[ignore = "a long round: .ci/run long"]
 fn members_agree_in_many_worlds() {
-    agree_in(20_000);
+    agree_in(kvorum_testkit::scaled(20_000));
 }
 
 fn agree_in(worlds: u64) {

@@ -11,7 +11,7 @@ use kvorum_sim::{Bug, Incident, Mark, Marks, Plan, Report, Trial, run, run_all};
 
 /// A seed whose world has many members, snapshots and restarts.
 const TWICE: u64 = 3;
-const SEEDS: std::ops::RangeInclusive<u64> = 101..=140;
+const FIRST_SEED: u64 = 101;
 /// Worlds that a planted bug may take to show itself.
 const BUG_WORLDS: u64 = 40;
 
@@ -64,7 +64,7 @@ fn a_same_seed_same_trace() {
 #[test]
 fn b_three_worlds_heal() {
     require_determinism();
-    for report in run_all(SEEDS.take(3).map(Plan::new).collect(), |_| {}) {
+    for report in run_all((FIRST_SEED..FIRST_SEED + 3).map(Plan::new).collect(), |_| {}) {
         assert_eq!(report.failure, None, "seed {}", report.seed);
     }
 }
@@ -73,7 +73,8 @@ fn b_three_worlds_heal() {
 #[ignore = "a long round: .ci/run long"]
 fn b_forty_worlds_heal_and_every_mark_is_reached() {
     require_determinism();
-    let reports = run_all(SEEDS.map(Plan::new).collect(), |report| {
+    let seeds = FIRST_SEED..FIRST_SEED + kvorum_testkit::count_from("KVORUM_SIM_SEEDS", 40);
+    let reports = run_all(seeds.map(Plan::new).collect(), |report| {
         println!("{}", report.summary())
     });
     let failed: Vec<String> = reports
@@ -164,7 +165,7 @@ fn d_members_are_upgraded_one_at_a_time() {
 #[test]
 #[ignore = "a long round: .ci/run long"]
 fn d_members_are_upgraded_in_more_worlds() {
-    upgrade(2..=8);
+    upgrade(2..=kvorum_testkit::scaled(8));
 }
 
 fn upgrade(seeds: std::ops::RangeInclusive<u64>) {
@@ -190,7 +191,7 @@ fn upgrade(seeds: std::ops::RangeInclusive<u64>) {
 #[ignore = "a long round: .ci/run long"]
 fn e_those_with_another_history_are_kept_out() {
     require_determinism();
-    let plans = (1..=8).map(|seed| Plan {
+    let plans = (1..=kvorum_testkit::scaled(8)).map(|seed| Plan {
         disaster: true,
         duration: 30_000_000,
         ..Plan::new(seed)
@@ -209,7 +210,7 @@ fn e_those_with_another_history_are_kept_out() {
 #[ignore = "a long round: .ci/run long"]
 fn f_one_sick_member_does_not_harm_the_others() {
     require_determinism();
-    let worlds = std::env::var("KVORUM_SIM_TRIALS").map_or(2, |count| count.parse().unwrap());
+    let worlds = kvorum_testkit::count_from("KVORUM_SIM_TRIALS", 2);
     for trial in Trial::ALL {
         for seed in 1..=worlds {
             assert_eq!(trial.run(seed).failure, None, "{trial:?}, seed {seed}");
@@ -226,7 +227,7 @@ fn f_one_sick_member_does_not_harm_the_others() {
 #[ignore = "a long round: .ci/run long"]
 fn g_clients_hardly_notice_an_incident() {
     require_determinism();
-    let worlds = std::env::var("KVORUM_SIM_INCIDENTS").map_or(1, |count| count.parse().unwrap());
+    let worlds = kvorum_testkit::count_from("KVORUM_SIM_INCIDENTS", 1);
     for incident in Incident::ALL {
         for seed in 1..=worlds {
             assert_eq!(incident.run(seed).failure, None, "{incident:?}, seed {seed}");

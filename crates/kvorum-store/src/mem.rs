@@ -466,7 +466,7 @@ mod tests {
 
     #[test]
     fn contract() {
-        for seed in 0..4 {
+        for seed in 0..kvorum_testkit::scaled(4) {
             contract::run(InMemory, seed, 1_500);
         }
     }

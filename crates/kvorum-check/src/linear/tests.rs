@@ -313,7 +313,7 @@ fn plan(seed: u64, operations: usize, mixed: bool) -> Plan {
 
 #[test]
 fn simulated_histories_pass() {
-    for seed in 0..200 {
+    for seed in 0..kvorum_testkit::scaled(200) {
         let values = [0, 0, 3, 12][seed as usize % 4];
         let clients = 2 + seed % 15;
         let run = simulate(Plan {
@@ -329,7 +329,7 @@ fn simulated_histories_pass() {
 #[test]
 fn the_deciders_agree_with_brute_force() {
     let (mut good, mut bad, mut zoned) = (0, 0, 0);
-    for seed in 0..12_000 {
+    for seed in 0..kvorum_testkit::scaled(12_000) {
         let mut random = Random::new(seed);
         let plan = Plan {
             seed,
@@ -374,7 +374,7 @@ fn the_deciders_agree_with_brute_force() {
 #[test]
 fn both_deciders_agree_on_larger_registers() {
     let mut bad = 0;
-    for seed in 0..150 {
+    for seed in 0..kvorum_testkit::scaled(150) {
         let run = simulate(Plan {
             unknown_one_in: 15,
             ..plan(seed, 120, false)
@@ -525,7 +525,7 @@ fn broken(history: &History, kind: usize, random: &mut Random) -> Option<History
 #[test]
 fn broken_histories_are_flagged() {
     let mut flagged = [0; 6];
-    for seed in 0..900 {
+    for seed in 0..kvorum_testkit::scaled(900) {
         let clients = 2 + seed % 11;
         let run = simulate(Plan {
             clients,

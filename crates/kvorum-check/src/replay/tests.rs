@@ -306,7 +306,7 @@ fn plan(seed: u64) -> Plan {
 
 #[test]
 fn simulated_histories_pass_with_any_share_of_the_evidence() {
-    for seed in 0..300 {
+    for seed in 0..kvorum_testkit::scaled(300) {
         let Simulated { history, store } = simulate(plan(seed));
         for share in [0, 2, 1] {
             let mut random = Random::new(seed);
@@ -409,7 +409,7 @@ impl Record {
 #[test]
 fn broken_histories_are_flagged() {
     let mut kinds: BTreeMap<&str, u32> = BTreeMap::new();
-    for seed in 0..600 {
+    for seed in 0..kvorum_testkit::scaled(600) {
         let mut records = simulate(Plan {
             unknown_one_in: 0,
             values: 0,
@@ -433,7 +433,7 @@ fn broken_histories_are_flagged() {
 /// Of the final state every acknowledged write can be missed, also among unknown ones.
 #[test]
 fn a_lost_key_is_flagged_at_the_end() {
-    for seed in 0..100 {
+    for seed in 0..kvorum_testkit::scaled(100) {
         let Simulated { history, store } = simulate(Plan {
             unknown_one_in: 30,
             values: 0,

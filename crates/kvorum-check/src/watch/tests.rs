@@ -60,7 +60,7 @@ fn judge(history: &History, watcher: &Watcher, others: &[Event]) -> Result<(), F
 #[test]
 fn correct_watchers_pass_and_broken_ones_are_flagged() {
     let mut broken = [0; 8];
-    for seed in 0..1_000 {
+    for seed in 0..kvorum_testkit::scaled(1_000) {
         let run = simulate(plan(seed));
         let mut random = Random::new(seed);
         let good = watcher(&run, &mut random);
@@ -179,7 +179,7 @@ fn a_watcher_outside_of_the_replay_is_malformed() {
 
 #[test]
 fn all_evidence_is_judged_at_once() {
-    for seed in 0..40 {
+    for seed in 0..kvorum_testkit::scaled(40) {
         let run = simulate(plan(seed));
         let watchers: Vec<Watcher> = (0..3)
             .map(|n| watcher(&run, &mut Random::new(seed * 7 + n)))

@@ -262,7 +262,7 @@ fn simulate(seed: u64, bug: Bug) -> Result<bool, &'static str> {
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("KVORUM_PROMOTION_SEEDS").map_or(200, |text| text.parse().unwrap())
+    0..kvorum_testkit::count_from("KVORUM_PROMOTION_SEEDS", 200)
 }
 
 #[test]

@@ -76,9 +76,8 @@ fn simulate(seed: u64, switches: Switches, bug: Bug) -> Result<world::Tally, Str
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let first = number("KVORUM_SITE_FIRST_SEED", 0);
-    first..first + number("KVORUM_SITE_SEEDS", 40)
+    let first: u64 = std::env::var("KVORUM_SITE_FIRST_SEED").map_or(0, |text| text.parse().unwrap());
+    first..first + kvorum_testkit::count_from("KVORUM_SITE_SEEDS", 40)
 }
 
 fn tally(switches: Switches) -> world::Tally {

@@ -436,7 +436,7 @@ fn secrets_are_not_shown() {
 #[test]
 fn what_is_encoded_decodes_and_has_one_encoding() {
     let mut rng = Rng(Random::new(1));
-    for _ in 0..5_000 {
+    for _ in 0..kvorum_testkit::scaled(5_000) {
         let envelope = rng.envelope();
         let bytes = envelope.encode();
         assert_eq!(bytes.len(), envelope.encoded_len());
@@ -498,7 +498,7 @@ fn keys_and_values_share_the_entrys_memory() {
 #[test]
 fn damaged_entries_are_refused_or_canonical() {
     let mut rng = Rng(Random::new(2));
-    for _ in 0..400 {
+    for _ in 0..kvorum_testkit::scaled(400) {
         let bytes = rng.envelope().encode();
         for cut in 0..bytes.len() {
             assert!(LogEntry::decode(bytes.slice(..cut)).is_err());

@@ -149,7 +149,7 @@ fn whole<T>(at: Revision, rng: &mut Random, mut ask: impl FnMut(&Part) -> Items<
 
 /// Calls `check` with a scope and a kept revision, many times in the life of several stores.
 fn at_random(check: impl Fn(&World, &Scope, Revision, &mut Random)) {
-    for seed in 0..12 {
+    for seed in 0..kvorum_testkit::scaled(12) {
         let (mut world, mut rng) = (World::new(), Random::new(seed));
         for _ in 0..60 {
             (0..4).for_each(|_| world.change_at_random(&mut rng));

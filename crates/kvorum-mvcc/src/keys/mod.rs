@@ -393,7 +393,7 @@ mod tests {
     /// Readers of all revisions that are kept see what lived then, whether the applier found the lock free or not.
     #[test]
     fn readers_of_older_revisions_see_what_lived_then() {
-        for seed in 0..30 {
+        for seed in 0..kvorum_testkit::scaled(30) {
             let mut random = Random::new(seed);
             let keys = LiveKeys::default();
             keys.start(Gathering::default(), 1);

@@ -157,7 +157,7 @@ fn encode(message: &Message) -> Vec<u8> {
 #[test]
 fn every_message_comes_back() {
     let mut random = Random(kvorum_testkit::Random::new(1));
-    for round in 0..15_000 {
+    for round in 0..kvorum_testkit::scaled(15_000) {
         let message = random.message(round % 15);
         assert_eq!(decode_message(encode(&message).into()), Ok(message));
     }
@@ -199,7 +199,7 @@ fn entries_share_the_input() {
 #[test]
 fn damaged_messages_never_panic_and_have_one_encoding() {
     let mut random = Random(kvorum_testkit::Random::new(2));
-    for round in 0..1500 {
+    for round in 0..kvorum_testkit::scaled(1500) {
         let bytes = encode(&random.message(round % 15));
         for end in 0..bytes.len() {
             assert!(decode_message(Bytes::copy_from_slice(&bytes[..end])).is_err());
@@ -221,7 +221,7 @@ fn damaged_messages_never_panic_and_have_one_encoding() {
 #[test]
 fn noise_never_panics() {
     let mut random = Random(kvorum_testkit::Random::new(3));
-    for round in 0..100_000 {
+    for round in 0..kvorum_testkit::scaled(100_000) {
         let mut noise: Vec<u8> = (0..random.next() % 120).map(|_| random.next() as u8).collect();
         if round % 2 == 0 && noise.len() > 2 {
             (noise[0], noise[1]) = (1, noise[1] % 16);
@@ -282,7 +282,7 @@ fn newer_versions_and_kinds_are_named() {
 #[test]
 fn configurations_come_back_and_are_canonical() {
     let mut random = Random(kvorum_testkit::Random::new(4));
-    for _ in 0..2000 {
+    for _ in 0..kvorum_testkit::scaled(2000) {
         let configuration = random.configuration();
         let mut bytes = Vec::new();
         configuration.encode(&mut bytes);

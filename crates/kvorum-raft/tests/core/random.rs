@@ -470,17 +470,15 @@ fn number(name: &str, default: u64) -> u64 {
 fn random_schedules_keep_every_invariant() {
     let first = number("RANDOM_SEED", 1);
     let mut marks = BTreeMap::new();
-    for seed in first..first + number("RANDOM_SEEDS", 100) {
+    let seeds = kvorum_testkit::count_from("RANDOM_SEEDS", 100);
+    for seed in first..first + seeds {
         let world = run_seed(seed, number("RANDOM_STEPS", 8000));
         count(&world.cluster.events, &mut marks);
         *marks.entry("cuts").or_default() += world.cluster.cut;
     }
     println!("{marks:#?}");
     let silent: Vec<_> = marks.iter().filter(|(_, count)| **count == 0).collect();
-    assert!(
-        number("RANDOM_SEEDS", 100) < 60 || silent.is_empty(),
-        "never happened: {silent:?}"
-    );
+    assert!(seeds < 60 || silent.is_empty(), "never happened: {silent:?}");
 }
 
 /// The same seed and inputs give the same effects.

@@ -390,7 +390,7 @@ impl Life {
 
 #[test]
 fn one_cluster_serves_and_heals_itself() {
-    let worlds = std::env::var("KVORUM_SIM_LIVES").map_or(30, |text| text.parse().unwrap());
+    let worlds = kvorum_testkit::count_from("KVORUM_SIM_LIVES", 30);
     let (mut rejoined, mut writes) = (0, 0);
     let mut snapshots = 0;
     let mut deleted = 0;

@@ -175,7 +175,7 @@ impl Branch {
 #[test]
 fn every_fork_is_found_no_ancestor_differs_and_never_both_sides_yield() {
     let mut decided = 0;
-    for seed in 0..500 {
+    for seed in 0..kvorum_testkit::scaled(500) {
         let random = &mut Random::new(seed);
         let mut trunk = Branch::found(FEATURE_LEVEL, &[1, 2, 3][..random.between(1, 3) as usize]);
         let mut ancestors = vec![trunk.history()];

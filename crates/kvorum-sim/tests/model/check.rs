@@ -8,7 +8,7 @@ use crate::model::{Action, Checked, State};
 use crate::suite::{Plant, Suite};
 
 /// The larger bounds are searched for so many states; `KVORUM_MODEL_STATES` names another number.
-const SEARCH_STATES: usize = 10_000;
+const SEARCH_STATES: u64 = 10_000;
 
 fn checked(suite: &Suite) -> Checked {
     Checked {
@@ -51,9 +51,7 @@ pub fn closes(suite: &Suite, sometimes: Vec<Property<Checked>>) {
 
 /// A bounded search: as many states of a larger space as asked for.
 pub fn holds_in_a_bounded_search(suite: &Suite) {
-    let states = std::env::var("KVORUM_MODEL_STATES").map_or(SEARCH_STATES, |states| {
-        states.parse().expect("KVORUM_MODEL_STATES is a number")
-    });
+    let states = kvorum_testkit::count_from("KVORUM_MODEL_STATES", SEARCH_STATES) as usize;
     let started = now();
     let builder = checked(suite).checker().finish_when(HasDiscoveries::AnyFailures);
     let checker = builder.target_state_count(states).spawn_bfs().join();

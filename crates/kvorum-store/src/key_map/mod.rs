@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn it_is_an_ordered_map_that_counts() {
-        for seed in 0..20 {
+        for seed in 0..kvorum_testkit::scaled(20) {
             let mut random = Random::new(seed);
             let (mut map, mut model) = (KeyMap::<_>::default(), BTreeMap::new());
             // First it grows, then it shrinks until it is empty.

@@ -290,7 +290,7 @@ mod tests {
     /// The tree's own test has nodes of one line. Zeros and lengths around the head's are what a padding could confuse.
     #[test]
     fn a_full_node_finds_what_a_binary_search_finds() {
-        for seed in 0..200 {
+        for seed in 0..kvorum_testkit::scaled(200) {
             let mut random = Random::new(seed);
             let (mut keys, mut model) = (SortedKeys::default(), Vec::<Vec<u8>>::new());
             while model.len() < 64 {

@@ -133,7 +133,7 @@ mod tests {
     fn flush_gets_the_newest_write_of_each_key_in_order() {
         let parts: [&[u8]; 5] = [b"\0", b"a", b"/registry/", b"\xff", &[7; 300]];
         let mut memtable = Memtable::default();
-        for seed in 0..50 {
+        for seed in 0..kvorum_testkit::scaled(50) {
             let (mut random, mut model) = (Random::new(seed), BTreeMap::new());
             for number in 1..5 {
                 let mut writes = batch(&mut random, 300);
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn reads_from_both_ends_see_no_later_batch() {
-        for seed in 0..200 {
+        for seed in 0..kvorum_testkit::scaled(200) {
             let random = &mut Random::new(seed);
             let (memtable, mut model) = (Arc::<Memtable>::default(), BTreeMap::new());
             let number = 1 + random.below(4);

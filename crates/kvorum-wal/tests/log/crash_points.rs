@@ -1,6 +1,6 @@
 //! A crash after every single IO of short random traces, and again in the middle of the recovery.
 //!
-//! `KVORUM_CRASH_POINTS` sets how many crash points are tried (40,000 by default).
+//! `KVORUM_CRASH_POINTS` sets how many crash points the short round tries (5,000 by default).
 
 use crate::common::{Random, Run, as_model, dir, entries, open, run, trace};
 use kvorum_wal::disk::Fault;
@@ -10,13 +10,13 @@ const CRASH_SEEDS: u64 = 5;
 
 #[test]
 fn every_io_of_short_traces() {
-    crash_at(std::env::var("KVORUM_CRASH_POINTS").map_or(5_000, |n| n.parse().unwrap()));
+    crash_at(kvorum_testkit::count_from("KVORUM_CRASH_POINTS", 5_000));
 }
 
 #[test]
 #[ignore = "a long round: .ci/run long"]
 fn every_io_of_many_short_traces() {
-    crash_at(40_000);
+    crash_at(kvorum_testkit::scaled(40_000));
 }
 
 fn crash_at(wanted: u64) {

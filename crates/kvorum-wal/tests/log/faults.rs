@@ -20,7 +20,7 @@ fn every_io_fails_in_every_way() {
 #[test]
 #[ignore = "a long round: .ci/run long"]
 fn every_io_of_many_traces_fails_in_every_way() {
-    fail_every_io(25);
+    fail_every_io(kvorum_testkit::scaled(25));
 }
 
 fn fail_every_io(traces: u64) {
@@ -84,7 +84,7 @@ fn stays_failed(wal: &mut Wal<SimDisk>, disk: &SimDisk, error: &WalError) {
 /// may promise it, and must not lose it in a power cut afterwards.
 #[test]
 fn recovery_rewrites_the_unproved_tail_before_use() {
-    for seed in 0..20 {
+    for seed in 0..kvorum_testkit::scaled(20) {
         let disk = SimDisk::new(seed);
         let mut wal = create(&disk);
         wal.append(&[entries(1, 3, 1, 700)]).unwrap();
@@ -252,7 +252,7 @@ fn has_frame_header(disk: &SimDisk, segment: u64, offset: u64) -> bool {
 #[test]
 fn a_torn_successor_proves_its_predecessor() {
     let mut reported = 0;
-    for seed in 0..40 {
+    for seed in 0..kvorum_testkit::scaled(40) {
         let disk = SimDisk::new(1);
         let mut wal = create(&disk);
         wal.append(&[entries(1, 3, 1, 700)]).unwrap();
@@ -275,7 +275,7 @@ fn a_torn_successor_proves_its_predecessor() {
 #[test]
 fn a_torn_first_frame_proves_the_segment_before() {
     let mut reported = 0;
-    for seed in 0..40 {
+    for seed in 0..kvorum_testkit::scaled(40) {
         let disk = SimDisk::new(1);
         let mut wal = create(&disk);
         wal.prepare_next().unwrap();
@@ -314,7 +314,7 @@ fn a_torn_first_frame_proves_a_segment_of_one_frame() {
         ..Options::small()
     };
     let mut reported = 0;
-    for seed in 0..40 {
+    for seed in 0..kvorum_testkit::scaled(40) {
         let disk = SimDisk::new(1);
         let mut wal = Wal::create(disk.clone(), dir(), options.clone(), IDENTITY, &Write::default()).unwrap();
         wal.append(&[entries(1, 1, 1, 8000)]).unwrap();
@@ -340,7 +340,7 @@ fn a_torn_first_frame_proves_a_segment_of_one_frame() {
 #[test]
 fn a_stored_copy_of_a_frame_proves_nothing() {
     let mut torn = 0;
-    for seed in 0..200 {
+    for seed in 0..kvorum_testkit::scaled(200) {
         let disk = SimDisk::new(1);
         let mut wal = create(&disk);
         let mut last = 0;

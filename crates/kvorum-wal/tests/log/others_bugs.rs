@@ -18,7 +18,7 @@ fn after_rotation_the_new_file_is_synced() {
             wal.append(&[entries(i, i, 1, 5000)]).unwrap();
         }
         drop(wal);
-        for seed in 0..8 {
+        for seed in 0..kvorum_testkit::scaled(8) {
             assert_eq!(open(&disk.fork().crash(seed)).unwrap().1.last_index, batches);
         }
     }
@@ -68,7 +68,7 @@ fn a_start_on_a_full_disk() {
     let disk = SimDisk::new(1);
     drop(create(&disk));
     disk.set_capacity(Some(disk.used()));
-    for seed in 0..30 {
+    for seed in 0..kvorum_testkit::scaled(30) {
         let disk = disk.fork().crash(seed);
         // Somebody else takes what was not durably claimed.
         disk.set_capacity(Some(disk.used()));
@@ -93,7 +93,7 @@ fn a_start_on_a_full_disk() {
 /// "Votes were never synced": an acknowledged vote is durable in both copies at once.
 #[test]
 fn a_vote_is_durable_in_both_copies() {
-    for seed in 0..60 {
+    for seed in 0..kvorum_testkit::scaled(60) {
         let disk = SimDisk::new(seed);
         let mut wal = create(&disk);
         for term in 1..=4 {
@@ -111,7 +111,7 @@ fn a_vote_is_durable_in_both_copies() {
 fn a_truncation_is_one_step() {
     let (mut old, mut new) = (0, 0);
     for io in 1..=3 {
-        for seed in 0..100 {
+        for seed in 0..kvorum_testkit::scaled(100) {
             let disk = SimDisk::new(1);
             let mut wal = create(&disk);
             wal.append(&[Write {

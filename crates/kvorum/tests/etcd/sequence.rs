@@ -39,7 +39,7 @@ fn setting(name: &str, default: u64) -> u64 {
 #[ignore = "needs the reference: tools/etcd-diff/run"]
 async fn the_same_requests_get_the_same_answers() {
     let seed = setting("KVORUM_DIFF_SEED", 1);
-    let steps = setting("KVORUM_DIFF_STEPS", STEPS as u64) as usize;
+    let steps = kvorum_testkit::count_from("KVORUM_DIFF_STEPS", STEPS as u64) as usize;
     let members = setting("KVORUM_DIFF_MEMBERS", 3) as usize;
     println!("KVORUM_DIFF_SEED={seed} KVORUM_DIFF_STEPS={steps} KVORUM_DIFF_MEMBERS={members}");
     let started = tokio::time::Instant::now();

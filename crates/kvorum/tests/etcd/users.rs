@@ -347,7 +347,7 @@ fn setting(name: &str, default: u64) -> u64 {
 #[ignore = "needs the reference: tools/etcd-diff/run"]
 async fn users_get_the_same_answers() {
     let seed = setting("KVORUM_DIFF_SEED", 1);
-    let steps = setting("KVORUM_DIFF_AUTH_STEPS", STEPS);
+    let steps = kvorum_testkit::count_from("KVORUM_DIFF_AUTH_STEPS", STEPS);
     println!("KVORUM_DIFF_SEED={seed} KVORUM_DIFF_AUTH_STEPS={steps}");
     let (mut pair, _cluster, _reference) = Pair::start().await;
     let mut draw = Draw(Rng::with_seed(seed));

@@ -77,7 +77,7 @@ async fn restores_equal_the_history_although_members_are_killed() {
     let (dir, mut random) = (scratch(), Random::new(35));
     let to =
         std::env::var("KVORUM_TEST_BACKUP_TO").unwrap_or_else(|_| text(dir.path()).to_owned()) + "/history";
-    let moments = std::env::var("KVORUM_TEST_MOMENTS").map_or(4, |count| count.parse().unwrap());
+    let moments = kvorum_testkit::count_from("KVORUM_TEST_MOMENTS", 4);
     let key = dir.path().join("key");
     fs::write(&key, KEY).unwrap();
     let source = [&to, "--backup-key-file", text(&key)];

@@ -287,8 +287,8 @@ async fn run(seed: u64) -> Vec<String> {
 
 #[tokio::test]
 async fn every_answer_is_right_while_members_are_killed_and_paused() {
-    let number = |name| std::env::var(name).map_or(1, |text| text.parse::<u64>().unwrap());
-    let (first, runs) = (number("KVORUM_TEST_SEED"), number("KVORUM_HISTORY_RUNS"));
+    let first = std::env::var("KVORUM_TEST_SEED").map_or(1, |text| text.parse::<u64>().unwrap());
+    let runs = kvorum_testkit::count_from("KVORUM_HISTORY_RUNS", 1);
     with_local_tasks(async {
         let mut failed = Vec::new();
         for seed in first..first + runs {

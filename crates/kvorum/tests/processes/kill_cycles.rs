@@ -29,7 +29,8 @@ async fn kill_9_of_random_members_under_load_loses_nothing() {
         let mut cluster = Cluster::start(3, &[]).await;
         let load = Load::start(&cluster, seed);
         let mut leaders_killed = 0;
-        for cycle in 0..CYCLES {
+        let cycles = kvorum_testkit::scaled(CYCLES as u64);
+        for cycle in 0..cycles {
             load.answers(ANSWERS).await;
             let leader = cluster.leader().await;
             // Every other time the leader; else whoever it is.
@@ -37,13 +38,13 @@ async fn kill_9_of_random_members_under_load_loses_nothing() {
                 0 => leader,
                 _ => random.usize(..3),
             };
-            leaders_killed += usize::from(victim == leader);
+            leaders_killed += u64::from(victim == leader);
             cluster.members[victim].kill().await;
             load.answers(ANSWERS).await;
             cluster.members[victim].start();
             cluster.members[victim].wait_for_status().await;
         }
-        assert!(leaders_killed >= CYCLES / 2);
+        assert!(leaders_killed >= cycles / 2);
         let history = load.end().await;
         check(&mut cluster, &history).await;
     })

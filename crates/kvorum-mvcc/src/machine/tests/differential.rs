@@ -307,13 +307,13 @@ fn run(seed: u64, cache_bytes: usize) {
 
 #[test]
 fn the_machine_is_the_model() {
-    (0..6).for_each(|seed| run(seed, 16 * 3000));
+    (0..kvorum_testkit::scaled(6)).for_each(|seed| run(seed, 16 * 3000));
 }
 
 /// No record is cached: the filter must know every key, and the index must name the newest version.
 #[test]
 fn the_machine_without_a_cache_is_the_model() {
-    (6..12).for_each(|seed| run(seed, 0));
+    (6..6 + kvorum_testkit::scaled(6)).for_each(|seed| run(seed, 0));
 }
 
 /// More keys than the cache holds, created after the filter was complete: each is found again, and none twice.

@@ -55,7 +55,7 @@ fn compare(disk: &StateMachine<LsmStore>, memory: &StateMachine<MemStore>, rando
 
 #[test]
 fn answers_hashes_and_digests_are_equal_through_an_upgrade_and_crashes() {
-    for seed in 0..3 {
+    for seed in 0..kvorum_testkit::scaled(3) {
         let mut random = Random::new(seed);
         let dir = tempfile::tempdir().unwrap();
         let mut disk = without_cache(LsmStore::create(dir.path(), tiny_files()).unwrap());
@@ -67,7 +67,7 @@ fn answers_hashes_and_digests_are_equal_through_an_upgrade_and_crashes() {
                 (600, _) => raise_level(HISTORY_EXPIRES),
                 (_, Command::Compact(_)) => {
                     let span = (memory.revision() - memory.compacted()) as u64;
-                    Command::Compact(memory.compacted() + random.below(1 + (span >> (2 * seed))) as i64)
+                    Command::Compact(memory.compacted() + random.below(1 + (span >> (2 * (seed % 3)))) as i64)
                 }
                 (_, command) if command.validate(&CommandLimits::default()).is_ok() => command,
                 _ => Command::Register,

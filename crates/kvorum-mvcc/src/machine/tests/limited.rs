@@ -97,7 +97,7 @@ fn listed(applied: Applied) -> Vec<kvorum_model::KeyValue> {
 /// they answer, and crash between any two writes to their stores.
 #[test]
 fn limits_change_no_digest_and_no_answer() {
-    for (seed, level) in (0..8).zip(LEVELS.into_iter().cycle()) {
+    for (seed, level) in (0..kvorum_testkit::scaled(8)).zip(LEVELS.into_iter().cycle()) {
         let (mut rng, mut model) = (Random::new(seed), Model::new());
         let mut log = vec![entry(1, raise(level)), entry(2, Command::Register)];
         let kinds = [(true, 0), (true, 150), (true, 3000), (false, 0), (false, 700)];

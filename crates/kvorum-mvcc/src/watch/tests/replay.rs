@@ -275,7 +275,7 @@ impl Watchers {
 #[test]
 fn watchers_see_the_replay_of_what_they_asked_for() {
     let (mut canceled, mut seen) = (0, 0);
-    for seed in 0..15 {
+    for seed in 0..kvorum_testkit::scaled(15) {
         let mut random = Watchers::new(seed);
         for _ in 0..1_500 {
             random.step();

@@ -143,7 +143,7 @@ fn check_prefix(dir: &Path, model: &mut Model, before: u64) -> u64 {
 
 #[test]
 fn a_killed_store_reopens_to_a_prefix() {
-    let rounds = std::env::var(ROUNDS).map_or(10, |rounds| rounds.parse().unwrap());
+    let rounds = kvorum_testkit::count_from(ROUNDS, 10);
     let dir = tempfile::tempdir().unwrap();
     drop(LsmStore::create(dir.path(), small()).unwrap());
     let mut rng = Random::new(11);
@@ -167,7 +167,7 @@ fn a_copy_taken_at_any_moment_reopens_to_a_prefix() {
     let mut rng = Random::new(13);
     let mut model = Model::new();
     let mut last = 0;
-    for _ in 0..25 {
+    for _ in 0..kvorum_testkit::scaled(25) {
         child.run_beyond(last, Duration::from_millis(rng.below(60)));
         let copy = tempfile::tempdir().unwrap();
         child.stop();

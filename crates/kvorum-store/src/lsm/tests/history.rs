@@ -164,7 +164,7 @@ impl Keyspace {
 
 #[test]
 fn expiry_and_crashes_change_no_read_within_the_horizon() {
-    let seeds = std::env::var("KVORUM_LSM_HISTORY_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    let seeds = kvorum_testkit::count_from("KVORUM_LSM_HISTORY_SEEDS", 3);
     let mut rounds_with_segments = 0;
     for seed in 0..seeds {
         eprintln!("seed {seed}");

@@ -145,7 +145,7 @@ impl Harness for OnDisk {
 
 #[test]
 fn contract() {
-    for seed in 0..2 {
+    for seed in 0..kvorum_testkit::scaled(2) {
         contract::run(OnDisk(Vec::new()), seed, 1_000);
     }
 }

@@ -18,7 +18,7 @@ use crate::program::{Ran, clean, eventually};
 use crate::reference::tool;
 
 fn rounds() -> u64 {
-    std::env::var("KVORUM_MOVE_ROUNDS").map_or(1, |text| text.parse().unwrap())
+    kvorum_testkit::count_from("KVORUM_MOVE_ROUNDS", 1)
 }
 
 fn text(path: &Path) -> &str {

@@ -17,7 +17,7 @@ async fn folders_are_applied_and_exported() {
     only_differences_are_written_and_can_be_undone(&shell).await;
     doubtful_prunes_are_refused(&shell).await;
     several_transactions_need_consent(&shell).await;
-    for seed in 0..6 {
+    for seed in 0..kvorum_testkit::scaled(6) {
         export_then_apply_changes_nothing(&shell, seed).await;
         concurrent_update_is_not_lost(&shell, seed).await;
     }
