@@ -40,7 +40,10 @@ class Compare(unittest.TestCase):
         self.scripts = shutil.copytree(HERE, self.root / "tools/release")
         checks = subprocess.check_output([HERE / "install-semver-checks"], text=True).strip()
         (self.scripts / "install-semver-checks").write_text(f"#!/bin/sh\necho '{checks}'")
-        self.write("0.1.0", upper=ITEMS, facade=FACADE)
+        self.release(FACADE)
+
+    def release(self, facade):
+        self.write("0.1.0", upper=ITEMS, facade=facade)
         # A tree serves as well as a commit, and needs no author.
         tree = subprocess.check_output("git init -q && git add . && git write-tree", shell=True, cwd=self.root)
         (self.scripts / "commit").write_bytes(b"#!/bin/sh\necho " + tree)
@@ -86,6 +89,14 @@ class Compare(unittest.TestCase):
             lower = lower.replace(old, new)
         self.write("0.2.0", lower=lower, upper=OLD_PATHS, facade=FACADE.replace("pub use upper::Kind;", ""))
         self.check(["facade"], findings=[*changes, "enum_missing"])
+
+    def test_names_of_a_dependency_count_only_if_they_are_reexported(self):
+        facade = "pub use upper::Kind;"
+        self.release(facade)
+        upper = ITEMS.replace("pub fn serve() {}", "").replace("Disk(u8)", "Disk(u8), Tape")
+        self.write("0.2.0", upper=upper, facade=facade)
+        self.check(["facade"], findings=["enum_variant_added"])
+        self.check([], findings=["enum_variant_added", "function_missing"])
 
 
 if __name__ == "__main__":
