@@ -7,18 +7,20 @@ times=$(mktemp)
 declare -A background=()
 # The step that the foreground runs or waits for.
 current=
+# The CPU-seconds that the total is compared with, if the run has a budget.
+budget=
 
 begin() {
     current=$1
     printf '\n=== %s (%s s)\n' "$1" "$SECONDS"
 }
 
-# timed NAME REMARK
-timed() {
-    local started=$SECONDS
-    "step_$1"
-    printf '%-13s %5d s%s\n' "$1" $((SECONDS - started)) "$2" >>"$times"
-}
+# timed NAME REMARK: adds a line to $times, with the step's elapsed, user and system seconds.
+# In a subshell, `time` does not count the background steps that end meanwhile.
+timed() (
+    TIMEFORMAT="$1 real=%1R user=%1U sys=%1S $2"
+    { time "step_$1" 2>&3 3>&-; } 3>&2 2>>"$times"
+)
 
 run() {
     begin "$1"
@@ -28,6 +30,7 @@ run() {
 # start PRIORITY NAME...: runs steps in the background, one after the other. The priorities:
 #   normal  for tests, which would otherwise miss their deadlines; they need a network of their own
 #   low     for builds and lints, on the processor time that the tests leave
+# The first step waits for $delay_seconds, if that is set.
 start() {
     mkdir -p "$logs"
     # Job control gives it a process group, so that `finish` can end all of it.
@@ -35,9 +38,10 @@ start() {
     (
         self=$BASHPID
         [ "$1" = normal ] || renice -n 19 -p "$self" >/dev/null
+        sleep "${delay_seconds:-0}"
         for name in "${@:2}"; do
             echo "--- $name"
-            timed "$name" ", in the background ($1)"
+            timed "$name" "in the background ($1)"
         done
     ) </dev/null >"$logs/$2.log" 2>&1 &
     set +m
@@ -54,13 +58,29 @@ await() {
     return "$status"
 }
 
+# Prints the table of times. The locale may have given them a decimal comma.
+report_times() {
+    sed 's/[a-z]*=//g; s/,/./g' "$times" | LC_ALL=C awk -v elapsed="$SECONDS" -v budget="$budget" '
+        function row(name, seconds, cpu, remark) {
+            printf "%-13s %7.0f s %7.0f s%s\n", name, seconds, cpu, remark == "" ? "" : "  " remark
+        }
+        BEGIN { printf "%-13s %9s %9s\n", "step", "elapsed", "CPU" }
+        {
+            remark = $0
+            sub(/^[^ ]+ [^ ]+ [^ ]+ [^ ]+ ?/, "", remark)
+            row($1, $2, $3 + $4, remark)
+            total += $3 + $4
+        }
+        END { row("total", elapsed, total, budget ? sprintf("%.0f%% of the budget of %d CPU-seconds", 100 * total / budget, budget) : "") }'
+}
+
 finish() {
     local status=$? group
     for group in "${background[@]}"; do
         kill -- "-$group" 2>/dev/null || true
     done
     printf '\n=== times\n'
-    cat "$times"
+    report_times
     rm "$times"
     if ((status == 0)); then
         echo "passed in $SECONDS s"
