@@ -1,4 +1,4 @@
-# Runs the gate, .ci/run, on each push to a branch. For a tag, the release workflow calls it.
+# Runs the gate, .ci/run, on each push to a branch. For a tag, the release workflow calls it to run `.ci/run release`.
 name: gate
 
 on:
@@ -6,6 +6,11 @@ on:
     branches: ["**"]
   pull_request:
   workflow_call:
+    inputs:
+      release:
+        description: Run the random tests at their full counts, and add the checks before a release
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -19,7 +24,8 @@ jobs:
     # A pull request from a branch of this repository has the run of its push.
     if: github.event_name == 'push' || github.event.pull_request.head.repo.full_name != github.repository
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    # GitHub allows no more than 360 minutes.
+    timeout-minutes: ${{ inputs.release && 360 || 90 }}
     container:
       image: rust:1.95-bookworm
       # The tests create namespaces and mount file systems. Without an init, a process that has ended stays a zombie.
@@ -47,7 +53,7 @@ jobs:
           rustup component add clippy rustfmt
           apt-get update -qq
           apt-get install -y -qq --no-install-recommends python3-venv python3-dev procps
-      - run: .ci/run
+      - run: .ci/run ${{ inputs.release && 'release' || '' }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

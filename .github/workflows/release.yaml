@@ -21,6 +21,8 @@ defaults:
 jobs:
   gate:
     uses: ./.github/workflows/gate.yaml
+    with:
+      release: true
 
   # A missing setting or a wrong password stops the release before anything is public.
   settings:
