@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Self
 
 from common import ROOT, fail
+from installer import TOOLS, install
 from waiting import within
 
 GO_CALLER = f"{ROOT}/target/clients/caller"
@@ -29,7 +30,7 @@ def build_go() -> None:
 
 def build_java_and_python() -> None:
     subprocess.run([f"{ROOT}/clients/java/build"], check=True)
-    subprocess.run([f"{ROOT}/clients/python/install"], check=True)
+    install("python-client")
 
 
 def go(endpoints: str, timeout_ms: int, *flags: str, interval_ms: int = INTERVAL_MS) -> list[str]:
@@ -42,7 +43,7 @@ def java(endpoints: str, timeout_ms: int) -> list[str]:
 
 
 def python(endpoints: str, timeout_ms: int) -> list[str]:
-    program = [f"{ROOT}/target/tools/python-client/bin/python", f"{ROOT}/clients/python/caller.py"]
+    program = [f"{TOOLS}/python-client/bin/python", f"{ROOT}/clients/python/caller.py"]
     return [*program, endpoints, str(timeout_ms), str(INTERVAL_MS)]
 
 

@@ -12,7 +12,6 @@ import sys
 import tempfile
 from typing import Any
 
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "tools", "cluster"))
 from gateway import get, metrics
 from members import Cluster, Kvorum, ended_by_signals, fail, free_ports
 from plots import with_plot

@@ -51,8 +51,13 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD"
           rustup component add clippy rustfmt
-          apt-get update -qq
-          apt-get install -y -qq --no-install-recommends python3-venv python3-dev procps
+          tools/install python-venv python-headers procps
+      # An older cache helps too, because tools/install replaces only the tools whose entries have changed.
+      - uses: actions/cache@v4
+        with:
+          path: target/tools
+          key: tools-${{ hashFiles('tools/tools.toml', 'tools/lint/package-lock.json', 'clients/node/package-lock.json') }}
+          restore-keys: tools-
       - run: .ci/run ${{ inputs.release && 'release' || '' }}
       - if: failure()
         uses: actions/upload-artifact@v4

@@ -42,7 +42,7 @@ class Examples(unittest.TestCase):
         self.environment = {
             "PATH": os.environ["PATH"],
             "HOME": str(self.work),
-            "NODE_PATH": str(TARGET / "clients/node/node_modules"),
+            "NODE_PATH": str(TARGET / "tools/node-client/node_modules"),
             "SHOP_PASSWORD": "secret",
         }
         self.connection = ""

@@ -5,14 +5,11 @@ import contextlib
 import os
 import re
 import subprocess
-import sys
 
-from page import PATIENCE
-
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "tools", "cluster"))
 from gateway import call, get, prefix_range
 from gateway import encode as encoded
 from members import Kvorum, free_ports
+from page import PATIENCE
 from processes import clean_environment
 
 __all__ = ["KVORUM", "ME", "ROOT", "Store", "encoded", "free_ports", "get", "prefix_range", "served"]

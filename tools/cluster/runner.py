@@ -20,6 +20,8 @@ from namespaces import ISOLATED
 from waiting import PATIENCE_S, Violation
 
 ROOT = Path(__file__).resolve().parents[2]
+# tools/python sets these.
+LAUNCHER_VARIABLES = ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE")
 
 
 @dataclass(frozen=True)
@@ -82,6 +84,10 @@ class Suite:
     def isolation(self) -> list[str]:
         return ISOLATED
 
+    def python(self) -> Path:
+        """The interpreter of a run."""
+        return Path(sys.executable)
+
     def variables(self) -> dict[str, str]:
         """The environment variables that a run needs beyond the usual ones."""
         return {}
@@ -127,8 +133,9 @@ class Suite:
 
         # No variable or saved context of the caller may reach the members and the commands.
         variables = {"PATH": os.environ["PATH"], "HOME": str(directory), "TMPDIR": str(directory)}
+        variables |= {name: os.environ[name] for name in LAUNCHER_VARIABLES if name in os.environ}
         variables["OPERATOR_PATIENCE_S"] = str(PATIENCE_S)
-        command = [*self.isolation(), sys.executable, *self._command(seed), "--inside", f"--dir={directory}"]
+        command = [*self.isolation(), self.python(), *self._command(seed), "--inside", f"--dir={directory}"]
         done = subprocess.run(command, env=variables | self.variables(), capture_output=True, text=True, check=False)
 
         failure = None if done.returncode == 0 else done.stdout + done.stderr or f"exit code {done.returncode}"

@@ -1,9 +1,8 @@
-"""The machine that runs the test: its commands, the programs that it needs, and the cache in target/guest."""
+"""The machine that runs the test: its commands, and the cache in target/guest."""
 
 import fcntl
 import hashlib
 import os
-import shutil
 import subprocess
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
@@ -68,23 +67,6 @@ def cached(name: str, inputs: list[str | Path], build: Callable[[Path], object])
     return directory
 
 
-def need(packages: dict[str, str]) -> None:
-    """Installs the Debian package of each program that is missing. The keys are the programs."""
-    with locked("apt"):
-        if missing := [package for program, package in packages.items() if not shutil.which(program)]:
-            print("installing", *missing, flush=True)
-            run("apt-get", "update")
-            unattended = {"DEBIAN_FRONTEND": "noninteractive"}
-            run("apt-get", "install", "--yes", "--no-install-recommends", *missing, variables=unattended)
-
-
-def conda(*packages: str) -> Path:
-    """Installs packages of conda-forge, such as `coredns=1.8`, and returns the directory of their programs."""
-
-    def install(directory: Path) -> None:
-        if not shutil.which("micromamba"):
-            raise SetupError(f"cannot install {', '.join(packages)} from conda-forge (install micromamba first)")
-        channel = ["--override-channels", "--channel", "conda-forge"]
-        run("micromamba", "create", "--yes", "--prefix", directory / "env", *channel, *packages)
-
-    return cached("conda", [*packages], install) / "env/bin"
+def install(*tools: str) -> list[Path]:
+    """Installs tools of tools/tools.toml, and returns the directory of each."""
+    return [Path(line) for line in run(ROOT / "tools/install", *tools).splitlines()]

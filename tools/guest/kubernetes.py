@@ -8,6 +8,7 @@ from typing import TypeVar
 
 import artifacts
 import host
+import installer
 import manual
 import node_images
 from gateway import Json
@@ -16,9 +17,9 @@ from waiting import NotYet, Violation, eventually
 
 T = TypeVar("T")
 
-VERSION = "1.34.3"
-PACKAGES = [f"kubernetes-server={VERSION}", f"kubernetes-client={VERSION}", "kubernetes-helm=4.2.0", "coredns=1.8.4"]
-BINARIES = ["kubeadm", "kubelet", "kubectl", "kube-proxy", "coredns", "helm", *node_images.CONTROL_PLANE]
+VERSION: str = installer.entry("kubernetes")["version"]
+PACKAGES: list[str] = [*installer.entry("kubernetes")["conda"], *installer.entry("coredns")["conda"]]
+BINARIES = ["kubeadm", "kubelet", "kubectl", "kube-proxy", "helm", *node_images.CONTROL_PLANE]
 MEMORY_MIB = 6000
 # One step may start several pods, and each takes minutes under emulation on a loaded machine.
 STEP_TIMEOUT_S = 1800
@@ -69,15 +70,16 @@ class Node:
     def boot(self) -> None:
         """Completes the payload, and starts containerd. kvorum's images are in /payload/kvorum.tar, not yet imported."""
         part = self.part
-        binaries = host.conda(*PACKAGES)
+        kubernetes, coredns = host.install("kubernetes", "coredns")
         for name in BINARIES:
-            part.add(binaries / name, f"bin/{name}")
+            part.add(kubernetes / "bin" / name, f"bin/{name}")
+        part.add(coredns / "bin/coredns", "bin/coredns")
         part.add(host.HERE / "node", "node")
         part.add(artifacts.images(part.binaries.kvorum), "kvorum.tar")
         node_images.write_kubernetes(part.payload / "kubernetes.tar", VERSION)
 
         part.boot(MEMORY_MIB)
-        part.report(", ".join(PACKAGES).replace("=", " "))
+        part.report(", ".join(PACKAGES).format(version=VERSION).replace("=", " "))
         part.report_versions("containerd", "runc")
         self.guest.run("/payload/node/prepare")
 

@@ -7,16 +7,13 @@ scp and systemctl. Everything else is real: the addresses, TLS, the user kvorum 
 import shutil
 import ssl
 import subprocess
-import sys
 import tempfile
 import unittest
 from pathlib import Path
 
+from bucket import Bucket, Directory
 from pages import CHECKOUT
 from transcript import Terminal, blocks
-
-sys.path.append(str(CHECKOUT / "tools/cluster"))
-from bucket import Bucket, Directory
 
 SITE = CHECKOUT / "tools/manual/site"
 WORKSTATION = "10.0.0.254"

@@ -24,7 +24,7 @@ is_member() { [[ $(inside kvorum member list --endpoints 127.0.0.1:2379) == *" $
 # are free there, and every process ends with the script. Needs root.
 isolated() {
     if [ $$ != 1 ]; then
-        need ip=iproute2
+        need ip
         exec unshare --mount --net --pid --fork --kill-child --mount-proc "$@"
     fi
     ip link set lo up

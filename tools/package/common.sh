@@ -4,7 +4,8 @@ set -euo pipefail
 umask 022
 checkout=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
 scripts=$checkout/tools/package
-tools=$checkout/target/tools/package
+# Files that later runs use again.
+cache=$checkout/target/package-cache
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$checkout/target}")
 # The variable lets the checks pack an older program.
 version=${PACKAGE_VERSION:-$(sed -n 's/^version = "\(.*\)"$/\1/p' "$checkout/Cargo.toml")}
@@ -28,34 +29,8 @@ machine() {
     esac
 }
 
-# Installs the Debian package of each PROGRAM=PACKAGE whose program is missing.
-need() {
-    local pair missing=()
-    for pair in "$@"; do
-        command -v "${pair%=*}" >/dev/null || missing+=("${pair#*=}")
-    done
-    ((${#missing[@]})) || return 0
-    ((EUID == 0)) || fail "programs are missing (run: sudo apt-get install ${missing[*]})"
-    apt-get update -qq >&2
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
-}
-
-# unpack ARCHITECTURE PACKAGE...: unpacks Debian packages into $tools/ARCHITECTURE. The lists of packages are its own, so
-# this needs neither root nor a foreign architecture in dpkg.
-unpack() {
-    local architecture=$1 state=$tools/apt-$1
-    shift
-    mkdir -p "$state/lists/partial" "$tools/$architecture"
-    local apt=(apt-get -qq -o "APT::Architecture=$architecture" -o "APT::Architectures=$architecture"
-        -o "Dir::State::lists=$state/lists" -o "Dir::Cache=$state" -o Dir::State::status=/dev/null
-        -o "APT::Sandbox::User=$(id -un)")
-    "${apt[@]}" update >&2
-    (cd "$state" && "${apt[@]}" download "$@" >&2)
-    for package in "$state"/*.deb; do
-        dpkg-deb --extract "$package" "$tools/$architecture"
-        rm "$package"
-    done
-}
+# need NAME...: installs tools, for a caller that does not need their directories.
+need() { "$checkout/tools/install" "$@" >/dev/null; }
 
 # Sets `work` to a directory that is removed at the end.
 make_work() {

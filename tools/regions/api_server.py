@@ -3,22 +3,17 @@
 import http.client
 import itertools
 import json
-import sys
 import threading
 import time
 from contextlib import suppress
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path += [str(ROOT), str(ROOT / "deploy/helm/test")]
-
 from balancer import ADDRESS
 from deployment import Deployment
 from gateway import Json, decode, encode
+from kube_api import ApiError, KubeApi
 from relay import Cut
 from waiting import NotYet, Violation, eventually
-
-from deploy.helm.test.control_plane import Api, ApiError
 
 OBJECTS = "/api/v1/namespaces/default/configmaps"
 KEYS = "/registry/configmaps/default/"
@@ -30,15 +25,15 @@ FAILURES = (ApiError, OSError, http.client.HTTPException)
 Versions = dict[str, int]
 
 
-class ApiServer(Api):
-    def __init__(self, deployment: Deployment) -> None:
+class ApiServer(KubeApi):
+    def __init__(self, program: Path, deployment: Deployment) -> None:
         self._store_flags = [
             f"--etcd-servers=https://{ADDRESS}",
             f"--etcd-cafile={deployment.credentials.authority}",
             f"--etcd-certfile={deployment.credentials.certificate('root')}",
             f"--etcd-keyfile={deployment.credentials.key('root')}",
         ]
-        super().__init__(deployment.root / "kubernetes")
+        super().__init__(program, deployment.root / "kubernetes")
 
     def _start(self, *command: str) -> None:
         """The balancer takes the place of the store."""
@@ -127,9 +122,9 @@ class Creator:
 
 
 class Kubernetes:
-    def __init__(self, deployment: Deployment) -> None:
+    def __init__(self, program: Path, deployment: Deployment) -> None:
         self._deployment = deployment
-        self.api = ApiServer(deployment)
+        self.api = ApiServer(program, deployment)
         namespace = "/api/v1/namespaces/default"
         eventually("the API server starts", lambda: self.api.ask("GET", namespace), patience_s=START_S)
         self.informer = Informer(self.api)

@@ -7,13 +7,12 @@ from functools import partial
 from balancer import ADDRESS
 from deployment import Deployment
 from gateway import Json, decode, encode
+from installer import TOOLS
 from members import free_port
 from processes import Process, begin, finish
 from relay import Cut
-from runner import ROOT
 from waiting import NotYet, Violation, eventually
 
-TOOLS = ROOT / "target/tools/regions"
 LEADER = {"key": encode("/service/test/leader")}
 START_S = 300
 # PostgreSQL does not run as root, which the script is in its namespaces.

@@ -108,6 +108,8 @@ class Release(unittest.TestCase):
         self.home = Path(self.enterContext(tempfile.TemporaryDirectory()))
         for folder in ("tools/package", "tools/release"):
             shutil.copytree(CHECKOUT / folder, self.home / folder)
+        for file in ("tools/install", "tools/tools.toml"):
+            shutil.copy(CHECKOUT / file, self.home / file)
         (self.home / "Cargo.toml").write_text('version = "1.0.0"\n')
         (self.home / "gh").write_text(GH)
         (self.home / "gh").chmod(0o755)

@@ -1,14 +1,11 @@
 """Plants faults in answers and samples, and checks that the soak test finds each. No member runs."""
 
 import os
-import sys
 import tempfile
 import unittest
 from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
-
-sys.path.append(str(Path(__file__).resolve().parents[1] / "cluster"))
 
 import plot
 import verdict
