@@ -4,6 +4,7 @@ import base64
 import contextlib
 import http.client
 import json
+import ssl
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -66,10 +67,23 @@ def prefix_range(prefix: str) -> Json:
 class Connection:
     """A persistent connection to the HOST:PORT of one member."""
 
-    def __init__(self, address: str, timeout_s: float = 10.0, headers: dict[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        address: str,
+        timeout_s: float = 10.0,
+        headers: dict[str, str] | None = None,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
         self.address = address
         self._headers = headers or {}
-        self._http = http.client.HTTPConnection(address, timeout=timeout_s)
+        if tls:
+            self._http = http.client.HTTPSConnection(address, timeout=timeout_s, context=tls)
+        else:
+            self._http = http.client.HTTPConnection(address, timeout=timeout_s)
+
+    def log_in(self, login: Json) -> None:
+        """Later requests carry the token of the user with this `name` and `password`."""
+        self._headers = self._headers | {"Authorization": self.call("auth/authenticate", login)["token"]}
 
     def close(self) -> None:
         """The next request connects again."""
@@ -79,8 +93,12 @@ class Connection:
         """Returns the HTTP status and the page. A status other than 200 is no failure here."""
         return self._exchange("GET", path, None)
 
+    def post(self, path: str, request: Json) -> tuple[int, str]:
+        """Like `get`, for the routes outside the gateway."""
+        return self._exchange("POST", path, json.dumps(request).encode())
+
     def call(self, method: str, request: Json) -> Json:
-        status, text = self._exchange("POST", f"/v3/{method}", json.dumps(request).encode())
+        status, text = self.post(f"/v3/{method}", request)
         return self._result(method, status, text)
 
     def watch(self, request: Json) -> Iterator[Json]:

@@ -3,15 +3,17 @@
 import os
 import subprocess
 import threading
-import time
 import traceback
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
+from waiting import NotYet, eventually
+
 ROOT = Path(__file__).resolve().parents[3]
 CHART = ROOT / "deploy/helm/kvorum"
 KVORUM = Path(os.environ["KVORUM"])
+PAUSE_S = 0.1
 
 Json = dict[str, Any]
 T = TypeVar("T")
@@ -53,12 +55,14 @@ def released_chart(home: Path) -> Path:
 
 def until(what: str, condition: Callable[[], T | None], seconds: float = 120) -> T:
     """Waits for a true result of `condition`, and returns it."""
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
+
+    def true_result() -> T:
+        if result := condition():
+            return result
         expect(not crashes, "\n".join(crashes))
-        expect(time.monotonic() < deadline, f"waited {seconds:.0f} s for this in vain: {what}")
-        time.sleep(0.1)
-    return result
+        raise NotYet("it did not happen")
+
+    return eventually(what, true_result, PAUSE_S, seconds, pause_s_max=PAUSE_S)
 
 
 def background(work: Callable[[], object]) -> threading.Thread:

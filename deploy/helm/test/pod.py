@@ -4,7 +4,6 @@ Secrets and ConfigMaps are read when the pod starts. Resource limits and seccomp
 """
 
 import base64
-import http.client
 import json
 import os
 import re
@@ -16,7 +15,9 @@ from pathlib import Path
 
 from common import KVORUM, Failure, Json, attempt, background
 from control_plane import Api
+from gateway import Connection
 from network import GATEWAY, Network, Sandbox
+from waiting import NotYet
 
 NODE = "stand-in"
 LAUNCHER = (sys.executable, "-IS", str(Path(__file__).with_name("container.py")))
@@ -78,12 +79,10 @@ class Pod:
         """Status and body of an HTTP request; the status is 0 if there is no answer."""
         if not self.sandbox:
             return 0, ""
-        connection = http.client.HTTPConnection(self.sandbox.address, port, timeout=seconds)
+        connection = Connection(f"{self.sandbox.address}:{port}", seconds)
         try:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-        except (OSError, http.client.HTTPException):
+            return connection.get(path)
+        except NotYet:
             return 0, ""
         finally:
             connection.close()

@@ -1,18 +1,17 @@
 """Clients that write through the Service all the time, and check afterwards that no acknowledged write is lost."""
 
-import base64
-import http.client
 import itertools
-import json
 import random
 import ssl
 import threading
 import time
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 
 from common import Json, background, expect, until
+from gateway import Connection, decode, encode, prefix_range
 from release import NAME, Release
+from waiting import NotYet
 
 WRITERS = 3
 INTERVAL_SECONDS = 0.05
@@ -58,7 +57,7 @@ class Writers:
         backends = until("the Service has members", lambda: self.release.network.backends(self.release.namespace, NAME))
         for backend in backends:
             stored = until(f"{backend} answers a read", lambda backend=backend: self._read(backend))
-            found = {_decode(kv["key"]): int(kv["mod_revision"]) for kv in stored["kvs"] if kv["key"] == kv["value"]}
+            found = {decode(kv["key"]): int(kv["mod_revision"]) for kv in stored["kvs"] if kv["key"] == kv["value"]}
             lost = [key for key, revision in self.acknowledged.items() if found.get(key) != revision]
             expect(not lost, f"{backend} lacks {len(lost)} acknowledged writes, such as {lost[:5]}")
 
@@ -67,56 +66,25 @@ class Writers:
         self._clusters.clear()
 
     def _read(self, backend: tuple[str, int]) -> Json | None:
-        connection = self._connect(backend, 10)
-        try:
-            request = {"key": _encode("app/"), "range_end": _encode("app0")}
-            return _post(connection, "/v3/kv/range", request, self._authenticate(connection))
-        except (OSError, http.client.HTTPException):
-            return None
-        finally:
-            connection.close()
+        with suppress(NotYet), self._connected(backend, 10) as connection:
+            return connection.call("kv/range", prefix_range("app/"))
 
     def _write(self, moments: list[float], stop: threading.Event) -> None:
         while not stop.wait(INTERVAL_SECONDS):
             if not (backends := self.release.network.backends(self.release.namespace, NAME)):
                 continue
-            connection = self._connect(random.choice(backends), REQUEST_SECONDS)
-            try:
-                headers = self._authenticate(connection)
+            with suppress(NotYet), self._connected(random.choice(backends), REQUEST_SECONDS) as connection:
                 while not stop.wait(INTERVAL_SECONDS):
                     key = f"app/{next(self._numbers)}"
-                    answer = _post(connection, "/v3/kv/put", {"key": _encode(key), "value": _encode(key)}, headers)
+                    answer = connection.call("kv/put", {"key": encode(key), "value": encode(key)})
                     self.acknowledged[key] = int(answer["header"]["revision"])
                     self._clusters.add(answer["header"]["cluster_id"])
                     moments.append(time.monotonic())
-            except (OSError, http.client.HTTPException):
-                continue
-            finally:
-                connection.close()
 
-    def _connect(self, backend: tuple[str, int], seconds: float) -> http.client.HTTPConnection:
-        if self.tls:
-            return http.client.HTTPSConnection(*backend, timeout=seconds, context=self.tls)
-        return http.client.HTTPConnection(*backend, timeout=seconds)
-
-    def _authenticate(self, connection: http.client.HTTPConnection) -> dict[str, str]:
-        if not self.login:
-            return {}
-        return {"Authorization": _post(connection, "/v3/auth/authenticate", self.login, {})["token"]}
-
-
-def _post(connection: http.client.HTTPConnection, path: str, request: Json, headers: dict[str, str]) -> Json:
-    connection.request("POST", path, json.dumps(request), headers)
-    response = connection.getresponse()
-    body = response.read()
-    if response.status != 200:
-        raise http.client.HTTPException(body)
-    return json.loads(body)
-
-
-def _encode(text: str) -> str:
-    return base64.b64encode(text.encode()).decode()
-
-
-def _decode(text: str) -> str:
-    return base64.b64decode(text).decode()
+    @contextmanager
+    def _connected(self, backend: tuple[str, int], seconds: float) -> Generator[Connection]:
+        host, port = backend
+        with closing(Connection(f"{host}:{port}", seconds, tls=self.tls)) as connection:
+            if self.login:
+                connection.log_in(self.login)
+            yield connection
