@@ -38,8 +38,9 @@ class Compare(unittest.TestCase):
     def setUp(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.scripts = shutil.copytree(HERE, self.root / "tools/release")
-        checks = subprocess.check_output([HERE / "install-semver-checks"], text=True).strip()
-        (self.scripts / "install-semver-checks").write_text(f"#!/bin/sh\necho '{checks}'")
+        checks = subprocess.check_output([HERE.parent / "install", "cargo-semver-checks"], text=True).strip()
+        (self.root / "tools/install").write_text(f"#!/bin/sh\necho '{checks}'")
+        (self.root / "tools/install").chmod(0o755)
         self.release(FACADE)
 
     def release(self, facade):
