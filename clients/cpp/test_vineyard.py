@@ -2,6 +2,9 @@
 
 Vineyard's servers share the metadata of objects through etcd. A server lists all keys at its start, then watches them,
 and writes with a transaction under a lock.
+
+A server replaces its client when it sees another server join. If its heartbeat is waiting for the lock at that moment,
+it dies of SIGTRAP. So each server has a prefix of its own, and the test copies the objects to the reader's prefix.
 """
 
 import json
@@ -11,6 +14,7 @@ import struct
 import subprocess
 import unittest
 
+import gateway
 from members import Kvorum
 from waiting import until
 
@@ -22,9 +26,11 @@ class Server:
     """A running vineyardd, and a connection to it. A message is JSON after its length."""
 
     def __init__(self, test, cluster, name):
+        self.name = name
+        self.member = cluster.client(0)
         path = f"{cluster.directory}/{name}.sock"
         endpoints = ",".join(f"http://{cluster.client(n)}" for n in range(cluster.size))
-        flags = [f"--socket={path}", f"--etcd_endpoint={endpoints}", "--norpc", "--size=16Mi"]
+        flags = [f"--socket={path}", f"--etcd_endpoint={endpoints}", f"--etcd_prefix={name}", "--norpc", "--size=16Mi"]
         self.process = test.enterContext(subprocess.Popen([os.environ["VINEYARDD"], *flags]))
         test.addCleanup(self.process.kill)
         self.socket = test.enterContext(socket.socket(socket.AF_UNIX))
@@ -46,7 +52,18 @@ class Server:
         content = {"typename": "text", "instance_id": self.instance, "transient": True, "nbytes": 0, "text": text}
         object_id = self.ask("create_data", content=content)["id"]
         self.ask("persist", id=object_id)
+        self.copy_to_reader(object_id)
         return object_id
+
+    def copy_to_reader(self, object_id):
+        def call(method, request):
+            return gateway.call(self.member, method, request, PATIENCE)
+
+        listed = call("kv/range", gateway.prefix_range(f"{self.name}/") | {"keys_only": True})["kvs"]
+        (key,) = (kv["key"] for kv in listed if gateway.decode(kv["key"]).endswith(f"/data/o{object_id:016x}"))
+        (stored,) = call("kv/range", {"key": key})["kvs"]
+        copy = "reader" + gateway.decode(key).removeprefix(self.name)
+        call("kv/put", {"key": gateway.encode(copy), "value": stored["value"]})
 
     def read(self, object_id):
         """Waits until the object has arrived, with the first list or through the watch."""
