@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_proto::EtcdError;
 use kvorum_proto::codec::{AnyMessage, Outgoing, decode};
 use prost::Message;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -376,7 +377,7 @@ impl Client {
                 Verdict::Retry if is_misdirected && !*doubtful && matches!(retries, Retries::Session(_)) => {
                     retries = self.renewed(deadline).await?;
                 }
-                Verdict::Refused if *doubtful && Relogin::of(&failure.message).is_some() => {
+                Verdict::Refused if *doubtful && ignores_sessions(&failure.message) => {
                     return Err(Error::Unknown {
                         message: failure.message,
                     });
@@ -733,4 +734,12 @@ impl<'a> Attempts<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether a member can refuse a retry with this message although an earlier attempt took effect. It checks these things before the
+/// write reaches its session, and they can change between two attempts.
+fn ignores_sessions(message: &str) -> bool {
+    Relogin::of(message).is_some()
+        || EtcdError::NoSpace.is_in(message)
+        || EtcdError::PermissionDenied.is_in(message)
 }

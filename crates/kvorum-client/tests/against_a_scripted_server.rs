@@ -416,6 +416,22 @@ async fn without_sessions_a_doubtful_write_is_sent_once_and_says_so() {
     assert_eq!(sessions(&server).len(), 3);
 }
 
+/// The first attempt may be the very write that has taken the last space, or revoked the caller's role.
+#[tokio::test]
+async fn a_retry_that_is_refused_before_the_log_leaves_the_outcome_unknown() {
+    let (server, address) = Server::start(Script::default()).await;
+    let client = client(&[&address], LONG);
+    for refusal in [
+        Status::resource_exhausted("etcdserver: mvcc: database space exceeded"),
+        Status::permission_denied("etcdserver: permission denied"),
+    ] {
+        let refusal = Outcome::NotApplied.mark(refusal);
+        server.script().puts = [refusal.clone(), unknown(), refusal].into();
+        assert!(!client.put("a", "1").await.unwrap_err().is_unknown());
+        assert!(client.put("b", "1").await.unwrap_err().is_unknown());
+    }
+}
+
 #[tokio::test]
 async fn other_endpoints_take_over() {
     let (first, a) = Server::start(Script {
