@@ -43,7 +43,7 @@ use crate::activity::{BackupReport, trace};
 use crate::audit::Audit;
 use crate::auth::jwt::Jwt;
 use crate::context::Context;
-use crate::errors::{ReadError, WriteError, not_by_learner};
+use crate::errors::{ReadError, WriteError, no_room_for_deletion, not_by_learner};
 use crate::memory::write_budget::WriteBudget;
 use crate::memory::write_queue::{BYPASS_BYTES_MAX, NoTurn, Turn};
 use crate::methods::rpc::Rpc;
@@ -194,7 +194,13 @@ impl Core {
         }
         match unread {
             Some(unread) => Box::pin(self.reads.answer_to_write(*unread, in_parts, context.deadline)).await,
-            None => Ok(self.reads.counted(result?)),
+            None => match result {
+                Ok(applied) => Ok(self.reads.counted(applied)),
+                Err(WriteError::Refused(Error::NoSpace)) if !command.needs_space() => {
+                    Err(no_room_for_deletion())
+                }
+                Err(error) => Err(error.into()),
+            },
         }
     }
 

@@ -135,6 +135,15 @@ impl From<ReadError> for Status {
     }
 }
 
+/// The error for a deletion that the disks have no room for. It begins with etcd's text, by which clients recognize a full store.
+pub(crate) fn no_room_for_deletion() -> Status {
+    Outcome::NotApplied.mark(Status::resource_exhausted(format!(
+        "{}: a deletion takes disk space until it is compacted, and this one does not fit; delete fewer keys at a time and \
+         compact after each deletion, as the option --in-portions of kvorum's del command does",
+        Error::NoSpace
+    )))
+}
+
 /// The error that a learner returns for a request that only voters serve. The text is etcd's.
 pub fn not_by_learner() -> Status {
     Status::failed_precondition("etcdserver: rpc not supported for learner")

@@ -291,7 +291,7 @@ fn peer_message_examples() -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn term_messages() -> [Vec<u8>; 4] {
+fn term_messages() -> [Vec<u8>; 5] {
     let id = ForwardId { boot: 5, number: 6 };
     let commands = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
     let bodies = [
@@ -302,6 +302,7 @@ fn term_messages() -> [Vec<u8>; 4] {
         TermBody::Forward { id, commands },
         TermBody::Recall(id),
         TermBody::Recalled { up_to: id, last: 9 },
+        TermBody::Room(kvorum_node::DiskRoom::default()),
     ];
     bodies.map(|body| {
         let message = TermMessage {

@@ -18,6 +18,7 @@
 mod auth;
 mod author;
 mod cache;
+pub mod deletion_size;
 mod events;
 pub mod exchange;
 mod features;

@@ -239,6 +239,12 @@ impl Node {
         };
         match why {
             Refusal::NotLeader => self.propose_elsewhere(context, forward),
+            // The leader may have room for some of the writes.
+            Refusal::NoSpace if forward.proposals.len() > 1 => {
+                for proposal in forward.proposals {
+                    self.propose(context, vec![proposal]);
+                }
+            }
             _ => context.fail(seqs(&forward.proposals), failure(why)),
         }
     }

@@ -13,7 +13,8 @@
 //! `membership` (changes, records, promotion), `upgrade` (when the feature level rises), `reserved_ids` (facts that every version stores),
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
 //! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `damage` (a
-//! damaged store), `preference` (who should lead), `health`, [`discovery`] (a cluster that looks after itself),
+//! damaged store), `deletions` (whether a deletion fits on the disks),
+//! `preference` (who should lead), `health`, [`discovery`] (a cluster that looks after itself),
 //! [`peers`] (what members decide about each other, beside the replica), [`adoption`] (whose etcd data they take over),
 //! [`history`] (whether two members have committed the same entries, and which one stops if not).
 
@@ -22,6 +23,7 @@ mod apply_driver;
 mod callers;
 mod clock;
 mod damage;
+mod deletions;
 pub mod discovery;
 mod forwards;
 mod health;
@@ -53,6 +55,7 @@ mod writes;
 
 pub use apply_driver::{Applications, ApplyDriver, ApplyError};
 pub use damage::Rebuild;
+pub use deletions::{DiskRoom, Measured, Unmeasured};
 pub use health::Health;
 pub use interface::{
     AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Housekeeping, Input, LeaseCall, Options,

@@ -9,6 +9,7 @@ use kvorum_raft::{Index, LogId, MemberId, MessageBody, Micros, Raft, Role, Seq, 
 use crate::callers::CanceledWrites;
 use crate::clock::{ClusterClock, WallClock};
 use crate::damage::Damage;
+use crate::deletions::Deletions;
 use crate::discovery::Wanted;
 use crate::forwards::{Forwards, Recalls};
 use crate::housekeeping::Keeping;
@@ -81,6 +82,7 @@ pub struct Node {
     pub(crate) clock: ClusterClock,
     pub(crate) wall_clock: WallClock,
     pub(crate) writes: Writes,
+    pub(crate) deletions: Deletions,
     pub(crate) canceled: CanceledWrites,
     pub(crate) forwards: Forwards,
     pub(crate) recalls: Recalls,
@@ -164,6 +166,7 @@ impl Node {
             clock: ClusterClock::new(time_ms, now),
             wall_clock: WallClock::default(),
             writes: Writes::default(),
+            deletions: Deletions::default(),
             canceled: CanceledWrites::default(),
             forwards: Forwards::default(),
             recalls: Recalls::default(),
@@ -458,6 +461,7 @@ impl Node {
         } else {
             None
         };
+        self.follow_disks();
         self.propose_gathered(context);
         self.release_held(context);
         self.ask(context);
@@ -478,6 +482,7 @@ impl Node {
         self.recall_forwards();
         self.announce_succession();
         self.refresh_pacing();
+        self.refresh_deletions(context);
         self.measure_lags(context);
         self.refresh_pins();
         self.refresh_reads(context);

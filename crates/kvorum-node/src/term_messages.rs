@@ -3,7 +3,7 @@
 //! [`Input`](crate::Input) and [`Effect`] are released and exhaustive, so these have methods of their own. A runtime that
 //! calls none of them gets the protocol of 0.3.0.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use kvorum_raft::{MemberId, Micros, Term};
 
@@ -13,8 +13,8 @@ use crate::wire::{TermBody, TermMessage};
 
 #[derive(Debug, Default)]
 pub(crate) struct TermMessages {
-    /// The peers that could read them when they were last connected.
-    readers: BTreeSet<MemberId>,
+    /// The feature level that this member and each peer could both run when they were last connected.
+    levels: BTreeMap<MemberId, u32>,
     outbox: Vec<TermMessage>,
     announce_at: Micros,
 }
@@ -23,11 +23,8 @@ impl Node {
     /// A connection to `peer` has opened, and its Hello names this feature level. A runtime that reports this must also
     /// call [`Node::take_term_messages`].
     pub fn peer_connected(&mut self, peer: MemberId, feature_level: u32) {
-        if feature_level.min(self.options.record.feature_level) >= TermMessage::FEATURE_LEVEL {
-            self.term_messages.readers.insert(peer);
-        } else {
-            self.term_messages.readers.remove(&peer);
-        }
+        let level = feature_level.min(self.options.record.feature_level);
+        self.term_messages.levels.insert(peer, level);
     }
 
     /// The connections of `peer` have closed, and each of its addresses refused a new one (EL15).
@@ -56,17 +53,22 @@ impl Node {
             TermBody::Forward { id, commands } => self.forwarded_in_term(context, from, term, id, commands),
             TermBody::Recall(up_to) => self.recall_received(from, term, up_to),
             TermBody::Recalled { up_to, last } => self.recall_answered(context, term, up_to, last),
+            TermBody::Room(room) => self.deletions.budget.note_peer(from, room, self.now),
         }
         self.end_step(context);
     }
 
     pub(crate) fn reads_term_messages(&self, peer: MemberId) -> bool {
-        self.term_messages.readers.contains(&peer)
+        self.common_level(peer) >= TermMessage::FEATURE_LEVEL
+    }
+
+    fn common_level(&self, peer: MemberId) -> u32 {
+        self.term_messages.levels.get(&peer).copied().unwrap_or(0)
     }
 
     /// Sends `body`, if the receiver can read it.
     pub(crate) fn send_in_term(&mut self, to: MemberId, term: Term, body: TermBody) {
-        if self.reads_term_messages(to) {
+        if self.common_level(to) >= body.feature_level() {
             let from = self.id();
             self.term_messages
                 .outbox

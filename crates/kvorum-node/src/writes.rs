@@ -22,7 +22,7 @@ use crate::wire::{PeerBody, Refusal};
 
 /// Writes at the leader that wait for the log to take the next batch.
 #[derive(Debug)]
-enum Gathered {
+pub(crate) enum Gathered {
     /// Of callers of this member.
     Local(Vec<Proposal>),
     /// Of callers of another member, which forwarded them under this number.
@@ -36,6 +36,14 @@ enum Gathered {
 }
 
 impl Gathered {
+    pub(crate) fn commands(&self) -> impl Iterator<Item = &Bytes> {
+        let (local, forwarded): (&[Proposal], &[Bytes]) = match self {
+            Gathered::Local(proposals) => (proposals, &[]),
+            Gathered::Peer { commands, .. } => (&[], commands),
+        };
+        local.iter().map(|proposal| &proposal.command).chain(forwarded)
+    }
+
     fn bytes(&self) -> usize {
         match self {
             Gathered::Local(proposals) => proposals.iter().map(|proposal| proposal.command.len()).sum(),
@@ -69,7 +77,7 @@ pub(crate) struct Writes {
     /// Waiting for a leader to be known.
     held: VecDeque<Proposal>,
     /// At the leader, waiting for the log.
-    gathered: VecDeque<Gathered>,
+    pub(crate) gathered: VecDeque<Gathered>,
     /// Handed to the core and not yet accepted or refused.
     proposed: FxHashMap<Token, Vec<Source>>,
     /// Accepted, in log order as far as this member knows it.
@@ -142,6 +150,9 @@ impl Node {
             if !self.raft.is_leader() || self.is_transferring() {
                 return self.scatter(context);
             }
+            if self.deletions.is_measuring() {
+                return;
+            }
             let time_ms = self.clock.time_ms(context.now);
             self.gather_wall_clock(time_ms, context.now);
             let (mut sources, mut commands, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -150,7 +161,10 @@ impl Node {
                 if bytes > self.options.batch_bytes_max && !commands.is_empty() {
                     break;
                 }
-                match self.writes.gathered.pop_front().expect("just looked at it") {
+                let Some(next) = self.take_fitting(context) else {
+                    break;
+                };
+                match next {
                     Gathered::Local(mut proposals) => {
                         self.fail_abandoned(context, &mut proposals);
                         if proposals.is_empty() {

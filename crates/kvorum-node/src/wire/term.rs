@@ -7,11 +7,13 @@ use bytes::{Buf, BufMut, Bytes};
 use kvorum_raft::{Announcement, Index, MemberId, Term, Token};
 
 use super::{HEADER_BYTES, Lane, PeerMessage, VERSION, WireError, put_commands, take_commands, take_u64};
+use crate::deletions::DiskRoom;
 
 const ANNOUNCEMENT: u8 = 10;
 const FORWARD: u8 = 11;
 const RECALL: u8 = 12;
 const RECALLED: u8 = 13;
+const ROOM: u8 = 14;
 
 /// A message between the leader of `term` and another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +58,18 @@ pub enum TermBody {
         /// No recalled forward is ever appended after this index.
         last: Index,
     },
+    /// From a voter to the other voters, while one of their disks is tight. It stays valid in later terms.
+    Room(DiskRoom),
+}
+
+impl TermBody {
+    /// Members that can run this feature level read the body.
+    pub(crate) fn feature_level(&self) -> u32 {
+        match self {
+            TermBody::Room(_) => 9,
+            _ => TermMessage::FEATURE_LEVEL,
+        }
+    }
 }
 
 impl TermMessage {
@@ -68,6 +82,7 @@ impl TermMessage {
             TermBody::Forward { .. } => FORWARD,
             TermBody::Recall(_) => RECALL,
             TermBody::Recalled { .. } => RECALLED,
+            TermBody::Room(_) => ROOM,
         };
         let command_bytes: usize = match &self.body {
             TermBody::Forward { commands, .. } => commands.iter().map(|command| command.len() + 4).sum(),
@@ -92,6 +107,12 @@ impl TermMessage {
                 up_to.put(&mut out);
                 out.put_u64_le(*last);
             }
+            TermBody::Room(room) => {
+                out.put_u64_le(room.applied);
+                out.put_u64_le(room.free_bytes);
+                out.put_u64_le(room.kept_bytes);
+                out.put_u64_le(room.key_file_bytes);
+            }
         }
         out.into()
     }
@@ -115,6 +136,12 @@ impl TermMessage {
                 up_to: ForwardId::take(&mut bytes)?,
                 last: take_u64(&mut bytes)?,
             },
+            ROOM => TermBody::Room(DiskRoom {
+                applied: take_u64(&mut bytes)?,
+                free_bytes: take_u64(&mut bytes)?,
+                kept_bytes: take_u64(&mut bytes)?,
+                key_file_bytes: take_u64(&mut bytes)?,
+            }),
             _ => {
                 return Err(WireError::Newer {
                     version: VERSION,
@@ -190,7 +217,7 @@ impl LaneMessage {
         match self {
             LaneMessage::Peer(message) => message.lane(),
             LaneMessage::Term(message) => match message.body {
-                TermBody::Announcement(_) => Lane::Control,
+                TermBody::Announcement(_) | TermBody::Room(_) => Lane::Control,
                 TermBody::Forward { .. } | TermBody::Recall(_) | TermBody::Recalled { .. } => Lane::Bulk,
             },
         }
@@ -198,7 +225,10 @@ impl LaneMessage {
 
     /// Whether a peer can read it, by the feature level in that peer's Hello.
     pub fn is_readable_at(&self, feature_level: u32) -> bool {
-        matches!(self, LaneMessage::Peer(_)) || feature_level >= TermMessage::FEATURE_LEVEL
+        match self {
+            LaneMessage::Peer(_) => true,
+            LaneMessage::Term(message) => feature_level >= message.body.feature_level(),
+        }
     }
 
     /// Its bytes.
@@ -212,7 +242,7 @@ impl LaneMessage {
     /// The message that `bytes` hold. Commands and entries share their buffer.
     pub fn decode(bytes: Bytes) -> Result<LaneMessage, WireError> {
         match bytes[..] {
-            [VERSION, kind @ ANNOUNCEMENT..=RECALLED, ..] => {
+            [VERSION, kind @ ANNOUNCEMENT..=ROOM, ..] => {
                 TermMessage::decode(kind, bytes.slice(2..)).map(LaneMessage::Term)
             }
             _ => PeerMessage::decode(bytes).map(LaneMessage::Peer),

@@ -18,13 +18,13 @@ use crate::common::options;
 const ME: MemberId = 1;
 
 /// A follower, and the time.
-struct Follower {
-    node: Node,
-    now: Micros,
+pub struct Follower {
+    pub node: Node,
+    pub now: Micros,
 }
 
 impl Follower {
-    fn new() -> Follower {
+    pub fn new() -> Follower {
         let mut restored = Restored {
             entries: vec![founders_entry([1, 2, 3])],
             ..Restored::default()
@@ -42,7 +42,7 @@ impl Follower {
         follower
     }
 
-    fn step(&mut self, input: Input) -> Vec<Effect> {
+    pub fn step(&mut self, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.node.step(self.now, input, &mut effects);
         effects
@@ -84,14 +84,14 @@ impl Follower {
         }]))
     }
 
-    fn pass(&mut self, time: Micros) -> Vec<Effect> {
+    pub fn pass(&mut self, time: Micros) -> Vec<Effect> {
         self.now += time;
         self.step(Input::Tick)
     }
 }
 
 /// The forwards among the effects: to whom, under which number, the first command.
-fn forwards(effects: &[Effect]) -> Vec<(MemberId, Token, Bytes)> {
+pub fn forwards(effects: &[Effect]) -> Vec<(MemberId, Token, Bytes)> {
     let forward = |effect: &Effect| match effect {
         Effect::Send(PeerMessage {
             to,
@@ -103,7 +103,7 @@ fn forwards(effects: &[Effect]) -> Vec<(MemberId, Token, Bytes)> {
     effects.iter().filter_map(forward).collect()
 }
 
-fn failures(effects: &[Effect]) -> Vec<(u64, WriteFailure)> {
+pub fn failures(effects: &[Effect]) -> Vec<(u64, WriteFailure)> {
     let failed = |effect: &Effect| match effect {
         Effect::WritesFailed { seqs, why } => Some((seqs[0], *why)),
         _ => None,

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod common;
+mod deletions;
 mod digests;
 mod forwards;
 mod founding;

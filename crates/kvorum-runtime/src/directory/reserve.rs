@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 use kvorum_mvcc::LsmStore;
 use kvorum_mvcc::lsm::Footprint;
+use kvorum_node::DiskRoom;
 
 use super::free::Free;
 use super::space::SpaceWatch;
+use crate::threads::inbox::{Notice, NoticeSender};
 
 /// The reserve has a base for writes in flight and for the copy of one value file: a sixteenth of the room, within these bounds.
 const BASE_BYTES_MIN: u64 = 64 << 20;
@@ -20,6 +22,8 @@ const BASE_PART: u64 = 16;
 const TABLES_PART: u64 = 8;
 /// Writes resume when this part of the reserve is free beyond it, so that they do not stop again at once.
 const MARGIN_PART: u64 = 8;
+/// Deletions always count on this much, which the memtable can hold until there is space.
+const DELETION_BYTES_MIN: u64 = 512 << 10;
 
 /// The disk is measured at this interval, and after so many bytes of entries.
 const MEASURE_INTERVAL_MS: u64 = 200;
@@ -69,6 +73,7 @@ impl Reserve {
 pub(crate) struct ReserveKeeper {
     dir: PathBuf,
     space: Arc<SpaceWatch>,
+    notices: NoticeSender,
     quota_bytes: u64,
     applied_bytes: usize,
     measure_at_ms: u64,
@@ -80,10 +85,11 @@ pub(crate) struct ReserveKeeper {
 
 impl ReserveKeeper {
     /// A `quota_bytes` of 0 is no limit.
-    pub(crate) fn new(space: Arc<SpaceWatch>, quota_bytes: u64) -> Self {
+    pub(crate) fn new(space: Arc<SpaceWatch>, quota_bytes: u64, notices: NoticeSender) -> Self {
         ReserveKeeper {
             dir: space.store_dir().to_owned(),
             space,
+            notices,
             quota_bytes: if quota_bytes == 0 { u64::MAX } else { quota_bytes },
             applied_bytes: 0,
             measure_at_ms: 0,
@@ -98,7 +104,7 @@ impl ReserveKeeper {
     }
 
     /// Call this between batches.
-    pub(crate) fn keep(&mut self, store: &LsmStore, now_ms: u64) {
+    pub(crate) fn keep(&mut self, store: &LsmStore, applied: u64, now_ms: u64) {
         if now_ms < self.measure_at_ms && self.applied_bytes < MEASURE_BYTES {
             return;
         }
@@ -111,6 +117,12 @@ impl ReserveKeeper {
         store.note_room(free, self.quota_bytes.saturating_sub(footprint.total));
         self.space
             .report_reserve(self.space.reserve().next(room, footprint));
+        (self.notices)(Notice::Room(DiskRoom {
+            applied,
+            free_bytes: free.max(DELETION_BYTES_MIN),
+            kept_bytes: self.space.reserve().bytes.min(BASE_BYTES_MAX) / 2,
+            key_file_bytes: footprint.tables + (footprint.total - footprint.files),
+        }));
         let is_full = self.space.is_full();
         store.set_short_of_space(self.space.is_store_disk_full());
         if is_full && now_ms >= self.flush_at_ms {

@@ -449,6 +449,7 @@ fn run_threads(
     let files = log.reader().wal();
     let reader = workers::log_reader(log.reader(), &wiring)?;
     let writer = workers::log_writer(log, space.clone(), &wiring)?;
+    let measure = workers::deletion_meter(apply.machine().reader(), &wiring);
     let quota_bytes = options.quota.bytes as u64;
     let applier = workers::applier(apply, piece_bytes, quota_bytes, space, &wiring, &network)?;
     let hub = workers::watch_hub(watch_driver, &wiring)?;
@@ -461,6 +462,7 @@ fn run_threads(
         peers: network.net.clone(),
         cluster_changed: network.cluster_watcher(options, directory, &wiring),
         send_snapshot: Box::new(move |message| network.sender.send(message)),
+        measure,
         publish: publisher(options, &wiring, network.delays),
     };
     let replica = workers::replica(node, outlets, &wiring);

@@ -348,7 +348,8 @@ impl Applier {
             Err(StoreError::NoSpace) => {}
             Err(error) => return Err(error.to_string()),
         }
-        self.reserve.keep(self.driver.machine().store(), now_ms);
+        self.reserve
+            .keep(self.driver.machine().store(), self.driver.applied().index, now_ms);
         self.defragment()?;
         let tally = self.driver.machine_mut().take_tally();
         self.metrics.note_store_work(tally, started);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_node::{Input, Staged, TermMessage};
+use kvorum_node::{DiskRoom, Input, Measured, Staged, TermMessage};
 use kvorum_raft::LogId;
 
 /// Passes an input to the replica.
@@ -27,6 +27,10 @@ pub(crate) enum Notice {
         free_bytes: u64,
         store_bytes: u64,
     },
+    /// See [`kvorum_node::Node::note_room`].
+    Room(DiskRoom),
+    /// See [`kvorum_node::Node::measured`].
+    Measured(Measured),
     /// See [`kvorum_node::Node::note_full_peers`].
     FullPeers(Vec<u64>),
     /// See [`kvorum_node::Node::note_writable`].

@@ -14,7 +14,9 @@ use kvorum_api::activity::now_ms;
 use kvorum_api::replica::mailbox::{Batch, Mailbox};
 use kvorum_api::replica::pending::Pending;
 use kvorum_mvcc::ClusterState;
-use kvorum_node::{Effect, Health, Input, LaneMessage, LeaseCall, Node, NodeStatus, Proposal, ReadRequest};
+use kvorum_node::{
+    Effect, Health, Input, LaneMessage, LeaseCall, Node, NodeStatus, Proposal, ReadRequest, Unmeasured,
+};
 use kvorum_raft::{Message, Micros};
 
 use crate::ending::End;
@@ -38,6 +40,7 @@ pub(crate) struct Outlets {
     pub(crate) apply: Sender<ApplyWork>,
     pub(crate) peers: PeerNet,
     pub(crate) send_snapshot: Box<dyn Fn(Message) + Send>,
+    pub(crate) measure: Box<dyn Fn(Unmeasured) + Send>,
     pub(crate) cluster_changed: OnCluster,
     pub(crate) publish: Box<dyn FnMut(NodeStatus, Health) + Send>,
 }
@@ -85,6 +88,9 @@ pub(crate) async fn run(
         }
         for message in node.take_term_messages() {
             outlets.peers.send(LaneMessage::Term(message));
+        }
+        if let Some(deletions) = node.take_unmeasured() {
+            (outlets.measure)(deletions);
         }
         let (now, noted) = (
             clock::now(),
@@ -147,6 +153,8 @@ fn feed(node: &mut Node, batch: &mut Batch<Notice>, effects: &mut Vec<Effect>) {
                 free_bytes,
                 store_bytes,
             } => node.note_space(free_bytes, store_bytes),
+            Notice::Room(room) => node.note_room(room),
+            Notice::Measured(deletions) => node.measured(now, deletions, effects),
             Notice::SnapshotProgress(peer) => node.note_snapshot_progress(peer),
             Notice::FullPeers(peers) => node.note_full_peers(peers),
             Notice::Writable(is_writable) => node.note_writable(is_writable),

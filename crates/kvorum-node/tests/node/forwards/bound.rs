@@ -84,7 +84,7 @@ impl Follower {
         effects
     }
 
-    fn persist(&mut self) -> Vec<Effect> {
+    pub fn persist(&mut self) -> Vec<Effect> {
         self.step(Input::Persisted(self.node.raft().status().writes.0))
     }
 
@@ -117,7 +117,7 @@ impl Follower {
     }
 
     /// Makes this member the leader of term 3, with an idle log.
-    fn lead(&mut self) {
+    pub fn lead(&mut self) {
         let last = self.node.raft().last();
         // The number of the first campaign of boot 3.
         let campaign = (3 << 32) + 1;

@@ -5,8 +5,8 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
 use kvorum_api::replica::watching::WatchDriver;
-use kvorum_mvcc::LsmStore;
-use kvorum_node::{ApplyDriver, LogDriver, LogReader, Node};
+use kvorum_mvcc::{LsmStore, Reader};
+use kvorum_node::{ApplyDriver, LogDriver, LogReader, Node, Unmeasured};
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupOptions;
 use kvorum_wal::WalReader;
@@ -22,6 +22,7 @@ use crate::ending::{End, StartError};
 use crate::member::shutdown::{task, thread};
 use crate::threads::apply::{Applier, ApplyWork};
 use crate::threads::full_peers;
+use crate::threads::inbox::Notice;
 use crate::threads::log::{FetchWork, LogWork, run_reader, run_writer};
 use crate::threads::log_metrics::LogMetrics;
 use crate::threads::replica::{self, Outlets};
@@ -111,7 +112,7 @@ pub(super) fn applier(
         full: false,
         since_full: 0,
         piece_bytes,
-        reserve: ReserveKeeper::new(space.clone(), quota_bytes),
+        reserve: ReserveKeeper::new(space.clone(), quota_bytes, wiring.notices.clone()),
         quota: QuotaMeter::new(quota_bytes),
         space,
         defragmenting: Vec::new(),
@@ -122,6 +123,17 @@ pub(super) fn applier(
         applier.run(&queue).err().map(End::Fatal)
     })?;
     Ok(Worker { work, thread })
+}
+
+/// Measures deletions for the replica, on a thread that may block.
+pub(super) fn deletion_meter(state: Reader<LsmStore>, wiring: &Wiring) -> Box<dyn Fn(Unmeasured) + Send> {
+    let runtime = wiring.runtime.clone();
+    let notices = wiring.notices.clone();
+    Box::new(move |deletions| {
+        let state = state.clone();
+        let notices = notices.clone();
+        runtime.spawn_blocking(move || notices(Notice::Measured(deletions.measure(&state.view()))));
+    })
 }
 
 pub(super) fn watch_hub(
