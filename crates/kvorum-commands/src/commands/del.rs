@@ -1,5 +1,7 @@
 //! `del`: deletes a key or a range.
 
+mod portions;
+
 use std::ffi::OsString;
 
 use clap::Args;
@@ -7,12 +9,17 @@ use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_client::proto::etcd;
+use kvorum_client::{Client, ErrorKind};
 use serde_json::json;
 
 use crate::inspect::guard;
 use crate::range::{RangeArgs, note_folder};
 use crate::record::{records, revision};
-use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
+use crate::{ClientArgs, LONG_TIMEOUT, Output, TIMEOUT, bytes, run_client};
+
+/// What a user must know before deleting in portions.
+const PORTIONS_WARNING: &str =
+    "is not atomic, and discards the history of all keys, so that only a backup can undo it";
 
 /// Delete a key or a range
 #[derive(Args)]
@@ -26,6 +33,9 @@ pub struct DelArgs {
     /// Print the deleted records, too
     #[arg(long)]
     prev_kv: bool,
+    /// Free a full disk: delete in portions that fit, and compact after each. This is not atomic, and discards the history of all keys
+    #[arg(long, conflicts_with = "prev_kv")]
+    in_portions: bool,
     /// Do not ask before deleting a prefix. The command asks only if input and output are terminals
     #[arg(short, long)]
     yes: bool,
@@ -43,17 +53,29 @@ pub fn run(args: DelArgs) -> Result<(), Failure> {
 pub(crate) async fn execute(args: DelArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     let (key, range_end) = args.range.resolve_in(args.syntax, args.key.clone())?;
-    let prefix = args.range.prefix.then_some(bytes(args.syntax.read(args.key)?));
+    let prefix = args
+        .range
+        .prefix
+        .then_some(bytes(args.syntax.read(args.key.clone())?));
     if let Some(prefix) = prefix.as_ref().filter(|_| !args.yes) {
         guard::confirm_deletion(&client, prefix).await?;
     }
-    let answer = client
-        .delete(etcd::DeleteRangeRequest {
-            key: key.clone(),
-            range_end: range_end.clone(),
-            prev_kv: args.prev_kv,
-        })
-        .await?;
+    let request = etcd::DeleteRangeRequest {
+        key: key.clone(),
+        range_end: range_end.clone(),
+        prev_kv: args.prev_kv,
+    };
+    if args.in_portions {
+        return delete_in_portions(&client, &args, request).await;
+    }
+    let answer = match client.delete(request.clone()).await {
+        Ok(answer) => answer,
+        Err(error) if error.kind() == ErrorKind::NoSpace => {
+            offer_portions(&args).await?;
+            return delete_in_portions(&client, &args, request).await;
+        }
+        Err(error) => return Err(error.into()),
+    };
     let mut out = Output::start();
     if args.client.json() {
         let mut line = json!({"revision": revision(answer.header.as_ref()), "deleted": answer.deleted});
@@ -79,6 +101,40 @@ pub(crate) async fn execute(args: DelArgs) -> Result<(), Failure> {
         guard::offer_undo(&client, &args.client, prefix, revision(answer.header.as_ref())).await;
     }
     Ok(())
+}
+
+/// Fails unless the user agrees on a terminal. `--yes` does not agree, because scripts that use it expect an atomic deletion.
+async fn offer_portions(args: &DelArgs) -> Result<(), Failure> {
+    let question = format!(
+        "The disks have no room for this deletion.\nDeleting in portions {PORTIONS_WARNING}.\nDelete in portions?"
+    );
+    if guard::can_ask() && !args.yes && !args.prev_kv && guard::ask(&question).await? {
+        return Ok(());
+    }
+    Err(Failure::error(
+        "nothing was deleted: a deletion takes disk space until it is compacted, and this one does not fit",
+    )
+    .advise(format!(
+        "add space, or repeat the command with --in-portions, which {PORTIONS_WARNING}"
+    )))
+}
+
+async fn delete_in_portions(
+    client: &Client,
+    args: &DelArgs,
+    request: etcd::DeleteRangeRequest,
+) -> Result<(), Failure> {
+    let client = client.with_timeout(args.client.timeout.unwrap_or(LONG_TIMEOUT));
+    let deleted = portions::delete(&client, request).await?;
+    let mut out = Output::start();
+    if args.client.json() {
+        out.json(
+            &json!({"revision": deleted.revision, "deleted": deleted.keys, "compacted": deleted.revision}),
+        )?;
+    } else {
+        out.line(deleted.keys.to_string().as_bytes())?;
+    }
+    out.end()
 }
 
 /// A prefix that all keys of a range have.

@@ -386,7 +386,7 @@ async fn a_store_that_is_gone_is_rebuilt_from_a_complete_log_and_the_log_says_so
 }
 
 /// Three members whose stores have disks of these sizes, led by the first. `None` if nothing can be mounted here.
-async fn with_small_stores(mebibytes: [u32; 3], settings: &[&str]) -> Option<Cluster> {
+pub async fn with_small_stores(mebibytes: [u32; 3], settings: &[&str]) -> Option<Cluster> {
     let turn = turn().await;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut members = ["n1", "n2", "n3"].map(|name| Member::new(name, dir.path(), settings));

@@ -46,6 +46,7 @@ mod output;
 mod peer_tls;
 mod place;
 mod poison;
+mod portions;
 mod privacy;
 mod program;
 mod quota;
